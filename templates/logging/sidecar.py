@@ -2,6 +2,7 @@
 
 For every store it serves the same /health and /metrics, and prints the cluster's events, so that they are collected
 like any log. For OpenSearch and Elasticsearch it also keeps the indices, and passes new lines on as `create` only.
+From VictoriaLogs it deletes the lines that a collector has sent again after a power cut.
 
 Its argument is a JSON file: see `phases/logging/store.py`.
 """
@@ -17,8 +18,10 @@ import ssl
 import sys
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -26,8 +29,15 @@ from urllib.parse import parse_qs, urlencode
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 NAMESPACE, CONTAINER = "kubernetes.pod_namespace", "kubernetes.container_name"
+COLLECTOR = "kubernetes.collector_ip"
 MOST_GROUPS = 50
 MOST_BYTES = 64 * 2**20
+MOST_DOUBLES = 1_000_000
+REPAIR_ROUNDS = (2, 4, 20)
+"""Counted from the first line of a collector; it needs time to catch up."""
+STATIC_PODS = 'file:="/var/log/pods/"* !kubernetes.container_id:*'
+ORDERS = {f"!({STATIC_PODS})": "_time", STATIC_PODS: "_msg"}
+"""The field that grows along a file. Lines of static pods begin with their time; `_time` is when they were read."""
 Json = dict[str, Any]
 Groups = Iterator[tuple[list[str], int]]
 
@@ -58,19 +68,24 @@ class Store:
         self.settings = settings
 
     def ask(self, method: str, path: str, body: bytes | None = None, timeout: float = 30) -> bytes:
-        link = HTTPConnection("127.0.0.1", self.settings["store_port"], timeout=timeout)
-        try:
+        with self.answer(method, path, body, timeout) as answer:
+            return answer.read()
+
+    @contextmanager
+    def answer(self, method: str, path: str, body: bytes | None = None, timeout: float = 30) -> Iterator[HTTPResponse]:
+        with closing(HTTPConnection("127.0.0.1", self.settings["store_port"], timeout=timeout)) as link:
             link.request(method, path, body, {"Content-Type": "application/json"})
             answer = link.getresponse()
-            text = answer.read()
-        finally:
-            link.close()
-        if answer.status >= 300:
-            raise OSError(f"{method} {path.partition('?')[0]}: {answer.status} {text[:400]!r}")
-        return text
+            if answer.status >= 300:
+                raise OSError(f"{method} {path.partition('?')[0]}: {answer.status} {answer.read(400)!r}")
+            yield answer
 
 
 class VictoriaLogs(Store):
+    def __init__(self, settings: Json) -> None:
+        super().__init__(settings)
+        self.rounds: Counter[tuple[str, str]] = Counter()
+
     def check(self) -> None:
         self.ask("GET", "/health", timeout=3)
 
@@ -91,9 +106,54 @@ class VictoriaLogs(Store):
         if count.phrases:
             # vlagent takes the level out of the text of JSON and klog lines.
             parts.append("(" + " or ".join(f'i("{one}") or level:i("{one}")' for one in count.phrases) + ")")
-        query = urlencode({"query": f"{' '.join(parts)} | top {MOST_GROUPS} by ({', '.join(by)})"})
-        for row in map(json.loads, self.ask("GET", f"/select/logsql/query?{query}").splitlines()):
+        for row in self.rows(f"{' '.join(parts)} | top {MOST_GROUPS} by ({', '.join(by)})"):
             yield [row.get(field, "") for field in by], int(row["hits"])
+
+    def rows(self, query: str) -> Iterator[dict[str, str]]:
+        with self.answer("GET", f"/select/logsql/query?{urlencode({'query': query})}") as answer:
+            yield from map(parsed, answer)
+
+    def maintain(self) -> None:
+        """vlagent saves its positions once a minute: after a power cut it sends up to a minute again. Its pod has
+        another address then, which is in the field COLLECTOR."""
+        newest = f"stats by (host, {COLLECTOR}) max(_time) at | last 1 by (at) partition by (host)"
+        for row in list(self.rows(f"_time:5m {COLLECTOR}:* | {newest}")):
+            sender = row.get("host", ""), row[COLLECTOR]
+            self.rounds[sender] += 1
+            if self.rounds[sender] in REPAIR_ROUNDS:
+                self.delete_doubles(*sender)
+
+    def delete_doubles(self, host: str, collector: str) -> None:
+        """Deletes only lines of this collector, and only where each of them is there from an earlier one."""
+        new = f"{COLLECTOR}:={quoted(collector)}"
+        for source, order in ORDERS.items():
+            lines = f"host:={quoted(host)} {COLLECTOR}:* {source}"
+            ends = f"min({order}) if ({new}) a, max({order}) if ({new}) b, max({order}) if (!{new}) c"
+            for row in list(self.rows(f"{lines} | stats by (_stream_id) {ends} | filter a:* c:*")):
+                spans = (between(order, row["a"], row[end]) for end in "bc")
+                both = f"{lines} _stream_id:{row['_stream_id']} {' '.join(spans)}"
+                again = self.digests(f"{both} {new}", order)
+                if 0 < again.total() < MOST_DOUBLES and again <= self.digests(f"{both} !{new}", order):
+                    self.ask("POST", f"/delete/run_task?{urlencode({'filter': f'{both} {new}'})}")
+                    say(f"deleting {again.total()} lines that {quoted(host)} has sent twice")
+
+    def digests(self, query: str, order: str) -> Counter[int]:
+        """Of what was logged: labels and the address of its pod may have changed since."""
+        kept = "fields _msg" if order == "_msg" else "delete kubernetes.*"
+        return Counter(hash(frozenset(row.items())) for row in self.rows(f"{query} | limit {MOST_DOUBLES} | {kept}"))
+
+
+def between(field: str, first: str, last: str) -> str:
+    """A filter of LogsQL, with both ends."""
+    if field == "_msg":
+        return f"_msg:>={quoted(first)} _msg:<={quoted(last)}"
+    # With fewer digits an end would stand for its whole second or millisecond.
+    parts = (one.removesuffix("Z").partition(".") for one in (first, last))
+    return "_time:[{}, {}]".format(*(f"{whole}.{fraction:0<9}Z" for whole, _, fraction in parts))
+
+
+def quoted(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False)
 
 
 class Search(Store):
@@ -353,8 +413,7 @@ def main() -> None:
     server = Server(json.loads(Path(sys.argv[1]).read_text()))
     repeat(server.count, 30)
     repeat(Events().watch, 1)
-    if isinstance(server.store, Search):
-        repeat(server.store.maintain, 30)
+    repeat(server.store.maintain, 30)
     server.serve_forever()
 
 

@@ -33,6 +33,8 @@ ROUTES: Routes = {
 NO_TEXT = "-"
 """The text of a JSON line that has only fields."""
 _LOGIN = "/etc/log-store"
+_SENDER = {"host": "$(NODE)", "kubernetes.collector_ip": "$(POD_IP)"}
+"""Fields of every line. By the address the sidecar tells lines that were sent again after a power cut."""
 _STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
 
 
@@ -48,6 +50,7 @@ def store_containers(cluster: Cluster) -> list[dict[str, Any]]:
         # The default is 60% of the node's memory.
         "-memory.allowedBytes=256MiB",
         f"-defaultMsgValue={NO_TEXT}",
+        "-delete.enable",
     )
     image, mounts = images_of(cluster)["store"], {"/victoria-logs-data": "data"}
     return [container(store_name(cluster), image, flags, ports={}, cpu="50m", memory="128Mi", mounts=mounts)]
@@ -63,6 +66,8 @@ def collector_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
         "-remoteWrite.retryMaxTime=10s",
         # A store that hangs takes the batch later: sent again, it would be there twice.
         "-remoteWrite.sendTimeout=5m",
+        # In order: with more queues a power cut leaves gaps, and the sidecar cannot delete what arrives twice.
+        "-remoteWrite.queues=1",
         "-tmpDataPath=/var/lib/vlagent",
         "-memory.allowedBytes=32MiB",
         "-insert.disable",
@@ -74,6 +79,7 @@ def collector_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
         "vlagent", images_of(cluster)["collector"], flags, ports={"metrics": 9429}, cpu="20m", memory="32Mi",
         ready=("/health", "metrics"), alive=("/health", "metrics"),
     )  # fmt: skip
+    program["env"] = [{"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}]
     return collectors(program, {_LOGIN: {"name": "login", "secret": {"secretName": WRITERS}}})
 
 
@@ -84,7 +90,7 @@ def _collected(cluster: Cluster) -> tuple[str, ...]:
     static = f'"kubernetes.pod_annotations.kubernetes.io/config.mirror":* kubernetes.container_name:in({names})'
     flags = [
         "-kubernetesCollector",
-        f"-kubernetesCollector.extraFields={json.dumps({'host': '$(NODE)'})}",
+        f"-kubernetesCollector.extraFields={json.dumps(_SENDER)}",
         f"-kubernetesCollector.excludeFilter={static}",
         "-fileCollector.refreshInterval=2s",
         "-fileCollector.hostnameField=",
@@ -92,7 +98,7 @@ def _collected(cluster: Cluster) -> tuple[str, ...]:
     ]
     for name in _STATIC_PODS:
         fields = {
-            "host": "$(NODE)",
+            **_SENDER,
             "kubernetes.container_name": name,
             "kubernetes.pod_name": f"{name}-$(NODE)",
             "kubernetes.pod_namespace": "kube-system",
@@ -102,7 +108,7 @@ def _collected(cluster: Cluster) -> tuple[str, ...]:
     if cluster.security.audit:
         # As a pattern: vlagent warns of a missing file every time, and workers have none. The files beside it are older
         # parts of this one, which it has read already.
-        fields = {"host": "$(NODE)", "SYSLOG_IDENTIFIER": "audit"}
+        fields = {**_SENDER, "SYSLOG_IDENTIFIER": "audit"}
         flags.append(f"-fileCollector.glob={AUDIT_LOG[:-1]}[g]")
         flags.append(f"-fileCollector.extraFields={json.dumps(fields)}")
         flags += ["-fileCollector.msgField=requestURI", "-fileCollector.timeField=requestReceivedTimestamp"]
