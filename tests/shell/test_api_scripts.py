@@ -25,7 +25,7 @@ case "$*" in
 *" get namespace "*) name=${*#*get namespace }; name=${name%% *}
   ! grep -q "^$name=" "$here/namespaces" || grep "^$name=" "$here/namespaces" | tr -d '\\n' ;;
 *" apply "*) cat >> "$here/applied" ;;
-*" get Deployment "*) n=$(($(cat "$here/turn") + 1)); echo "$n" > "$here/turn"
+*" get Deployment "* | *" get DaemonSet "*) n=$(($(cat "$here/turn") + 1)); echo "$n" > "$here/turn"
   sed -n "${n}p;\\$p" "$here/states" | head -n 1 ;;
 *" get nodes "*) echo 'w-1 NotReady' ;;
 *" get pods "*go-template*) echo 'c-1 on w-1: main is not ready, 3 restarts: CrashLoopBackOff: back-off' ;;
@@ -62,8 +62,8 @@ def run(tmp_path: Path, shell: str, action: Any) -> subprocess.CompletedProcess[
     )
 
 
-def wait(deadline: int) -> Any:
-    change = ApiReady("Thing", (WORKLOAD,), deadline=deadline).diff(Facts())
+def wait(deadline: int, kind: str = "Deployment") -> Any:
+    change = ApiReady("Thing", (WORKLOAD | {"kind": kind},), deadline=deadline).diff(Facts())
     assert change is not None
     return change.actions[0]
 
@@ -75,6 +75,12 @@ def test_a_roll_out_is_waited_for_until_the_earlier_version_is_gone(tmp_path: Pa
     done = run(tmp_path, shell, wait(20))
     assert done.returncode == 0, done.stdout + done.stderr
     assert (tmp_path / "turn").read_text() == "4\n"
+
+
+def test_one_pod_of_a_daemon_set_is_waited_for_while_no_node_is_ready(tmp_path: Path) -> None:
+    (tmp_path / "states").write_text("1 1 1 1 0\n1 1 1 1 1\n")
+    assert run(tmp_path, "sh", wait(20, "DaemonSet")).returncode == 0
+    assert (tmp_path / "turn").read_text() == "2\n"
 
 
 @pytest.mark.parametrize("shell", SHELLS)

@@ -28,6 +28,8 @@ left() {
   kind=$1 name=$3; set -- $s
   off=0
   if [ "$kind" = DaemonSet ]; then off=$(kubectl get nodes --no-headers 2>/dev/null | grep -c ' NotReady' || :); fi
+  # No node is Ready before the first pod of the network runs.
+  [ "$off" -eq 0 ] || [ "$off" -lt "$3" ] || off=$(($3 - 1))
   if [ "$2" -lt "$1" ]; then echo "$name: the change is not observed yet"
   elif [ "$3" -eq 0 ] && [ "$kind" = DaemonSet ]; then echo "$name: runs on no node"
   elif [ "$4" -lt $(($3 - off)) ]; then echo "$name: $4 of $3 updated"
