@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from shlex import quote
@@ -45,9 +44,10 @@ def find_logs(
             context, transport, query.source, limit=query.hosts, lines=query.lines, since=query.since, report=report
         )
         if has_store and not found.lines and not report:
-            # What the hosts said stands if the store is down.
-            with suppress(InfraError):
+            try:
                 return replace(found, lines=ask_store(context, transport, query))
+            except InfraError as error:
+                return LogResult((), (*found.errors, error), found.hosts + 1)
         return found
     if report:
         _follow(lambda asked: ask_store(context, transport, asked), query, report)

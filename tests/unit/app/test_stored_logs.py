@@ -106,6 +106,15 @@ def test_a_pod_that_no_host_has_any_more_is_looked_up_in_the_store(tmp_path: Pat
     assert without.lines == []
 
 
+def test_no_lines_are_not_an_answer_while_the_store_is_down(tmp_path: Path) -> None:
+    def answer(command: str, _: bytes) -> Reply:
+        return Reply(7 if "logsql" in command else 0, b"", "")
+
+    transport = FakeTransport(dict.fromkeys(("lb1", "m1", "m2", "m3", "w1"), answer))
+    found = find_logs(site(tmp_path), transport, LogQuery(source_of("shop/web")))
+    assert ([error.brief for error in found.errors], found.exit_code) == (["the log store does not respond"], 3)
+
+
 def test_a_host_that_is_gone_can_be_named(tmp_path: Path) -> None:
     transport = FakeTransport({"m1": stored(json.dumps(POD))})  # type: ignore[dict-item]
     found = find_logs(site(tmp_path), transport, LogQuery(source_of("kubelet"), "", ("w9",)))
