@@ -31,6 +31,7 @@ __all__ = [
     "checks_by_id",
     "first_lines",
     "kubectl",
+    "list_containers",
     "on_host",
     "restart_container",
 ]
@@ -157,13 +158,18 @@ def on_host(host: str, script: str) -> str:
     return f"mlops-infra hosts exec --limit {host} -- {words}"
 
 
-def restart_container(name: str, namespace: str = "kube-system") -> str:
-    """The script that stops a container without the API; the kubelet starts it again.
+def list_containers(name: str, namespace: str = "kube-system") -> str:
+    """The command that prints the IDs of running containers without the API. An empty `namespace` stands for all.
 
-    Not by the name of its process: a workload on the same node can have an etcd of its own.
+    Not by the name of their process: a workload on the same node can have an etcd of its own.
     """
-    labels = f"--label io.kubernetes.pod.namespace={namespace} --label io.kubernetes.container.name={name}"
-    return f"crictl ps -q {labels} | xargs -r crictl stop --timeout 30"
+    inside = f"--label io.kubernetes.pod.namespace={namespace} " if namespace else ""
+    return f"crictl ps -q {inside}--label io.kubernetes.container.name={name}"
+
+
+def restart_container(name: str, namespace: str = "kube-system") -> str:
+    """The script that stops the containers of `list_containers`; the kubelet starts them again."""
+    return f"{list_containers(name, namespace)} | xargs -r crictl stop --timeout 30"
 
 
 def kubectl(host: str, words: str) -> str:

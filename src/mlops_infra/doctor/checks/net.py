@@ -27,7 +27,7 @@ from mlops_infra.doctor.view import View
 
 __all__ = ["CONNECTIONS", "MTU", "RESTART_FLANNEL", "ROUTES", "VXLAN"]
 
-RESTART_FLANNEL = restart_container("kube-flannel", "kube-flannel")
+RESTART_FLANNEL = restart_container("kube-flannel", namespace="")  # older manifests put it into kube-system
 """The kubelet starts it again at once. Pods continue; for a moment new ones wait."""
 _VXLAN_BYTES = 50
 """What the tunnel puts around a packet (IPv4, UDP, VXLAN and Ethernet headers)."""

@@ -5,7 +5,17 @@ from __future__ import annotations
 import re
 
 from mlops_infra.core import https_url
-from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict, on_host, restart_container
+from mlops_infra.doctor.check import (
+    OK,
+    Check,
+    Finding,
+    Severity,
+    Skipped,
+    Verdict,
+    list_containers,
+    on_host,
+    restart_container,
+)
 from mlops_infra.doctor.evidence.etcd import (
     TOO_FEW,
     etcdctl,
@@ -201,7 +211,8 @@ def _rejoin(host: str, url: str, other: str) -> str:
         host,
         "set -e; m=/etc/kubernetes/manifests; "
         f'e="kubectl --kubeconfig /etc/kubernetes/admin.conf {in_pod_of(other)}"; '
-        "[ ! -e $m/etcd.yaml ] || mv $m/etcd.yaml /root/; while pgrep -x etcd >/dev/null; do sleep 1; done; "
+        "[ ! -e $m/etcd.yaml ] || mv $m/etcd.yaml /root/; "
+        f"while {list_containers('etcd')} | grep -q .; do sleep 1; done; "
         "[ ! -e /var/lib/etcd/member ] || mv /var/lib/etcd/member /var/lib/etcd/removed-$(date +%s); "
         f'all=$($e member add {host} --learner --peer-urls={url} | grep ^ETCD_INITIAL_CLUSTER= | cut -d\\" -f2); '
         '[ -n "$all" ]; sed -e /--initial-cluster/d -e "s#- --data-dir=.*#&\\n    - --initial-cluster=$all\\n    '
