@@ -5,15 +5,16 @@ from __future__ import annotations
 from shlex import quote
 
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, on_host
-from mlops_infra.doctor.evidence.addons import addon_check, deployment
+from mlops_infra.doctor.evidence.addons import addon_check
 from mlops_infra.doctor.evidence.machine import machine_numbers
 from mlops_infra.doctor.evidence.needs import machine_needs
 from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
 from mlops_infra.doctor.probes import kubelet_of_masters
 from mlops_infra.doctor.view import View
 from mlops_infra.phases.logging.journals import UNIT
-from mlops_infra.phases.logging.shared import NAMESPACE, has_store, store_name
+from mlops_infra.phases.logging.shared import NAMESPACE, has_store
 from mlops_infra.phases.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.running_versions import WORKLOADS
 
 __all__ = ["BEHIND", "JOURNALS", "REFUSED", "SPACE", "STORE"]
 
@@ -32,8 +33,13 @@ def _journals(view: View, host: str) -> Verdict:
     )
 
 
-def _alert_check(id_: str, title: str, explanation: str, findings: dict[str, tuple[str, str]], *causes: str) -> Check:
-    """`findings`: brief and cause by the name of an alert, the worst first. `causes`: ids of checks."""
+def _alert_check(
+    id_: str, title: str, explanation: str, findings: dict[str, tuple[str, str]], *causes: str, remedy: str = ""
+) -> Check:
+    """`findings`: brief and cause by the name of an alert, the worst first. `causes`: ids of checks.
+
+    Without a `remedy` the log of the alert's pod is shown.
+    """
 
     def judge(view: View, _: str) -> Verdict:
         if not has_store(view.cluster):
@@ -45,7 +51,7 @@ def _alert_check(id_: str, title: str, explanation: str, findings: dict[str, tup
             if found := [one for one in alerts if one.get("alertname") == name]:
                 nodes = ", ".join(sorted({one.get("node", "?") for one in found}))
                 pod = quote(f"{NAMESPACE}/{found[0].get('pod', '')}")
-                command = "mlops-infra storage status" if id_ == "logging.space" else f"mlops-infra logs {pod} -n 20"
+                command = remedy or f"mlops-infra logs {pod} -n 20"
                 return Finding(f"{brief} on {nodes}", f"the alert {name}", cause, command)
         return OK
 
@@ -65,7 +71,7 @@ STORE = addon_check(
     "logging.store",
     "Does the log store run?",
     "New lines wait on the hosts while it is down, for as long as there is room.",
-    lambda cluster: deployment(store_name(cluster), NAMESPACE),
+    lambda cluster: WORKLOADS[cluster.logging.store],
     has_store,
 )
 
@@ -79,6 +85,7 @@ SPACE = _alert_check(
         "LogStoreFilling": ("the log store runs out of space", "`logging.retention` is too long for volume or disk"),
     },
     "host.disk",
+    remedy="mlops-infra storage status",
 )
 
 
