@@ -25,6 +25,12 @@ refresh() {
   done
   printf '%s\\n' "$said"; return "$rc"
 }
+# After a power cut apt refuses to work until dpkg has finished. What is half unpacked only apt can install again.
+finish() {
+  [ -n "$(ls /var/lib/dpkg/updates; dpkg --audit)" ] || return 0
+  dpkg --force-confold --configure -a || :
+  apt install --fix-broken --no-remove --no-install-recommends
+}
 """
 """Calls apt so that it never prompts, keeps changed configuration files, restarts no services and waits for locks."""
 
@@ -105,7 +111,7 @@ class Packages:
         # The lists are updated only when a simulation fails: it takes 0.3 s, an update many seconds. Packages that
         # an earlier transaction of this batch installed are found with dpkg.
         return (
-            f"{_HAVE}if ! {{ {there}; }}; then\n"
+            f"{_HAVE}if ! {{ {there}; }}; then\nfinish || exit $?\n"
             f"set -- {' '.join(own)}\n"
             "flags='--no-install-recommends --allow-downgrades --allow-change-held-packages'\n"
             'apt -s install $flags "$@" >/dev/null 2>&1 || refresh || exit $?\n'
