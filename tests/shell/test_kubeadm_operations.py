@@ -160,6 +160,13 @@ def test_a_bare_host_becomes_the_first_master_and_leaves_nothing_behind(host: Ho
     assert any("--skip-token-print" in call for call in host.calls)
 
 
+def test_no_init_begins_while_the_load_balancer_is_missing(host: Host) -> None:
+    init = kubeadm_init("n", "10.0.0.11", "config", endpoint="127.0.0.1", endpoint_port=1, has_balancer=True)
+    done = host.run(init.script({}).text.replace(" + 20))", " + 1))"))
+    assert (done.returncode, host.verbs) == (1, [])
+    assert "no load balancer accepts connections at 127.0.0.1:1" in init.telling(done.stdout)
+
+
 def test_an_init_that_fails_is_known_as_begun(host: Host) -> None:
     host.touch("fail")
     assert host.run(init_script()).returncode == 3

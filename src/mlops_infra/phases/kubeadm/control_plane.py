@@ -54,6 +54,7 @@ def _seed_step(cluster: Cluster, host: Host) -> Step:
         endpoint=cluster.endpoint_address,
         endpoint_port=cluster.endpoint_port,
         port=MASTER_PORT,
+        has_balancer=bool(cluster.hosts.lb),
     )
     return Step(
         NAME,
