@@ -111,7 +111,7 @@ class Lab:
 
     def ensure_platform(self) -> None:
         """Runs `up` until there is nothing left to change."""
-        self.product("--lab", "up", "--yes", "--no-smoke")
+        self.product("--lab", "up", "--yes", "--no-smoke", "--allow-log-loss")
         self.wait_ready()
 
 

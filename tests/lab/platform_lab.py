@@ -106,7 +106,7 @@ class PlatformLab:
 
     def up(self, rc: int = 0) -> dict[str, Any]:
         # Longer than all timeouts of the command together, so that it reports the reason itself.
-        return self.json("up", "--yes", rc=rc, timeout=1300)
+        return self.json("up", "--yes", "--allow-log-loss", rc=rc, timeout=1300)
 
     def watch(self, on: bool) -> None:
         """Enables or disables monitoring in cluster.yaml; run `up` afterwards."""

@@ -40,6 +40,17 @@ def test_a_second_up_changes_nothing(stored: PlatformLab) -> None:
     assert stored.json("plan")["empty"]
 
 
+def test_the_store_is_not_deleted_without_the_flag(stored: PlatformLab) -> None:
+    before = stored.config.read_text()
+    stored.config.write_text(before.replace('"victorialogs"', '"none"'))
+    try:
+        refused = stored.run("--lab", "up", "--yes")
+    finally:
+        stored.config.write_text(before)
+    assert refused.returncode and "--allow-log-loss" in refused.stderr
+    assert rows(stored, "* | limit 1")
+
+
 def test_a_deleted_pod_leaves_its_lines_its_events_and_who_deleted_it(stored: PlatformLab) -> None:
     node = talk(stored, "gone", 60, 1000)
     stored.kubectl("delete pod gone --wait")
@@ -169,9 +180,11 @@ def test_a_node_loses_power(stored: PlatformLab) -> None:
     stored("lab", "heal")
     written = int(stored.on(node, "cat /var/log/pods/default_cut_*/talker/0.log | wc -l"))
     wait_for(lambda: counts(stored, "cut")[0] == written, 240, 3)
-    # vlagent saves its positions once a minute, and the store has no ids: what came after that is stored again.
-    logging.getLogger(__name__).warning("%d lines written, %d stored", written, counts(stored, "cut")[1])
     assert len(found(stored, "default/cut", "--search", "xxx")) == written
+    logging.getLogger(__name__).warning("%d lines written, %d stored at first", written, counts(stored, "cut")[1])
+    wait_for(lambda: counts(stored, "cut") == (written, written), 240, 3)
+    time.sleep(35)  # one more round of the sidecar
+    assert counts(stored, "cut") == (written, written)
 
 
 def test_api_servers_that_cannot_start_are_heard_while_none_runs(stored: PlatformLab) -> None:

@@ -28,6 +28,7 @@ from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.phases.adopted import left_alone, managed_components
 from mlops_infra.phases.kubeadm.first_master import choose_seed
 from mlops_infra.phases.lb import phase as lb
+from mlops_infra.phases.logging.store import log_loss_findings
 from mlops_infra.phases.maintenance import maintained
 from mlops_infra.phases.metallb import pending
 from mlops_infra.phases.nodes import group_of
@@ -63,6 +64,7 @@ class Request:
     `adopt`: a cluster that mlops-infra did not build may be taken over. `replace`: names of hosts whose settings may be
     replaced although somebody else made them. `upgrade`: names in `versions` of components that may get a newer
     version; all others keep the one that runs. `allow_readdress`: Services may lose their address.
+    `allow_log_loss`: a log store may be deleted with its lines.
     """
 
     config: Path
@@ -73,6 +75,7 @@ class Request:
     replace: tuple[str, ...] = ()
     upgrade: frozenset[str] = frozenset()
     allow_readdress: bool = False
+    allow_log_loss: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,6 +170,7 @@ class Platform:
             ),
             *kept,
             *address_findings(self.cluster, plan, seen.api, allow_readdress=self.request.allow_readdress),
+            *(() if self.request.allow_log_loss else log_loss_findings(self.cluster, plan, seen.api)),
             *repository_findings(self.cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
         )
         orphans = (

@@ -41,6 +41,7 @@ def plan(
     adopt: bool = False,
     replace: Iterable[str] = (),
     allow_readdress: bool = False,
+    allow_log_loss: bool = False,
 ) -> int:
     """Shows what `up` would do. 0: nothing; 2: something; 3, 4: some or all hosts cannot be judged."""
     from mlops_infra.app.platform import exit_code_of_plan, open_platform
@@ -50,7 +51,9 @@ def plan(
     out = output_of(options)
     if out_file is not None and not out_file.parent.is_dir():
         raise InfraError(f"the plan cannot be saved: there is no directory {out_file.parent}")
-    request = request_of(options, adopt=adopt, replace=replace, allow_readdress=allow_readdress)
+    request = request_of(
+        options, adopt=adopt, replace=replace, allow_readdress=allow_readdress, allow_log_loss=allow_log_loss
+    )
     with open_platform(request, out.ask_secret) as platform:
         proposal = platform.plan()
     out.text(plan_text(proposal.plan, out.style, all_lines=options.verbose > 0))
@@ -70,6 +73,7 @@ def converge(
     adopt: bool = False,
     replace: Iterable[str] = (),
     allow_readdress: bool = False,
+    allow_log_loss: bool = False,
     smoke: bool = False,
 ) -> int:
     """`up`, of everything or of one part and what it needs. `smoke`: a smoke test follows where anything changed."""
@@ -79,7 +83,9 @@ def converge(
     agreed = options.yes or saved is not None
     terminal = terminal_of(options, up_views(agreed=agreed, part=(part.shows, part.roles) if part else None))
     phases = part.phases if part else None
-    request = request_of(options, phases, adopt=adopt, replace=replace, allow_readdress=allow_readdress)
+    request = request_of(
+        options, phases, adopt=adopt, replace=replace, allow_readdress=allow_readdress, allow_log_loss=allow_log_loss
+    )
     done = up(request, terminal, saved=saved, smoke=smoke)
     terminal.out.answer(up_shape(done))
     return done.exit_code
@@ -139,11 +145,19 @@ def request_of(
     adopt: bool = False,
     replace: Iterable[str] = (),
     allow_readdress: bool = False,
+    allow_log_loss: bool = False,
 ) -> Request:
     from mlops_infra.app.platform import Request
 
     return Request(
-        options.config, options.lab, options.limit, phases, adopt, tuple(replace), allow_readdress=allow_readdress
+        options.config,
+        options.lab,
+        options.limit,
+        phases,
+        adopt,
+        tuple(replace),
+        allow_readdress=allow_readdress,
+        allow_log_loss=allow_log_loss,
     )
 
 

@@ -13,7 +13,7 @@ app = typer.Typer()
 
 
 @app.command(epilog="Examples:  mlops-infra plan  |  mlops-infra plan --json  |  mlops-infra plan --out plan.json")
-def plan(
+def plan(  # noqa: PLR0917 - Typer reads options from parameters
     ctx: typer.Context,
     out: Path | None = typer.Option(None, "--out", "-o", help="Save the plan for `up FILE`.", metavar="FILE"),
     adopt: bool = typer.Option(False, "--adopt", help="Take over a cluster that mlops-infra did not build."),
@@ -21,9 +21,17 @@ def plan(
         [], "--replace", metavar="HOST", help="Replace what somebody else has configured on this host (again for more)."
     ),
     allow_readdress: bool = typer.Option(False, "--allow-readdress", help="Allow Services to lose their address."),
+    allow_log_loss: bool = typer.Option(False, "--allow-log-loss", help="Allow a log store to be deleted."),
 ) -> int:
     """Show what `up` would change on each host, and why. Changes nothing.
 
     Exit codes: 0 nothing to do, 2 changes pending, 3 some hosts could not be checked, 4 no host was reachable.
     """
-    return flow.plan(options_of(ctx), out_file=out, adopt=adopt, replace=replace, allow_readdress=allow_readdress)
+    return flow.plan(
+        options_of(ctx),
+        out_file=out,
+        adopt=adopt,
+        replace=replace,
+        allow_readdress=allow_readdress,
+        allow_log_loss=allow_log_loss,
+    )

@@ -23,6 +23,7 @@ def up(  # noqa: PLR0917 - Typer reads options from parameters
         [], "--replace", metavar="HOST", help="Replace what somebody else has configured on this host (again for more)."
     ),
     allow_readdress: bool = typer.Option(False, "--allow-readdress", help="Allow Services to lose their address."),
+    allow_log_loss: bool = typer.Option(False, "--allow-log-loss", help="Allow a log store to be deleted."),
     no_smoke: bool = typer.Option(False, "--no-smoke", help="Skip the smoke test."),
 ) -> int:
     """Make the platform match cluster.yaml.
@@ -34,5 +35,11 @@ def up(  # noqa: PLR0917 - Typer reads options from parameters
     was reachable.
     """
     return converge(
-        options_of(ctx), saved=plan, adopt=adopt, replace=replace, allow_readdress=allow_readdress, smoke=not no_smoke
+        options_of(ctx),
+        saved=plan,
+        adopt=adopt,
+        replace=replace,
+        allow_readdress=allow_readdress,
+        allow_log_loss=allow_log_loss,
+        smoke=not no_smoke,
     )

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
 from typing import Any
 
-from mlops_infra.core import API, Phase, Shell, StepId
+from mlops_infra.core import API, Facts, Phase, Plan, Shell, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.monitoring import seconds_of, size_of
 from mlops_infra.phases.access import FOR_VIEWERS
@@ -49,10 +50,12 @@ from mlops_infra.phases.objects import (
     secret,
     service,
 )
+from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.render import plain_templates
 from mlops_infra.resources import kubectl_prelude
+from mlops_infra.resources.api_inventory import Inventory
 
-__all__ = ["logging_objects", "logging_phase"]
+__all__ = ["log_loss_findings", "logging_objects", "logging_phase"]
 
 NAME = "logging"
 _TITLE = "Central logs"
@@ -68,6 +71,19 @@ def logging_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     resources = addon_resources(_TITLE, objects, inventory=NAME, before=(_free_port(cluster),) if objects else ())
     needs = frozenset({StepId("storage", API)}) if objects and cluster.storage.is_ours else frozenset()
     return addon_phase(cluster, context, name=NAME, title=_TITLE, resources=resources, needs=needs)
+
+
+def log_loss_findings(cluster: Cluster, plan: Plan, api: Facts) -> Iterator[PreflightFinding]:
+    """Refuses a plan that deletes an installed store."""
+    if not any(change.resource == f"api:{_TITLE}" for step in plan.steps for change in step.changes):
+        return
+    installed = {one.name for one in Inventory(NAME, ()).dropped(api) if one.kind == "Deployment"}
+    for store, name in NAMES.items():
+        if name in installed and store != cluster.logging.store:
+            yield PreflightFinding(
+                "", "refuse", f"all lines in {name} would be deleted", f"`logging.store` is {cluster.logging.store}",
+                f"set `logging.store: {store}`, or accept the loss: mlops-infra up --allow-log-loss",
+            )  # fmt: skip
 
 
 def logging_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, Any], ...]:
