@@ -10,9 +10,10 @@ import pytest
 from sandbox import Sandbox, needs_root
 from test_apply_packages import SITE, installed
 
-from mlops_infra.core import CommandFact, Facts, OperationState
+from mlops_infra.core import CommandFact, Facts, OperationState, Resource
 from mlops_infra.operations import patch
 from mlops_infra.operations.patch import Update, Updates, boot_probe, boot_state, reboot
+from mlops_infra.resources import Packages
 
 NEW, OLD = "6.1.0-30-amd64", "6.1.0-28-amd64"
 MORE = """
@@ -42,7 +43,7 @@ def test_updates_are_installed_and_kubernetes_stays(sandbox: Sandbox) -> None:
     found = node.found(sandbox.observe(node.probes())) or ()
     assert Update("tcri", "1.31.1-1.1", "1.31.2-1.1", is_security=False) in found
     assert {"tkubelet", "thaproxy"}.isdisjoint(one.package for one in found), "they are held"
-    balancer = Updates(("thaproxy",), moves_address=True)
+    balancer = Updates(("thaproxy",), vip="192.0.2.1")
     change = balancer.diff(sandbox.observe(balancer.probes()))
     assert change is not None
     assert "thaproxy: 3.0.1-1 → 3.0.2-1" in change.diff
@@ -54,6 +55,18 @@ def test_updates_are_installed_and_kubernetes_stays(sandbox: Sandbox) -> None:
     assert installed(sandbox, "tcri") == "1.31.2-1.1 install"
     log = sandbox.run("cat /tmp/systemctl.log").splitlines()
     assert (log[0], log[-1]) == ("stop keepalived", "start keepalived")
+
+
+@needs_root
+@pytest.mark.parametrize("resource", [Updates(), Packages("tools", {"tcri": None})], ids=["patch", "up"])
+def test_what_a_power_cut_has_left_of_dpkg_is_finished(sandbox: Sandbox, resource: Resource) -> None:
+    sandbox.run(SITE + MORE + "apt-get -qq update; dpkg --unpack tcri_1.31.2*; : >/var/lib/dpkg/updates/0001")
+    change = resource.diff(sandbox.observe(resource.probes()))
+    assert change is not None
+    result = sandbox.send(sandbox.batch(change, verify=resource.probes()))
+    assert result.ok, result.failure
+    assert resource.diff(result.facts) is None
+    assert not sandbox.run("dpkg --audit tcri")
 
 
 def test_the_words_of_apt_are_read() -> None:

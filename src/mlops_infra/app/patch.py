@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.departure import nodes_of
 from mlops_infra.app.maintenance import look_at_nodes, lost_majority, other_master
-from mlops_infra.app.platform import Platform, Proposal, check_names
+from mlops_infra.app.platform import Platform, Proposal, check_names, merged
 from mlops_infra.app.preflight_report import refuse_problems
 from mlops_infra.app.status import HAPROXY
 from mlops_infra.core import API, Facts, Phase, UnitFact
@@ -19,7 +19,7 @@ from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.hosts import Host
 from mlops_infra.operations.patch import BootState, boot_state
-from mlops_infra.operations.service import REBOOT, UPGRADE
+from mlops_infra.operations.service import REBOOT, UPGRADE, ServingNode
 from mlops_infra.phases.maintenance import maintained
 from mlops_infra.phases.patch import kernel_probe, updates_of
 from mlops_infra.phases.programs import comeback_phases, reboot_phases, update_phases
@@ -83,8 +83,16 @@ class Patch:
         away = maintained(cluster, seen.facts, seen.api)
         hosts = _chosen(cluster, self.names, away)
         probes = {h.name: frozenset({updates_of(cluster, h).latest(), kernel_probe(cluster, h)}) for h in hosts}
-        with platform.engine_over(probes) as engine:
-            states = engine.observe(probes)
+        nodes = [ServingNode(host.name, "") for host in hosts]
+        in_use = frozenset(probe for node in nodes for probe in node.balancer_probes)
+        asked = merged(probes, {lb.name: in_use for lb in cluster.hosts.lb})
+        with platform.engine_over(asked) as engine:
+            states = engine.observe(asked)
+        returning = tuple(
+            node.name
+            for node in nodes
+            if REBOOT in _marks(seen, node.name) or any(node.has_left(states.of(lb.name)) for lb in cluster.hosts.lb)
+        )
         _check_answers(cluster, hosts, states)
         boots = {h.name: _state(cluster, h, states.of(h.name)) for h in hosts}
         left_out = () if self.names else tuple(f"{name} is in maintenance and gets no updates" for name in away)
@@ -95,7 +103,7 @@ class Patch:
             proposal,
             hosts,
             reboots,
-            tuple(h.name for h in hosts if REBOOT in _marks(seen, h.name)),
+            returning,
             (*left_out, *(_interruptions(cluster, touched, boots) if self.reboots else ())),
         )
 
@@ -110,7 +118,8 @@ class Patch:
         """One host after the other. The first failure stops the rest."""
         done = Patched(())
         updated = {step.id.host for step in planned.proposal.plan.steps}
-        for host in planned.hosts:
+        # No second node leaves while one is still out of service.
+        for host in sorted(planned.hosts, key=lambda host: host.name not in planned.returning):
             if host.name not in updated | planned.reboots.keys() | {*planned.returning}:
                 continue
             try:
@@ -137,6 +146,8 @@ class _HostPatch:
         """`returns`: an interrupted run left the node out of service. Raises InfraError where it must not be rebooted,
         or is not back in time."""
         cluster, host = self.platform.cluster, self.host
+        if host in cluster.hosts.lb:
+            self._check_other_balancer()
         done = self._apply(done, update_phases(cluster, [host]))
         if done.runs[-1].exit_code is not ExitCode.DONE:
             return done
@@ -154,7 +165,7 @@ class _HostPatch:
         if not returns:
             return done
         by = other_master(cluster, host, look_at_nodes(self.platform, f"whether {host.name} is back"))
-        return self._apply(done, comeback_phases(cluster, host, by))
+        return self._apply(done, comeback_phases(cluster, host, by, (self._boot_state() or state).boot))
 
     def _reboot(self, done: Patched, state: BootState) -> tuple[float | None, Patched]:
         """Seconds until it was back; None if it was not rebooted, because a step before failed."""
@@ -215,7 +226,7 @@ class _HostPatch:
         others = [lb for lb in self.platform.cluster.hosts.lb if lb != self.host]
         if others and not self._balancers(others):
             raise InfraError(
-                "it was not rebooted: no other load balancer works",
+                "it stays in service: no other load balancer works",
                 host=self.host.name,
                 remedy="mlops-infra doctor --only lb",
             )

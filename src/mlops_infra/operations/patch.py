@@ -18,8 +18,8 @@ __all__ = ["BootState", "Update", "Updates", "boot_probe", "boot_state", "reboot
 _REBOOTING = "/run/mlops-infra/rebooting"
 _BOOT = Command("boot-id", f"cat /proc/sys/kernel/random/boot_id; [ ! -e {_REBOOTING} ] || echo rebooting")
 # apt says `Inst openssl [3.0.11-1] (3.0.15-1 Debian-Security:12/stable-security [amd64])`. New packages have no
-# installed version.
-_INST = re.compile(r"^Inst (\S+) (?:\[([^]]*)\] )?\((\S+) ([^)]*)\)", re.MULTILINE)
+# installed version. One that an interrupted run has unpacked has only a line with `Conf`.
+_INST = re.compile(r"^(?:Inst|Conf) (\S+) (?:\[([^]]*)\] )?\((\S+) ([^)]*)\)", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,11 +36,11 @@ class Update:
 class Updates:
     """No package has an update. Held packages stay, except those in `ours`: HAProxy and keepalived of a load balancer.
 
-    `moves_address`: keepalived stops meanwhile, so that another load balancer has the shared address.
+    `vip`: keepalived stops meanwhile, so that another load balancer has this shared address.
     """
 
     ours: tuple[str, ...] = ()
-    moves_address: bool = False
+    vip: str = ""
 
     @property
     def id(self) -> str:
@@ -63,7 +63,9 @@ class Updates:
         answer = facts.value(probe)
         if answer is None or answer.rc != 0:
             return None
-        rows = {m[1]: Update(m[1], m[2] or "", m[3], "security" in m[4].lower()) for m in _INST.finditer(answer.stdout)}
+        rows: dict[str, Update] = {}
+        for m in _INST.finditer(answer.stdout):
+            rows.setdefault(m[1], Update(m[1], m[2] or "", m[3], "security" in m[4].lower()))
         return tuple(rows.values())
 
     def diff(self, facts: Facts) -> Change | None:
@@ -80,19 +82,19 @@ class Updates:
         """Never removes a package. New kernels are new packages."""
         ours = " ".join(map(quote, self.ours))
         more = f" && apt {options}install --only-upgrade --allow-change-held-packages {ours}" if ours else ""
-        return f"apt {options}upgrade --with-new-pkgs{more}"
+        return f"apt {options}upgrade --with-new-pkgs --fix-broken --no-remove{more}"
 
     def _script(self) -> str:
         # needrestart, where it is installed, restarts what uses old libraries, but nothing that carries the platform
-        # (`hosts` phase). An interrupted run may have left packages half configured.
+        # (`hosts` phase).
         lines = [
             APT_PRELUDE + "unset NEEDRESTART_SUSPEND; export NEEDRESTART_MODE=a",
-            *(["systemctl stop keepalived"] if self.moves_address else []),
-            f"rc=0; dpkg --force-confold --configure -a && {self._upgrade()} || rc=$?",
+            *([render("operations/move-address.sh.j2", vip=self.vip)] if self.vip else []),
+            f"rc=0; finish && {self._upgrade()} || rc=$?",
         ]
         if self.ours:
             lines += [f"apt-mark hold {' '.join(map(quote, self.ours))} >/dev/null || rc=$?", _RESTART_HAPROXY]
-        lines += ["systemctl start keepalived"] if self.moves_address else []
+        lines += ["systemctl start keepalived"] if self.vip else []
         return "\n".join([*lines, '[ "$rc" -eq 0 ]\n'])
 
 
@@ -134,8 +136,11 @@ def boot_state(facts: Facts, probe: Command) -> BootState | None:
     )
 
 
-def reboot(name: str, boot: str) -> Operation:
-    """Runs on the host, and ends before the machine goes down. `boot`: the ID of the boot that ends."""
+def reboot(name: str, boot: str, *, successors: tuple[str, ...] = (), vip: str = "") -> Operation:
+    """Runs on the host, and ends before the machine goes down. `boot`: the ID of the boot that ends.
+
+    Before that an etcd leader hands over to the first of `successors` that can, and a load balancer gives `vip` away.
+    """
 
     def status(facts: Facts) -> OperationStatus:
         answer = facts.value(_BOOT)
@@ -145,5 +150,5 @@ def reboot(name: str, boot: str) -> Operation:
 
     return operation(
         f"reboot-{name}", f"reboot {name}", frozenset({_BOOT}), status, "operations/reboot", deadline=60,
-        disruptive=True, mark=_REBOOTING,
+        disruptive=True, mark=_REBOOTING, successors=successors, vip=vip,
     )  # fmt: skip

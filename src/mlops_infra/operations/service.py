@@ -99,6 +99,15 @@ class ServingNode:
 
         return _balancer("rejoin", self, frozenset({_SERVERS, self.node}), status)
 
+    @property
+    def balancer_probes(self) -> frozenset[Probe[Any]]:
+        """For `has_left`."""
+        return frozenset({_SERVERS, Stat(self.used)})
+
+    def has_left(self, balancer: Facts) -> bool:
+        """Whether `leave_balancer` has taken it out of use there, and `rejoin_balancer` has not followed."""
+        return balancer.value(Stat(self.used)) is not None and any((_servers_out(balancer, self.name) or {}).values())
+
     def drain(self) -> Operation:
         """Runs on a master."""
 
@@ -127,9 +136,9 @@ class ServingNode:
 
         return self._return("operations/return", status, deadline=120)
 
-    def return_well(self, api_server: str = "") -> Operation:
+    def return_well(self, api_server: str = "", boot: str = "") -> Operation:
         """Runs on a master, after what `mark` says: pods may start on this node again, once its kubelet is Ready, and
-        the API server at this URL if it has one."""
+        the API server at this URL if it has one. `boot`: the ID of the boot in which the kubelet has to be Ready."""
 
         def status(facts: Facts) -> OperationStatus:
             if facts.value(self.node) is None:
@@ -137,7 +146,12 @@ class ServingNode:
             return pending("out of service") if self.mark in self._annotations(facts) else done()
 
         return self._return(
-            "operations/return-well", status, deadline=SETTLING + 180, api_server=api_server, patience=SETTLING
+            "operations/return-well",
+            status,
+            deadline=SETTLING + 180,
+            api_server=api_server,
+            boot=boot,
+            patience=SETTLING,
         )
 
     # ------------------------------------------------------------------------------------------------------------

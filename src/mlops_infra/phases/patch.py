@@ -20,7 +20,7 @@ def updates_of(cluster: Cluster, host: Host) -> Updates:
     if host not in cluster.hosts.lb:
         return Updates()
     has_vip = cluster.lb.vip is not None
-    return Updates(("haproxy", "keepalived") if has_vip else ("haproxy",), moves_address=has_vip)
+    return Updates(("haproxy", "keepalived") if has_vip else ("haproxy",), _shared_address(cluster, host))
 
 
 def kernel_probe(cluster: Cluster, host: Host) -> Command:
@@ -46,24 +46,34 @@ def reboot_phases(cluster: Cluster, host: Host, by: Host | None, boot: str) -> t
         balancers = cluster.hosts.lb if node.backends else ()
         out = tuple(Step(leave, lb.name, operations=(node.leave_balancer(),)) for lb in balancers)
         emptied = (Step(leave, by.name, operations=(node.drain(),), needs=frozenset(step.id for step in out)),)
-    restart = Step(down, host.name, operations=(reboot(host.name, boot),), needs=frozenset(step.id for step in emptied))
+    masters = cluster.hosts.masters
+    # The first of them has had its reboot already.
+    successors = tuple(one.name for one in masters if one != host) if host in masters else ()
+    operation = reboot(host.name, boot, successors=successors, vip=_shared_address(cluster, host))
+    restart = Step(down, host.name, operations=(operation,), needs=frozenset(step.id for step in emptied))
     return (
         Phase(leave, f"{host.name} leaves service", (*out, *emptied)),
         Phase(down, f"Reboot of {host.name}", (restart,), quorum=host in cluster.hosts.masters),
     )
 
 
-def comeback_phases(cluster: Cluster, host: Host, by: Host) -> tuple[Phase, ...]:
-    """After the reboot: the node is checked and given back."""
+def comeback_phases(cluster: Cluster, host: Host, by: Host, boot: str) -> tuple[Phase, ...]:
+    """After the reboot: the node is checked and given back. `boot`: the ID of the boot that runs."""
     back, node = f"{host.name}-back", _node(cluster, host, by)
     api_server = host.own_api_server if host in cluster.hosts.masters else ""
-    given_back = Step(back, by.name, operations=(node.return_well(api_server),))
+    given_back = Step(back, by.name, operations=(node.return_well(api_server, boot),))
     balancers = cluster.hosts.lb if node.backends else ()
     # Also after a failure: HAProxy's health checks decide whether the node gets connections.
     used = (
         Step(back, lb.name, operations=(node.rejoin_balancer(),), after=frozenset({given_back.id})) for lb in balancers
     )
     return (Phase(back, f"{host.name} returns to service", (given_back, *used), FailurePolicy(1.0)),)
+
+
+def _shared_address(cluster: Cluster, host: Host) -> str:
+    """Empty unless another load balancer can take it over from this host."""
+    vip, balancers = cluster.lb.vip, cluster.hosts.lb
+    return vip.address if vip and host in balancers and len(balancers) > 1 else ""
 
 
 def _node(cluster: Cluster, host: Host, by: Host) -> ServingNode:

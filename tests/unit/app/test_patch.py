@@ -19,7 +19,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.operations.removal import MEMBERS
-from mlops_infra.operations.service import MAINTENANCE, REBOOT, UPGRADE
+from mlops_infra.operations.service import MAINTENANCE, REBOOT, UPGRADE, ServingNode
 from mlops_infra.phases.patch import kernel_probe, updates_of
 from mlops_infra.phases.ready import NODES
 
@@ -44,6 +44,7 @@ class Site:
         self.marks: dict[str, dict[str, str]] = {name: {} for name in (*MASTERS, "w1", "w2")}
         self.kernels: dict[str, str] = {}
         self.broken = ""
+        self.balancer: dict[Any, Any] = {}
         self.boots = dict.fromkeys(("lb-1", *self.marks), 1)
         self.ran: list[str] = []
         context = open_site(directory / "cluster.yaml")
@@ -68,6 +69,7 @@ class Site:
                 HAPROXY: UnitFact("loaded", "active", "running", "enabled", needs_reload=False),
                 MEMBERS: CommandFact(0 if self.members.get(host.name) else 3, lines),
             }
+        facts["lb-1"] |= self.balancer
         ready = {"conditions": [{"type": "Ready", "status": "True"}]}
         nodes = tuple(
             {"metadata": {"name": n, "annotations": m}, "spec": {}, "status": ready} for n, m in self.marks.items()
@@ -136,6 +138,12 @@ def test_a_failure_stops_the_rest_and_the_next_run_returns_the_node(site: Site) 
     assert site.plan().returning == ("w1",)
     assert site.patched("w1", "w2").exit_code is ExitCode.DONE
     assert site.ran == ["w1-updates", "w1-back", "w2-updates"]
+
+
+def test_a_node_that_is_only_out_of_haproxy_returns_before_another_leaves(site: Site) -> None:
+    site.balancer = dict.fromkeys(ServingNode("w2", "").balancer_probes, CommandFact(0, "ingress-http w2 8"))
+    site.patched("w1", "w2")
+    assert site.ran == ["w2-updates", "w2-back", "w1-updates"]
 
 
 def test_nodes_in_maintenance_or_in_an_upgrade_are_not_touched(site: Site) -> None:
