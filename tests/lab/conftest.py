@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +15,10 @@ from small_lab import SmallLab
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
 NEEDED = ("systemd-nspawn", "mmdebstrap", "ip")
+WITHOUT = {
+    "metallb": "enabled: false", "ingress": "controller: none", "storage": "class: none", "metrics": "enabled: false",
+    "monitoring": "enabled: false",
+}  # fmt: skip
 
 
 @pytest.fixture(scope="session")
@@ -84,6 +89,20 @@ def shipped(lab: PlatformLab) -> Iterator[PlatformLab]:
     _built(lab, watched=True)
     yield lab
     lab.watch(False)
+
+
+@pytest.fixture(scope="module")
+def minimal(lab: PlatformLab) -> Iterator[PlatformLab]:
+    """Bare hosts, and a cluster.yaml with one worker and Flannel as the only add-on."""
+    before = lab.config.read_text()
+    text = re.sub(r"(?m)^ +- \{name: worker-[23].*\n", "", before)
+    for section, setting in WITHOUT.items():
+        text = re.sub(rf"(?m)^{section}:.*\n(  .*\n)*", f"{section}: {{{setting}}}\n", text)
+    lab("lab", "reset", "--yes")
+    lab.config.write_text(text)
+    yield lab
+    lab.config.write_text(before)
+    verbose_sshd(lab)
 
 
 _unbuilt: list[str] = []

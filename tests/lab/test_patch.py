@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from platform_lab import PlatformLab, wait_for
+from updates import updates_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 ASKING = ("lb-1", "master-2", "worker-1")
@@ -26,3 +27,15 @@ def test_hosts_that_ask_for_it_are_rebooted_out_of_service(platform: PlatformLab
     wait_for(lambda: platform.run("--lab", "plan").returncode == 0, timeout=180)
     again = platform.json("hosts", "patch", "--yes", timeout=300)
     assert (again["results"], again["rebooted"]) == ([], {})
+
+
+def test_a_kernel_without_a_needed_module_is_not_booted(platform: PlatformLab) -> None:
+    platform.on("worker-1", "mv /run/systemd/container /run/container")  # the kernel of a container is not judged
+    try:
+        with updates_for(platform, {"worker-1": "lab-kernel"}) as updates:
+            updates.publish()
+            done = platform.json("hosts", "patch", "worker-1", "--yes", rc=3)
+    finally:
+        platform.on("worker-1", "mv /run/container /run/systemd/container", check=False)
+    assert done["rebooted"] == {}
+    assert "has no module br_netfilter" in str(done)
