@@ -45,11 +45,11 @@ time.sleep(1e6)
 
 
 @contextmanager
-def logging_with(lab: PlatformLab, **settings: Any) -> Iterator[PlatformLab]:
+def logging_with(lab: PlatformLab, *, audit: bool = True, **settings: Any) -> Iterator[PlatformLab]:
     """Installs this `logging` section and the audit log. The next `up` after the end removes them."""
     before = lab.config.read_text()
     changed = re.sub(r"(?m)^logging:.*\n(  .*\n)*", f"logging: {json.dumps(settings)}\n", before)
-    lab.config.write_text(changed.replace("  audit: false", "  audit: true"))
+    lab.config.write_text(changed.replace("  audit: false", f"  audit: {json.dumps(audit)}"))
     try:
         lab("mirror", "build", timeout=3000)
         lab.up()

@@ -32,26 +32,30 @@ def asked(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     child.wait()
 
 
-def test_only_what_is_outside_goes_through_the_proxy(platform: PlatformLab, asked: Path) -> None:
-    before = platform.config.read_text()
-    platform.config.write_text(before.replace("\nhost:\n", f"\nhost:\n  http_proxy: http://{ADDRESS}:{PORT}\n"))
+def test_only_what_is_outside_goes_through_the_proxy(minimal: PlatformLab, asked: Path) -> None:
+    before = minimal.config.read_text()
+    minimal.config.write_text(before.replace("\nhost:\n", f"\nhost:\n  http_proxy: http://{ADDRESS}:{PORT}\n"))
     try:
-        platform.up()
-        assert platform.json("plan")["empty"]
-        assert platform.json("smoke")["ok"]
-        platform.on("worker-1", "crictl pull docker.io/library/busybox:1.36.1")
-        for name in HOSTS:
-            platform.on(name, "apt-get -q update")
+        # As sites do it; commands of mlops-infra must not follow it.
+        for name in HOSTS[:5]:
+            minimal.on(name, f"echo https_proxy=http://{ADDRESS}:{PORT} >/etc/environment")
+        assert minimal.up()["smoke"]["ok"]
+        assert minimal.json("plan")["empty"]
+        minimal.on("worker-1", "crictl pull docker.io/library/busybox:1.36.1")
+        for name in HOSTS[:5]:
+            minimal.on(name, "apt-get -q update")
         assert "Request" not in asked.read_text()
 
-        platform.on("worker-1", "crictl pull registry.example.org/team/app:1", check=False)
-        platform.on("worker-1", "echo 'deb [trusted=yes] http://deb.example.org/ a b' >/tmp/list")
-        platform.on("worker-1", "apt-get -q update -o Dir::Etc::sourcelist=/tmp/list", check=False)
+        minimal.on("worker-1", "crictl pull registry.example.org/team/app:1", check=False)
+        minimal.on("worker-1", "echo 'deb [trusted=yes] http://deb.example.org/ a b' >/tmp/list")
+        minimal.on("worker-1", "apt-get -q update -o Dir::Etc::sourcelist=/tmp/list", check=False)
         time.sleep(1)
         said = asked.read_text()
         assert "CONNECT registry.example.org:443" in said
         assert "GET http://deb.example.org/" in said
     finally:
-        platform.config.write_text(before)
-        platform.up()
-    assert not platform.on("worker-1", "systemctl show containerd -p Environment --value | grep -i proxy || :")
+        for name in HOSTS[:5]:
+            minimal.on(name, ": >/etc/environment")
+        minimal.config.write_text(before)
+        minimal.up()
+    assert not minimal.on("worker-1", "systemctl show containerd -p Environment --value | grep -i proxy || :")
