@@ -166,7 +166,7 @@ def main() -> int:
     publish(
         "logs",
         "Central logs",
-        [*lines, "", "Seven hosts without monitoring. Questions: the median of five, with the start of curl."],
+        [*lines, "", "Seven hosts, no monitoring. Memory: without mapped files. Questions: median of five."],
     )
     return int(memory > MOST_MIB or longer > MOST_SECONDS)
 
