@@ -92,7 +92,11 @@ def test_the_audit_log_is_read_without_its_older_parts(make: Callable[..., Clust
     pattern = flags["-fileCollector.glob"][-1]
     assert fnmatch("/var/log/kubernetes/audit/audit.log", pattern)
     assert not fnmatch("/var/log/kubernetes/audit/audit-2026-12-24T10-00-00.000.log", pattern)
-    assert json.loads(flags["-fileCollector.extraFields"][-1]) == {"host": "$(NODE)", "SYSLOG_IDENTIFIER": "audit"}
+    assert json.loads(flags["-fileCollector.extraFields"][-1]) == {
+        "host": "$(NODE)",
+        "kubernetes.collector_ip": "$(POD_IP)",
+        "SYSLOG_IDENTIFIER": "audit",
+    }
 
 
 def test_every_host_sends_its_journal_to_a_node_that_may_be_another(
