@@ -166,7 +166,7 @@ def main() -> int:
     publish(
         "logs",
         "Central logs",
-        [*lines, "", "Seven hosts, no monitoring. Memory: without mapped files. Questions: median of five."],
+        [*lines, "", "Seven hosts, no monitoring. Memory: no mapped files. Times: median of five, with starting curl."],
     )
     return int(memory > MOST_MIB or longer > MOST_SECONDS)
 
