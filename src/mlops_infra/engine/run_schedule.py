@@ -11,7 +11,7 @@ from mlops_infra.core import API, Event, EventKind, Step, StepId, StepResult
 from mlops_infra.engine.apply import Group, GroupRun, RunContext
 from mlops_infra.engine.connect import MAX_THREADS
 from mlops_infra.engine.exchange import Exchanges
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG, step_probes
 from mlops_infra.engine.planner import is_settled
 from mlops_infra.engine.protocol.redact import redact
 from mlops_infra.engine.run_operation import OperationsRun
@@ -34,7 +34,8 @@ def run_schedule(
                 schedule.stop(why)
             for group in schedule.ready():
                 unfinished = schedule.pending_on(group[0].host)
-                running[pool.submit(_run_group, group, unfinished, program, exchanges)] = group
+                is_stale = group[0].host == API and schedule.follows_operation(group[0])
+                running[pool.submit(_run_group, group, unfinished, program, exchanges, is_stale=is_stale)] = group
             _report(schedule, reported, exchanges)
             if not running:
                 if not schedule.done:
@@ -49,11 +50,15 @@ def run_schedule(
 
 
 def _run_group(
-    steps: tuple[Step, ...], unfinished: tuple[Step, ...], program: RunContext, exchanges: Exchanges
+    steps: tuple[Step, ...], unfinished: tuple[Step, ...], program: RunContext, exchanges: Exchanges, *, is_stale: bool
 ) -> list[StepResult]:
-    """Run one group in its own thread. Each of its steps gets a result, also after an exception."""
-    world = exchanges.world
-    if all(is_settled(s, world.of(s.host)) for s in steps):
+    """Run one group in its own thread. Each of its steps gets a result, also after an exception.
+
+    `is_stale`: the answers of the API may be older than an operation, e.g. lack a node that has just joined. They do
+    not prove that nothing is to do.
+    """
+    is_done = all(is_settled(s, exchanges.world.of(s.host)) for s in steps)
+    if is_done and not is_stale:
         group = Group(steps, steps[0].host)
         group.end_rest()
         return group.ordered_results()
@@ -67,10 +72,14 @@ def _run_group(
         exchanges.emit(Event(time.time(), EventKind.STEP_STARTED, host, step.id))
     run = GroupRun(program, exchanges, group)
     try:
+        if is_done:
+            exchanges.observe(host, step_probes(steps[0]), api=True)
         run.apply_resources()
         for step in steps:
             if step.operations and not group.failed:
                 OperationsRun(run, step).run_all()
+    except InfraError as error:
+        group.fail(_current(group), error)
     except Exception as error:  # a bug that shows on one host must not stop the others
         exchanges.journal.output(host, redact("".join(traceback.format_exception(error))))
         group.fail(_current(group), _internal_error(error, exchanges))

@@ -25,10 +25,12 @@ export KUBECONFIG=/etc/kubernetes/admin.conf
 maintenance='{.metadata.annotations.mlops-infra/maintenance}'
 ready='{range .items[*]}{.metadata.name}={.status.conditions[?(@.type=="Ready")].status}='"$maintenance"'{"\\n"}{end}'
 i=0
-while waiting=$(kubectl get nodes -o jsonpath="$ready" | sed -n 's/=False=$//p' | tr '\\n' ' '); [ -n "$waiting" ]; do
+waiting=''
+until nodes=$(kubectl get nodes -o jsonpath="$ready") &&
+    waiting=$(printf '%%s\\n' "$nodes" | sed -n 's/=False=$//p' | tr '\\n' ' ') && [ -z "$waiting" ]; do
     i=$((i + 1))
     if [ "$i" -ge %(seconds)d ]; then
-        echo "not ready: $waiting"
+        echo "not ready: ${waiting:-the API}"
         for node in $waiting; do
             message='{.status.conditions[?(@.type=="Ready")].message}{"\\n"}'
             kubectl get node "$node" -o jsonpath="$node: $message"

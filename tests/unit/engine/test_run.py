@@ -765,6 +765,23 @@ def test_answers_of_the_api_from_before_an_operation_are_not_used_after_it(world
     assert w.platform.channels == {"m1": 2 if by_files else 3, "w1": 3}
 
 
+def test_a_step_of_the_api_sees_what_the_operation_before_it_has_changed(world: Any) -> None:
+    w = world("m1", "w1", masters=("m1",))
+    w.serve("m1")
+    ready = Applied("all-ready")
+    w.platform.api[ready.probe] = {"kind": "ConfigMap"}
+
+    def join(host: FakeHost) -> None:
+        host.files["/done/join"] = b""
+        del w.platform.api[ready.probe]
+
+    w.platform.scripts["do join"] = join
+    w.platform.scripts["apply all-ready"] = lambda _: w.platform.api.update({ready.probe: {"kind": "ConfigMap"}})
+    steps = (Step("join", "w1", (), (once("join"),)), Step("ready", API, (ready,), after=needs(("join", "w1"))))
+    with w.engine([Phase(step.phase, step.phase, (step,)) for step in steps]) as engine:
+        assert outcomes(engine.apply())["ready", API] is Outcome.CHANGED
+
+
 def test_two_hosts_are_changed_at_the_same_time(world: Any) -> None:
     w = world("a", "b")
     meeting = threading.Barrier(2, timeout=5)
