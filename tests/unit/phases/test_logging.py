@@ -11,15 +11,16 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.core import API, Phase, Secret
+from mlops_infra.core import API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.checks_addons import check_addons
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.host.phase import hosts_phase
 from mlops_infra.phases.logging.journals import LOGIN, UNIT, addresses_of, journals_phase
-from mlops_infra.phases.logging.store import logging_objects, logging_phase
+from mlops_infra.phases.logging.store import log_loss_findings, logging_objects, logging_phase
 from mlops_infra.phases.monitoring.phase import monitoring_objects
 from mlops_infra.resources import ApiObjects, File, Sysctls
+from mlops_infra.resources.api_inventory import Inventory
 
 ON = {"store": "victorialogs"}
 
@@ -55,6 +56,27 @@ def test_a_file_without_the_section_installs_nothing(cluster: Cluster, given: Ph
     (declared,) = step.resources
     assert isinstance(declared, ApiObjects) and declared.manifests == ()
     assert journals_phase(cluster, given).steps == ()
+
+
+@pytest.mark.parametrize(
+    ("store", "has_workers", "causes"),
+    [
+        ("victorialogs", True, []),
+        ("opensearch", True, ["`logging.store` is opensearch"]),
+        ("victorialogs", False, ["no node in cluster.yaml takes ordinary pods"]),
+    ],
+)
+def test_a_plan_that_deletes_the_store_is_refused(
+    make: Callable[..., Cluster], given: PhaseContext, store: str, has_workers: bool, causes: list[str]
+) -> None:
+    cluster = make(logging={"store": store})
+    cluster = cluster if has_workers else cluster.with_hosts(workers=())
+    api = Facts({Inventory("logging", ()).probe: {"data": {"objects": "apps/v1 Deployment logging/victoria-logs"}}})
+    (step,) = logging_phase(cluster, given).steps
+    change = step.resources[0].diff(api)
+    assert change is not None
+    plan = Plan(cluster.name, (PlannedStep(step.id, (change,)),))
+    assert [finding.cause for finding in log_loss_findings(cluster, plan, api)] == causes
 
 
 def test_the_store_leaves_room_on_the_disk_and_in_memory(make: Callable[..., Cluster], given: PhaseContext) -> None:

@@ -79,11 +79,13 @@ def log_loss_findings(cluster: Cluster, plan: Plan, api: Facts) -> Iterator[Pref
         return
     installed = {one.name for one in Inventory(NAME, ()).dropped(api) if one.kind == "Deployment"}
     for store, name in NAMES.items():
-        if name in installed and store != cluster.logging.store:
-            yield PreflightFinding(
-                "", "refuse", f"all lines in {name} would be deleted", f"`logging.store` is {cluster.logging.store}",
-                f"set `logging.store: {store}`, or accept the loss: mlops-infra up --allow-log-loss",
-            )  # fmt: skip
+        if name not in installed or (store == cluster.logging.store and has_store(cluster)):
+            continue
+        cause, remedy = f"`logging.store` is {cluster.logging.store}", f"set `logging.store: {store}`"
+        if store == cluster.logging.store:
+            cause, remedy = "no node in cluster.yaml takes ordinary pods", "keep a worker"
+        remedy += ", or accept the loss: mlops-infra up --allow-log-loss"
+        yield PreflightFinding("", "refuse", f"all lines in {name} would be deleted", cause, remedy)
 
 
 def logging_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, Any], ...]:
