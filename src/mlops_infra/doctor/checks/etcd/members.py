@@ -212,7 +212,7 @@ def _rejoin(host: str, url: str, other: str) -> str:
         "set -e; m=/etc/kubernetes/manifests; "
         f'e="kubectl --kubeconfig /etc/kubernetes/admin.conf {in_pod_of(other)}"; '
         "[ ! -e $m/etcd.yaml ] || mv $m/etcd.yaml /root/; "
-        f"while {list_containers('etcd')} | grep -q .; do sleep 1; done; "
+        f'while :; do c=$({list_containers("etcd")}); [ -n "$c" ] || break; sleep 1; done; '
         "[ ! -e /var/lib/etcd/member ] || mv /var/lib/etcd/member /var/lib/etcd/removed-$(date +%s); "
         f'all=$($e member add {host} --learner --peer-urls={url} | grep ^ETCD_INITIAL_CLUSTER= | cut -d\\" -f2); '
         '[ -n "$all" ]; sed -e /--initial-cluster/d -e "s#- --data-dir=.*#&\\n    - --initial-cluster=$all\\n    '
