@@ -39,6 +39,7 @@ verb=''
 names=''
 for a; do case $a in -*) ;; *) if [ -z "$verb" ]; then verb=$a; else names="$names $a"; fi ;; esac; done
 echo "$verb$names" >>/tmp/systemctl.log
+case $verb:$* in *--no-reload*) ;; enable:*|unmask:*) echo daemon-reload >>/tmp/systemctl.log ;; esac
 u=/tmp/units
 set_() { mkdir -p "$u/$1"; echo "$3" >"$u/$1/$2"; }
 get() { if [ -e "$u/$1/$2" ]; then cat "$u/$1/$2"; else echo "$3"; fi; }
@@ -50,6 +51,7 @@ case $verb in
   unmask) for n in $names; do set_ $n UnitFileState disabled; set_ $n LoadState loaded; done ;;
   start|restart) for n in $names; do set_ $n ActiveState active; set_ $n SubState running; done ;;
   stop) for n in $names; do set_ $n ActiveState inactive; set_ $n SubState dead; done ;;
+  is-enabled) get $names UnitFileState not-found ;;
   is-failed) exit 1 ;;
   show) for n in $names; do
       case $n in *.*) ;; *) continue ;; esac
@@ -230,6 +232,7 @@ def test_a_unit_is_enabled_and_running_whatever_it_was(sandbox: Sandbox, before:
     sandbox.run(f"{SYSTEMCTL}unit() {{ mkdir -p /tmp/units/x.service; echo $2 >/tmp/units/x.service/$1; }}; {before}")
     proves(sandbox, UnitState("x.service", enabled=True, active=True))
     assert sandbox.run("cd /tmp/units/x.service; cat UnitFileState ActiveState") == "enabled\nactive\n"
+    assert sandbox.run("cat /tmp/systemctl.log").count("daemon-reload") <= 1
 
 
 def test_a_unit_is_stopped_disabled_or_masked(sandbox: Sandbox) -> None:

@@ -102,14 +102,15 @@ class UnitState:
 
     def _verbs(self, fact: UnitFact) -> list[str]:
         name, verbs = quote(self.name), []
-        if fact.needs_reload:
-            verbs.append("systemctl daemon-reload")
+        # Each of these would make systemd read all its units again.
         if fact.enabled in {"", "masked", "masked-runtime"} and (self.enabled or self.active):
-            verbs.append(f"systemctl -q unmask {name}")
+            verbs.append(f"systemctl -q --no-reload unmask {name}")
         if self.enabled is not None and fact.enabled not in (_ENABLED if self.enabled else _NOT_ENABLED):
-            verbs.append(f"systemctl -q {'enable' if self.enabled else 'disable'} {name}")
-        elif self.enabled and not fact.enabled:
-            verbs.append(f"systemctl -q enable {name}")
+            verb = "enable" if self.enabled else "disable"
+            # A package of this batch may have enabled it. With an init script beside it, `enable` reloads twice.
+            verbs.append(f'[ "$(systemctl is-enabled {name})" = {verb}d ] || systemctl -q --no-reload {verb} {name}')
+        if verbs or fact.needs_reload:
+            verbs.append("systemctl daemon-reload")
         if self.active is not None and _is_active(fact) is not self.active:
             verbs.append(_with_log(self.name, "start").rstrip() if self.active else f"systemctl stop {name}")
         return verbs
