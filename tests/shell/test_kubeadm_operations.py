@@ -52,6 +52,7 @@ case "$*" in
 *label* | *taint*) echo "kubectl $*" >>"$ROOT/calls" ;;
 esac
 """,
+    "curl": '#!/bin/sh\n[ -e "$ROOT/api" ]\n',
     "ctr": """#!/bin/sh
 case "$*" in
 *'tasks ls') echo 'e1 4711 RUNNING' ;;

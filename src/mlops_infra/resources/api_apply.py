@@ -21,7 +21,8 @@ OWN_SERVER = (
 KUBECTL = "kubectl --kubeconfig={} ${{server:+--server=https://$server}}"
 """Used after OWN_SERVER; `{}` is the quoted path of the kubeconfig."""
 
-APPLY = f"apply --server-side --field-manager={FIELD_MANAGER} --force-conflicts"
+APPLY = f"apply --server-side --field-manager={FIELD_MANAGER} --force-conflicts --validate=false"
+"""A server-side apply refuses unknown fields anyway. Validation reads OpenAPI documents: half of kubectl's work."""
 _PATIENCE = 60
 LONGEST = _PATIENCE * 6
 """Seconds that waiting for the API server can take: each query may take five."""
@@ -39,7 +40,10 @@ done
 _TWICE = """\
 manifests=$(cat)
 apply() {{ printf '%s\\n' "$manifests" | {apply} -f -; }}
-apply || {{ sleep 10; apply; }}
+apply || {{
+sleep 10
+{serves}apply
+}}
 """
 
 
@@ -58,7 +62,7 @@ def apply_actions(
     first = tuple(m for m in manifests if m["kind"] in {"Namespace", "CustomResourceDefinition"})
     rest = tuple(sorted((m for m in manifests if m not in first), key=lambda m: not _has_node_port(m)))
     kubectl = KUBECTL.format(quote(kubeconfig))
-    apply = OWN_SERVER + serves(kubectl) + _TWICE.format(apply=f"{kubectl} {APPLY}")
+    apply = OWN_SERVER + _TWICE.format(apply=f"{kubectl} {APPLY}", serves=serves(kubectl))
     actions, longest = [], deadline + LONGEST
     if first:
         crds = " ".join(quote(f"crd/{m['metadata']['name']}") for m in first if m["kind"] != "Namespace")
