@@ -90,7 +90,8 @@ def _mount_disk(image: Path, disk: Path) -> None:
             ]
         )
         fresh.rename(image)
-    run(["mount", "-o", "loop,discard,noatime,noinit_itable", image, disk])
+    # nobarrier: otherwise each fsync of dpkg or etcd writes all changes of the image to the disk of this machine.
+    run(["mount", "-o", "loop,discard,noatime,noinit_itable,nobarrier", image, disk])
 
 
 def unmount(name: str) -> tuple[Path, ...]:

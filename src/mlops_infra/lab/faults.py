@@ -22,7 +22,7 @@ class Fault(StrEnum):
     """The faults that a host can have."""
 
     POWER = "power"
-    """All processes are killed at once; the disk is kept."""
+    """All processes are killed at once; the disk is kept. Its addresses refuse connections: add CABLE for silence."""
     CABLE = "cable"
     """The host keeps running, but its network interface has no carrier."""
     DISK_FULL = "disk-full"
