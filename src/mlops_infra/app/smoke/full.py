@@ -46,10 +46,9 @@ EXAMPLE = "ml-service"
 START = 180
 """Seconds for the image to be pulled and the pods to start."""
 VOLUME = 90
-SCRAPED = 100
-"""Seconds until Prometheus has found and scraped new pods: two scrape intervals and a reserve."""
-JOINED = 45
-"""Seconds until a node that has just joined has metrics: one scrape interval and a reserve."""
+SCRAPED = 130
+"""Seconds until a new platform has all metrics and its Watchdog alert. If Prometheus starts before Alertmanager, the
+first alert is lost, and it is sent again at the first evaluation after a minute."""
 REPLICAS = 2
 
 
@@ -290,10 +289,8 @@ def _platform(run: SmokeRun, master: str, server: str, *, is_served: bool) -> di
             metrics = parse_output(run.run_script(master, script, 90.0))
         except InfraError as error:
             return {"lost": [error.brief]}
-        passed = time.monotonic() - began
-        late = [check for check in (check_top(metrics), check_targets(metrics)) if check.result is Result.FAILED]
-        waits = is_served and check_scraped(metrics, is_served=True).result is Result.FAILED
-        if not (waits and passed < SCRAPED) and not (late and passed < JOINED):
+        checks = (check_top, check_targets, check_alerts, partial(check_scraped, is_served=is_served))
+        if all(check(metrics).result is not Result.FAILED for check in checks) or time.monotonic() - began > SCRAPED:
             return metrics
         time.sleep(3)
 
