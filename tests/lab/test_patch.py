@@ -17,6 +17,7 @@ def test_hosts_that_ask_for_it_are_rebooted_out_of_service(platform: PlatformLab
     versions = {name: platform.on(name, "dpkg-query -W kubelet containerd.io") for name in platform.nodes()}
     for name in ASKING:
         platform.on(name, "echo libc6 >/run/reboot-required.pkgs; touch /run/reboot-required")
+    assert "reboot required: lb-1 master-2 worker-1" in platform.run("--lab", "status").stdout
     done = platform.json("hosts", "patch", "--yes", timeout=1500)
     assert tuple(done["rebooted"]) == ASKING
     after = {name: platform.on(name, "cat /proc/sys/kernel/random/boot_id") for name in boots}
@@ -35,6 +36,7 @@ def test_a_kernel_without_a_needed_module_is_not_booted(platform: PlatformLab) -
         with updates_for(platform, {"worker-1": "lab-kernel"}) as updates:
             updates.publish()
             done = platform.json("hosts", "patch", "worker-1", "--yes", rc=3)
+            assert "do not reboot (Linux 99.2" in platform.run("--lab", "status").stdout
     finally:
         platform.on("worker-1", "mv /run/container /run/systemd/container", check=False)
     assert done["rebooted"] == {}

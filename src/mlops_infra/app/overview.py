@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from typing import Any
 
@@ -20,8 +20,19 @@ from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.doctor.view import View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.operations.patch import boot_state
+from mlops_infra.phases.patch import kernel_probe, updates_of
 
-__all__ = ["Addon", "Overview", "addons_of", "first_to_expire", "overview_of", "overview_shape"]
+__all__ = [
+    "Addon",
+    "HostUpdates",
+    "Overview",
+    "addons_of",
+    "first_to_expire",
+    "overview_of",
+    "overview_shape",
+    "pending_updates",
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +47,20 @@ class Addon:
 
 
 @dataclass(frozen=True, slots=True)
+class HostUpdates:
+    """What `hosts patch` would do, by the package lists that the host has. The numbers are None if apt could not tell.
+
+    `reboot`: what asks for one. `risks`: why the next boot may fail.
+    """
+
+    host: str
+    packages: int | None
+    security: int | None
+    reboot: tuple[str, ...]
+    risks: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class Overview:
     at: datetime
     status: Status
@@ -45,11 +70,14 @@ class Overview:
     certificate: Certificate | None = None
     backup: datetime | None = None
     backup_path: str = ""
+    updates: tuple[HostUpdates, ...] = ()
 
 
 def overview_of(platform: Platform) -> Overview:
     """Observes the platform once. Changes nothing."""
-    examined = examine(platform, more={API: frozenset({SERVICES, POOLS})})
+    cluster = platform.cluster
+    updates = {h.name: updates_of(cluster, h).probes() | {kernel_probe(cluster, h)} for h in cluster.all_hosts}
+    examined = examine(platform, more={API: frozenset({SERVICES, POOLS}), **updates})
     seen, cluster = examined.observation, platform.cluster
     now = datetime.now(UTC)
     last = newest_backup(View(cluster, seen, now, local=workstation_state(platform)))
@@ -62,7 +90,18 @@ def overview_of(platform: Platform) -> Overview:
         first_to_expire(seen),
         last.at if last else None,
         last.path if last else "",
+        tuple(pending_updates(cluster, seen)),
     )
+
+
+def pending_updates(cluster: Cluster, seen: Observation) -> Iterator[HostUpdates]:
+    """For each host that responded."""
+    for host in cluster.all_hosts:
+        facts = seen.of(host.name)
+        if (boot := boot_state(facts, kernel_probe(cluster, host))) is not None:
+            found = updates_of(cluster, host).found(facts)
+            counts = (None, None) if found is None else (len(found), sum(one.is_security for one in found))
+            yield HostUpdates(host.name, *counts, boot.reasons, boot.risks)
 
 
 def addons_of(cluster: Cluster, api: Facts) -> tuple[Addon, ...]:
@@ -121,6 +160,7 @@ def overview_shape(overview: Overview) -> dict[str, Any]:
         if first and first.end
         else None,
         "backup": {"bundle": overview.backup_path, "at": overview.backup.isoformat()} if overview.backup else None,
+        "updates": [asdict(one) for one in overview.updates],
         "findings": found["findings"],
         "advice": found["advice"],
     }

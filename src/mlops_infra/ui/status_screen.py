@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime
 
-from mlops_infra.app.overview import Addon, Overview
+from mlops_infra.app.overview import Addon, HostUpdates, Overview
 from mlops_infra.doctor.check import Severity
 from mlops_infra.ui.console import Style, one_line
 from mlops_infra.ui.plan import count_of, hosts_text
@@ -24,6 +24,7 @@ def screen_text(overview: Overview, style: Style) -> str:
     lines += [f"add-ons    {', '.join(_addon(a, style) for a in overview.addons)}"]
     lines += _addresses(overview, style)
     lines += [f"expiry     {_certificate(overview, style)}", f"backup     {_backup(overview, style)}"]
+    lines += [f"{'' if n else 'updates':11}{line}" for n, line in enumerate(_updates(overview.updates, style))]
     lines += [status_text(parts, style, ("access",))]
     notes = [f"{style.note('note:')} {note}" for note in overview.status.notes]
     return "\n".join([*lines, "", *_findings(overview, style), *([""] if notes else []), *notes])
@@ -70,6 +71,22 @@ def _backup(overview: Overview, style: Style) -> str:
     if overview.backup is None:
         return style.warn("none yet (`mlops-infra backup etcd`)")
     return f"{_ago(overview.backup, overview.at)}: {overview.backup_path}"
+
+
+def _updates(hosts: tuple[HostUpdates, ...], style: Style) -> list[str]:
+    groups = {
+        style.warn("security updates"): [h.host for h in hosts if h.security],
+        "other updates": [h.host for h in hosts if h.packages != h.security],
+        style.warn("reboot required"): [h.host for h in hosts if h.reboot],
+        "unknown, apt reports an error": [h.host for h in hosts if h.packages is None],
+    }
+    for host in hosts:
+        for risk in host.risks:
+            groups.setdefault(style.bad(f"do not reboot ({one_line(risk)})"), []).append(host.host)
+    lines = [f"{what}: {hosts_text(names)}" for what, names in groups.items() if names]
+    if not lines:
+        return ["none in the package lists of the hosts" if hosts else "unknown"]
+    return [*lines, "`mlops-infra hosts patch` shows and installs them"]
 
 
 def _ago(at: datetime, now: datetime) -> str:

@@ -9,13 +9,14 @@ from pathlib import Path
 from sick import ABSENT, NOW, STOPPED, Platform
 
 from mlops_infra.app.metallb_state import POOLS, SERVICES, state_of
-from mlops_infra.app.overview import Overview, addons_of, first_to_expire, overview_shape
+from mlops_infra.app.overview import Overview, addons_of, first_to_expire, overview_shape, pending_updates
 from mlops_infra.app.status import status_of
-from mlops_infra.core import Facts
+from mlops_infra.core import CommandFact, Facts
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
 from mlops_infra.model.site import Site
+from mlops_infra.phases.patch import kernel_probe, updates_of
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.doctor_watch import DiagnosisWatch
 from mlops_infra.ui.status_screen import screen_text
@@ -39,6 +40,7 @@ def overview(sick: Platform, tmp_path: Path, *, backup: bool = True) -> Overview
         first_to_expire(view.observation),
         NOW - timedelta(hours=5) if backup else None,
         "bundle.tar.age" if backup else "",
+        tuple(pending_updates(sick.cluster, view.observation)),
     )
 
 
@@ -58,6 +60,24 @@ def test_the_overview_fits_on_one_screen(sick: Platform, tmp_path: Path) -> None
     ):
         assert text in shown, text
     assert len(shown.splitlines()) <= 40
+
+
+def test_security_updates_reboots_and_their_risks_are_shown(sick: Platform, tmp_path: Path) -> None:
+    for name, apt, boot in (
+        ("w1", CommandFact(0, "Inst openssl [3.0.11-1] (3.0.15-1 Debian-Security:12/stable-security [amd64])"), ""),
+        ("w2", CommandFact(0, "Inst tzdata [2025a] (2025b Debian:12/stable [all])"), "reboot Linux\nrisk no room"),
+        ("lb1", CommandFact(100, ""), ""),
+    ):
+        host = sick.cluster.host_named(name)
+        (updates,) = updates_of(sick.cluster, host).probes()
+        sick.facts[name] |= {updates: apt, kernel_probe(sick.cluster, host): CommandFact(0, boot)}
+    assert (
+        "updates    security updates: w1\n"
+        "           other updates: w2\n"
+        "           reboot required: w2\n"
+        "           unknown, apt reports an error: lb1\n"
+        "           do not reboot (no room): w2\n"
+    ) in screen_text(overview(sick, tmp_path), Style())
 
 
 def test_findings_are_named_most_important_first(sick: Platform, tmp_path: Path) -> None:
