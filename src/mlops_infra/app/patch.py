@@ -18,7 +18,7 @@ from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.hosts import Host
-from mlops_infra.operations.patch import BootState, boot_state
+from mlops_infra.operations.patch import BootState, boot_state, leader_probe
 from mlops_infra.operations.service import REBOOT, UPGRADE, ServingNode
 from mlops_infra.phases.maintenance import maintained
 from mlops_infra.phases.patch import kernel_probe, updates_of
@@ -82,7 +82,10 @@ class Patch:
         seen = look_at_nodes(platform, "which nodes are in service")
         away = maintained(cluster, seen.facts, seen.api)
         hosts = _chosen(cluster, self.names, away)
-        probes = {h.name: frozenset({updates_of(cluster, h).latest(), kernel_probe(cluster, h)}) for h in hosts}
+        probes = {
+            h.name: frozenset({updates_of(cluster, h).latest(), kernel_probe(cluster, h), leader_probe()})
+            for h in hosts
+        }
         nodes = [ServingNode(host.name, "") for host in hosts]
         in_use = frozenset(probe for node in nodes for probe in node.balancer_probes)
         asked = merged(probes, {lb.name: in_use for lb in cluster.hosts.lb})
@@ -94,6 +97,7 @@ class Patch:
             if REBOOT in _marks(seen, node.name) or any(node.has_left(states.of(lb.name)) for lb in cluster.hosts.lb)
         )
         _check_answers(cluster, hosts, states)
+        hosts = _leader_last(cluster, hosts, states)
         boots = {h.name: _state(cluster, h, states.of(h.name)) for h in hosts}
         left_out = () if self.names else tuple(f"{name} is in maintenance and gets no updates" for name in away)
         proposal = platform.plan_only(update_phases(cluster, hosts), ())
@@ -157,18 +161,17 @@ class _HostPatch:
         if state.reasons and (state.risks or not self.reboots):
             done = replace(done, kept={**done.kept, host.name: state.risks or state.reasons})
         elif state.reasons:
-            seconds, done = self._reboot(done, state)
-            if seconds is None:
+            state, done = self._reboot(done, state)
+            if state is None:
                 return done
-            done = replace(done, rebooted={**done.rebooted, host.name: seconds})
             returns = host in cluster.nodes and not self._is_alone
         if not returns:
             return done
         by = other_master(cluster, host, look_at_nodes(self.platform, f"whether {host.name} is back"))
-        return self._apply(done, comeback_phases(cluster, host, by, (self._boot_state() or state).boot))
+        return self._apply(done, comeback_phases(cluster, host, by, state.boot))
 
-    def _reboot(self, done: Patched, state: BootState) -> tuple[float | None, Patched]:
-        """Seconds until it was back; None if it was not rebooted, because a step before failed."""
+    def _reboot(self, done: Patched, state: BootState) -> tuple[BootState | None, Patched]:
+        """The state of its new boot; None if it was not rebooted, because a step before failed."""
         cluster, host = self.platform.cluster, self.host
         by = None
         if host in cluster.hosts.lb:
@@ -185,7 +188,7 @@ class _HostPatch:
         done = self._apply(done, reboot_phases(cluster, host, by, state.boot))
         if done.runs[-1].exit_code is not ExitCode.DONE:
             return None, done
-        while not self._is_back(state.boot):
+        while (new := self._boot_state()) is None or new.boot in ("", state.boot) or not self._serves():
             if time.monotonic() - started > BOOTING:
                 raise InfraError(
                     f"it is not back {BOOTING // 60} minutes after its reboot",
@@ -193,8 +196,8 @@ class _HostPatch:
                     cause="It does not boot, or its network has changed: its console tells.",
                     remedy="Start it, then run the same command again: it gives the node back.",
                 )
-            time.sleep(2)
-        return time.monotonic() - started, done
+            time.sleep(1)
+        return new, replace(done, rebooted={**done.rebooted, host.name: time.monotonic() - started})
 
     @property
     def _is_alone(self) -> bool:
@@ -212,11 +215,8 @@ class _HostPatch:
         with self.platform.engine_over([self.host.name]) as engine:
             return boot_state(engine.observe({self.host.name: frozenset({probe})}).of(self.host.name), probe)
 
-    def _is_back(self, boot: str) -> bool:
-        """With another boot than this one, and what only this machine serves."""
-        state = self._boot_state()
-        if state is None or state.boot in ("", boot):
-            return False
+    def _serves(self) -> bool:
+        """Whether what only this machine serves is back."""
         if self._is_alone:
             with self.platform.engine_over([self.host.name]) as engine:
                 return engine.observe({API: frozenset({NODES})}).api.value(NODES) is not None
@@ -248,6 +248,16 @@ def _chosen(cluster: Cluster, names: Iterable[str], away: Mapping[str, str]) -> 
             raise UsageError(f"{name} is in maintenance", remedy=f"mlops-infra hosts maintenance off {name}")
     wanted = set(names) or {host.name for host in cluster.all_hosts} - away.keys()
     return tuple(host for host in cluster.all_hosts if host.name in wanted)
+
+
+def _leader_last(cluster: Cluster, hosts: Iterable[Host], seen: Observation) -> tuple[Host, ...]:
+    """Of the masters. The leadership of etcd then moves only once: each move can fail a request (decision 0019)."""
+
+    def place(host: Host) -> tuple[bool, bool]:
+        leads = seen.of(host.name).value(leader_probe())
+        return host in cluster.hosts.workers, leads is not None and leads.rc == 0
+
+    return tuple(sorted(hosts, key=place))
 
 
 def _check_answers(cluster: Cluster, hosts: Iterable[Host], seen: Observation) -> None:

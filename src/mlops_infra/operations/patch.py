@@ -13,7 +13,7 @@ from mlops_infra.operations.scripted import done, operation, pending, unknown
 from mlops_infra.render import render
 from mlops_infra.resources.packages import APT_PRELUDE
 
-__all__ = ["BootState", "Update", "Updates", "boot_probe", "boot_state", "reboot"]
+__all__ = ["BootState", "Update", "Updates", "boot_probe", "boot_state", "leader_probe", "reboot"]
 
 _REBOOTING = "/run/mlops-infra/rebooting"
 _BOOT = Command("boot-id", f"cat /proc/sys/kernel/random/boot_id; [ ! -e {_REBOOTING} ] || echo rebooting")
@@ -134,6 +134,11 @@ def boot_state(facts: Facts, probe: Command) -> BootState | None:
     return BootState(
         "".join(of("boot")), tuple(r or "an update" for r in of("reboot")), of("risk"), "".join(of("start"))
     )
+
+
+def leader_probe() -> Command:
+    """Status 0 on the master whose member is etcd's leader."""
+    return Command("etcd-leader", render("operations/leads.sh.j2"), timeout=15)
 
 
 def reboot(name: str, boot: str, *, successors: tuple[str, ...] = (), vip: str = "") -> Operation:

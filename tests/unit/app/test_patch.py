@@ -18,6 +18,7 @@ from mlops_infra.core import CommandFact, Facts, Outcome, Plan, PlannedStep, Ste
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.operations.patch import leader_probe
 from mlops_infra.operations.removal import MEMBERS
 from mlops_infra.operations.service import MAINTENANCE, REBOOT, UPGRADE, ServingNode
 from mlops_infra.phases.patch import kernel_probe, updates_of
@@ -43,7 +44,7 @@ class Site:
         self.members = dict.fromkeys(MASTERS, True)
         self.marks: dict[str, dict[str, str]] = {name: {} for name in (*MASTERS, "w1", "w2")}
         self.kernels: dict[str, str] = {}
-        self.broken = ""
+        self.broken = self.leader = ""
         self.balancer: dict[Any, Any] = {}
         self.boots = dict.fromkeys(("lb-1", *self.marks), 1)
         self.ran: list[str] = []
@@ -67,6 +68,7 @@ class Site:
                 kernel_probe(self.platform.cluster, host): CommandFact(0, boot),
                 updates_of(self.platform.cluster, host).latest(): CommandFact(0, ""),
                 HAPROXY: UnitFact("loaded", "active", "running", "enabled", needs_reload=False),
+                leader_probe(): CommandFact(int(host.name != self.leader), ""),
                 MEMBERS: CommandFact(0 if self.members.get(host.name) else 3, lines),
             }
         facts["lb-1"] |= self.balancer
@@ -158,3 +160,9 @@ def test_nodes_in_maintenance_or_in_an_upgrade_are_not_touched(site: Site) -> No
     site.marks["w2"] = {UPGRADE: "1.32.13"}
     with pytest.raises(InfraError, match="upgrade has begun"):
         site.plan()
+
+
+def test_the_leader_of_etcd_is_the_last_master(site: Site) -> None:
+    site.leader = "m1"
+    site.patched()
+    assert site.ran == [f"{name}-updates" for name in ("lb-1", "m2", "m3", "m1", "w1", "w2")]
