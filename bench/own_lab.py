@@ -92,11 +92,12 @@ class Lab:
             return dict(zip(names, pool.map(lambda h: self.root(h, script, check=check), names), strict=True))
 
     def wait_ready(self) -> None:
-        """Waits until all six nodes are Ready, like by_hand.sh."""
+        """Waits until all nodes are Ready, like by_hand.sh."""
+        count = len({*NODES} & {*self.names})
         self.root(
             "master-1",
             "export KUBECONFIG=/etc/kubernetes/admin.conf\n"
-            f"until [ $(kubectl get nodes -o name | wc -l) -ge {len(NODES)} ]; do sleep 0.2; done\n"
+            f"until [ $(kubectl get nodes -o name | wc -l) -ge {count} ]; do sleep 0.2; done\n"
             "kubectl wait --for=condition=Ready node --all --timeout=300s >/dev/null\n",
         )
 
@@ -147,12 +148,17 @@ def _write_changed(path: Path, change: Callable[[Any], None]) -> None:
 
 
 @contextmanager
-def bench_lab(*, small: bool = False) -> Iterator[Lab]:
-    """Starts the lab for benchmarks. Needs root, and installs missing packages. A `small` lab has three hosts."""
+def bench_lab(*, small: bool = False, change: Callable[[Any], None] | None = None) -> Iterator[Lab]:
+    """Starts the lab for benchmarks. Needs root, and installs missing packages. A `small` lab has three hosts.
+
+    `change` makes another site of the example cluster.yaml.
+    """
     shared = os.environ.get("MLOPS_INFRA_BENCH_SITE")
     lab = Lab(Path(shared or tempfile.mkdtemp(prefix="mlops-infra-bench-")).resolve())
     lab.directory.mkdir(parents=True, exist_ok=True)
-    if not lab.config.exists():
+    if change:
+        lab.rewrite(change)
+    elif not lab.config.exists():
         _write_config(lab.config, small=small)
     try:
         lab.product("lab", "up", "--install", "--yes")

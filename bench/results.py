@@ -30,6 +30,7 @@ _ORDER = (
     "help",
     "failover",
     "upgrade",
+    "machines",
     "logs",
 )
 

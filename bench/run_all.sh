@@ -27,6 +27,9 @@ for bench in "help.py" "fleet.py" "fresh.py bare" "noop.py" "failover.py" "fresh
   # shellcheck disable=SC2086
   timeout 1500 "$PYTHON" bench/$bench || failed+=("$bench")
 done
+# Other hosts, so another lab.
+(cd "$MLOPS_INFRA_BENCH_SITE" && "$program" lab down)
+timeout 3000 "$PYTHON" bench/machines.py || failed+=("machines.py")
 "$PYTHON" bench/results.py || failed+=("results.py")
 echo "== $(date +%H:%M:%S)"
 if [ ${#failed[@]} -gt 0 ]; then

@@ -10,25 +10,20 @@ second reach the API and a website behind an Ingress through HAProxy. Exit 1: on
 
 from __future__ import annotations
 
-import json
-import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import Any
 
-from own_lab import LB, MASTERS, NODES, Lab, bench_lab, without_addons
+from load import KUBECTL, Load, deploy_website, only_ingress
+from own_lab import LB, MASTERS, NODES, Lab, bench_lab
 from results import publish
 
-from mlops_infra.lab.poll import READABLE
-
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
-from platform_lab import UPGRADES, WEBSITE, website
+from platform_lab import UPGRADES
 
 FIRST = UPGRADES[0]
 SHARE = 0.5
 """The target: the time of `upgrade apply` as a share of the time by hand, for the first release."""
-KUBECTL = "kubectl --kubeconfig /etc/kubernetes/admin.conf"
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get install -qy --allow-change-held-packages"
 PREPARE = f"""\
 apt-get update -q
@@ -38,27 +33,12 @@ kubeadm config images list --kubernetes-version v{FIRST} | xargs -n 1 crictl pul
 """
 
 
-def only_ingress(document: Any) -> None:
-    ingress = document["ingress"]
-    without_addons(document)
-    document["ingress"] = ingress
-
-
 def prepared(lab: Lab) -> None:
     """A new platform with a website, and the packages and images of the first release on its nodes."""
     lab.ensure_platform()
-    budget = f"{KUBECTL} create poddisruptionbudget web --selector=app=web --min-available=2"
-    apply = f"{KUBECTL} apply -f - <<'END'\n{website(replicas=3, grace=10)}\nEND\n"
-    lab.root(MASTERS[0], f"{apply}{budget}\n{KUBECTL} rollout status deployment/web --timeout=300s\n")
+    deploy_website(lab)
     for node in NODES:
         lab.root(node, PREPARE)
-
-
-def step_at(lab: Lab, moment: float) -> str:
-    """What `upgrade apply` was doing at this time: the step that ended next. Empty between two runs of the engine."""
-    lines = (line for file in lab.directory.rglob("journal.jsonl") for line in file.read_text().splitlines())
-    ended = (one for one in map(json.loads, lines) if one["what"] == "step_ended" and one["at"] >= moment)
-    return next((f"{one['phase']} on {one['host']}" for one in sorted(ended, key=lambda one: one["at"])), "")
 
 
 def by_hand(lab: Lab) -> float:
@@ -85,13 +65,8 @@ def main() -> int:
         for version in UPGRADES[: UPGRADES.index(to) + 1]:
             lab.product("mirror", "build", "--kubernetes", version)
         prepared(lab)
-        urls = (f"https://api:6443{READABLE}", f"http://{WEBSITE}/")
-        poll = [sys.executable, "-m", "mlops_infra.lab.poll", "36000", "20", "10", lab.twin.host(LB).address, *urls]
-        began, child = time.time(), subprocess.Popen(lab.inside(*poll), stdout=subprocess.PIPE, text=True)
-        done = lab.product_json("--lab", "upgrade", "apply", "--to", to, "--yes")
-        child.terminate()
-        seen = json.loads(child.communicate()[0])
-        failed = [(at, why, step_at(lab, began + at)) for at, _, why in (*seen["failed"], *seen["unready"])]
+        with Load(lab, lab.twin.host(LB).address) as load:
+            done = lab.product_json("--lab", "upgrade", "apply", "--to", to, "--yes")
         lab.product("lab", "reset", "--yes")
         prepared(lab)
         hand = by_hand(lab)
@@ -103,12 +78,10 @@ def main() -> int:
         f"| by hand | {hand:.0f} | 1 |",
         "",
         *(f"- then to {version}: {seconds:.0f} s" for version, seconds in ours.items() if version != FIRST),
-        f"New connections meanwhile, to the API and an Ingress: {seen['requests']}, failed: {len(failed)}, slowest "
-        f"{seen['slowest']} s.",
-        *(f"- after {at} s, {step}: {why}" for at, why, step in failed[:15]),
+        *load.lines("the whole command"),
     ]
     publish("upgrade", f"Kubernetes 1.31 to {to} on three masters and three workers", lines)
-    return int(bool(failed) or first > SHARE * hand)
+    return int(bool(load.failed) or first > SHARE * hand)
 
 
 if __name__ == "__main__":
