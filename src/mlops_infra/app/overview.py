@@ -100,8 +100,8 @@ def pending_updates(cluster: Cluster, seen: Observation) -> Iterator[HostUpdates
         facts = seen.of(host.name)
         if (boot := boot_state(facts, kernel_probe(cluster, host))) is not None:
             found = updates_of(cluster, host).found(facts)
-            counts = (None, None) if found is None else (len(found), sum(one.is_security for one in found))
-            yield HostUpdates(host.name, *counts, boot.reasons, boot.risks)
+            security = None if found is None else sum(one.is_security for one in found)
+            yield HostUpdates(host.name, None if found is None else len(found), security, boot.reasons, boot.risks)
 
 
 def addons_of(cluster: Cluster, api: Facts) -> tuple[Addon, ...]:
