@@ -40,10 +40,7 @@ done
 _TWICE = """\
 manifests=$(cat)
 apply() {{ printf '%s\\n' "$manifests" | {apply} -f -; }}
-apply || {{
-sleep 10
-{serves}apply
-}}
+apply || {{ sleep 10; apply; }}
 """
 
 
@@ -62,7 +59,7 @@ def apply_actions(
     first = tuple(m for m in manifests if m["kind"] in {"Namespace", "CustomResourceDefinition"})
     rest = tuple(sorted((m for m in manifests if m not in first), key=lambda m: not _has_node_port(m)))
     kubectl = KUBECTL.format(quote(kubeconfig))
-    apply = OWN_SERVER + _TWICE.format(apply=f"{kubectl} {APPLY}", serves=serves(kubectl))
+    apply = OWN_SERVER + serves(kubectl) + _TWICE.format(apply=f"{kubectl} {APPLY}")
     actions, longest = [], deadline + LONGEST
     if first:
         crds = " ".join(quote(f"crd/{m['metadata']['name']}") for m in first if m["kind"] != "Namespace")

@@ -170,7 +170,7 @@ def test_namespaces_and_types_go_first_and_types_are_waited_for() -> None:
     assert [json.loads(line)["kind"] for line in rest.stdin.splitlines()] == ["Secret", "Deployment"]
     assert "wait --for=condition=Established" in first.script and "crd/pools.example.org" in first.script
     for action in (first, rest):
-        assert "--server-side --field-manager=mlops-infra --force-conflicts -f -" in action.script
+        assert "--server-side --field-manager=mlops-infra --force-conflicts --validate=false -f -" in action.script
         assert "hush-hush" not in action.script + action.title + change.diff + repr(action)
 
 
