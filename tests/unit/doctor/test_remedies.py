@@ -21,7 +21,7 @@ from mlops_infra.phases.host.distribution import base_packages
 from test_docs_commands import ROOT, VALUE, mistake, texts_of
 
 OPERATORS = frozenset({"&&", "||", ";", "|", "("})
-KEYWORDS = frozenset({"{", "!", "do", "while", "until"})
+KEYWORDS = frozenset({"{", "!", "do", ":", "break", "while", "until"})
 ENDS = frozenset({")", "}", "done"})
 """Only redirections follow them."""
 ON_HOST = re.compile(r"hosts exec (?:--limit \S+ )?-- ([^`\n]+?)(?= {2,}|`|\n|; then|$)")
