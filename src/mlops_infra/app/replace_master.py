@@ -55,7 +55,9 @@ class ReplaceMaster:
         names = [host.name for host in platform.cluster.hosts.masters]
         if self.name not in names:
             raise UsageError(f"There is no master {self.name}", remedy=f"The masters are {', '.join(names)}.")
-        if self.address:
+        before = platform.context
+        moves = self.address not in ("", platform.cluster.host_named(self.name).address)
+        if moves:
             # Raises ConfigProblems for an address that cannot be.
             config = platform.context.site.config
             load_text(edited_text(config, self._edit), config)
@@ -68,10 +70,12 @@ class ReplaceMaster:
         is_bare = found.nothing and not found.interrupted
         if not is_bare and not self.reset:
             works = is_ready(nodes_of(seen).get(self.name)) and members_of(seen.of(self.name)) is not None
-            # The machine of an earlier run: `up` finishes its join and what follows.
-            if found.interrupted or (works and concerns(pending, self.name)):
+            # The machine of an earlier run, which has edited the file: `up` finishes its join and what follows.
+            if not moves and (found.interrupted or (works and concerns(pending, self.name))):
                 return Departure(self.name, pending)
             raise _in_use(self.name, works=works)
+        if moves and is_bare and (old := self._old_machine(platform, before)):
+            return old
         host = platform.cluster.host_named(self.name)
         return plan_departure(platform, host, seen, pending, self.allowed, resets=not is_bare)
 
@@ -87,6 +91,28 @@ class ReplaceMaster:
         return depart(platform, person, planned, edit, f"the address of {self.name} is {self.address}")
 
     # ------------------------------------------------------------------------------------------------------------
+
+    def _old_machine(self, platform: Platform, before: SiteContext) -> Departure | None:
+        """How the machine at the old address leaves; None if it is dead or bare. Two kubelets must not share a name."""
+        moved, platform.context = platform.context, before
+        seen, pending = look(platform, self.name)
+        if self.name not in seen.facts and is_ready(nodes_of(seen).get(self.name)):
+            raise InfraError(
+                "its old machine does not respond over SSH, but its kubelet did a moment ago",
+                host=self.name,
+                remedy="Switch that machine off, and run this again in a minute.",
+            )
+        if self.name not in seen.facts or evidence(seen.of(self.name), self.name, "kubeadm-join").nothing:
+            platform.context = moved
+            return None
+        host = platform.cluster.host_named(self.name)
+        if not self.reset:
+            raise InfraError(
+                f"nothing was replaced: its old machine at {host.address} still runs",
+                host=self.name,
+                remedy="To drain and clear that machine first, add --allow-reset.",
+            )
+        return plan_departure(platform, host, seen, pending, self.allowed, resets=True)
 
     def _edit(self, config: Path) -> None:
         masters = load_text(config.read_text("utf-8-sig"), config).cluster.hosts.masters

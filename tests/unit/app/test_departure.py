@@ -209,9 +209,27 @@ def test_an_interrupted_replacement_continues_with_what_is_left(site: Site) -> N
     site.pending = Plan("site", (PlannedStep(StepId("record", "m2")), PlannedStep(StepId("ready", API))))
     planned = site.replaces("m2")
     assert (planned.proposal, planned.reasons) == (None, ())
+    with pytest.raises(InfraError, match="works as a master"):
+        site.replaces("m2", "10.0.0.42")
     (marker,) = (p for p in evidence_probes("m3", "kubeadm-join") if isinstance(p, Stat) and "mlops" in p.path)
     site.hosts["m3"][marker] = StatFact("file", 0o600, "root", "root", 1)
     assert site.replaces("m3").proposal is None
+
+
+@pytest.mark.parametrize(("responds", "refusal"), [(True, "at 10.0.0.12 still runs"), (False, "did a moment ago")])
+def test_the_old_machine_is_not_left_running_beside_the_new_one(site: Site, responds: bool, refusal: str) -> None:
+    at = {"10.0.0.12": site.observation()}
+    site.is_bare("m2")
+    at["10.0.0.42"] = site.observation()
+    if not responds:
+        at["10.0.0.12"] = Observation({}, at["10.0.0.12"].api)
+    site.platform.survey = lambda _: SimpleNamespace(
+        observation=at[site.platform.cluster.host_named("m2").address], plan=NOTHING
+    )
+    with pytest.raises(InfraError, match=refusal):
+        site.replaces("m2", "10.0.0.42")
+    if responds:
+        assert phases(site.replaces("m2", "10.0.0.42", reset=True)) == ALL
 
 
 def test_cluster_yaml_gets_the_new_address_and_keeps_its_comments(site: Site) -> None:
