@@ -254,6 +254,12 @@ def test_a_master_keeps_the_address_with_which_it_joined(
     assert all("masters replace master-2 --allow-reset" in f.remedy for f in found)
 
 
+@pytest.mark.parametrize(("source", "severities"), [("10.0.0.12", []), ("10.0.0.9", ["warn"])])
+def test_a_master_connects_from_its_own_address(cluster: Cluster, source: str, severities: list[str]) -> None:
+    found = judge(cluster, facts_for(cluster, {"master-2": f"prepared yes\nsource {source}\n"}))
+    assert [one.severity for one in found] == severities
+
+
 def adopted(cluster: Cluster) -> Cluster:
     return cluster.with_hosts(masters=tuple(m.model_copy(update={"adopted": True}) for m in cluster.hosts.masters))
 

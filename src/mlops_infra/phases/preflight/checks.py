@@ -61,6 +61,7 @@ def judge(
         if answer is not None:
             report = reports[host.name] = parse_report(answer.stdout)
             cards[host.name] = report.mac
+            found += _source(host, report)
             found += _state(cluster, host, report, adopt=adopt, is_replaced=host.name in replace)
             if report.kubeadm and not has_configuration:
                 found += _kubelet(cluster, host, facts[host.name].value(Package("kubelet")))
@@ -78,9 +79,11 @@ def judge(
 
 
 def _command(cluster: Cluster, host: Host) -> Command:
+    masters = cluster.hosts.masters
     text = render(
         "hosts/preflight.sh.j2",
         address=host.node_address,
+        peers=[one.node_address for one in masters if one != host and host in masters][:1],
         tcp=tcp_targets(cluster, host),
         # An adopted node gets packages and images from where it got them until now.
         outbound=() if host.adopted else download_servers(cluster, host),
@@ -228,6 +231,18 @@ def _state(
                 if role == "lb" and not is_replaced
                 else look,
             )
+
+
+def _source(host: Host, report: HostReport) -> Iterator[PreflightFinding]:
+    """Only a warning: etcd also accepts an address to which a name in the certificate resolves."""
+    if report.source not in ("", host.node_address):
+        yield PreflightFinding(
+            host.name,
+            "warn",
+            f"its connections to other masters come from {report.source}, not from {host.node_address}",
+            "etcd rejects peers whose source address is not in their certificate, so the join can fail",
+            f"set `internal_address: {report.source}` for this host, or give its route the source {host.node_address}",
+        )
 
 
 def _kubelet(cluster: Cluster, host: Host, installed: PackageFact | None) -> Iterator[PreflightFinding]:

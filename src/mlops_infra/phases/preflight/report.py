@@ -36,6 +36,8 @@ class HostReport:
     """Checks that could not run, as sentences."""
     mac: str = ""
     """The MAC address of the network card with the node's address."""
+    source: str = ""
+    """The address from which a master that has not joined yet connects to the others."""
 
 
 def parse_report(stdout: str) -> HostReport:
@@ -56,6 +58,7 @@ def parse_report(stdout: str) -> HostReport:
         outbound=tuple(_attempt(text) for text in sorted(values.get("outbound", ()))),
         udp=tuple(_attempt(text) for text in sorted(values.get("udp", ()))),
         skipped=tuple(values.get("skipped", ())),
+        source="".join(values.get("source", ())),
         mac="".join(values.get("mac", ())),
     )
 
