@@ -13,10 +13,11 @@ from mlops_infra.operations.scripted import done, operation, pending, unknown
 from mlops_infra.render import render
 from mlops_infra.resources.packages import APT_PRELUDE
 
-__all__ = ["BootState", "Update", "Updates", "boot_probe", "boot_state", "leader_probe", "reboot"]
+__all__ = ["BootState", "Update", "Updates", "boot_probe", "boot_state", "leader_probe", "reboot", "start_kubelet"]
 
 _REBOOTING = "/run/mlops-infra/rebooting"
 _BOOT = Command("boot-id", f"cat /proc/sys/kernel/random/boot_id; [ ! -e {_REBOOTING} ] || echo rebooting")
+_KUBELET = Command("kubelet-runs", "systemctl is-active --quiet kubelet")
 # apt says `Inst openssl [3.0.11-1] (3.0.15-1 Debian-Security:12/stable-security [amd64])`. New packages have no
 # installed version. One that an interrupted run has unpacked has only a line with `Conf`.
 _INST = re.compile(r"^(?:Inst|Conf) (\S+) (?:\[([^]]*)\] )?\((\S+) ([^)]*)\)", re.MULTILINE)
@@ -157,3 +158,16 @@ def reboot(name: str, boot: str, *, successors: tuple[str, ...] = (), vip: str =
         f"reboot-{name}", f"reboot {name}", frozenset({_BOOT}), status, "operations/reboot", deadline=60,
         disruptive=True, mark=_REBOOTING, successors=successors, vip=vip,
     )  # fmt: skip
+
+
+def start_kubelet(name: str) -> Operation:
+    """Runs on a node that has just booted: its kubelet starts as soon as containerd is ready."""
+
+    def status(facts: Facts) -> OperationStatus:
+        answer = facts.value(_KUBELET)
+        if answer is None:
+            return unknown("the host was not queried")
+        return pending("it does not run") if answer.rc else done()
+
+    title = f"start the kubelet of {name}"
+    return operation(f"kubelet-{name}", title, frozenset({_KUBELET}), status, "operations/start-kubelet", deadline=180)

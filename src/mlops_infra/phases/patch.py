@@ -8,7 +8,7 @@ from dataclasses import replace
 from mlops_infra.core import Command, FailurePolicy, Phase, Step
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.hosts import Host
-from mlops_infra.operations.patch import Updates, boot_probe, reboot
+from mlops_infra.operations.patch import Updates, boot_probe, reboot, start_kubelet
 from mlops_infra.operations.service import REBOOT, ServingNode
 from mlops_infra.phases.host.phase import MODULES
 from mlops_infra.phases.serving import serving_node
@@ -61,13 +61,14 @@ def comeback_phases(cluster: Cluster, host: Host, by: Host, boot: str) -> tuple[
     """After the reboot: the node is checked and given back. `boot`: the ID of the boot that runs."""
     back, node = f"{host.name}-back", _node(cluster, host, by)
     api_server = host.own_api_server if host in cluster.hosts.masters else ""
+    started = Step(back, host.name, operations=(start_kubelet(host.name),))
     given_back = Step(back, by.name, operations=(node.return_well(api_server, boot),))
     balancers = cluster.hosts.lb if node.backends else ()
     # Also after a failure: HAProxy's health checks decide whether the node gets connections.
     used = (
         Step(back, lb.name, operations=(node.rejoin_balancer(),), after=frozenset({given_back.id})) for lb in balancers
     )
-    return (Phase(back, f"{host.name} returns to service", (given_back, *used), FailurePolicy(1.0)),)
+    return (Phase(back, f"{host.name} returns to service", (started, given_back, *used), FailurePolicy(1.0)),)
 
 
 def _shared_address(cluster: Cluster, host: Host) -> str:
