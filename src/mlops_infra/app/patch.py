@@ -1,9 +1,9 @@
-"""`hosts patch`: the distribution's updates, on one host after the other, with a reboot where they ask for one."""
+"""`hosts patch`: the distribution's updates, rolled through the hosts, with a reboot where they ask for one."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
 from mlops_infra.app.change import Person, apply_proposal
@@ -11,14 +11,16 @@ from mlops_infra.app.departure import nodes_of
 from mlops_infra.app.maintenance import look_at_nodes, lost_majority, other_master
 from mlops_infra.app.platform import Platform, Proposal, check_names, merged
 from mlops_infra.app.preflight_report import refuse_problems
+from mlops_infra.app.rounds import leader_last, leader_probes, next_workers
 from mlops_infra.app.status import HAPROXY
-from mlops_infra.core import API, Facts, Phase, UnitFact
+from mlops_infra.core import API, Facts, Outcome, Phase, UnitFact
+from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.hosts import Host
-from mlops_infra.operations.patch import BootState, boot_state, leader_probe
+from mlops_infra.operations.patch import BootState, boot_state
 from mlops_infra.operations.service import REBOOT, UPGRADE, ServingNode
 from mlops_infra.phases.maintenance import maintained
 from mlops_infra.phases.patch import kernel_probe, updates_of
@@ -61,6 +63,10 @@ class Patched:
     failed: InfraError | None = None
 
     @property
+    def has_stopped(self) -> bool:
+        return self.failed is not None or any(run.exit_code is not ExitCode.DONE for run in self.runs)
+
+    @property
     def exit_code(self) -> ExitCode:
         if self.failed is not None:
             return ExitCode.FAILED
@@ -82,22 +88,20 @@ class Patch:
         seen = look_at_nodes(platform, "which nodes are in service")
         away = maintained(cluster, seen.facts, seen.api)
         hosts = _chosen(cluster, self.names, away)
-        probes = {
-            h.name: frozenset({updates_of(cluster, h).latest(), kernel_probe(cluster, h), leader_probe()})
-            for h in hosts
-        }
+        probes = {h.name: frozenset({updates_of(cluster, h).latest(), kernel_probe(cluster, h)}) for h in hosts}
         nodes = [ServingNode(host.name, "") for host in hosts]
         in_use = frozenset(probe for node in nodes for probe in node.balancer_probes)
         asked = merged(probes, {lb.name: in_use for lb in cluster.hosts.lb})
         with platform.engine_over(asked) as engine:
-            states = engine.observe(asked)
+            states = engine.observe(merged(asked, leader_probes(cluster)))
         returning = tuple(
             node.name
             for node in nodes
             if REBOOT in _marks(seen, node.name) or any(node.has_left(states.of(lb.name)) for lb in cluster.hosts.lb)
         )
         _check_answers(cluster, hosts, states)
-        hosts = _leader_last(cluster, hosts, states)
+        order = (*cluster.hosts.lb, *leader_last(cluster, states), *cluster.hosts.workers)
+        hosts = tuple(host for host in order if host in hosts)
         boots = {h.name: _state(cluster, h, states.of(h.name)) for h in hosts}
         left_out = () if self.names else tuple(f"{name} is in maintenance and gets no updates" for name in away)
         proposal = platform.plan_only(update_phases(cluster, hosts), ())
@@ -119,115 +123,136 @@ class Patch:
         refuse_problems(planned.proposal.plan.problems, "Nothing was installed")
 
     def apply(self, platform: Platform, person: Person, planned: PatchPlan) -> Patched:
-        """One host after the other. The first failure stops the rest."""
-        done = Patched(())
-        updated = {step.id.host for step in planned.proposal.plan.steps}
-        # No second node leaves while one is still out of service.
-        for host in sorted(planned.hosts, key=lambda host: host.name not in planned.returning):
-            if host.name not in updated | planned.reboots.keys() | {*planned.returning}:
-                continue
-            try:
-                done = _HostPatch(platform, person, host, self.reboots).run(
-                    done, returns=host.name in planned.returning
-                )
-            except InfraError as error:
-                return replace(done, failed=error)
-            if done.runs and done.runs[-1].exit_code is not ExitCode.DONE:
-                break
-        return done
+        """Round after round. The first failure stops the rest."""
+        rollout = _Rollout(platform, person, self.reboots, planned.returning)
+        try:
+            for hosts in _rounds(platform, planned):
+                rollout.patch(hosts)
+                if rollout.done.has_stopped:
+                    break
+        except InfraError as error:
+            return replace(rollout.done, failed=error)
+        return rollout.done
 
 
-@dataclass(frozen=True, slots=True)
-class _HostPatch:
-    """The way of one host: updates, reboot, return."""
+def _rounds(platform: Platform, planned: PatchPlan) -> Iterator[tuple[Host, ...]]:
+    """Each host alone up to the first worker, which shows whether the updates work. Then several workers at a time."""
+    cluster = platform.cluster
+    # No other node leaves while one is still out of service.
+    yield from ((host,) for host in planned.hosts if host.name in planned.returning)
+    names = ({step.id.host for step in planned.proposal.plan.steps} | planned.reboots.keys()) - {*planned.returning}
+    waiting, is_tried = [host for host in planned.hosts if host.name in names], False
+    while waiting:
+        hosts = tuple(waiting[:1])
+        if is_tried and len(waiting) > 1:
+            hosts = next_workers(cluster, look_at_nodes(platform, "where pods run", OBJECTS).api, waiting)
+        yield hosts
+        waiting, is_tried = [host for host in waiting if host not in hosts], hosts[0] in cluster.hosts.workers
+
+
+@dataclass(slots=True)
+class _Rollout:
+    """`returning`: nodes that an interrupted run left out of service. `done`: what has happened so far."""
 
     platform: Platform
     person: Person
-    host: Host
     reboots: bool
+    returning: tuple[str, ...]
+    done: Patched = field(default_factory=lambda: Patched(()))
 
-    def run(self, done: Patched, *, returns: bool) -> Patched:
-        """`returns`: an interrupted run left the node out of service. Raises InfraError where it must not be rebooted,
-        or is not back in time."""
-        cluster, host = self.platform.cluster, self.host
-        if host in cluster.hosts.lb:
-            self._check_other_balancer()
-        done = self._apply(done, update_phases(cluster, [host]))
-        if done.runs[-1].exit_code is not ExitCode.DONE:
-            return done
-        state = self._boot_state()
-        if state is None:
-            raise InfraError("it no longer responds after its updates", host=host.name, remedy="mlops-infra doctor")
-        if state.reasons and (state.risks or not self.reboots):
-            done = replace(done, kept={**done.kept, host.name: state.risks or state.reasons})
-        elif state.reasons:
-            state, done = self._reboot(done, state)
-            if state is None:
-                return done
-            returns = host in cluster.nodes and not self._is_alone
-        if not returns:
-            return done
-        by = other_master(cluster, host, look_at_nodes(self.platform, f"whether {host.name} is back"))
-        return self._apply(done, comeback_phases(cluster, host, by, state.boot))
+    def patch(self, hosts: Sequence[Host]) -> None:
+        """Updates, reboot and return of one host, or of several workers.
 
-    def _reboot(self, done: Patched, state: BootState) -> tuple[BootState | None, Patched]:
-        """The state of its new boot; None if it was not rebooted, because a step before failed."""
-        cluster, host = self.platform.cluster, self.host
-        by = None
-        if host in cluster.hosts.lb:
-            self._check_other_balancer()
-        elif not self._is_alone:
-            seen = look_at_nodes(self.platform, f"what {host.name} serves")
-            by = other_master(cluster, host, seen)
-            if host in cluster.hosts.masters and (reason := lost_majority(cluster, host, seen)):
-                raise InfraError(
-                    f"it was not rebooted: {reason}", host=host.name, remedy="mlops-infra doctor --only etcd"
-                )
-        self.person.note(f"{host.name} is rebooted: {', '.join(state.reasons)}")
+        Raises InfraError where a host must not be rebooted, or is not back in time.
+        """
+        cluster = self.platform.cluster
+        self._check_other_balancer(hosts[0])
+        self._apply(update_phases(cluster, hosts))
+        if self.done.has_stopped:
+            return
+        states, due = self._boot_states(hosts), {}
+        for host in hosts:
+            if (state := states.get(host.name)) is None:
+                raise InfraError("it no longer responds after its updates", host=host.name, remedy="mlops-infra doctor")
+            if state.reasons and (state.risks or not self.reboots):
+                self.done = replace(self.done, kept={**self.done.kept, host.name: state.risks or state.reasons})
+            elif state.reasons:
+                due[host.name] = state
+            if host.name in self.returning and host.name not in due:
+                by = other_master(cluster, host, look_at_nodes(self.platform, f"whether {host.name} is back"))
+                self._apply(comeback_phases(cluster, host, by, state.boot))
+        if due:
+            self._reboot([host for host in hosts if host.name in due], due)
+
+    def _reboot(self, hosts: Sequence[Host], old: Mapping[str, BootState]) -> None:
+        """A node that was rebooted returns, also where another could not leave."""
+        cluster, by = self.platform.cluster, self._evictor(hosts[0])
+        self._check_other_balancer(hosts[0])
+        for name, state in old.items():
+            self.person.note(f"{name} is rebooted: {', '.join(state.reasons)}")
         started = time.monotonic()
-        done = self._apply(done, reboot_phases(cluster, host, by, state.boot))
-        if done.runs[-1].exit_code is not ExitCode.DONE:
-            return None, done
-        while (new := self._boot_state()) is None or new.boot in ("", state.boot) or not self._serves():
-            if time.monotonic() - started > BOOTING:
+        run = self._apply(phase for h in hosts for phase in reboot_phases(cluster, h, by, old[h.name].boot))
+        down = {r.id.host for r in run.results if r.outcome is Outcome.CHANGED}
+        away = [host for host in hosts if host.name in down or not self.done.has_stopped]
+        deadline = time.monotonic() + BOOTING
+        while away and self.done.runs[-1].exit_code is not ExitCode.INTERRUPTED:
+            if time.monotonic() > deadline:
                 raise InfraError(
                     f"it is not back {BOOTING // 60} minutes after its reboot",
-                    host=host.name,
+                    host=away[0].name,
                     cause="It does not boot, or its network has changed: its console tells.",
                     remedy="Start it, then run the same command again: it gives the node back.",
                 )
             time.sleep(1)
-        return new, replace(done, rebooted={**done.rebooted, host.name: time.monotonic() - started})
+            boots = {name: s.boot for name, s in self._boot_states(away).items() if s.boot not in ("", old[name].boot)}
+            back = [host for host in away if host.name in boots and self._serves(host)]
+            seconds = {host.name: time.monotonic() - started for host in back}
+            self.done = replace(self.done, rebooted={**self.done.rebooted, **seconds})
+            if back and by is not None:
+                self._apply(phase for host in back for phase in comeback_phases(cluster, host, by, boots[host.name]))
+            away = [host for host in away if host not in back]
 
-    @property
-    def _is_alone(self) -> bool:
-        """The only master: no other one could drain it."""
-        return self.platform.cluster.hosts.masters == (self.host,)
+    def _evictor(self, host: Host) -> Host | None:
+        """The master that drains it; None for a load balancer and the only master.
 
-    def _apply(self, done: Patched, phases: Iterable[Phase]) -> Patched:
+        Raises InfraError where etcd would lose its majority.
+        """
+        cluster = self.platform.cluster
+        if host in cluster.hosts.lb or cluster.hosts.masters == (host,):
+            return None
+        seen = look_at_nodes(self.platform, f"what {host.name} serves")
+        by = other_master(cluster, host, seen)
+        if host in cluster.hosts.masters and (reason := lost_majority(cluster, host, seen)):
+            raise InfraError(f"it was not rebooted: {reason}", host=host.name, remedy="mlops-infra doctor --only etcd")
+        return by
+
+    def _apply(self, phases: Iterable[Phase]) -> RunResult:
         proposal = self.platform.plan_only(phases, ())
         run = apply_proposal(self.platform, self.person, proposal, exactly=False)
         proposal.engine.close()  # each host has several runs
-        return replace(done, runs=(*done.runs, run))
+        self.done = replace(self.done, runs=(*self.done.runs, run))
+        return run
 
-    def _boot_state(self) -> BootState | None:
-        probe = kernel_probe(self.platform.cluster, self.host)
-        with self.platform.engine_over([self.host.name]) as engine:
-            return boot_state(engine.observe({self.host.name: frozenset({probe})}).of(self.host.name), probe)
+    def _boot_states(self, hosts: Iterable[Host]) -> dict[str, BootState]:
+        """Of those that respond."""
+        probes = {host.name: kernel_probe(self.platform.cluster, host) for host in hosts}
+        with self.platform.engine_over(probes) as engine:
+            seen = engine.observe({name: frozenset({probe}) for name, probe in probes.items()})
+        return {name: state for name, probe in probes.items() if (state := boot_state(seen.of(name), probe))}
 
-    def _serves(self) -> bool:
+    def _serves(self, host: Host) -> bool:
         """Whether what only this machine serves is back."""
-        if self._is_alone:
-            with self.platform.engine_over([self.host.name]) as engine:
+        if self.platform.cluster.hosts.masters == (host,):
+            with self.platform.engine_over([host.name]) as engine:
                 return engine.observe({API: frozenset({NODES})}).api.value(NODES) is not None
-        return self.host not in self.platform.cluster.hosts.lb or self.host.name in self._balancers([self.host])
+        return host not in self.platform.cluster.hosts.lb or host.name in self._balancers([host])
 
-    def _check_other_balancer(self) -> None:
-        others = [lb for lb in self.platform.cluster.hosts.lb if lb != self.host]
-        if others and not self._balancers(others):
+    def _check_other_balancer(self, host: Host) -> None:
+        balancers = self.platform.cluster.hosts.lb
+        if host in balancers and len(balancers) > 1 and not self._balancers(lb for lb in balancers if lb != host):
             raise InfraError(
                 "it stays in service: no other load balancer works",
-                host=self.host.name,
+                host=host.name,
                 remedy="mlops-infra doctor --only lb",
             )
 
@@ -241,23 +266,12 @@ class _HostPatch:
 
 
 def _chosen(cluster: Cluster, names: Iterable[str], away: Mapping[str, str]) -> tuple[Host, ...]:
-    """In the order in which they are patched: load balancers, masters, workers."""
     check_names(cluster, names)
     for name in names:
         if name in away:
             raise UsageError(f"{name} is in maintenance", remedy=f"mlops-infra hosts maintenance off {name}")
     wanted = set(names) or {host.name for host in cluster.all_hosts} - away.keys()
     return tuple(host for host in cluster.all_hosts if host.name in wanted)
-
-
-def _leader_last(cluster: Cluster, hosts: Iterable[Host], seen: Observation) -> tuple[Host, ...]:
-    """Of the masters. The leadership of etcd then moves only once: each move can fail a request (decision 0019)."""
-
-    def place(host: Host) -> tuple[bool, bool]:
-        leads = seen.of(host.name).value(leader_probe())
-        return host in cluster.hosts.workers, leads is not None and leads.rc == 0
-
-    return tuple(sorted(hosts, key=place))
 
 
 def _check_answers(cluster: Cluster, hosts: Iterable[Host], seen: Observation) -> None:

@@ -11,20 +11,26 @@ from dataclasses import dataclass, replace
 
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.change import Person, apply_proposal, change
+from mlops_infra.app.departure import nodes_of
 from mlops_infra.app.platform import Platform, Proposal, Request, open_platform
 from mlops_infra.app.preflight_report import refuse, refuse_problems
+from mlops_infra.app.rounds import leader_last, leader_probes
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
 from mlops_infra.app.up import Converge, Converged, smoke_after
 from mlops_infra.app.upgrade_plan import UpgradePlan, plan_upgrade
+from mlops_infra.core import API
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.edit import set_value
+from mlops_infra.model.hosts import Host
 from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.model.versions import following
+from mlops_infra.operations.service import UPGRADE
 from mlops_infra.phases.programs import upgrade_phases
+from mlops_infra.phases.ready import NODES
 
 __all__ = ["Release", "Upgrade", "Upgraded"]
 
@@ -64,7 +70,8 @@ class Release:
 
     def plan(self, platform: Platform) -> Proposal:
         context = platform.context.with_version("kubernetes", self.version)
-        return platform.plan_only(upgrade_phases(context.cluster, phase_context(context), self.at_once), ())
+        phases = upgrade_phases(context.cluster, phase_context(context), self.at_once, _masters(platform))
+        return platform.plan_only(phases, ())
 
     def is_needed(self, planned: Proposal) -> bool:
         return not planned.plan.is_empty
@@ -134,6 +141,15 @@ class Upgrade:
         with open_platform(platform.request, person.ask_secret) as after:
             smoke = smoke_after(person, lambda: smoke_test(after.context, person))
         return Upgraded(planned, backup, finished, None, converged, smoke)
+
+
+def _masters(platform: Platform) -> list[Host]:
+    """In the order of their upgrade. One that was interrupted is the first: no other may stop while it is down."""
+    probes = leader_probes(platform.cluster)
+    with platform.engine_over(probes) as engine:
+        seen = engine.observe({**probes, API: frozenset({NODES})})
+    begun = {name for name, node in nodes_of(seen).items() if UPGRADE in node["metadata"].get("annotations", {})}
+    return sorted(leader_last(platform.cluster, seen), key=lambda master: master.name not in begun)
 
 
 def _converge(request: Request, person: Person, upgrade: Iterable[str]) -> Converged:

@@ -11,8 +11,8 @@ from mlops_infra.app.backup.store import newest
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.pods import bare_pods, single_pod_workloads
+from mlops_infra.app.rounds import workers_at_once
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.upgrade_rounds import workers_at_once
 from mlops_infra.app.upgrade_times import seconds_away
 from mlops_infra.core import API, Facts
 from mlops_infra.doctor.check import Severity

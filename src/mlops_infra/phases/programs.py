@@ -115,12 +115,14 @@ def restore_phases(
     )
 
 
-def upgrade_phases(cluster: Cluster, context: PhaseContext, at_once: int = 1) -> tuple[Phase, ...]:
+def upgrade_phases(
+    cluster: Cluster, context: PhaseContext, at_once: int = 1, masters: Sequence[Host] = ()
+) -> tuple[Phase, ...]:
     """What `upgrade apply` runs for each minor release. `cluster`: cluster.yaml with the next version.
 
-    `at_once`: how many workers may be out of service at the same time.
+    For the others see `node_phases`.
     """
-    return (prepare_phase(cluster, context), *node_phases(cluster, context, at_once))
+    return (prepare_phase(cluster, context), *node_phases(cluster, context, at_once, masters))
 
 
 def renewal_phases(cluster: Cluster, hosts: Sequence[Host], limit: datetime) -> tuple[Phase, ...]:

@@ -7,7 +7,7 @@ there.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 
@@ -52,14 +52,17 @@ def prepare_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     return Phase(PREPARE, "New packages and images", steps)
 
 
-def node_phases(cluster: Cluster, context: PhaseContext, at_once: int = 1) -> tuple[Phase, ...]:
+def node_phases(
+    cluster: Cluster, context: PhaseContext, at_once: int = 1, masters: Sequence[Host] = ()
+) -> tuple[Phase, ...]:
     """`cluster`: with the new version. Four phases for each node, named after it.
 
-    `at_once`: how many workers may be out of service at the same time.
+    `at_once`: how many workers may be out of service at the same time. `masters`: in another order than the file's.
     """
     runtime = {step.host: step for step in runtime_phase(cluster, context).steps}
     phases: list[Phase] = []
     ready = frozenset(StepId(PREPARE, host.name) for host in cluster.nodes)
+    cluster = cluster.with_hosts(masters=tuple(masters) or cluster.hosts.masters)
     for hosts in rounds(cluster, at_once):
         made = tuple(phase for host in hosts for phase in _phases_of(cluster, host, runtime[host.name], ready))
         phases += made

@@ -6,7 +6,6 @@ from typing import Any
 
 from mlops_infra.app.json_shapes import results_shape
 from mlops_infra.app.patch import Patched, PatchPlan
-from mlops_infra.errors import ExitCode
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.errors import compose, error_shape
 from mlops_infra.ui.output import Output
@@ -36,7 +35,7 @@ def _patched_text(done: Patched, style: Style) -> str:
         lines += [f"    {reason}" for reason in reasons]
     if done.failed is not None:
         lines.append(compose(done.failed, style))
-    if done.exit_code in (ExitCode.DONE, ExitCode.PARTLY):
+    if not done.has_stopped:
         lines.append(style.good("All updates are installed."))
     else:
         lines.append("Not finished: fix what is listed above, then run the same command again. It continues from here.")

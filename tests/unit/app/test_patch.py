@@ -9,12 +9,13 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import patch
+from mlops_infra.app import patch, upgrade
 from mlops_infra.app.patch import Patch, Patched, PatchPlan
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.status import HAPROXY
 from mlops_infra.core import CommandFact, Facts, Outcome, Plan, PlannedStep, StepResult, UnitFact
+from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
@@ -23,6 +24,8 @@ from mlops_infra.operations.removal import MEMBERS
 from mlops_infra.operations.service import MAINTENANCE, REBOOT, UPGRADE, ServingNode
 from mlops_infra.phases.patch import kernel_probe, updates_of
 from mlops_infra.phases.ready import NODES
+from mlops_infra.ui.console import Style
+from mlops_infra.ui.patch import _patched_text
 
 CONFIG = """\
 name: site
@@ -30,7 +33,7 @@ ssh: {user: ops}
 hosts:
   lb: [{name: lb-1, address: 10.0.0.2}]
   masters: [{name: m1, address: 10.0.0.11}, {name: m2, address: 10.0.0.12}, {name: m3, address: 10.0.0.13}]
-  workers: [{name: w1, address: 10.0.0.21}, {name: w2, address: 10.0.0.22}]
+  workers:
 """
 MASTERS = ("m1", "m2", "m3")
 
@@ -38,11 +41,14 @@ MASTERS = ("m1", "m2", "m3")
 class Site:
     """Hosts with one update each. `kernels`: what those print that ask for a reboot; a reboot ends that."""
 
-    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        (directory / "cluster.yaml").write_text(CONFIG)
+    def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch, workers: int = 2) -> None:
+        names = [f"w{n + 1}" for n in range(workers)]
+        hosts = "".join(f"    - {{name: {name}, address: 10.0.0.2{name[1]}}}\n" for name in names)
+        (directory / "cluster.yaml").write_text(CONFIG + hosts)
+        self.objects: tuple[Any, ...] = ()
         self.directory = directory
         self.members = dict.fromkeys(MASTERS, True)
-        self.marks: dict[str, dict[str, str]] = {name: {} for name in (*MASTERS, "w1", "w2")}
+        self.marks: dict[str, dict[str, str]] = {name: {} for name in (*MASTERS, *names)}
         self.kernels: dict[str, str] = {}
         self.broken = self.leader = ""
         self.balancer: dict[Any, Any] = {}
@@ -76,17 +82,17 @@ class Site:
         nodes = tuple(
             {"metadata": {"name": n, "annotations": m}, "spec": {}, "status": ready} for n, m in self.marks.items()
         )
-        return Observation({n: Facts(f) for n, f in facts.items()}, Facts({NODES: nodes}), "m1")
+        return Observation({n: Facts(f) for n, f in facts.items()}, Facts({NODES: nodes, OBJECTS: self.objects}), "m1")
 
     def apply(self, platform: Any, person: Any, proposal: Any, *, exactly: bool) -> RunResult:
         steps = [step.id for step in proposal.plan.steps]
         self.ran += dict.fromkeys(step.phase for step in steps)
         for step in steps:
-            if step.phase.endswith("-reboot"):
+            if step.phase.endswith("-reboot") and step.phase != self.broken:
                 self.boots[step.host] += 1
                 self.kernels.pop(step.host)
-        outcome = Outcome.FAILED if self.broken in [s.phase for s in steps] else Outcome.CHANGED
-        return RunResult("r", proposal.plan, tuple(StepResult(s, outcome) for s in steps), self.directory)
+        results = (StepResult(s, Outcome.FAILED if s.phase == self.broken else Outcome.CHANGED) for s in steps)
+        return RunResult("r", proposal.plan, tuple(results), self.directory)
 
     def plan(self, *names: str, reboots: bool = True) -> PatchPlan:
         return Patch(names, reboots).plan(self.platform)
@@ -166,3 +172,41 @@ def test_the_leader_of_etcd_is_the_last_master(site: Site) -> None:
     site.leader = "m1"
     site.patched()
     assert site.ran == [f"{name}-updates" for name in ("lb-1", "m2", "m3", "m1", "w1", "w2")]
+
+
+def test_an_upgrade_takes_the_leader_last_unless_it_was_interrupted(site: Site) -> None:
+    site.leader = "m2"
+    assert [host.name for host in upgrade._masters(site.platform)] == ["m1", "m3", "m2"]
+    site.marks["m2"] = {UPGRADE: "1.32.13"}
+    assert [host.name for host in upgrade._masters(site.platform)] == ["m2", "m1", "m3"]
+
+
+def with_database(site: Site, allowed: int) -> Site:
+    """It has pods on w2 and w3, and a budget that allows this many evictions. Four workers ask for a reboot."""
+    meta = {"namespace": "shop", "name": "db", "labels": {"app": "db"}}
+    budget = {"spec": {"selector": {"matchLabels": {"app": "db"}}}, "status": {"disruptionsAllowed": allowed}}
+    pods = ({"kind": "Pod", "metadata": meta, "spec": {"nodeName": name}} for name in ("w2", "w3"))
+    site.objects = ({"kind": "PodDisruptionBudget", "metadata": meta, **budget}, *pods)
+    site.kernels = dict.fromkeys(("w1", "w2", "w3", "w4"), "reboot libc6")
+    return site
+
+
+@pytest.mark.parametrize(("allowed", "second", "last"), [(2, "w3", "w4"), (1, "w4", "w3")])
+def test_workers_are_rebooted_together_as_budgets_allow(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, allowed: int, second: str, last: str
+) -> None:
+    site = with_database(Site(tmp_path, monkeypatch, workers=6), allowed)
+    assert site.patched(*site.kernels).exit_code is ExitCode.DONE
+    assert [phase for phase in site.ran if phase.endswith(("reboot", "back"))] == [
+        *("w1-reboot", "w1-back"),
+        *("w2-reboot", f"{second}-reboot", "w2-back", f"{second}-back"),
+        *(f"{last}-reboot", f"{last}-back"),
+    ]
+
+
+def test_a_rebooted_worker_returns_although_its_round_failed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    site = with_database(Site(tmp_path, monkeypatch, workers=6), 2)
+    site.broken = "w3-reboot"
+    done = site.patched(*site.kernels)
+    assert ([*done.rebooted], site.ran[-1]) == (["w1", "w2"], "w2-back")
+    assert "Not finished" in _patched_text(done, Style(False))
