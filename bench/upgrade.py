@@ -1,7 +1,7 @@
 """Kubernetes on the reference platform: `upgrade apply`, and one minor release typed by hand.
 
 python bench/upgrade.py             1.31 to 1.32
-python bench/upgrade.py 1.37.3      all releases up to this one
+python bench/upgrade.py all         and then to the newest release
 
 By hand means the commands of kubeadm's upgrade guide, one node after the other, without a pause between them. Packages
 and images of the first release are on the hosts before each clock starts. During `upgrade apply` 20 new connections a
@@ -19,7 +19,7 @@ from own_lab import LB, MASTERS, NODES, Lab, bench_lab
 from results import publish
 
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
-from platform_lab import UPGRADES
+from platform_lab import STOPS, UPGRADES
 
 FIRST = UPGRADES[0]
 SHARE = 0.5
@@ -37,8 +37,7 @@ def prepared(lab: Lab) -> None:
     """A new platform with a website, and the packages and images of the first release on its nodes."""
     lab.ensure_platform()
     deploy_website(lab)
-    for node in NODES:
-        lab.root(node, PREPARE)
+    lab.everywhere(PREPARE, NODES)
 
 
 def by_hand(lab: Lab) -> float:
@@ -59,18 +58,21 @@ def by_hand(lab: Lab) -> float:
 
 
 def main() -> int:
-    to = sys.argv[1] if len(sys.argv) > 1 else FIRST
+    stops = STOPS if sys.argv[1:] == ["all"] else STOPS[:1]
+    to, ours = stops[-1], {}
     with bench_lab() as lab:
         lab.rewrite(only_ingress)
         for version in UPGRADES[: UPGRADES.index(to) + 1]:
             lab.product("mirror", "build", "--kubernetes", version)
         prepared(lab)
         with Load(lab, lab.twin.host(LB).address) as load:
-            done = lab.product_json("--lab", "upgrade", "apply", "--to", to, "--yes")
+            for stop in stops:
+                ours |= lab.product_json("--lab", "upgrade", "apply", "--to", stop, "--yes")["finished"]
+        print(ours, *load.lines("`upgrade apply`"), sep="\n", flush=True)
         lab.product("lab", "reset", "--yes")
         prepared(lab)
         hand = by_hand(lab)
-    ours, first = done["finished"], done["finished"][FIRST]
+    first = ours[FIRST]
     lines = [
         "| way | seconds | share |",
         "|---|---|---|",

@@ -18,13 +18,14 @@ from instances import free_instance
 from mlops_infra.model.releases import releases
 from mlops_infra.model.upgrade_path import upgrade_path
 
-__all__ = ["HOSTS", "INSTANCE", "UPGRADES", "WEBSITE", "PlatformLab", "verbose_sshd", "wait_for", "website"]
+__all__ = ["HOSTS", "INSTANCE", "STOPS", "UPGRADES", "WEBSITE", "PlatformLab", "verbose_sshd", "wait_for", "website"]
 
 HOSTS = ("lb-1", "master-1", "master-2", "master-3", "worker-1", "worker-2", "worker-3")
 
-_SECOND = "1.32.3"  # conda-forge has it, so that the mirror gets it without compiling
-UPGRADES = (_SECOND, *upgrade_path(_SECOND, releases().upgrade_to))
+UPGRADES = ("1.32.3", *upgrade_path("1.32.3", "1.34.3"), *upgrade_path("1.34.3", releases().upgrade_to))
 """The releases to which test_upgrade.py upgrades the platform, one after the other."""
+STOPS = (UPGRADES[0], UPGRADES[2], UPGRADES[-1])
+"""What is given to `--to`. conda-forge has the first two, so that the mirror gets them without compiling."""
 
 INSTANCE = os.environ.get("MLOPS_INFRA_TEST_INSTANCE") or free_instance("p")
 """A separate instance, independent of other labs on this machine."""

@@ -9,12 +9,14 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from typing import Any
 
 import pytest
-from platform_lab import INSTANCE, UPGRADES, WEBSITE, PlatformLab, wait_for, website
+from platform_lab import INSTANCE, STOPS, UPGRADES, WEBSITE, PlatformLab, wait_for, website
 
 from mlops_infra.lab.poll import READABLE
+from mlops_infra.model.upgrade_path import upgrade_path
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(12000)]
 
@@ -51,8 +53,8 @@ spec:
 
 
 def polling(url: str) -> subprocess.Popen[str]:
-    """Five new connections a second from a client of the lab's network, until it is terminated."""
-    poll = [sys.executable, "-m", "mlops_infra.lab.poll", "10000", "5", "10", BALANCER, url]
+    """Ten new connections a second from a client of the lab's network, until it is terminated."""
+    poll = [sys.executable, "-m", "mlops_infra.lab.poll", "10000", "10", "10", BALANCER, url]
     return subprocess.Popen(["ip", "netns", "exec", f"lab{INSTANCE}-net", *poll], stdout=subprocess.PIPE, text=True)
 
 
@@ -77,9 +79,9 @@ def busy(platform: PlatformLab) -> Iterator[PlatformLab]:
 
 def test_upgrade_continues_after_a_killed_run_and_nobody_notices(busy: PlatformLab) -> None:
     def killed() -> None:
-        # At this moment master-1 has the new API server, and nobody has written down that an upgrade began.
+        # At this moment a master gets the new API server, and nobody has written down that an upgrade began.
         busy.killed(
-            "upgrade", "apply", "--to", UPGRADES[0], when=lambda lines: _started(lines, "upgrade-kubeadm-master-1")
+            "upgrade", "apply", "--to", UPGRADES[0], when=lambda lines: _started(lines, "upgrade-kubeadm-master-")
         )
         assert busy.json("upgrade", "status", rc=2)["unfinished"] == UPGRADES[0]
 
@@ -94,7 +96,8 @@ def test_upgrade_continues_after_a_killed_run_and_nobody_notices(busy: PlatformL
 
 @pytest.mark.long
 def test_upgrades_go_on_to_the_newest_release(busy: PlatformLab) -> None:
-    _upgrade(busy, UPGRADES[1:])
+    for start, stop in pairwise(STOPS):
+        _upgrade(busy, upgrade_path(start, stop))
 
 
 def _upgrade(platform: PlatformLab, path: tuple[str, ...], first: Callable[[], None] = lambda: None) -> None:
@@ -139,4 +142,4 @@ def _once_healthy(upgrade: Callable[[], Any]) -> Any:
 
 
 def _started(lines: list[dict[str, Any]], operation: str) -> bool:
-    return any(line.get("operation") == operation for line in lines)
+    return any(line.get("operation", "").startswith(operation) for line in lines)
