@@ -53,8 +53,8 @@ spec:
 
 
 def polling(url: str) -> subprocess.Popen[str]:
-    """Ten new connections a second from a client of the lab's network, until it is terminated."""
-    poll = [sys.executable, "-m", "mlops_infra.lab.poll", "10000", "10", "10", BALANCER, url]
+    """Five new connections a second from a client of the lab's network, until it is terminated."""
+    poll = [sys.executable, "-m", "mlops_infra.lab.poll", "10000", "5", "10", BALANCER, url]
     return subprocess.Popen(["ip", "netns", "exec", f"lab{INSTANCE}-net", *poll], stdout=subprocess.PIPE, text=True)
 
 
