@@ -114,6 +114,8 @@ class Releases:
     oldest_kubernetes: str
     last_with_containerd_1: str
     last_signed_with_version_3: str
+    upgrade_from: Mapping[str, str]
+    """By minor: the oldest patch release from which a cluster may go to the next one."""
     upgrade_to: str
     """The newest minor release to which `upgrade apply` was run."""
     newest_platform: str
@@ -170,6 +172,7 @@ def releases() -> Releases:
         oldest_kubernetes=kubernetes["oldest"],
         last_with_containerd_1=next(m for m, i in kubernetes["minors"].items() if i.get("last_containerd_1")),
         last_signed_with_version_3=kubernetes["last_signed_with_version_3"],
+        upgrade_from=kubernetes["upgrade_from"],
         upgrade_to=kubernetes["upgrade_to"],
         newest_platform=kubernetes["newest_platform"],
         together=kubernetes["together"],

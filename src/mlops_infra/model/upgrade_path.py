@@ -42,6 +42,8 @@ def upgrade_path(current: str, wanted: str = "") -> tuple[str, ...]:
             remedy="mlops-infra backup restore   brings back the state before an upgrade",
         )
     between = [known[n].last for n in names if _number(minor_of(current)) < _number(n) < _number(name)]
+    if name != minor_of(current) and is_older(current, releases().upgrade_from.get(minor_of(current), current)):
+        between.insert(0, known[minor_of(current)].last)
     return (*between, target) if target != current else ()
 
 

@@ -21,6 +21,9 @@ LAST = {name: minor.last for name, minor in releases().kubernetes.items()}
         (LAST["1.32"], "1.32", ()),
         (f"{releases().upgrade_to}.999", "", ()),
         ("1.98.1", "", ()),
+        ("1.33.5", "1.34", (LAST["1.33"], LAST["1.34"])),
+        ("1.33.6", "1.34", (LAST["1.34"],)),
+        ("1.33.2", "1.33.4", ("1.33.4",)),
     ],
 )
 def test_no_minor_release_is_skipped(current: str, wanted: str, path: tuple[str, ...]) -> None:
