@@ -78,14 +78,18 @@ def busy(platform: PlatformLab) -> Iterator[PlatformLab]:
 
 
 def test_upgrade_continues_after_a_killed_run_and_nobody_notices(busy: PlatformLab) -> None:
+    began = 0
+
     def killed() -> None:
+        nonlocal began
         # At this moment a master gets the new API server, and nobody has written down that an upgrade began.
         busy.killed(
             "upgrade", "apply", "--to", UPGRADES[0], when=lambda lines: _started(lines, "upgrade-kubeadm-master-")
         )
+        # Not earlier: while four hosts unpack images on two cores, a controller can lose its lease and restart.
+        began = int(time.time()) - 1
         assert busy.json("upgrade", "status", rc=2)["unfinished"] == UPGRADES[0]
 
-    began = int(time.time())
     _upgrade(busy, UPGRADES[:1], killed)
     for master in MASTERS:
         log = busy.on(master, f"journalctl -u containerd -q -o cat --since @{began}")
