@@ -156,11 +156,11 @@ def test_an_unavailable_staging_module_is_an_error(go: Path, tmp_path: Path) -> 
 def test_the_progress_tells_what_is_left() -> None:
     now, said = [0.0], list[str]()
     compiling = Compiling(say_through(lambda event: said.append(event.text)), 400, clock=lambda: now[0])
-    for second in range(1, 201):
+    for second in range(1, 421):
         now[0] = float(second)
         compiling.one_more()
     assert said[0] == "30 of about 400 packages are compiled, about 6 min left"
-    assert len(said) == 6
+    assert said[13:] == ["420 packages are compiled, more than expected: the time left is unknown"]
 
 
 def test_the_recipe_contains_the_versions(go: Path) -> None:

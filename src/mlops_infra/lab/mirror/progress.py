@@ -48,10 +48,13 @@ class Compiling:
             if now - self._said < _SAY_EVERY:
                 return
             self._said = now
-            total = max(self._total, self._done)
-            left = (now - self._began) / self._done * (total - self._done)
+            done, total = self._done, self._total
+        left = (now - self._began) / done * (total - done)
         much = f"{left / 60:.0f} min" if left > 90 else "a minute"
-        self._say(f"{self._done:,} of about {total:,} packages are compiled, about {much} left")
+        if done > total:
+            self._say(f"{done:,} packages are compiled, more than expected: the time left is unknown")
+        else:
+            self._say(f"{done:,} of about {total:,} packages are compiled, about {much} left")
 
 
 def silent(_event: Event) -> None:
