@@ -12,6 +12,7 @@ pytestmark = needs_root
 VOLUMES = "/srv/volumes"
 OURS = (
     "/etc/kubernetes/admin.conf", "/etc/kubernetes/pki/ca.key", "/etc/kubernetes/manifests/etcd.yaml",
+    "/etc/kubernetes/mlops-infra-audit-policy.yaml",
     "/var/lib/etcd/member/wal", "/var/lib/etcd/before-20260101/wal", "/var/lib/kubelet/config.yaml",
     "/etc/cni/net.d/10-flannel.conflist", "/var/lib/mlops-infra/manifest.json",
     "/var/lib/mlops-infra/backups/x.tar.age",
