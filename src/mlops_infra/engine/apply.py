@@ -213,8 +213,13 @@ class GroupRun:
         """
         queries = frozenset(p for p in probes if is_api_probe(p))
         host = self.exchanges.world.api_host
-        if queries and host and self.group.scope != API:
-            self.exchanges.observe(host, queries, api=True)
+        if not queries or not host or self.group.scope == API:
+            return
+        # That API server may have stopped since, e.g. because this run has removed its master.
+        others = (m for m in self.exchanges.masters if m != host and m in self.exchanges.world.observation.facts)
+        for master in (host, *others):
+            if known(self.exchanges.observe(master, queries, api=True), queries):
+                return
 
     def forget_api(self, probes: Iterable[Probe[Any]]) -> None:
         """Mark answers of the API as unknown after an operation. They are queried again when they are needed."""

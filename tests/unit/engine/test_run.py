@@ -765,6 +765,28 @@ def test_answers_of_the_api_from_before_an_operation_are_not_used_after_it(world
     assert w.platform.channels == {"m1": 2 if by_files else 3, "w1": 3}
 
 
+def test_an_operation_that_stops_the_queried_api_server_is_checked_on_another(world: Any) -> None:
+    w = world(*MASTERS, masters=MASTERS)
+    w.serve(*MASTERS)
+    w.platform.serving -= {"m1", "m3"}
+    node = Applied("m2").probe
+    w.platform.api[node] = {"kind": "Node"}
+
+    def status(facts: Facts) -> OperationStatus:
+        if isinstance(facts.answer(node), Unknown):
+            return OperationStatus(OperationState.UNKNOWN)
+        return OperationStatus(OperationState.PENDING if facts.value(node) else OperationState.DONE)
+
+    def forget(_: FakeHost) -> None:
+        del w.platform.api[node]
+        w.platform.serving = {"m3"}
+
+    w.platform.scripts["do forget"] = forget
+    operation = Operation("forget", "forget", frozenset({node}), status, lambda given: Script("do forget"))
+    with w.engine([Phase("forget", "forget", (Step("forget", "m1", (), (operation,)),))]) as engine:
+        assert outcomes(engine.apply()) == {("forget", "m1"): Outcome.CHANGED}
+
+
 def test_a_step_of_the_api_sees_what_the_operation_before_it_has_changed(world: Any) -> None:
     w = world("m1", "w1", masters=("m1",))
     w.serve("m1")
