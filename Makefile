@@ -18,9 +18,9 @@ BIN := $(VENV)/bin
 export PATH := $(BIN):$(PATH)
 
 # What the checks use beside the lab (which names and installs its own): a private sshd, several shells, real sudo,
-# nft, Prometheus' promtool and amtool, shellcheck, and the PAM library for sudo-rs. With cargo 1.85 (on Debian 12:
+# nft, Prometheus' promtool and amtool, shellcheck, zstd, and the PAM library for sudo-rs. With cargo 1.85 (on Debian 12:
 # apt-get install cargo-web) they also run the sudo of Ubuntu 26.04, and with cargo 1.88 its coreutils.
-PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash busybox haproxy iproute2 nftables age prometheus prometheus-alertmanager shellcheck
+PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash busybox haproxy iproute2 nftables age prometheus prometheus-alertmanager shellcheck zstd
 LINTED := src tests bench templates
 # On all cores. Tests of one file share what they have set up.
 PARALLEL := pytest --numprocesses auto --dist loadfile

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import gzip
+import io
 import subprocess
 import tarfile
 from pathlib import Path
@@ -103,7 +103,7 @@ def made(maker: AddonImages, tmp_path: Path) -> dict[str, Image]:
 def names_in(image: Image) -> set[str]:
     found: set[str] = set()
     for layer in image.layers:
-        with gzip.open(layer.blob) as plain, tarfile.open(fileobj=plain) as tar:
+        with tarfile.open(fileobj=io.BytesIO(subprocess.check_output(["zstdcat", layer.blob]))) as tar:
             found |= {entry.name for entry in tar if not entry.isdir()}
     return found
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import gzip
 import hashlib
+import io
 import json
 import shutil
 import socket
+import subprocess
 import tarfile
 import urllib.error
 import urllib.request
@@ -50,8 +51,9 @@ def test_a_layer_has_the_digests_of_both_forms(tmp_path: Path) -> None:
     layer = image(tmp_path).layers[0]
     packed = layer.blob.read_bytes()
     assert layer.digest == "sha256:" + hashlib.sha256(packed).hexdigest()
-    assert layer.diff_id == "sha256:" + hashlib.sha256(gzip.decompress(packed)).hexdigest()
-    with tarfile.open(layer.blob) as tar:
+    plain = subprocess.check_output(["zstd", "--decompress"], input=packed)
+    assert layer.diff_id == "sha256:" + hashlib.sha256(plain).hexdigest()
+    with tarfile.open(fileobj=io.BytesIO(plain)) as tar:
         assert {member.name: (member.mtime, member.uid) for member in tar} == {
             "bin": (0, 0),
             "bin/program": (0, 0),

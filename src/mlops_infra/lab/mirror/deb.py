@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 from typing import IO
 
+from mlops_infra.lab.mirror.programs import compress, run
+
 __all__ = ["Deb", "DebFile", "read_control"]
 
 _AR_MAGIC = b"!<arch>\n"
@@ -70,25 +72,26 @@ class Deb:
         """Writes the package to `directory` and returns its path."""
         target = directory / self.filename
         staged = directory / f".{self.filename}.new"
-        data = directory / f".{self.filename}.data"
+        plain, data = (directory / f".{self.filename}.{ending}" for ending in ("tar", "zst"))
         try:
-            md5sums = self._write_data(data)
+            md5sums = self._write_data(plain)
+            compress(plain, data)
             with staged.open("wb") as out:
                 out.write(_AR_MAGIC)
                 _ar_member(out, "debian-binary", io.BytesIO(b"2.0\n"), 4)
                 control = self._control_tar(md5sums)
                 _ar_member(out, "control.tar.gz", io.BytesIO(control), len(control))
                 with data.open("rb") as file:
-                    _ar_member(out, "data.tar.gz", file, data.stat().st_size)
+                    _ar_member(out, "data.tar.zst", file, data.stat().st_size)
             staged.replace(target)
         finally:
-            data.unlink(missing_ok=True)
-            staged.unlink(missing_ok=True)
+            for left in (plain, data, staged):
+                left.unlink(missing_ok=True)
         return target
 
     def _write_data(self, target: Path) -> str:
         md5sums = []
-        with target.open("wb") as raw, gzip.GzipFile("", "wb", 1, raw, mtime=0) as packed, _tar(packed) as tar:
+        with target.open("wb") as raw, _tar(raw) as tar:
             for parent in _parents([item.path for item in self.files] + list(self.links)):
                 tar.addfile(_entry(f".{parent}/".replace("//", "/"), tarfile.DIRTYPE, 0o755))
             for item in sorted(self.files, key=lambda each: each.path):
@@ -116,7 +119,7 @@ class Deb:
         return buffer.getvalue()
 
 
-def _tar(out: gzip.GzipFile) -> tarfile.TarFile:
+def _tar(out: IO[bytes] | gzip.GzipFile) -> tarfile.TarFile:
     return tarfile.open(fileobj=out, mode="w", format=tarfile.GNU_FORMAT)
 
 
@@ -156,8 +159,6 @@ def read_control(deb: Path) -> str:
 
 def _control_in(deb: Path, name: str, content: bytes) -> str:
     if name.endswith(".zst"):
-        from mlops_infra.lab.mirror.programs import run  # only for packages from other archives
-
         return run(["dpkg-deb", "-f", deb], what=f"read {deb.name}").decode()
     with tarfile.open(fileobj=io.BytesIO(content), mode="r:*") as tar:
         for member in tar:

@@ -6,19 +6,19 @@ and tag. Writing it directly needs no running registry and no second copy of a l
 
 from __future__ import annotations
 
-import gzip
 import hashlib
-import io
 import json
 import os
+import shutil
 import stat
 import tarfile
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Any
+from typing import Any
 
 from mlops_infra.lab.mirror.cache import Cache, place, sha256_file
+from mlops_infra.lab.mirror.programs import compress
 
 __all__ = [
     "Image",
@@ -34,7 +34,7 @@ __all__ = [
 
 MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 CONFIG_TYPE = "application/vnd.oci.image.config.v1+json"
-LAYER_TYPE = "application/vnd.oci.image.layer.v1.tar+gzip"
+LAYER_TYPE = "application/vnd.oci.image.layer.v1.tar+zstd"
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 
@@ -51,7 +51,7 @@ class LayerFile:
 
 @dataclass(frozen=True, slots=True)
 class Layer:
-    """A gzip-compressed tarball. `digest` is that of the compressed data, `diff_id` of the tarball, both with
+    """A zstd-compressed tarball. `digest` is that of the compressed data, `diff_id` of the tarball, both with
     `sha256:`."""
 
     blob: Path
@@ -118,23 +118,6 @@ def _digest(content: bytes) -> str:
     return "sha256:" + hashlib.sha256(content).hexdigest()
 
 
-class _Hashing(io.RawIOBase):
-    """A writable stream that forwards all data and computes its digest."""
-
-    def __init__(self, target: IO[bytes] | gzip.GzipFile) -> None:
-        self._target = target
-        self.sha = hashlib.sha256()
-
-    def writable(self) -> bool:
-        return True
-
-    def write(self, data: Any) -> int:
-        block = bytes(data)
-        self.sha.update(block)
-        self._target.write(block)
-        return len(block)
-
-
 def files_below(root: Path, at: str = "") -> Iterable[LayerFile]:
     """The files and links of a directory, for the path `at` in an image."""
     for folder, names, leaves in os.walk(root):
@@ -168,8 +151,8 @@ def layer_of_files(files: Iterable[LayerFile], cache: Cache, name: str) -> Layer
             with one.source.open("rb") as file:
                 tar.addfile(entry, file)
 
-    def write(plain: _Hashing) -> None:
-        with tarfile.open(fileobj=plain, mode="w|", format=tarfile.GNU_FORMAT) as tar:
+    def write(plain: Path) -> None:
+        with tarfile.open(plain, "w", format=tarfile.GNU_FORMAT) as tar:
             fill(tar)
 
     return _layer(cache, name, {"kind": "layer", "files": described}, write)
@@ -177,27 +160,19 @@ def layer_of_files(files: Iterable[LayerFile], cache: Cache, name: str) -> Layer
 
 def layer_of_tar(tar: Path, cache: Cache, name: str) -> Layer:
     """A layer from an existing tarball, with all its attributes (created with --xattrs if it has capabilities)."""
-
-    def write(plain: _Hashing) -> None:
-        with tar.open("rb") as file:
-            while block := file.read(1 << 20):
-                plain.write(block)
-
-    return _layer(cache, name, {"kind": "layer", "tar": sha256_file(tar)}, write)
+    return _layer(cache, name, {"kind": "layer", "tar": sha256_file(tar)}, lambda plain: shutil.copyfile(tar, plain))
 
 
-def _layer(cache: Cache, name: str, recipe: dict[str, Any], write: Any) -> Layer:
+def _layer(cache: Cache, name: str, recipe: dict[str, Any], write: Callable[[Path], object]) -> Layer:
     def make(into: Path) -> None:
-        with (into / "blob").open("wb") as raw:
-            packed = _Hashing(raw)
-            # Level 1: the network of the lab is in memory, so CPU time matters more than size.
-            with gzip.GzipFile("", "wb", 1, packed, mtime=0) as zipped:
-                plain = _Hashing(zipped)
-                write(plain)
-        made = {"digest": packed.sha.hexdigest(), "diff_id": plain.sha.hexdigest()}
+        plain = into / "layer.tar"
+        write(plain)
+        compress(plain, into / "blob")
+        made = {"digest": sha256_file(into / "blob"), "diff_id": sha256_file(plain)}
+        plain.unlink()
         (into / "layer.json").write_text(json.dumps(made))
 
-    home = cache.product(f"layer-{name}", recipe, make)
+    home = cache.product(f"layer-{name}", {**recipe, "type": LAYER_TYPE}, make)
     made = json.loads((home / "layer.json").read_text())
     blob = home / "blob"
     return Layer(blob, f"sha256:{made['digest']}", f"sha256:{made['diff_id']}", blob.stat().st_size)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from mlops_infra.lab.mirror.progress import MirrorError
 
-__all__ = ["follow", "missing_programs", "run"]
+__all__ = ["compress", "follow", "missing_programs", "run"]
 
 PACKAGE_OF = {
     "gpg": "gnupg",
@@ -65,6 +65,14 @@ def run(
         tail = "\n".join((done.stderr + done.stdout[-4000:]).decode(errors="replace").splitlines()[-25:])
         raise MirrorError(f"could not {what} (exit {done.returncode})", details=f"$ {' '.join(words)}\n{tail}")
     return done.stdout
+
+
+def compress(plain: Path, packed: Path) -> None:
+    """Writes `packed` with zstd. All hosts of a lab unpack it on the same cores, and gzip is several times slower.
+
+    Raises MirrorError.
+    """
+    run(["zstd", "-1", "--quiet", "--force", "-o", packed, "--", plain], what=f"compress {plain.name}")
 
 
 def follow(

@@ -164,6 +164,7 @@ class _Source:
     def _deb(self, deb: Deb) -> Path:
         recipe: Recipe = {
             "kind": "deb",
+            "compression": "zstd",
             "control": deb.control(),
             "scripts": deb.scripts,
             "links": deb.links,
