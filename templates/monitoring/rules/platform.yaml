@@ -1,14 +1,19 @@
 # Monitoring itself, and backups.
 groups:
-  - name: monitoring
+  - name: watchdog
+    interval: 5s
     rules:
       - alert: Watchdog
         expr: vector(1)
+        # Prometheus finds Alertmanager 5 s after its start. An earlier alert is lost, and sent again after a minute.
+        for: 10s
         labels: {severity: none}
         annotations:
           summary: "alerting works"
           description: "This alert always fires. Connect it to a service that notifies you when it stops (`watchdog: true` of a receiver)."
           runbook: "No action needed."
+  - name: monitoring
+    rules:
       - alert: TestAlert
         expr: kube_configmap_info{namespace="monitoring",configmap="alert-test"} == 1
         labels: {severity: test}

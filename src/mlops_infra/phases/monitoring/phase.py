@@ -55,10 +55,11 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
         namespace(NAMESPACE, privileged=True),
         *node_exporter_objects(cluster),
         *kube_state_metrics_objects(cluster),
-        *prometheus_objects(cluster, given.rules),
         *alertmanager_objects(
             cluster, given.secrets, mark=_mark(context, alertmanager_config(cluster, given.secrets))
         ),
+        # After Alertmanager: an alert that does not reach it is sent again only after a minute.
+        *prometheus_objects(cluster, given.rules),
         *grafana_objects(
             cluster,
             given.grafana_password,
