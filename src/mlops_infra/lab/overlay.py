@@ -10,9 +10,8 @@ from typing import Any
 from mlops_infra.lab.mirror.versions import Versions
 from mlops_infra.lab.twin import Twin
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
 
-__all__ = ["APT_PORT", "REGISTRIES", "REGISTRY_PORT", "make_overlay", "with_lab_credentials"]
+__all__ = ["APT_PORT", "REGISTRIES", "REGISTRY_PORT", "make_overlay"]
 
 INGRESS_VERSION = "1.11.1"
 APT_PORT = 8080
@@ -95,21 +94,3 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
         "lb": {"max_connections": min(cluster.lb.max_connections, open_files // _FILES_PER_CONNECTION)},
     }
     return overlay
-
-
-def with_lab_credentials(cluster: Cluster) -> Cluster:
-    """The cluster without SSH keys, pinned host keys and sudo settings of single hosts: all lab hosts use those of the
-    lab.
-
-    An overlay cannot change hosts, so this function must be applied after loading cluster.yaml with the overlay.
-    """
-
-    def bare(hosts: tuple[Host, ...]) -> tuple[Host, ...]:
-        own = {"identity": None, "sudo": None, "host_key": None}
-        return tuple(one.model_copy(update={"ssh": one.ssh.model_copy(update=own)}) for one in hosts)
-
-    groups = cluster.hosts
-    hosts = groups.model_copy(
-        update={"lb": bare(groups.lb), "masters": bare(groups.masters), "workers": bare(groups.workers)}
-    )
-    return cluster.model_copy(update={"hosts": hosts})

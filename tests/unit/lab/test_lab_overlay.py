@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
+from mlops_infra.lab.credentials import with_lab_credentials
 from mlops_infra.lab.lifecycle import _write_overlay, upgraded_to
-from mlops_infra.lab.overlay import make_overlay, with_lab_credentials
+from mlops_infra.lab.overlay import make_overlay
 from mlops_infra.lab.twin import make_twin
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster

@@ -10,6 +10,7 @@ from typing import Any
 from mlops_infra.app.site.package_sources import check_package_sources
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.errors import ConfigError
+from mlops_infra.lab.credentials import with_lab_credentials
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.finding import ConfigFinding
 from mlops_infra.model.load import Loaded, load_cluster
@@ -68,8 +69,6 @@ def open_site(config: Path, lab: bool = False) -> SiteContext:  # noqa: FBT001, 
     loaded = load_cluster(_shown(config), _shown(site.overlay) if lab else None, extra_check=extra_check)
     cluster = loaded.cluster
     if lab:
-        from mlops_infra.lab.overlay import with_lab_credentials  # only needed for the lab
-
         cluster = with_lab_credentials(cluster)
     return SiteContext(cluster, site, loaded.warnings, loaded.document, loaded)
 
