@@ -16,6 +16,7 @@ import typer
 from typer.core import TyperGroup
 
 from mlops_infra import __version__
+from mlops_infra.cache import keeping_compiled_code
 from mlops_infra.cli.options import Options, adopt, common_parameters
 from mlops_infra.errors import Declined, ExitCode, InfraError, UsageError
 
@@ -232,9 +233,10 @@ def _show_usage(error: typer.TyperException, *, as_json: bool) -> int:
 
 def main() -> NoReturn:
     """The program's entry point."""
-    # A short run keeps nearly all of its hundred thousand objects: garbage collection took a tenth of its time.
-    gc.set_threshold(100_000, 50, 50)
-    code = run(sys.argv[1:])
+    # A short run keeps nearly all of its 200,000 objects: garbage collection took a tenth of its time.
+    gc.set_threshold(300_000, 50, 50)
+    with keeping_compiled_code():
+        code = run(sys.argv[1:])
     # Everything has been written and closed. Python would free each object, which takes an eighth of a short run, and
     # after an interruption it would wait for threads that wait for hosts. Another Ctrl-C, or the one that a shell sends
     # to the whole group, would end that wait with a traceback.

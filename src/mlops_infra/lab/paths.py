@@ -7,6 +7,8 @@ import os
 import re
 from pathlib import Path
 
+from mlops_infra.cache import cache_directory
+
 __all__ = [
     "BRIDGE",
     "CGROUP",
@@ -45,8 +47,7 @@ _LINK_NAME_LENGTH = 15  # IFNAMSIZ - 1
 def cache() -> Path:
     """The cache for root file systems and the mirror, shared by all labs: `~/.cache/mlops-infra/lab` or below
     XDG_CACHE_HOME."""
-    base = os.environ.get("XDG_CACHE_HOME")
-    return (Path(base) if base else Path.home() / ".cache") / "mlops-infra" / "lab"
+    return cache_directory() / "lab"
 
 
 def host_directory(name: str) -> Path:

@@ -7,8 +7,11 @@ from __future__ import annotations
 import operator
 from collections.abc import Callable
 from functools import cache
+from pathlib import Path
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
+from mlops_infra.cache import COMPILED
 from mlops_infra.errors import InfraError
 from mlops_infra.render.loader import template_directory
 from mlops_infra.render.writers import comment_text, haproxy_word, plain_text, shell_words, systemd_value
@@ -55,11 +58,17 @@ def _base() -> Environment:
 @cache
 def template_environment(ending: str) -> Environment:
     """The environment of templates with this ending, such as `.sh`."""
-    return _base().overlay(finalize=_WRITERS.get(ending, plain_text))
+    import jinja2  # as above
+
+    # Jinja checks the source. But its code contains constants as the writer has quoted them.
+    edited = max(file.stat().st_mtime_ns for file in Path(__file__).parent.glob("*.py"))
+    store = SimpleNamespace(get=COMPILED.get, set=COMPILED.__setitem__)
+    compiled = jinja2.MemcachedBytecodeCache(store, prefix=f"jinja {jinja2.__version__} {edited} {ending} ")
+    return _base().overlay(finalize=_WRITERS.get(ending, plain_text), bytecode_cache=compiled)
 
 
 def render(template: str, **values: Any) -> str:
-    """The text of `templates/<template>` with these values. Templates are compiled once a process.
+    """The text of `templates/<template>` with these values.
 
     Values are given as they are, not quoted: the template's writer does that (`render.writers`).
 

@@ -11,7 +11,8 @@ from urllib.parse import urlsplit
 from mlops_infra.app.backup.timer_inputs import scheduled_inputs
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.secrets import resolve
-from mlops_infra.app.site.signing_keys import cache_directory, signing_key
+from mlops_infra.app.site.signing_keys import signing_key
+from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.base import FileName

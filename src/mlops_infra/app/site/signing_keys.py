@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
 import tempfile
 import time
 from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
 
+from mlops_infra.cache import cache_directory
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.base import FileName
 from mlops_infra.model.references import referenced_path
 from mlops_infra.phases.context import AptKey
 from mlops_infra.phases.host.openpgp import check_key, public_keys
 
-__all__ = ["cache_directory", "fetch_document", "signing_key", "stored_key"]
+__all__ = ["fetch_document", "signing_key", "stored_key"]
 
 _DEADLINE, _SHORT_DEADLINE = 30.0, 5.0
 """Seconds without a byte after which a download is given up: of what is required, and of what is only useful."""
@@ -26,11 +26,6 @@ _FRESH = 24 * 3600
 
 _LARGEST = 1 << 20
 """Bytes that are read of a document: keys and indices of signatures are a few thousand."""
-
-
-def cache_directory() -> Path:
-    """Where public downloads are stored: `~/.cache/mlops-infra`."""
-    return Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "mlops-infra"
 
 
 def signing_key(key: AptKey, base: Path) -> bytes:
