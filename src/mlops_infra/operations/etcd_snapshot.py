@@ -40,6 +40,7 @@ SNAPSHOT_DEADLINE = 1800.0
 MASTER_PATHS = (
     "/etc/kubernetes",
     "/var/lib/kubelet/config.yaml",
+    "/var/lib/kubelet/instance-config.yaml",  # from Kubernetes 1.34 on
     "/var/lib/kubelet/kubeadm-flags.env",
     "/etc/default/kubelet",
     "/etc/systemd/system/kubelet.service.d",
