@@ -107,9 +107,9 @@ def full_checks(
             probes = _send_requests(run, endpoints, golden, outside)
             found += check_predictions(probes, golden, {p.id for p in endpoints})
             found.append(check_metrics(probes))
+        report("reading metrics and alerts")
+        metrics = _platform(run, master, server, is_served=starts.is_ok)
         found += [check_volume(parse_output(volume.result())), logs.result()]
-    report("reading metrics and alerts")
-    metrics = _platform(run, master, server, is_served=starts.is_ok)
     return (
         *found,
         check_top(metrics),
