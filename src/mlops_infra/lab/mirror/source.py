@@ -96,12 +96,13 @@ class _Source:
         """
         plan, built = self.plan, dict[str, Path]()
         libraries = libraries_of(plan.versions.kubernetes, self.cache, self.toolchain)
-        if "kubernetes" in plan.components:
-            found = kubernetes_from_conda(plan.versions.kubernetes, self.cache, self.say)
-            built |= {"kubernetes": found} if found else {}
+        has_kubernetes = "kubernetes" in plan.components
+        if has_kubernetes and (found := kubernetes_from_conda(plan.versions.kubernetes, self.cache, self.say)):
+            built["kubernetes"] = found
+            plan = with_images_of(found / "kubeadm", plan)
         missing = [
             one
-            for one in self._programs()
+            for one in replace(self, plan=plan)._programs()
             if one.name not in built and not self.cache.has(one.name, one.recipe(self.toolchain))
         ]
         compiling = Compiling(self.say, sum(one.packages for one in missing))
@@ -111,9 +112,8 @@ class _Source:
             own = libraries_of(CRICTL_FROM, self.cache, self.toolchain) if program.name == "crictl" else libraries
             return build(program, self.cache, self.toolchain, self.say, libraries=own, compiled=compiling.one_more)
 
-        if "kubernetes" in plan.components:
-            if "kubernetes" not in built:
-                built["kubernetes"] = made(programs.kubernetes(plan.versions.kubernetes))
+        if has_kubernetes and "kubernetes" not in built:
+            built["kubernetes"] = made(programs.kubernetes(plan.versions.kubernetes))
             plan = with_images_of(built["kubernetes"] / "kubeadm", plan)
         others = [one for one in replace(self, plan=plan)._programs() if one.name not in built]
         with ThreadPoolExecutor(2) as pool:
