@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
@@ -130,13 +130,15 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
         )
     if state.unfinished:
         rest = upgrade_path(state.unfinished, wanted) if wanted else ()
-        return UpgradePlan(
+        plan = UpgradePlan(
             state,
             (state.unfinished, *rest),
             only_node=only_node(cluster),
             seconds_away=_away(platform),
             at_once=workers_at_once(cluster, api),
         )
+        # Nothing may keep the begun release from being finished; the later ones may not have been checked yet.
+        return _with_findings(plan, _of_releases(platform.context, rest, seen.observation.facts) if rest else ())
     path: tuple[str, ...] = ()
     if "kubernetes" in chosen:
         newer = state.declared if is_older(state.configured, state.declared) else ""
@@ -145,7 +147,7 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
     managed = managed_components(cluster)
     parts = {name: change for name, change in parts.items() if name in managed}
     if path:
-        parts.pop("containerd", None)  # changes with the kubelet of each node
+        chosen |= {"containerd"}  # changes with the kubelet of each node
     found = [f for f in judge(cluster, {**seen.observation.facts, API: api}) if f.severity == "refuse"]
     found += not_yet_managed(cluster) if path else ()
     findings = seen.diagnosis.findings
@@ -168,6 +170,10 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
             single_pod_workloads=single_pod_workloads(pods),
             only_node=only_node(cluster),
         )
+    return _with_findings(plan, found)
+
+
+def _with_findings(plan: UpgradePlan, found: Sequence[PreflightFinding]) -> UpgradePlan:
     refusals = tuple(dict.fromkeys(f for f in found if f.severity == "refuse"))
     return replace(plan, refusals=refusals, warnings=tuple(f for f in found if f.severity != "refuse"))
 

@@ -182,6 +182,21 @@ def test_each_release_on_the_way_is_asked_for_what_it_refuses(config: Path, monk
         assert [line for line in plan.splitlines() if "feature gate" in line] == [f"{mark}: {text}"]
 
 
+def test_releases_after_an_interrupted_one_are_asked_too(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    config.write_text(CONFIG + "kubeadm: {feature_gates: {ControlPlaneKubeletLocalMode: true}}\n")
+    seen = Observation({}, api("1.31.4", m1="1.32.13", w1=""))
+    monkeypatch.setattr(upgrade_plan, "examine", lambda *_, **__: Examination(Diagnosis(()), seen))
+    platform = Platform(open_site(config), Request(config), None)  # type: ignore[arg-type]
+    assert not upgrade_plan.plan_upgrade(platform).refusals
+    (refusal,) = upgrade_plan.plan_upgrade(platform, "1.36").refusals
+    assert "kubeadm 1.36 has no feature gate" in refusal.brief
+
+
+def test_the_plan_names_the_containerd_that_a_release_brings(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert not planned(monkeypatch, config, "1.35").parts
+    assert "containerd 1.7.27 → 2.3.8" in upgrade_plan_text(planned(monkeypatch, config, "1.36"), PLAIN)
+
+
 LABELS = {"app": "web"}
 BUDGET = {
     "kind": "PodDisruptionBudget",
