@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 
 from mlops_infra.model.checks_addons import node_ports
 from mlops_infra.model.checks_flags import check_flags
+from mlops_infra.model.checks_gates import check_gates
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.finding import ConfigFinding
 from mlops_infra.model.releases import minor_of, releases
@@ -56,6 +57,7 @@ _PORT_RANGE = re.compile(r"(\d+)(?:([-+])(\d+))?")
 def check_kubeadm(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Feature gates, flags, files that flags name, and the range of node ports."""
     yield from _gates(cluster)
+    yield from check_gates(cluster)
     yield from check_flags(cluster)
     yield from _flags(cluster)
     yield from _volumes(cluster)

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import json
+import tomllib
+from importlib.resources import files
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from mlops_infra.model.checks_flags import check_flags
+from mlops_infra.model.checks_gates import check_gates
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_text
 from mlops_infra.model.problem import ConfigProblems
@@ -107,6 +110,33 @@ def test_flags_that_a_component_has_are_accepted() -> None:
     assert [finding.message for finding in check_flags(cluster)] == []
 
 
+@pytest.mark.parametrize(
+    ("version", "sections", "message"),
+    [
+        ("1.33.13", {"kubelet": {"config": {"featureGates": {"AppArmor": True}}}}, "has no feature gate `AppArmor`"),
+        ("1.33.13", {"kubeadm": {"kube_proxy": {"featureGates": {"AppArmor": True}}}}, "kube_proxy.featureGates`"),
+        ("1.33.13", {"kubeadm": {"scheduler_args": {"feature-gates": "kube:AppArmor=true"}}}, "`AppArmor`"),
+        ("1.33.13", {"kubelet": {"extra_args": {"feature-gates": "A=1, SidecarContainers=0"}}}, "Containers` off"),
+        ("1.33.13", {"kubelet": {"extra_args": {"feature-gates": "SidecarContainers=True,"}}}, ""),
+        ("1.32.13", {"kubelet": {"config": {"featureGates": {"AppArmor": True, "SidecarContainers": False}}}}, ""),
+        ("1.34.3", {"kubeadm": {"scheduler_args": {"emulated-version": "1.33", "feature-gates": "NodeSwap=0"}}}, ""),
+        ("1.33.13", {"kubeadm": {"etcd_args": {"feature-gates": "AppArmor=true"}}}, ""),
+    ],
+)
+def test_removed_and_locked_gates_of_kubernetes_are_errors(
+    version: str, sections: dict[str, Any], message: str
+) -> None:
+    found = said(versions={"kubernetes": version}, **sections)
+    assert [message in one for one in found] == ([True] if message else [])
+
+
+@pytest.mark.parametrize(("gate", "is_known"), [("EphemeralContainers", False), ("NodeSwap", True), ("AllBeta", True)])
+def test_an_unknown_gate_is_a_warning(gate: str, is_known: bool) -> None:
+    kubeadm = {"api_server_args": {"feature-gates": f"{gate}=true"}}
+    cluster = Cluster.model_validate({"name": "demo", "ssh": {"user": "a"}, "hosts": HOSTS, "kubeadm": kubeadm})
+    assert [finding.warning for finding in check_gates(cluster)] == ([] if is_known else [True])
+
+
 def test_flags_with_which_no_kubelet_starts_are_errors() -> None:
     flags = {"container-runtime": "remote", "node-labels": "node-role.kubernetes.io/worker="}
     assert len(said(kubelet={"extra_args": flags})) == 2
@@ -153,9 +183,11 @@ def test_fields_of_the_components_are_accepted() -> None:
     assert said(kubelet={"config": kubelet}, kubeadm={"kube_proxy": proxy}) == []
 
 
-def test_every_supported_release_has_the_list_of_kubeadm_gates() -> None:
+def test_every_supported_release_has_its_lists_of_gates() -> None:
     supported = [minor for minor in releases().kubernetes if minor >= releases().oldest_kubernetes]
     assert list(releases().kubeadm_gates) == supported
+    of_kubernetes = tomllib.loads((files("mlops_infra.model") / "feature_gates.toml").read_text())
+    assert list(of_kubernetes["locked"]) == supported
 
 
 @pytest.mark.parametrize(

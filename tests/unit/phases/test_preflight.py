@@ -99,7 +99,7 @@ def test_cgroup_v1_is_refused_by_newer_releases_unless_the_file_allows_it(
     facts = facts_for(cluster, worker_1={"cgroup_version": 1}, lb_1={"cgroup_version": 1})
     (found,) = judge(cluster, facts)
     assert found.severity == severity
-    assert judge_releases([cluster], [], facts) == ((found,) if severity == "refuse" else ()), "before an upgrade"
+    assert judge_releases([cluster], [], facts) == (() if severity == "note" else (found,)), "before an upgrade"
     assert ignored_preflight_errors(cluster) == ignored
 
 
@@ -116,8 +116,13 @@ def test_cgroup_v1_is_refused_by_newer_releases_unless_the_file_allows_it(
             {"kubelet": {"extra_args": {"pod-infra-container-image": "registry.k8s.io/pause:3.10"}}},
             "kubelet of Kubernetes 1.35 has no flag `pod-infra-container-image`, and does not start with it",
         ),
+        (
+            ("1.32.13", "1.33.13", "1.34.5"),
+            {"kubelet": {"config": {"featureGates": {"AppArmor": True}}}},
+            "Kubernetes 1.33 has no feature gate `AppArmor`, and does not start with it",
+        ),
     ],
-    ids=["gate", "flag"],
+    ids=["gate of kubeadm", "flag", "gate of Kubernetes"],
 )
 def test_a_setting_that_the_next_release_does_not_know_is_found_before_the_upgrade(
     make: Callable[..., Cluster], versions: tuple[str, ...], settings: dict[str, Any], text: str
@@ -125,8 +130,33 @@ def test_a_setting_that_the_next_release_does_not_know_is_found_before_the_upgra
     before, after, later = (make(versions={"kubernetes": version}, **settings) for version in versions)
     assert judge_releases([before], [], {}) == ()
     for path, others, severity in (([before, after, later], [], "refuse"), ([before], [after, later], "warn")):
-        (found,) = judge_releases(path, others, {})
+        (found,) = [one for one in judge_releases(path, others, {}) if "kube-proxy" not in one.brief]
         assert (found.severity, found.brief) == (severity, f"cluster.yaml: {text}")
+
+
+@pytest.mark.parametrize(
+    ("versions", "mode", "words"),
+    [
+        ({"kubernetes": "1.36.8"}, "", []),
+        ({"kubernetes": "1.37.3"}, "", ["from iptables to nftables in Kubernetes 1.40"]),
+        ({"kubernetes": "1.37.3"}, "iptables", []),
+        ({"kubernetes": "1.34.5"}, "ipvs", []),
+        ({"kubernetes": "1.35.12"}, "ipvs", ["ipvs is deprecated"]),
+        ({"kubernetes": "1.37.3", "containerd": "1.7.36"}, "nftables", ["last release that runs with containerd 1.7"]),
+    ],
+)
+def test_what_a_release_deprecates_is_a_warning_before_the_upgrade(
+    make: Callable[..., Cluster], versions: dict[str, str], mode: str, words: list[str]
+) -> None:
+    found = judge_releases([make(versions=versions, kubeadm={"kube_proxy": {"mode": mode}})], [], {})
+    assert [one.severity for one in found] == ["warn"] * len(words)
+    assert all(word in one.brief for word, one in zip(words, found, strict=True))
+
+
+def test_each_gate_of_one_flag_is_found(make: Callable[..., Cluster]) -> None:
+    flags = {"api_server_args": {"feature-gates": "AppArmor=true,SidecarContainers=false"}}
+    path = [make(versions={"kubernetes": version}, kubeadm=flags) for version in ("1.33.13", "1.34.5")]
+    assert [one.brief.split("`")[1] for one in judge_releases(path, [], {})] == ["AppArmor", "SidecarContainers"]
 
 
 NODE = "images 900000 /\nfiles 900000 /\n"

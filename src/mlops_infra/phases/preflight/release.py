@@ -1,4 +1,5 @@
-"""What stands in the way of another release of Kubernetes: settings that it refuses, full disks, removed APIs."""
+"""What stands in the way of another release of Kubernetes: settings that it refuses or deprecates, full disks,
+removed APIs."""
 
 from __future__ import annotations
 
@@ -10,6 +11,7 @@ from mlops_infra.model.checks_fields import check_fields
 from mlops_infra.model.checks_kubeadm import check_kubeadm
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.hosts import Host
+from mlops_infra.model.releases import releases
 from mlops_infra.phases.kubeadm.releases import minor_of
 from mlops_infra.phases.preflight.checks import judge_cgroup
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -42,7 +44,8 @@ def judge_releases(
             found.setdefault(key, finding)
     for cluster in later:
         for key, finding in _refused(cluster, facts):
-            found.setdefault(key, replace(finding, severity="warn"))
+            if finding.severity == "refuse":
+                found.setdefault(key, replace(finding, severity="warn"))
     more: list[PreflightFinding] = []
     apis: dict[tuple[str, ...], None] = {}
     for host in path[0].nodes:
@@ -50,19 +53,21 @@ def judge_releases(
         lines = [tuple(line.split(" ")) for line in answer.stdout.splitlines()] if answer else []
         more += _full(path[0], host, lines)
         apis |= dict.fromkeys(line for line in lines if line[0] == "api")
-    return (*found.values(), *more, *_removed(path[-1], apis))
+    return (*found.values(), *more, *_removed(path[-1], apis), *_deprecated(path[-1]))
 
 
 def _refused(cluster: Cluster, facts: Mapping[str, Facts]) -> Iterator[tuple[Hashable, PreflightFinding]]:
-    """Settings and hosts that this release refuses, each with a key that is the same for every release."""
+    """Settings and hosts that this release refuses, or accepts only by an exception. Each has a key that is the same
+    for every release."""
     for one in (*check_kubeadm(cluster), *check_fields(cluster)):
         if not one.warning:
             release = f"1.{minor_of(cluster.versions.kubernetes)}"
             brief = f"cluster.yaml: {one.message}"
-            yield one.keys, PreflightFinding("", "refuse", brief, f"Kubernetes {release} refuses it", one.hint)
+            key = (one.keys, one.message.replace(release, ""))  # one flag can hold several feature gates
+            yield key, PreflightFinding("", "refuse", brief, f"Kubernetes {release} refuses it", one.hint)
     for host in cluster.nodes:
         if host.name in facts and (system := facts[host.name].value(System())) is not None:
-            yield from ((host.name, f) for f in judge_cgroup(cluster, host, system) if f.severity == "refuse")
+            yield from ((host.name, f) for f in judge_cgroup(cluster, host, system) if f.severity != "note")
 
 
 def _full(cluster: Cluster, host: Host, said: Sequence[Sequence[str]]) -> Iterator[PreflightFinding]:
@@ -93,3 +98,23 @@ def _removed(target: Cluster, apis: Iterable[Sequence[str]]) -> Iterator[Preflig
             use = f"use {' '.join(instead)}; " if any(instead) else ""
             remedy = f"{use}docs/how-to/upgrade.md tells how to find the clients"
             yield PreflightFinding("", "warn", brief, "requests since the API servers were started", remedy)
+
+
+def _deprecated(target: Cluster) -> Iterator[PreflightFinding]:
+    """What `target` still runs with, and has announced to change.
+
+    Source: the warnings in cmd/kube-proxy/app/server_linux.go of Kubernetes 1.35.12 and 1.37.3.
+    """
+    minor, mode = minor_of(target.versions.kubernetes), target.kubeadm.kube_proxy.get("mode")
+    if mode == "ipvs" and minor >= 35:
+        brief = "kube-proxy's mode ipvs is deprecated: Kubernetes 1.40 disables it by default, and 1.43 removes it"
+        yield PreflightFinding("", "warn", brief, remedy="set `kubeadm.kube_proxy.mode` to nftables or iptables")
+    if not mode and minor >= 37:
+        brief = "kube-proxy's default mode changes from iptables to nftables in Kubernetes 1.40"
+        yield PreflightFinding("", "warn", brief, remedy="to keep it, set `kubeadm.kube_proxy: {mode: iptables}`")
+    last = releases().last_with_containerd_1
+    if target.versions.containerd.startswith("1.") and minor >= minor_of(last):
+        brief = f"Kubernetes {last} is the last release that runs with containerd {target.versions.containerd}"
+        yield PreflightFinding(
+            "", "warn", brief, remedy="remove `versions.containerd`, then: mlops-infra upgrade apply"
+        )
