@@ -52,9 +52,14 @@ class Upgraded:
             return self.stopped.exit_code
         if self.converged is not None and self.converged.exit_code is not ExitCode.DONE:
             return self.converged.exit_code
-        if self.smoke is None:
+        if self.smoke is None or (not isinstance(self.smoke, InfraError) and self.smoke.exit_code is ExitCode.DONE):
             return ExitCode.DONE
-        return ExitCode.CHANGES if isinstance(self.smoke, InfraError) else self.smoke.exit_code
+        return ExitCode.FAILED if self.left else ExitCode.CHANGES
+
+    @property
+    def left(self) -> tuple[str, ...]:
+        """The versions of the plan that are not finished."""
+        return self.plan.path[len(self.finished) :]
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,27 +125,33 @@ class Upgrade:
         if not planned.state.unfinished:
             backup = take_backup(platform.context, platform.transport, self.steps)
             person.show(backup)
-        finished: dict[str, float] = {}
-        converged = None
+        done = Upgraded(planned, backup, {})
         for version in planned.path:
             started = time.monotonic()
             with open_platform(platform.request, person.ask_secret) as before:
                 run = change(before, person, Release(version, planned.at_once[0]))
                 if run.exit_code is not ExitCode.DONE:
-                    return Upgraded(planned, backup, finished, run)
+                    return Upgraded(planned, backup, done.finished, run)
                 _write_versions(before.context, person, version)
             # Files on the hosts that name the version, and what depends on it.
             converged = _converge(platform.request, person, following(before.context.declared, version))
-            finished[version] = time.monotonic() - started
-            if converged.run.exit_code is not ExitCode.DONE:
-                return Upgraded(planned, backup, finished, None, converged)
+            done = Upgraded(planned, backup, {**done.finished, version: time.monotonic() - started}, None, converged)
+            # After each release: the next one would hide which has broken something.
+            if done.left:
+                done = _tested(platform.request, person, done)
+            if done.exit_code is not ExitCode.DONE:
+                return done
         if planned.parts:
-            converged = _converge(platform.request, person, planned.parts)
-            if converged.run.exit_code is not ExitCode.DONE:
-                return Upgraded(planned, backup, finished, None, converged)
-        with open_platform(platform.request, person.ask_secret) as after:
-            smoke = smoke_after(person, lambda: smoke_test(after.context, person))
-        return Upgraded(planned, backup, finished, None, converged, smoke)
+            done = replace(done, converged=_converge(platform.request, person, planned.parts))
+        return _tested(platform.request, person, done)
+
+
+def _tested(request: Request, person: Person, done: Upgraded) -> Upgraded:
+    """With the result of a smoke test, unless something has failed already."""
+    if done.exit_code is not ExitCode.DONE:
+        return done
+    with open_platform(request, person.ask_secret) as after:
+        return replace(done, smoke=smoke_after(person, lambda: smoke_test(after.context, person)))
 
 
 def _masters(platform: Platform) -> list[Host]:

@@ -78,7 +78,7 @@ def upgrade_plan_text(plan: UpgradePlan, style: Style) -> str:
             f"  workers    the same, after their pods have moved to other nodes{many}",
             *([f"             {'one after the other' if number == 1 else 'not more'}: {why}"] if why else []),
         ]
-    lines += ["  check      up, smoke", ""]
+    lines += [f"  check      up, smoke{', after each release' if len(plan.path) > 1 else ''}", ""]
     for mark, found in ((style.bad("fix first:"), plan.refusals), (style.warn("warning:"), plan.warnings)):
         for one in found:
             lines.append(f"{mark} {style.strong(f'{one.host}: {one.brief}' if one.host else one.brief)}")
@@ -172,13 +172,17 @@ def upgraded_shape(done: Upgraded) -> dict[str, Any]:
 def _upgraded_text(done: Upgraded, style: Style) -> str:
     lines = [f"{style.good('upgraded')} to {version} in {duration(took)}" for version, took in done.finished.items()]
     if done.stopped is not None:
-        version = done.plan.path[len(done.finished)]
         lines += [
-            f"{style.bad('stopped')} on the way to {version}; full log: {done.stopped.directory}",
+            f"{style.bad('stopped')} on the way to {done.left[0]}; full log: {done.stopped.directory}",
             "Fix what is listed above; `mlops-infra upgrade apply` continues from here.",
         ]
-    elif done.converged is not None and done.converged.run.exit_code is not ExitCode.DONE:
+    elif done.converged is not None and done.converged.exit_code is not ExitCode.DONE:
         lines.append("What depends on the version is not finished: `mlops-infra up` continues.")
+    elif done.left:
+        lines += [
+            f"{style.bad('stopped')} before {done.left[0]}: the smoke test has not passed",
+            f"Fix what is listed above; `mlops-infra upgrade apply --to {done.left[-1]}` continues from here.",
+        ]
     else:
         lines += [f"{style.good('upgraded')} {_title(name)} to {new}" for name, (_, new) in done.plan.parts.items()]
     return joined(lines)

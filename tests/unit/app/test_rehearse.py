@@ -41,7 +41,7 @@ def finished(code: ExitCode = ExitCode.DONE) -> Any:
 
 
 def rehearsed(upgrade: ExitCode = ExitCode.DONE, smoke: ExitCode = ExitCode.DONE, **more: Any) -> Rehearsed:
-    plan, tested = (SimpleNamespace(exit_code=smoke) for _ in range(2))
+    plan, tested = (SimpleNamespace(exit_code=smoke, path=("1.32.13",)) for _ in range(2))
     upgraded = Upgraded(plan, None, {"1.32.13": 241.0}, None, finished(upgrade), tested)  # type: ignore[arg-type]
     return Rehearsed(Path("x.tar.age"), "1.31.4", Path("/logs"), finished(), upgraded, **more)
 

@@ -29,7 +29,7 @@ from mlops_infra.operations.service import UPGRADE
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.ready import NODES
 from mlops_infra.ui.console import Style
-from mlops_infra.ui.upgrade import state_text, upgrade_plan_text
+from mlops_infra.ui.upgrade import _upgraded_text, state_text, upgrade_plan_text
 
 CONFIG = """\
 name: c
@@ -259,9 +259,23 @@ def test_nothing_is_upgraded_while_something_has_to_be_fixed() -> None:
     change.refuse(UpgradePlan(STATE, ("1.32.13",)))
 
 
-@pytest.mark.parametrize(("ends", "text"), [(ExitCode.DONE, "1.32.13"), (ExitCode.FAILED, "1.31.4")])
-def test_cluster_yaml_follows_a_finished_release(
-    config: Path, monkeypatch: pytest.MonkeyPatch, ends: ExitCode, text: str
+@pytest.mark.parametrize(
+    ("ends", "smokes", "code", "version", "words"),
+    [
+        (ExitCode.DONE, [ExitCode.DONE] * 2, 0, "1.33.13", "upgraded to 1.33.13"),
+        (ExitCode.FAILED, [], 1, "1.31.4", "stopped on the way to 1.32.13"),
+        (ExitCode.DONE, [ExitCode.CHANGES], 1, "1.32.13", "stopped before 1.33.13: the smoke test"),
+        (ExitCode.DONE, [ExitCode.DONE, ExitCode.CHANGES], 2, "1.33.13", "upgraded to 1.33.13"),
+    ],
+)
+def test_each_release_is_tested_and_written_into_cluster_yaml(
+    config: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    ends: ExitCode,
+    smokes: list[int],
+    code: int,
+    version: str,
+    words: str,
 ) -> None:
     platform: Any = SimpleNamespace(context=open_site(config), transport=None, request=Request(config))
 
@@ -270,14 +284,16 @@ def test_cluster_yaml_follows_a_finished_release(
         yield platform
 
     def change(_: object, __: object, kind: object) -> Any:
-        run = SimpleNamespace(exit_code=ends if isinstance(kind, upgrade.Release) else ExitCode.DONE)
+        run = SimpleNamespace(exit_code=ends if isinstance(kind, upgrade.Release) else ExitCode.DONE, directory="")
         return run if isinstance(kind, upgrade.Release) else SimpleNamespace(run=run, exit_code=ExitCode.DONE)
 
     monkeypatch.setattr(upgrade, "open_platform", opened)
     monkeypatch.setattr(upgrade, "change", change)
     monkeypatch.setattr(upgrade, "take_backup", lambda *_: "bundle")
-    monkeypatch.setattr(upgrade, "smoke_after", lambda *_: SimpleNamespace(exit_code=ExitCode.DONE))
+    monkeypatch.setattr(upgrade, "smoke_after", lambda *_: SimpleNamespace(exit_code=smokes.pop(0)))
     person: Any = SimpleNamespace(show=lambda _: None, note=lambda _: None, progress=nullcontext, ask_secret=None)
-    done = Upgrade("", (), None).apply(platform, person, UpgradePlan(STATE, ("1.32.13",)))  # type: ignore[arg-type]
-    assert done.exit_code is ends
-    assert f'kubernetes: "{text}" # until the holidays' in config.read_text()
+    plan = UpgradePlan(STATE, ("1.32.13", "1.33.13"))
+    done = Upgrade("", (), None).apply(platform, person, plan)  # type: ignore[arg-type]
+    assert (done.exit_code, smokes) == (code, [])
+    assert words in _upgraded_text(done, PLAIN)
+    assert f'kubernetes: "{version}" # until the holidays' in config.read_text()
