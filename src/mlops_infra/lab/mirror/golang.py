@@ -12,6 +12,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -254,8 +255,9 @@ def libraries_of(version: str, cache: Cache, toolchain: Toolchain) -> dict[str, 
         own = (toolchain.module(KUBERNETES, f"v{version}", probe) / "go.mod").read_text()
         required = "".join(re.findall(r"^require \((.*?)^\)", own, re.MULTILINE | re.DOTALL))
         found = dict(re.findall(r"^\t(\S+) (v\S+)", required, re.MULTILINE))
-        for name in re.findall(r"^\t(\S+) => \./staging/", own, re.MULTILINE):
-            found[name] = _nearest(name, f"0.{version.partition('.')[2]}", toolchain, probe)
+        staging, number = re.findall(r"^\t(\S+) => \./staging/", own, re.MULTILINE), f"0.{version.partition('.')[2]}"
+        with ThreadPoolExecutor(8) as pool:  # thirty downloads, during which nothing can be compiled
+            found |= zip(staging, pool.map(lambda name: _nearest(name, number, toolchain, probe), staging), strict=True)
         # Source: the table "Compatibility" in the README of controller-runtime.
         found["sigs.k8s.io/controller-runtime"] = f"v0.{int(version.split('.')[1]) - 12}.0"
         shutil.rmtree(probe)
