@@ -52,9 +52,9 @@ spec:
 """
 
 
-def polling(url: str) -> subprocess.Popen[str]:
-    """Five new connections a second from a client of the lab's network, until it is terminated."""
-    poll = [sys.executable, "-m", "mlops_infra.lab.poll", "10000", "5", "10", BALANCER, url]
+def polling(url: str, rate: int) -> subprocess.Popen[str]:
+    """`rate` new connections a second from a client of the lab's network, until it is terminated."""
+    poll = [sys.executable, "-m", "mlops_infra.lab.poll", "10000", str(rate), "10", BALANCER, url]
     return subprocess.Popen(["ip", "netns", "exec", f"lab{INSTANCE}-net", *poll], stdout=subprocess.PIPE, text=True)
 
 
@@ -90,27 +90,50 @@ def test_upgrade_continues_after_a_killed_run_and_nobody_notices(busy: PlatformL
         began = int(time.time()) - 1
         assert busy.json("upgrade", "status", rc=2)["unfinished"] == UPGRADES[0]
 
-    _upgrade(busy, UPGRADES[:1], killed)
-    for master in MASTERS:
-        log = busy.on(master, f"journalctl -u containerd -q -o cat --since @{began}")
-        names = re.findall(r"for container &ContainerMetadata\{Name:([a-z-]+)", log)
-        again = {name: names.count(name) for name in CONTROL_PLANE}
-        assert again == dict.fromkeys(CONTROL_PLANE, 1), f"{master} restarted something twice"
+    # Half the load of the long test: the machine of CI may be busy.
+    _upgrade(busy, UPGRADES[:1], killed, rate=5)
+    _assert_starts(busy, began, dict.fromkeys(CONTROL_PLANE, 1))
 
 
 @pytest.mark.long
 def test_upgrades_go_on_to_the_newest_release(busy: PlatformLab) -> None:
+    began = int(time.time())
     for start, stop in pairwise(STOPS):
         _upgrade(busy, upgrade_path(start, stop))
+    # Without the controllers, which can lose their lease while images are unpacked.
+    _assert_starts(busy, began, dict.fromkeys(("etcd", "kube-apiserver"), len(UPGRADES) - 1))
+    assert not busy.json("upgrade", "plan")["components"], "containerd and the add-ons have followed"
+    wait_for(lambda: busy.run("--lab", "doctor").returncode == 0, timeout=240, every=3)
 
 
-def _upgrade(platform: PlatformLab, path: tuple[str, ...], first: Callable[[], None] = lambda: None) -> None:
-    """Upgrades to the last release of `path`, after `first`. Asserts that users lost nothing, and logs figures."""
+@pytest.mark.long
+def test_a_backup_of_the_newest_release_is_complete_and_can_be_restored(busy: PlatformLab) -> None:
+    made = busy.json("backup", "etcd")
+    files = {one["path"] for one in busy.json("backup", "show")["files"]}
+    assert f"hosts/{made['host']}/var/lib/kubelet/instance-config.yaml" in files
+    assert busy.json("backup", "drill")["ok"]
+
+
+def _assert_starts(platform: PlatformLab, since: int, expected: dict[str, int]) -> None:
+    """How often each master has started these containers, by the log of containerd 1 or 2."""
+    for master in MASTERS:
+        log = platform.on(master, f"journalctl -u containerd -q -o cat --since @{since}")
+        names = re.findall(r'for container (?:&ContainerMetadata\{Name:|name:\\")([a-z-]+)', log)
+        assert {name: names.count(name) for name in expected} == expected, f"{master} restarted something twice"
+
+
+def _upgrade(
+    platform: PlatformLab, path: tuple[str, ...], first: Callable[[], None] = lambda: None, *, rate: int = 10
+) -> None:
+    """Upgrades to the last release of `path`, after `first`. Asserts that users lost nothing, and logs figures.
+
+    `rate`: requests a second, to the API and to the website each.
+    """
     to = ("--to", path[-1])
     # Other tests may have left a pod that is just starting again.
     wait_for(lambda: not platform.json("upgrade", "plan", *to, rc=2)["obstacles"], timeout=180)
     assert platform.json("upgrade", "plan", *to, rc=2)["path"] == [*path]
-    api, web = polling(f"https://api:6443{READABLE}"), polling(f"http://{WEBSITE}/")
+    api, web = polling(f"https://api:6443{READABLE}", rate), polling(f"http://{WEBSITE}/", rate)
     try:
         _once_healthy(first)
         done = _once_healthy(lambda: platform.json("upgrade", "apply", *to, "--yes", timeout=1800 * len(path)))
