@@ -1,6 +1,7 @@
 """Builds a platform from a new cluster.yaml, as `init` writes it: with the newest versions, and Traefik.
 
-The packages and images are built for the mirror of the lab first, which takes 20 minutes.
+Without the public registries its packages and images are compiled first, which takes 20 minutes. `make test` leaves
+that to `make test-full` (decision 0021).
 """
 
 from __future__ import annotations
@@ -11,9 +12,11 @@ from collections.abc import Iterator
 import pytest
 from platform_lab import PlatformLab, wait_for
 
+from mlops_infra.lab.mirror.build import usable_source
 from mlops_infra.model.releases import releases
+from mlops_infra.model.versions import Versions
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(6000)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(6000)]
 
 HOSTS = [
     *("--lb", "lb-1=10.110.190.21"),
@@ -23,12 +26,17 @@ HOSTS = [
 
 
 @pytest.fixture(scope="module")
-def bare(lab: PlatformLab) -> Iterator[PlatformLab]:
+def bare(lab: PlatformLab, pytestconfig: pytest.Config) -> Iterator[PlatformLab]:
     """The hosts of the lab without a platform, and a new cluster.yaml. Both are given back."""
+    newest = Versions(kubernetes=releases().newest_platform)
+    largest = {f"registry.k8s.io/kube-apiserver:v{newest.kubernetes}", f"docker.io/library/traefik:v{newest.traefik}"}
+    is_built = largest <= set(json.loads(lab("mirror", "status", "--json"))["images"])
+    if "not long" in pytestconfig.getoption("markexpr") and not is_built and usable_source() == "source":
+        pytest.skip(f"Kubernetes {newest.kubernetes} would have to be compiled: `make test-full` does that")
     before = lab.config.read_text()
+    lab("lab", "reset", "--yes")
     lab("init", "--force", "--name", "mlops", "--user", "ubuntu", "--pool", "10.110.190.100-10.110.190.110", *HOSTS)
     lab("mirror", "build", timeout=5000)
-    lab("lab", "reset", "--yes")
     yield lab
     lab.config.write_text(before)
     lab("lab", "reset", "--yes")
