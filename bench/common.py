@@ -15,7 +15,7 @@ from pathlib import Path
 # disabled: then every run would compile the source code, and the measurement would include that.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
-__all__ = ["Run", "at_rest", "interleaved", "machine", "median", "run", "table"]
+__all__ = ["Run", "at_rest", "interleaved", "machine", "median", "processors", "run", "table"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,14 +47,14 @@ def at_rest(patience: float = 60.0) -> None:
     """Waits until the CPUs are 90% idle for two seconds, because installed services are still starting."""
     until = time.monotonic() + patience
     while time.monotonic() < until:
-        before = _processors()
+        before = processors()
         time.sleep(2)
-        idle, all_of_it = (b - a for a, b in zip(before, _processors(), strict=True))
+        idle, all_of_it = (b - a for a, b in zip(before, processors(), strict=True))
         if idle >= 0.9 * all_of_it:
             return
 
 
-def _processors() -> tuple[int, int]:
+def processors() -> tuple[int, int]:
     """Idle CPU time (including I/O wait) and total CPU time since boot in ticks, from /proc/stat (proc(5))."""
     ticks = [int(word) for word in Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:9]]
     return ticks[3] + ticks[4], sum(ticks)

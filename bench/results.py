@@ -25,6 +25,7 @@ _ORDER = (
     "fresh-held",
     "weekly",
     "platform",
+    "against",
     "recovery",
     "fleet",
     "help",
