@@ -194,7 +194,13 @@ def test_a_name_that_does_not_resolve_is_reported(site: Site) -> None:
         site.transport().connect(replace(site.target, address="no-such-host.invalid"))
 
 
-def test_a_host_that_accepts_and_sends_nothing_times_out(site: Site) -> None:
+@pytest.mark.parametrize("delay", [0.0, 3.0], ids=["quiet", "timer-is-late"])
+def test_a_host_that_accepts_and_sends_nothing_times_out(
+    site: Site, monkeypatch: pytest.MonkeyPatch, delay: float
+) -> None:
+    # On a busy workstation paramiko's own timeout can come before ours.
+    timer = threading.Timer
+    monkeypatch.setattr(threading, "Timer", lambda seconds, *rest: timer(seconds + delay, *rest))
     with socket.create_server(("127.0.0.1", 0)) as mute:
         target = replace(site.target, port=mute.getsockname()[1], connect_timeout=1.0)
         started = time.monotonic()

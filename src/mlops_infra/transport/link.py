@@ -269,17 +269,19 @@ class Links:
             if entry is not None and entry.key is not None:
                 client.get_host_keys().add(target.key_name, key.kind, entry.key)
         # paramiko has a timeout for each phase of the handshake; this timer limits their sum.
-        late = threading.Event()
-        watchdog = threading.Timer(left, _give_up, (late, sock))
+        deadline = time.monotonic() + left
+        watchdog = threading.Timer(left, _give_up, (sock,))
         watchdog.daemon = True
         watchdog.start()
         try:
             connection.open()
         except Exception as error:
+            # By the clock: paramiko's timeouts end at the same moment, and can come before the timer.
+            is_late = time.monotonic() >= deadline
             transport = client.get_transport()
             said = transport.said() if isinstance(transport, _Transport) else ""
             close_quietly(connection)
-            if late.is_set():
+            if is_late:
                 raise timed_out(target, "the SSH handshake did not complete") from error
             raise_handshake_error(target, error, said)
         finally:
@@ -322,8 +324,7 @@ class Links:
         )
 
 
-def _give_up(late: threading.Event, sock: Any) -> None:
-    late.set()
+def _give_up(sock: Any) -> None:
     with contextlib.suppress(Exception):
         sock.shutdown(socket.SHUT_RDWR)
     with contextlib.suppress(Exception):
