@@ -77,6 +77,13 @@ def test_a_roll_out_is_waited_for_until_the_earlier_version_is_gone(tmp_path: Pa
     assert (tmp_path / "turn").read_text() == "4\n"
 
 
+def test_a_wait_runs_its_command_only_while_something_is_missing(tmp_path: Path) -> None:
+    (tmp_path / "states").write_text("1 1 2 2 0 2\n1 1 2 2 1 2\n1 1 2 2 2 2\n")
+    change = ApiReady("Thing", (WORKLOAD,), meanwhile="echo again").diff(Facts())
+    assert change is not None
+    assert run(tmp_path, "sh", change.actions[0]).stdout == "again\nagain\n"
+
+
 def test_one_pod_of_a_daemon_set_is_waited_for_while_no_node_is_ready(tmp_path: Path) -> None:
     (tmp_path / "states").write_text("1 1 1 1 0\n1 1 1 1 1\n")
     assert run(tmp_path, "sh", wait(20, "DaemonSet")).returncode == 0

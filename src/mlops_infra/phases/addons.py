@@ -51,12 +51,15 @@ def addon_phase(
 
 
 def addon_resources(
-    title: str, objects: Sequence[dict[str, Any]], *, inventory: str, before: tuple[Shell, ...] = ()
+    title: str, objects: Sequence[dict[str, Any]], *, inventory: str, before: tuple[Shell, ...] = (), waiting: str = ":"
 ) -> tuple[Resource, ...]:
-    """An add-on's objects, then a wait until its workloads run. Without `objects` the installed ones are deleted."""
+    """An add-on's objects, then a wait until its workloads run. Without `objects` the installed ones are deleted.
+
+    `waiting`: see `ApiReady.meanwhile`.
+    """
     declared = ApiObjects(title, tuple(objects), inventory=inventory, before=before)
     workloads = tuple(one for one in objects if one["kind"] in {"Deployment", "DaemonSet"})
-    return (declared, ApiReady(title, workloads)) if objects else (declared,)
+    return (declared, ApiReady(title, workloads, meanwhile=waiting)) if objects else (declared,)
 
 
 def volume_claim(cluster: Cluster, name: str, inside: str, size: str) -> Iterator[dict[str, Any]]:

@@ -10,6 +10,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases import metallb_metrics
 from mlops_infra.phases.addons import addon_phase, addon_resources, evict_early, find_object, unknown_manifest
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.nodes import EXCLUDED
 from mlops_infra.phases.objects import cluster_role_binding
 from mlops_infra.render import parse_documents
 from mlops_infra.resources import ApiObjects
@@ -36,6 +37,22 @@ _NOT_OURS = {
     "name": "not-mlops-infra",
     "expression": f'!has(request.options.fieldManager) || request.options.fieldManager != "{FIELD_MANAGER}"',
 }
+_ANNOUNCING = {
+    "nodeAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": {
+            "nodeSelectorTerms": [{"matchExpressions": [{"key": EXCLUDED, "operator": "DoesNotExist"}]}]
+        }
+    }
+}
+"""Speakers run only where they may announce addresses. On a master that has just joined, a speaker often connected to
+the API before kube-proxy had its rules, and waited 30 s for a timeout."""
+_SYNC = (
+    f"kubectl -n {NAMESPACE} annotate pods -l app=metallb,component=controller --overwrite "
+    '"mlops-infra/synced=$(date +%s)" >/dev/null 2>&1 || :'
+)
+"""A new controller writes its certificate to a Secret, and is ready when the kubelet has mounted it. That takes up to
+90 s, and the liveness probe ends the controller after 40. When a pod changes, the kubelet updates its volumes at once
+(https://kubernetes.io/docs/tasks/configure-pod-container/configure-pod-configmap/)."""
 
 
 def metallb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
@@ -43,7 +60,7 @@ def metallb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     resources: tuple[Resource, ...]
     if cluster.metallb.enabled and cluster.pod_nodes:
         wanted = (*patched(context.manifest("metallb")), *_reviewers(cluster))
-        objects, *ready = addon_resources("MetalLB", wanted, inventory="metallb")
+        objects, *ready = addon_resources("MetalLB", wanted, inventory="metallb", waiting=_SYNC)
         resources = (objects, _pool_objects(pools(cluster)), *ready)
     else:
         # Pools first: MetalLB's other objects include their custom resource definitions.
@@ -68,6 +85,8 @@ def patched(manifest: bytes) -> tuple[dict[str, Any], ...]:
             hook["clientConfig"].pop("caBundle", None)
             hook["matchConditions"] = [_NOT_OURS]
         evict_early(find_object(documents, "Deployment", "controller", what="MetalLB")["spec"]["template"]["spec"])
+        speaker = find_object(documents, "DaemonSet", "speaker", what="MetalLB")
+        speaker["spec"]["template"]["spec"]["affinity"] = _ANNOUNCING
     except KeyError as error:
         raise unknown_manifest("MetalLB", f"{error} is missing") from error
     for document in documents:

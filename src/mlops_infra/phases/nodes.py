@@ -16,7 +16,7 @@ from mlops_infra.model.hosts import CONTROL_PLANE_TAINT, Host
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of
 
-__all__ = ["NodeMarks", "group_of", "nodes_phase"]
+__all__ = ["EXCLUDED", "NodeMarks", "group_of", "nodes_phase"]
 
 NAME = "nodes"
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"

@@ -61,14 +61,18 @@ while :; do
   missing='' where=''
   while read -r kind namespace name selector; do
     one=$(left "$kind" "$namespace" "$name")
-    [ -z "$one" ] || { missing="$missing$one; "; where="$where$namespace $selector
-"; }
+    [ -n "$one" ] || continue
+    missing="$missing$one; " late="$kind/$name" inside=$namespace where="$where$namespace $selector
+"
   done <<'WORKLOADS'
 @WORKLOADS@
 WORKLOADS
   [ -n "$missing" ] || exit 0
   [ "$(date +%s)" -lt "$end" ] || break
-  sleep 1
+  @MEANWHILE@
+  # A watch: each start of kubectl takes CPU time from the pods.
+  kubectl -n "$inside" rollout status "$late" --timeout=5s >/dev/null 2>&1 || :
+  sleep 0.2
 done
 echo "not ready after @SECONDS@ s: ${missing%; }"
 printf '%s' "$where" | while read -r namespace selector; do why "$namespace" "$selector"; done
@@ -80,13 +84,15 @@ exit 1
 class ApiReady:
     """Deployments and DaemonSets are available: the change is rolled out, and at least one pod is available.
 
-    After a change it waits up to `deadline` seconds for all pods on nodes that are Ready.
+    After a change it waits up to `deadline` seconds for all pods on nodes that are Ready. `meanwhile`: a shell command
+    that runs every few seconds of this wait.
     """
 
     name: str
     workloads: tuple[Manifest, ...] = field(repr=False)
     kubeconfig: str = "/etc/kubernetes/admin.conf"
     deadline: int = 240
+    meanwhile: str = ":"
 
     @property
     def id(self) -> str:
@@ -106,6 +112,7 @@ class ApiReady:
         names = [w["metadata"]["name"] for w in self.workloads]
         script = kubectl_prelude(self.kubeconfig) + WAIT_FUNCTIONS
         script += _WAIT.replace("@SECONDS@", str(self.deadline)).replace("@WORKLOADS@", "\n".join(self._lines()))
+        script = script.replace("@MEANWHILE@", self.meanwhile)
         shell = Shell(f"wait for {', '.join(names)} of {self.name}", script, self.deadline + 60)
         return Change(self.id, self.title, Kind.RUN, "; ".join(missing), (shell,))
 

@@ -103,6 +103,15 @@ class TestFolding:
             "metallb.speaker",
         }
 
+    def test_a_master_that_announces_nothing_is_not_named_for_a_missing_speaker(self, sick: Platform) -> None:
+        sick.lose("m1")
+        sick.lose("w1")
+        nodes = tuple(node(n) for n in ("m1", "m2", "m3", "w1", "w2"))
+        nodes[0]["metadata"]["labels"] = {"node.kubernetes.io/exclude-from-external-load-balancers": ""}
+        sick.api.update({p.NODES: nodes, p.METALLB_SPEAKER: daemon(3, 4)})
+        (speaker,) = [f for root in sick.findings for f in (root, *root.follows) if f.check == "metallb.speaker"]
+        assert {"m1", "w1"} & set(speaker.finding.hosts) == {"w1"}
+
     def test_an_addon_that_is_not_ready_is_not_also_reported_as_drift(self, sick: Platform) -> None:
         sick.api[p.ingress(sick.cluster)] = deployment(0)
         sick.drift(API, "ready:NGINX ingress controller", "nodes:ready")

@@ -60,7 +60,7 @@ spec: {selector: {matchLabels: {app: metallb, component: controller}}, template:
 kind: DaemonSet
 apiVersion: apps/v1
 metadata: {name: speaker, namespace: metallb-system}
-spec: {selector: {matchLabels: {app: metallb, component: speaker}}}
+spec: {selector: {matchLabels: {app: metallb, component: speaker}}, template: {spec: {containers: []}}}
 ---
 kind: ValidatingWebhookConfiguration
 apiVersion: admissionregistration.k8s.io/v1

@@ -73,6 +73,7 @@ def test_metallb(item: Artifact, released: Callable[[Artifact], bytes], make: Ca
     }
     speaker = find(made, "DaemonSet", "speaker")["spec"]["template"]
     assert speaker["metadata"]["labels"] == {"app": "metallb", "component": "speaker"}
+    assert "exclude-from-external-load-balancers" in str(speaker["spec"]["affinity"])
     metrics = metallb_metrics(item.version)
     assert {"name": metrics.port_name, "containerPort": metrics.port} in speaker["spec"]["containers"][0]["ports"]
     assert find(made, "Service", "metallb-webhook-service")

@@ -24,11 +24,13 @@ from mlops_infra.doctor.probes import (
     METALLB_POOL,
     METALLB_SPEAKER,
     METALLB_WEBHOOK,
+    NODES,
     OBJECTS,
 )
 from mlops_infra.doctor.view import View
 from mlops_infra.model.pool_ranges import count
 from mlops_infra.model.ranges import Range
+from mlops_infra.phases.nodes import EXCLUDED
 
 __all__ = ["CONTROLLER", "POOL", "SPEAKER", "WAITING", "WEBHOOK"]
 
@@ -75,7 +77,11 @@ def _metallb_controller(view: View) -> Verdict:
 
 
 def _metallb_speakers(view: View) -> Verdict:
-    return daemonset_runs(view, METALLB_SPEAKER, "MetalLB's speaker", container="speaker", remedy="mlops-infra up")
+    listed = view.api(NODES)
+    nodes = (node["metadata"] for node in listed) if isinstance(listed, tuple) else ()
+    silent = {node["name"] for node in nodes if EXCLUDED in (node.get("labels") or {})}
+    what = "MetalLB's speaker"
+    return daemonset_runs(view, METALLB_SPEAKER, what, container="speaker", remedy="mlops-infra up", but=silent)
 
 
 def _metallb_webhook(view: View) -> Verdict:
@@ -152,13 +158,13 @@ CONTROLLER = Check(
 
 SPEAKER = Check(
     "metallb.speaker",
-    "Does MetalLB's speaker run on every node?",
+    "Does MetalLB's speaker run on every node that may announce addresses?",
     Severity.ERROR,
     if_installed(METALLB_CONTROLLER, "MetalLB", _metallb_speakers),
     "The speakers answer ARP for the addresses of Services; if one fails, another node takes over.",
     scope="cluster",
     needs=workload_needs,
-    api=api_objects(METALLB_SPEAKER, METALLB_CONTROLLER),
+    api=api_probes(METALLB_SPEAKER, METALLB_CONTROLLER, NODES),
     depends_on=NODE_CAUSES,
 )
 

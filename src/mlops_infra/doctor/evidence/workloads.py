@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from typing import Any
 
 from mlops_infra.core import API, Absent, ApiObject, Probe
@@ -41,8 +41,11 @@ def not_running_on(view: View, name: str, namespace: str) -> dict[str, str]:
     return found
 
 
-def daemonset_runs(view: View, probe: ApiObject, what: str, *, container: str, remedy: str, drift: str = "") -> Verdict:
-    """A DaemonSet should have one ready pod on every node. `remedy`: the command that installs it again."""
+def daemonset_runs(
+    view: View, probe: ApiObject, what: str, *, container: str, remedy: str, drift: str = "", but: Collection[str] = ()
+) -> Verdict:
+    """A DaemonSet should have one ready pod on every node, `but` for these. `remedy`: the command that installs it
+    again."""
     changes = changes_of(view, API, drift) if drift else ()
     there = view.api(probe)
     if there is None:
@@ -75,8 +78,8 @@ def daemonset_runs(view: View, probe: ApiObject, what: str, *, container: str, r
         )
     if ready >= wanted:
         return OK
-    down = not_running_on(view, container, probe.namespace)
-    unreachable = [n.name for n in view.cluster.nodes if not view.responded(n.name)]
+    down = {host: state for host, state in not_running_on(view, container, probe.namespace).items() if host not in but}
+    unreachable = [n.name for n in view.cluster.nodes if not view.responded(n.name) and n.name not in but]
     hosts = tuple(dict.fromkeys([*down, *unreachable]))
     where = f" (not on {', '.join(hosts)})" if hosts else ""
     return Finding(
