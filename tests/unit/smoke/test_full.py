@@ -234,7 +234,7 @@ hosts:
   masters: [{name: m1, address: 10.0.0.1}]
   workers: [{name: w1, address: 10.0.0.4}, {name: w2, address: 10.0.0.5}]
 """
-READY = "= class nginx\n= pool p\n= pod smoke-1 w1 10.244.1.2 True\n= pod smoke-2 w2 10.244.2.2 True\n"
+READY = "= class nginx\n= pool p\n= created\n= pod smoke-1 w1 10.244.1.2 True\n= pod smoke-2 w2 10.244.2.2 True\n"
 READY += "= service 10.96.7.7 31000\n= lb 10.0.0.100\n"
 
 
@@ -252,7 +252,7 @@ def test_the_full_test_uses_the_namespace_of_the_basic_one(
         scripts.append(script)
         if "deployment ml-service" in script:
             return Reply(0, b"= ready 2\n= lb 10.0.0.101\n", "")
-        if "smoke-volume" in script:
+        if "volume-writer" in script:
             return Reply(0, b"= class none\n", "")
         if "top nodes" in script:
             return Reply(0, b"", "")
@@ -270,4 +270,5 @@ def test_the_full_test_uses_the_namespace_of_the_basic_one(
     deploys = [s for s in scripts if "deployment ml-service" in s]
     assert done.namespace in deploys[0]
     assert "delete namespace" in scripts[-1]
-    assert "the ML service of the examples, and a volume" in told
+    started, probing = "the ML service of the examples, and a volume", "probing from inside and outside the cluster"
+    assert told.index(started) < told.index(probing)

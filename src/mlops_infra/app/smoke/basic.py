@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
+from typing import TYPE_CHECKING
 
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
@@ -42,6 +43,9 @@ from mlops_infra.model.hosts import Host
 from mlops_infra.render import render
 from mlops_infra.transport import Session, Transport
 from mlops_infra.transport.errors import explain
+
+if TYPE_CHECKING:
+    from mlops_infra.app.smoke.full import FullTest
 
 __all__ = ["SmokeResult", "run_smoke"]
 
@@ -102,6 +106,10 @@ class _SmokeRun:
     def lock(self) -> str:
         return f"/run/mlops-infra/smoke-{self.token}.lock"
 
+    def server(self, master: str) -> str:
+        """The URL of this master's own API server."""
+        return self.context.cluster.host_named(master).own_api_server
+
     def session(self, name: str) -> Session:
         with self.lock_guard:
             if name in self.sessions:
@@ -110,9 +118,9 @@ class _SmokeRun:
         with self.lock_guard:
             return self.sessions.setdefault(name, session)
 
-    def run_script(self, name: str, script: str, deadline: float) -> str:
-        """Runs a script on a host and returns its output. Raises InfraError."""
-        reply = self.session(name).exchange(COMMAND, script.encode(), deadline=deadline)
+    def run_script(self, name: str, script: str, deadline: float, on_line: Callable[[str], None] | None = None) -> str:
+        """Runs a script on a host and returns its output. `on_line` gets each line at once. Raises InfraError."""
+        reply = self.session(name).exchange(COMMAND, script.encode(), deadline=deadline, on_line=on_line)
         if reply.rc != 0:
             raise explain(reply, name) or InfraError(
                 "the smoke test's script failed there", host=name, details=reply.stderr[-600:]
@@ -138,6 +146,11 @@ def run_smoke(
     chosen = [n for n in candidates if not limit or n.name in limit] or list(candidates)
     nodes = _spread(chosen, len(chosen) if full else MOST_NODES)
     run = _SmokeRun(context, transport, secrets.token_hex(4), nodes, int(time.time()))
+    more = None
+    if full:
+        from mlops_infra.app.smoke.full import FullTest  # only for --full
+
+        more = FullTest(run, report)
     with ended_by_sigterm():
         report("connecting to a master")
         # Connections to workers and load balancers are made in the meantime.
@@ -150,12 +163,12 @@ def run_smoke(
         notes: tuple[str, ...] = ()
         try:
             report(f"a pod on {', '.join(n.name for n in nodes)}, Services, an Ingress")
-            deployed, seconds = _deploy(run, masters, deployed_on)
+            deployed, seconds = _deploy(run, masters, deployed_on, more.start if more else None)
             report("probing from inside and outside the cluster")
             probes, notes = _probe_all(run, deployed, deployed_on[-1])
             checks = _evaluate(run, deployed, probes, seconds)
-            if full:
-                checks += _full(run, deployed, deployed_on[-1], report)
+            if more:
+                checks += _full(run, more, deployed, deployed_on[-1])
         finally:
             if deployed_on:
                 report("cleaning up")
@@ -163,15 +176,10 @@ def run_smoke(
     return SmokeResult(run.namespace, checks, round(time.monotonic() - started, 2), notes, left)
 
 
-def _full(run: _SmokeRun, deployed: Deployed, master: str, report: Callable[[str], None]) -> tuple[SmokeCheck, ...]:
-    from mlops_infra.app.smoke.full import full_checks  # only for --full
-
+def _full(run: _SmokeRun, test: FullTest, deployed: Deployed, master: str) -> tuple[SmokeCheck, ...]:
     outside = "" if _from_this_machine(run) else next((b.name for b in run.context.cluster.hosts.lb), master)
-    server, entrance = _server(run, master), _entrance(run)
     try:
-        return full_checks(
-            run, deployed, master=master, server=server, entrance=entrance, outside=outside, report=report
-        )
+        return test.checks(deployed, entrance=_entrance(run), outside=outside)
     except InfraError as error:
         why = "The master that runs the test no longer responds."
         lost = (error.brief, why, "mlops-infra status")
@@ -219,8 +227,19 @@ def _masters(run: _SmokeRun) -> list[str]:
     raise UnreachableError("no master can be reached", details="\n".join(failures), remedy="mlops-infra hosts ping")
 
 
-def _deploy(run: _SmokeRun, masters: Sequence[str], deployed_on: list[str]) -> tuple[Deployed, float]:
-    """Creates the objects through the first master whose API server is ready; adds its name to `deployed_on` before."""
+def _deploy(
+    run: _SmokeRun, masters: Sequence[str], deployed_on: list[str], created: Callable[[str, Deployed], None] | None
+) -> tuple[Deployed, float]:
+    """Creates the objects through the first master whose API server is ready; adds its name to `deployed_on` before.
+
+    `created` gets this master and what is known so far, as soon as the objects exist.
+    """
+
+    def follow(master: str, lines: list[str], line: str) -> None:
+        lines.append(line)
+        if created and line == "= created":
+            created(master, parse_deployed("\n".join(lines)))
+
     names = {"namespace": run.namespace, "token": run.token}
     objects = render("smoke/objects.yaml.j2", **names, started=run.started, nodes=[n.name for n in run.nodes])
     asked_for = run.context.cluster.metallb.asked_for()
@@ -229,7 +248,7 @@ def _deploy(run: _SmokeRun, masters: Sequence[str], deployed_on: list[str]) -> t
         started = time.monotonic()
         script = render(
             "smoke/deploy.sh.j2",
-            server=_server(run, name), lock=run.lock, label=LABEL, started=run.started, namespace=run.namespace,
+            server=run.server(name), lock=run.lock, label=LABEL, started=run.started, namespace=run.namespace,
             objects=objects.rstrip(), patience=START,
             balancer=render("smoke/balancer.yaml.j2", **names, annotations=asked_for).rstrip(),
             ingress=render("smoke/ingress.yaml.j2", **names, host=run.host).rstrip(),
@@ -237,7 +256,7 @@ def _deploy(run: _SmokeRun, masters: Sequence[str], deployed_on: list[str]) -> t
         try:
             run.session(name)
             deployed_on.append(name)
-            deployed = parse_deployed(run.run_script(name, script, START + 60.0))
+            deployed = parse_deployed(run.run_script(name, script, START + 60.0, partial(follow, name, [])))
         except InfraError as error:
             failures.append(f"{name}: {error.brief} {error.details}")
             continue
@@ -254,10 +273,6 @@ def _deploy(run: _SmokeRun, masters: Sequence[str], deployed_on: list[str]) -> t
         cause="No API server is ready, CoreDNS is not installed, or the API refuses the objects of the test.",
         remedy="mlops-infra status",
     )
-
-
-def _server(run: _SmokeRun, master: str) -> str:
-    return run.context.cluster.host_named(master).own_api_server
 
 
 # --- probes -----------------------------------------------------------------------------------------------------------
@@ -380,7 +395,7 @@ def _clean(run: _SmokeRun, masters: Iterable[str]) -> str:
     """Deletes the namespace. Returns what to do where it failed, else an empty text. A second Ctrl-C stops it."""
     failures = []
     for name in masters:
-        script = render("smoke/clean.sh.j2", server=_server(run, name), lock=run.lock, namespace=run.namespace)
+        script = render("smoke/clean.sh.j2", server=run.server(name), lock=run.lock, namespace=run.namespace)
         try:
             run.run_script(name, script, 45.0)
             return ""

@@ -8,10 +8,10 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Mapping
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 from urllib.parse import quote as url_quote
 
 from mlops_infra.app.log_queries import LogQuery
@@ -40,7 +40,7 @@ from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
 from mlops_infra.transport import Transport
 
-__all__ = ["SmokeRun", "full_checks", "ml_documents"]
+__all__ = ["FullTest", "SmokeRun", "ml_documents"]
 
 EXAMPLE = "ml-service"
 START = 180
@@ -50,6 +50,7 @@ SCRAPED = 130
 """Seconds until a new platform has all metrics and its Watchdog alert. If Prometheus starts before Alertmanager, the
 first alert is lost, and it is sent again at the first evaluation after a minute."""
 REPLICAS = 2
+_Result = TypeVar("_Result")
 
 
 class SmokeRun(Protocol):
@@ -66,6 +67,7 @@ class SmokeRun(Protocol):
     @property
     def patience(self) -> int: ...
 
+    def server(self, master: str) -> str: ...
     def run_script(self, name: str, script: str, deadline: float) -> str: ...
 
 
@@ -79,44 +81,58 @@ class Endpoint:
     host: str
 
 
-def full_checks(
-    run: SmokeRun,
-    deployed: Deployed,
-    *,
-    master: str,
-    server: str,
-    entrance: str,
-    outside: str,
-    report: Callable[[str], None],
-) -> tuple[SmokeCheck, ...]:
-    """All checks that only `--full` has. `outside`: the host that probes where this machine cannot; empty: it can.
+class FullTest:
+    """What only `--full` has. Its pods start together with those of the basic test: first `start`, then `checks`."""
 
-    Raises InfraError when the master no longer responds.
-    """
-    golden = parse_golden(example_file(f"{EXAMPLE}/app/golden.json"))
-    report("the ML service of the examples, and a volume")
-    with ThreadPoolExecutor(3) as pool:
-        volume = pool.submit(_volume, run, master, server)
-        logs = pool.submit(_logs, run, set(deployed.pods))
-        output = parse_output(_deploy(run, deployed, master, server))
+    _master: str
+    _service: Future[str]
+    _volume: Future[str]
+
+    def __init__(self, run: SmokeRun, report: Callable[[str], None]) -> None:
+        self._run, self._report = run, report
+
+    def start(self, master: str, created: Deployed) -> None:
+        """Deploys in the background. `created`: the ingress class and whether there is a pool."""
+        self._report("the ML service of the examples, and a volume")
+        self._master = master
+        self._volume = _in_background(partial(_volume, self._run, master))
+        self._service = _in_background(partial(_deploy, self._run, created, master))
+
+    def checks(self, deployed: Deployed, *, entrance: str, outside: str) -> tuple[SmokeCheck, ...]:
+        """`outside`: the host that probes where this machine cannot; empty: it can.
+
+        Raises InfraError when the master no longer responds.
+        """
+        run, golden = self._run, parse_golden(example_file(f"{EXAMPLE}/app/golden.json"))
+        logs = _in_background(partial(_logs, run, set(deployed.pods)))
+        output = parse_output(self._service.result())
         endpoints = _endpoints(run, deployed, output, entrance)
         starts = check_service_starts(output, REPLICAS)
         found: list[SmokeCheck] = [starts]
         if starts.is_ok:
-            report("requesting predictions with known results")
+            self._report("requesting predictions with known results")
             probes = _send_requests(run, endpoints, golden, outside)
             found += check_predictions(probes, golden, {p.id for p in endpoints})
             found.append(check_metrics(probes))
-        report("reading metrics and alerts")
-        metrics = _platform(run, master, server, is_served=starts.is_ok)
-        found += [check_volume(parse_output(volume.result())), logs.result()]
-    return (
-        *found,
-        check_top(metrics),
-        check_scraped(metrics, is_served=starts.is_ok),
-        check_targets(metrics),
-        check_alerts(metrics),
-    )
+        self._report("reading metrics and alerts")
+        metrics = _platform(run, self._master, is_served=starts.is_ok)
+        return (
+            *found,
+            check_volume(parse_output(self._volume.result())),
+            logs.result(),
+            check_top(metrics),
+            check_scraped(metrics, is_served=starts.is_ok),
+            check_targets(metrics),
+            check_alerts(metrics),
+        )
+
+
+def _in_background(work: Callable[[], _Result]) -> Future[_Result]:
+    """After Ctrl-C nothing waits for it: its script fails when the namespace is deleted."""
+    pool = ThreadPoolExecutor(1)
+    future = pool.submit(work)
+    pool.shutdown(wait=False)
+    return future
 
 
 def ml_documents(
@@ -151,7 +167,7 @@ def ml_documents(
     return kept
 
 
-def _deploy(run: SmokeRun, deployed: Deployed, master: str, server: str) -> str:
+def _deploy(run: SmokeRun, deployed: Deployed, master: str) -> str:
     has_pools = deployed.balancer is not None
     documents = ml_documents(
         run.namespace, _host(run), ingress_class=deployed.ingress_class, has_pools=has_pools,
@@ -159,13 +175,13 @@ def _deploy(run: SmokeRun, deployed: Deployed, master: str, server: str) -> str:
     )  # fmt: skip
     script = render(
         "smoke/full-deploy.sh.j2",
-        server=server, namespace=run.namespace, patience=START, replicas=REPLICAS,
+        server=run.server(master), namespace=run.namespace, patience=START, replicas=REPLICAS,
         balancer="yes" if has_pools else "no", documents="---\n".join(map(to_yaml, documents)).rstrip(),
     )  # fmt: skip
     return run.run_script(master, script, START + 60.0)
 
 
-def _volume(run: SmokeRun, master: str, server: str) -> str:
+def _volume(run: SmokeRun, master: str) -> str:
     image = next(
         d["spec"]["template"]["spec"]["containers"][0]["image"]
         for d in parse_documents(example_file(f"{EXAMPLE}/deploy/deployment.yaml"))
@@ -179,7 +195,7 @@ def _volume(run: SmokeRun, master: str, server: str) -> str:
     write = f"import os; f = open('/data/word', 'w'); f.write('{run.token}'); f.flush(); os.fsync(f.fileno())"
     script = render(
         "smoke/full-volume.sh.j2",
-        server=server, namespace=run.namespace, patience=VOLUME, claim=json.dumps(claim),
+        server=run.server(master), namespace=run.namespace, patience=VOLUME, claim=json.dumps(claim),
         writer=json.dumps(_pod("volume-writer", image, write)),
         reader=json.dumps(_pod("volume-reader", image, "print(open('/data/word').read())", away="@NODE@")),
     )  # fmt: skip
@@ -273,7 +289,7 @@ def _send_requests(run: SmokeRun, endpoints: list[Endpoint], golden: Golden, out
         return list(pool.map(lambda job: job(), work))
 
 
-def _platform(run: SmokeRun, master: str, server: str, *, is_served: bool) -> dict[str, list[str]]:
+def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[str]]:
     """Repeats the queries while a new node or the service may not be scraped yet: this happens once per interval."""
     scraped = f'sum(http_requests_total{{namespace="{run.namespace}"}})'
     queries = [
@@ -282,17 +298,26 @@ def _platform(run: SmokeRun, master: str, server: str, *, is_served: bool) -> di
         ("up", "prometheus-server:9090", f"/api/v1/query?query={url_quote('count(up)')}"),
         ("alerts", "alertmanager:9093", f"/api/v2/alerts?filter={url_quote('alertname=Watchdog')}"),
     ]
-    script = render("smoke/full-platform.sh.j2", server=server, queries=queries)
-    began = time.monotonic()
+    checks: dict[tuple[str, ...], Callable[[dict[str, list[str]]], SmokeCheck]] = {
+        ("top",): check_top,
+        ("scraped",): partial(check_scraped, is_served=is_served),
+        ("down", "up"): check_targets,
+        ("alerts",): check_alerts,
+    }
+    began, metrics = time.monotonic(), dict[str, list[str]]()
+    # Only what has not passed is queried again: each start of kubectl takes CPU time from a platform that is starting.
     while True:
+        kinds = {kind for needed in checks for kind in needed}
+        wanted = [query for query in queries if query[0] in kinds]
+        script = render("smoke/full-platform.sh.j2", server=run.server(master), has_top="top" in kinds, queries=wanted)
         try:
-            metrics = parse_output(run.run_script(master, script, 90.0))
+            metrics |= parse_output(run.run_script(master, script, 90.0))
         except InfraError as error:
             return {"lost": [error.brief]}
-        checks = (check_top, check_targets, check_alerts, partial(check_scraped, is_served=is_served))
-        if all(check(metrics).result is not Result.FAILED for check in checks) or time.monotonic() - began > SCRAPED:
+        checks = {needed: check for needed, check in checks.items() if check(metrics).result is Result.FAILED}
+        if not checks or time.monotonic() - began > SCRAPED:
             return metrics
-        time.sleep(3)
+        time.sleep(1)
 
 
 def _logs(run: SmokeRun, nodes: set[str]) -> SmokeCheck:
