@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 from sandbox import Sandbox, needs_root
 
-from mlops_infra.core import Change, Facts, Kind, Resource
+from mlops_infra.core import Change, Facts, Kind, Resource, Shell
 from mlops_infra.resources import (
     ApiObjects,
     AptRepository,
@@ -233,6 +233,17 @@ def test_a_unit_is_enabled_and_running_whatever_it_was(sandbox: Sandbox, before:
     proves(sandbox, UnitState("x.service", enabled=True, active=True))
     assert sandbox.run("cd /tmp/units/x.service; cat UnitFileState ActiveState") == "enabled\nactive\n"
     assert sandbox.run("cat /tmp/systemctl.log").count("daemon-reload") <= 1
+
+
+def test_systemd_does_not_reload_for_a_unit_that_its_package_has_enabled(sandbox: Sandbox) -> None:
+    sandbox.run(SYSTEMCTL)
+    change = sandbox.diff(UnitState("x.service", enabled=True, active=True))
+    assert change is not None
+    (action,) = change.actions
+    assert isinstance(action, Shell)
+    sandbox.run(f"systemctl --no-reload enable x.service\n{action.script}")
+    assert sandbox.run("cat /tmp/units/x.service/ActiveState") == "active\n"
+    assert "daemon-reload" not in sandbox.run("cat /tmp/systemctl.log")
 
 
 def test_a_unit_is_stopped_disabled_or_masked(sandbox: Sandbox) -> None:

@@ -102,15 +102,20 @@ class UnitState:
 
     def _verbs(self, fact: UnitFact) -> list[str]:
         name, verbs = quote(self.name), []
-        # Each of these would make systemd read all its units again.
+        # A package of this batch may have done all this. A reload takes most of the time of this step, and each of
+        # these commands would make one; with an init script beside the unit, `enable` makes two.
         if fact.enabled in {"", "masked", "masked-runtime"} and (self.enabled or self.active):
-            verbs.append(f"systemctl -q --no-reload unmask {name}")
+            unmask = f"systemctl -q --no-reload unmask {name}; changed=yes"
+            verbs.append(f"case $(systemctl is-enabled {name} 2>&1) in masked*) {unmask} ;; esac")
         if self.enabled is not None and fact.enabled not in (_ENABLED if self.enabled else _NOT_ENABLED):
             verb = "enable" if self.enabled else "disable"
-            # A package of this batch may have enabled it. With an init script beside it, `enable` reloads twice.
-            verbs.append(f'[ "$(systemctl is-enabled {name})" = {verb}d ] || systemctl -q --no-reload {verb} {name}')
-        if verbs or fact.needs_reload:
-            verbs.append("systemctl daemon-reload")
+            change = f"systemctl -q --no-reload {verb} {name}; changed=yes"
+            verbs.append(f'[ "$(systemctl is-enabled {name})" = {verb}d ] || {{ {change}; }}')
+        if verbs:
+            is_read = f"systemctl show -p NeedDaemonReload {name} | grep -qx NeedDaemonReload=no"
+            verbs = ["changed=no", *verbs, f"[ $changed = no ] && {is_read} || systemctl daemon-reload"]
+        elif fact.needs_reload:
+            verbs = ["systemctl daemon-reload"]
         if self.active is not None and _is_active(fact) is not self.active:
             verbs.append(_with_log(self.name, "start").rstrip() if self.active else f"systemctl stop {name}")
         return verbs
