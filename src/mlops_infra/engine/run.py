@@ -84,6 +84,7 @@ class Engine:
         self.phases = with_pending_handlers(phases, self._selected.chosen)
         self._steps = all_steps(self.phases)
         self._queries = self._needed_probes(targets)
+        self._planned: tuple[Observation, Plan] | None = None
         self._interrupts = 0
         self._stop_reason = ""
         self._wake = threading.Event()
@@ -197,8 +198,11 @@ class Engine:
         return probe_set(steps, [h for h in targets if h in hosts], masters)
 
     def _plan(self, observation: Observation) -> Plan:
-        settings, chosen = self.settings, self._selected.chosen
-        return plan_steps(self.phases, observation, cluster=settings.cluster, chosen=chosen, notes=settings.notes)
+        if self._planned is None or self._planned[0] is not observation:
+            settings, chosen = self.settings, self._selected.chosen
+            plan = plan_steps(self.phases, observation, cluster=settings.cluster, chosen=chosen, notes=settings.notes)
+            self._planned = observation, plan
+        return self._planned[1]
 
     def _improve_diffs(self, observation: Observation, more: Mapping[str, frozenset[Probe[Any]]]) -> Observation:
         """Query the probes that improve the diffs. A host whose connection is lost keeps its shorter diff."""

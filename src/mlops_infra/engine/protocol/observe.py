@@ -1,9 +1,9 @@
 """Compiles any set of probes to one POSIX sh script, with one fork per kind of probe.
 
 The answer consists of tab-separated records, `kind, number, mark, …`, between `BEGIN <nonce> <protocol>` and
-`END <nonce> <count>`. Marks: `=` an answer, `-` absent, `!` unreadable. Free text (files, output of commands, API
-objects) is in one record: base64 of frames that start and end with the nonce. `engine.protocol.parse` reads the answer;
-both number the probes with `numbered`.
+`END <nonce> <count>`. Marks: `=` an answer, `-` absent, `!` unreadable. Files and the output of commands are in one
+record, API objects in another: base64 of frames that start and end with the nonce. `engine.protocol.parse` reads the
+answer; both number the probes with `numbered`.
 """
 
 from __future__ import annotations
@@ -102,8 +102,13 @@ def _script(probes: tuple[Probe[Any], ...], api: ApiEndpoint | None) -> str:
     wanted = {name for name, kind_set in _NEEDS.items() if kinds & kind_set}
     for section in _SECTION_COMPILERS:
         body.extend(section(probes))
-    body.extend(_blob(probes, api))
-    body.append('held="${held}END $N $n$nl"; flush')
+    body.extend(_texts(probes))
+    end = 'held="${held}END $N $n$nl"; flush'
+    if api is not None and (requests := list(_api(probes, api))):
+        # A pipe, so that the API server works while the host is observed.
+        body = ["{", *requests, "} 3>&1 | base64 -w 0 | {", "{", *body, "} </dev/null", *_blob("cat"), end, "}"]
+    else:
+        body.append(end)
     functions = [SECTIONS[name] for name in SECTIONS if name in wanted]
     main = "main() {\n" + "\n".join(body) + "\n}\nmain </dev/null\n"
     return "\n".join([PROLOGUE, *functions, main])
@@ -178,8 +183,13 @@ _NEEDS: dict[str, set[type[Any]]] = {
 }
 
 
-def _blob(probes: tuple[Probe[Any], ...], api: ApiEndpoint | None) -> Iterator[str]:
-    """The probes whose answers are free text: one pipeline with one base64."""
+def _blob(*command: str) -> tuple[str, ...]:
+    """The lines for a record with the base64 that `command` prints."""
+    return ("flush; printf 'blob\\t-\\t=\\t'", *command, "n=$((n+1)); held=$nl")
+
+
+def _texts(probes: tuple[Probe[Any], ...]) -> Iterator[str]:
+    """The probes of the host whose answers are free text: one pipeline with one base64."""
     texts = sorted(_of(ReadText, probes), key=lambda text: text[1].limit)
     inner = [
         call
@@ -191,12 +201,8 @@ def _blob(probes: tuple[Probe[Any], ...], api: ApiEndpoint | None) -> Iterator[s
             raise ValueError(f"the script of command {probe.id!r} is too long for one argument")
         words = [number, str(int(probe.timeout)), str(COMMAND_LIMIT), quote(probe.script)]
         inner.append(" ".join(["q_command", *words, *(_checked(_PATTERN, f, "pattern of files") for f in probe.files)]))
-    if api is not None:
-        inner.extend(_api(probes, api))
     if inner:
-        yield "\n".join(
-            ["flush; printf 'blob\\t-\\t=\\t'", "{", *inner, "} 3>&1 | base64 -w 0", "n=$((n+1)); held=$nl"]
-        )
+        yield from _blob("{", *inner, "} 3>&1 | base64 -w 0")
 
 
 def _api(probes: tuple[Probe[Any], ...], api: ApiEndpoint) -> Iterator[str]:
