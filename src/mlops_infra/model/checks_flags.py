@@ -9,7 +9,7 @@ from importlib.resources import files
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.finding import ConfigFinding
-from mlops_infra.model.releases import minor_of, parse_version
+from mlops_infra.model.releases import minor_of, words_until
 from mlops_infra.model.suggest import nearest
 
 __all__ = ["check_flags"]
@@ -40,6 +40,4 @@ def check_flags(cluster: Cluster) -> Iterator[ConfigFinding]:
 @cache
 def _known(component: str, version: str) -> frozenset[str]:
     data = tomllib.loads((files("mlops_infra.model") / "component_flags.toml").read_text("utf-8"))[component]
-    number = parse_version(version) or ()
-    gone = [flags for minor, flags in data.get("removed", {}).items() if number >= (parse_version(f"{minor}.0") or ())]
-    return frozenset(data["flags"].split()).difference(*(flags.split() for flags in gone))
+    return frozenset(data["flags"].split()) - words_until(data.get("removed", {}), version)

@@ -9,7 +9,7 @@ from importlib.resources import files
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.finding import ConfigFinding
-from mlops_infra.model.releases import minor_of, parse_version
+from mlops_infra.model.releases import minor_of, words_until
 from mlops_infra.model.tree import Keys, spell
 
 __all__ = ["check_gates"]
@@ -63,6 +63,4 @@ def _given(cluster: Cluster) -> Iterator[tuple[Keys, str, bool]]:
 def _until(table: str, version: str) -> frozenset[str]:
     """The entries of a table of feature_gates.toml, of all releases up to this one."""
     data = tomllib.loads((files("mlops_infra.model") / "feature_gates.toml").read_text("utf-8"))[table]
-    number = parse_version(version) or ()
-    passed = (words for minor, words in data.items() if number >= (parse_version(f"{minor}.0") or ()))
-    return frozenset(word for words in passed for word in words.split())
+    return words_until(data, version)

@@ -26,6 +26,7 @@ __all__ = [
     "parse_version",
     "releases",
     "versions_with",
+    "words_until",
 ]
 
 T = TypeVar("T")
@@ -147,6 +148,13 @@ def parse_version(text: str) -> tuple[int, int, int] | None:
     """`1.31.4` as numbers; None for any other text, also with a leading v."""
     found = VERSION.fullmatch(text)
     return (int(found[1]), int(found[2]), int(found[3])) if found else None
+
+
+def words_until(by_minor: Mapping[str, str], version: str) -> frozenset[str]:
+    """The words of a table such as `{"1.32": "A B"}`, of all minor releases up to this version."""
+    number = parse_version(version) or ()
+    passed = (words for minor, words in by_minor.items() if number >= (parse_version(f"{minor}.0") or ()))
+    return frozenset(word for words in passed for word in words.split())
 
 
 def minor_of(version: str) -> str:
