@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING
 
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
@@ -43,9 +42,6 @@ from mlops_infra.model.hosts import Host
 from mlops_infra.render import render
 from mlops_infra.transport import Session, Transport
 from mlops_infra.transport.errors import explain
-
-if TYPE_CHECKING:
-    from mlops_infra.app.smoke.full import FullTest
 
 __all__ = ["SmokeResult", "run_smoke"]
 
@@ -168,22 +164,13 @@ def run_smoke(
             probes, notes = _probe_all(run, deployed, deployed_on[-1])
             checks = _evaluate(run, deployed, probes, seconds)
             if more:
-                checks += _full(run, more, deployed, deployed_on[-1])
+                outside = "" if _from_this_machine(run) else next((b.name for b in cluster.hosts.lb), deployed_on[-1])
+                checks += more.checks(deployed, entrance=_entrance(run), outside=outside)
         finally:
             if deployed_on:
                 report("cleaning up")
                 left = _clean(run, deployed_on + [m for m in masters if m not in deployed_on])
     return SmokeResult(run.namespace, checks, round(time.monotonic() - started, 2), notes, left)
-
-
-def _full(run: _SmokeRun, test: FullTest, deployed: Deployed, master: str) -> tuple[SmokeCheck, ...]:
-    outside = "" if _from_this_machine(run) else next((b.name for b in run.context.cluster.hosts.lb), master)
-    try:
-        return test.checks(deployed, entrance=_entrance(run), outside=outside)
-    except InfraError as error:
-        why = "The master that runs the test no longer responds."
-        lost = (error.brief, why, "mlops-infra status")
-        return (SmokeCheck("full", "the other checks of --full", Result.FAILED, master, *lost),)
 
 
 def _from_this_machine(run: _SmokeRun) -> bool:

@@ -99,10 +99,14 @@ class FullTest:
         self._service = _in_background(partial(_deploy, self._run, created, master))
 
     def checks(self, deployed: Deployed, *, entrance: str, outside: str) -> tuple[SmokeCheck, ...]:
-        """`outside`: the host that probes where this machine cannot; empty: it can.
+        """`outside`: the host that probes where this machine cannot; empty: it can."""
+        try:
+            return self._checks(deployed, entrance, outside)
+        except InfraError as error:
+            lost = (error.brief, "The master that runs the test no longer responds.", "mlops-infra status")
+            return (SmokeCheck("full", "the other checks of --full", Result.FAILED, self._master, *lost),)
 
-        Raises InfraError when the master no longer responds.
-        """
+    def _checks(self, deployed: Deployed, entrance: str, outside: str) -> tuple[SmokeCheck, ...]:
         run, golden = self._run, parse_golden(example_file(f"{EXAMPLE}/app/golden.json"))
         logs = _in_background(partial(_logs, run, set(deployed.pods)))
         output = parse_output(self._service.result())
