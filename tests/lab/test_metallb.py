@@ -53,6 +53,8 @@ class TestWhatUpBuilt:
         self, platform: PlatformLab
     ) -> None:
         wait_for(lambda: bool(ingress_service(platform)["node"]), 60, 2)
+        # The Service of up's smoke test keeps its address until its namespace is gone.
+        wait_for(lambda: "mlops-infra-smoke" not in platform.kubectl("get namespaces -o name"), 60, 2)
         seen = status(platform)
         assert [p["name"] for p in seen["pools"]] == ["default-pool"]
         assert seen["pools"][0]["announced"] and seen["pools"][0]["used"] == 1
