@@ -11,7 +11,8 @@ from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.smoke import basic as smoke_module
 from mlops_infra.app.smoke.basic import run_smoke
 from mlops_infra.app.smoke.basic_checks import ProbeResult, Result
-from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.cli import main as cli
+from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.testing import FakeTransport
 from mlops_infra.transport.errors import LinkLost, Refused, TransportError
 from mlops_infra.transport.session import Reply
@@ -198,3 +199,9 @@ def test_a_skipped_check_does_not_fail(tmp_path: Path, hosts: Hosts) -> None:
     done = run_smoke(context_of(tmp_path), hosts.transport(), lambda _: None)
     assert any(c.result is Result.SKIPPED and c.details for c in done.checks)
     assert done.exit_code == 0
+
+
+def test_an_unknown_host_in_the_limit_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    config = context_of(tmp_path).site.config
+    assert cli.run(["smoke", "--limit", "nope", "-c", str(config)]) == ExitCode.USAGE
+    assert "--limit nope: there is no such host" in capsys.readouterr().err
