@@ -302,26 +302,17 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
         ("up", "prometheus-server:9090", f"/api/v1/query?query={url_quote('count(up)')}"),
         ("alerts", "alertmanager:9093", f"/api/v2/alerts?filter={url_quote('alertname=Watchdog')}"),
     ]
-    checks: dict[tuple[str, ...], Callable[[dict[str, list[str]]], SmokeCheck]] = {
-        ("top",): check_top,
-        ("scraped",): partial(check_scraped, is_served=is_served),
-        ("down", "up"): check_targets,
-        ("alerts",): check_alerts,
-    }
-    began, metrics = time.monotonic(), dict[str, list[str]]()
-    # Only what has not passed is queried again: each start of kubectl takes CPU time from a platform that is starting.
+    script = render("smoke/full-platform.sh.j2", server=run.server(master), queries=queries)
+    began = time.monotonic()
     while True:
-        kinds = {kind for needed in checks for kind in needed}
-        wanted = [query for query in queries if query[0] in kinds]
-        script = render("smoke/full-platform.sh.j2", server=run.server(master), has_top="top" in kinds, queries=wanted)
         try:
-            metrics |= parse_output(run.run_script(master, script, 90.0))
+            metrics = parse_output(run.run_script(master, script, 90.0))
         except InfraError as error:
             return {"lost": [error.brief]}
-        checks = {needed: check for needed, check in checks.items() if check(metrics).result is Result.FAILED}
-        if not checks or time.monotonic() - began > SCRAPED:
+        checks = (check_top, check_targets, check_alerts, partial(check_scraped, is_served=is_served))
+        if all(check(metrics).result is not Result.FAILED for check in checks) or time.monotonic() - began > SCRAPED:
             return metrics
-        time.sleep(1)
+        time.sleep(3)
 
 
 def _logs(run: SmokeRun, nodes: set[str]) -> SmokeCheck:
