@@ -51,15 +51,20 @@ def addon_phase(
 
 
 def addon_resources(
-    title: str, objects: Sequence[dict[str, Any]], *, inventory: str, before: tuple[Shell, ...] = (), waiting: str = ":"
+    title: str,
+    objects: Sequence[dict[str, Any]],
+    *,
+    inventory: str,
+    before: tuple[Shell, ...] = (),
+    meanwhile: str = ":",
 ) -> tuple[Resource, ...]:
     """An add-on's objects, then a wait until its workloads run. Without `objects` the installed ones are deleted.
 
-    `waiting`: see `ApiReady.meanwhile`.
+    `meanwhile`: see `ApiReady`.
     """
     declared = ApiObjects(title, tuple(objects), inventory=inventory, before=before)
     workloads = tuple(one for one in objects if one["kind"] in {"Deployment", "DaemonSet"})
-    return (declared, ApiReady(title, workloads, meanwhile=waiting)) if objects else (declared,)
+    return (declared, ApiReady(title, workloads, meanwhile=meanwhile)) if objects else (declared,)
 
 
 def volume_claim(cluster: Cluster, name: str, inside: str, size: str) -> Iterator[dict[str, Any]]:

@@ -60,7 +60,7 @@ def metallb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     resources: tuple[Resource, ...]
     if cluster.metallb.enabled and cluster.pod_nodes:
         wanted = (*patched(context.manifest("metallb")), *_reviewers(cluster))
-        objects, *ready = addon_resources("MetalLB", wanted, inventory="metallb", waiting=_SYNC)
+        objects, *ready = addon_resources("MetalLB", wanted, inventory="metallb", meanwhile=_SYNC)
         resources = (objects, _pool_objects(pools(cluster)), *ready)
     else:
         # Pools first: MetalLB's other objects include their custom resource definitions.
