@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import shutil
 import signal
+import tempfile
 from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -99,7 +101,8 @@ def serve(
     from mlops_infra.ui import mirror as ui
 
     facts = facts_of(directory or default_directory())
-    state = facts.directory / f"run-{port}-{registry_port}"
+    # Not in the mirror, which may be read-only. After a failure the directory stays, for its logs.
+    state = Path(tempfile.mkdtemp(prefix="mlops-infra-mirror-"))
     server = MirrorServer(facts.directory, address, state=state, files_port=port, registry_port=registry_port)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, _interrupt)
@@ -111,6 +114,7 @@ def serve(
         pass
     finally:
         server.stop()
+    shutil.rmtree(state)
 
 
 def _interrupt(_number: int, _frame: Any) -> None:

@@ -92,7 +92,7 @@ class MirrorServer:
     def registry_url(self) -> str:
         return f"http://{self.address}:{self.registry_port}"
 
-    def start(self, patience: float = 15) -> None:
+    def start(self, patience: float = 120) -> None:
         """Starts both processes if necessary, and waits until their ports listen.
 
         Raises MirrorError with the end of the log if that takes more than `patience` seconds."""
