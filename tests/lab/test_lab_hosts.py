@@ -40,6 +40,20 @@ def test_hosts_are_bare_and_without_any_source_of_packages(small_lab: SmallLab) 
     assert small_lab.on("small-master", "cat /etc/ssh/sshd_config.d/* 2>/dev/null; true") == "", "sshd is stock"
 
 
+def test_nothing_in_run_can_be_executed(small_lab: SmallLab) -> None:
+    assert "Permission denied" in small_lab.on("small-master", "cp /bin/true /run/true; /run/true", rc=126)
+
+
+def test_a_host_cannot_make_the_machine_panic_or_see_its_swap(small_lab: SmallLab) -> None:
+    setting = Path("/proc/sys/kernel/panic")
+    before = setting.read_text()
+    small_lab.on("small-master", f"echo {int(before) + 1} >/proc/sys/kernel/panic")
+    after = setting.read_text()
+    setting.write_text(before)
+    assert after == before
+    assert small_lab.on("small-master", "stat -f -c %T /proc/swaps; wc -l </proc/swaps").split() == ["tmpfs", "1"]
+
+
 def test_the_ssh_user_has_the_labs_key_and_sudo_without_password(small_lab: SmallLab) -> None:
     assert small_lab.on("small-master", "su ubuntu -c 'sudo -n id -un'").strip() == "root"
     overlay = small_lab.config.parent / ".mlops-infra/lab/overlay.yaml"

@@ -213,7 +213,7 @@ def _hold_unit(base: Path) -> None:
     run(
         ["systemd-run", "--quiet", f"--unit={_UNIT}", "-p", "Delegate=yes", "-p", "KillMode=process", "sh", "-c", _HOLD]
     )
-    for _ in range(_ROUNDS * 2):
+    for _ in range(_ROUNDS * 24):
         if (base / _HOLDER).is_dir():
             return
         time.sleep(_PAUSE)

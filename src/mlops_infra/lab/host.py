@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 import os
 import re
 import shutil
@@ -16,16 +18,17 @@ from mlops_infra.lab import disk, network
 from mlops_infra.lab.cgroup import Hierarchies, Tally
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.keys import ensure_host_keys
-from mlops_infra.lab.paths import host_directory
+from mlops_infra.lab.paths import NAMESPACE_PREFIX, host_directory
 from mlops_infra.lab.rootfs import rootfs_path
-from mlops_infra.lab.shell import run
+from mlops_infra.lab.shell import run, succeeds
 from mlops_infra.lab.twin import TwinHost
 
-__all__ = ["HostStatus", "Power", "boot", "console", "cut_power", "leader", "prepare", "status", "system_state"]
+__all__ = ["HostStatus", "Power", "boot", "console", "cut_power", "kill", "leader", "prepare", "status", "system_state"]
 
 _CONSOLE_TAIL = 4000
 # Arguments: the cgroups of the host, --, the command of the container. The shell moves itself to the cgroups (0 means
 # the writing process) and becomes the container. Exit code 133 of nspawn means a reboot: the old cgroups are removed.
+# With cgroup v2 no process can enter a directory that enables controllers for its children, as nspawn leaves it.
 _RUN = """\
 boot() (
   while [ "$1" != -- ]; do echo 0 > "$1/cgroup.procs" || exit 71; shift; done
@@ -36,6 +39,8 @@ while boot "$@"; [ $? -eq 133 ]; do
   for cgroup; do
     [ "$cgroup" != -- ] || break
     find "$cgroup" -mindepth 1 -depth -type d -exec rmdir {} +
+    enabled=$cgroup/cgroup.subtree_control
+    [ ! -e "$enabled" ] || for controller in $(cat "$enabled"); do echo "-$controller" > "$enabled"; done
   done
 done
 """
@@ -158,7 +163,8 @@ def _nspawn(host: TwinHost) -> list[str]:
         "systemd-nspawn",
         "--quiet",
         f"--directory={disk.root(host.name)}",
-        f"--machine={host.name}",
+        f"--machine={_machine_name(host.name)}",
+        f"--hostname={host.name}",
         "--boot",
         "--register=no",
         "--keep-unit",
@@ -171,8 +177,27 @@ def _nspawn(host: TwinHost) -> list[str]:
         "--system-call-filter=@known @privileged @keyring bpf",  # runc needs keyring and bpf
         *(f"--bind={disk.bound(host.name, part)}:/var/lib/{part}" for part in disk.BOUND),
         "--bind=/dev/kmsg",
+        # kubeadm reads the configuration of the kernel, which Debian and Ubuntu keep only in /boot.
+        *(f"--bind-ro={path}" for path in Path("/boot").glob(f"config-{os.uname().release}")),
         "SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1",  # an argument of init: Debian 13 refuses cgroup v1 without it
     ]
+
+
+def _machine_name(name: str) -> str:
+    """The name of a host for nspawn: unique on this machine, beside other labs and the user's own containers."""
+    return NAMESPACE_PREFIX + hashlib.sha256(name.encode()).hexdigest()[:12]
+
+
+def kill(name: str, hierarchies: Hierarchies) -> Tally:
+    """Kills all processes of the host, and removes its cgroups and what a killed nspawn leaves behind."""
+    tally = hierarchies.kill(name)
+    for kind in ("unix-export", "propagate"):
+        path = Path("/run/systemd/nspawn", kind, _machine_name(name))
+        if path.is_mount():  # systemd 257 refuses to start a container while this mount exists
+            succeeds(["umount", path])
+        with contextlib.suppress(OSError):
+            path.rmdir()
+    return tally
 
 
 def leader(name: str, hierarchies: Hierarchies) -> int | None:
@@ -237,7 +262,7 @@ def _age(pid: int) -> float | None:
 
 def cut_power(name: str, hierarchies: Hierarchies) -> Tally:
     """Kills all processes of the host and removes its cgroups. Its disk and its cable stay."""
-    tally = hierarchies.kill(name)
+    tally = kill(name, hierarchies)
     _cut_mark(name).touch()
     return tally
 

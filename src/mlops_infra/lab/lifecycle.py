@@ -25,11 +25,12 @@ from mlops_infra.lab.twin import Twin, TwinHost, make_twin
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value
 from mlops_infra.model.site import Site
+from mlops_infra.phases.host.phase import MODULES
 
 __all__ = ["down", "power_on", "reset", "up"]
 
 _STAGGER = 0.5  # seconds; containers that start at the same time can fail on the bridge and the cgroups
-_BOOT_DEADLINE = 120.0
+_BOOT_DEADLINE = 600.0  # a container that stops ends the wait at once
 _READY = ("running", "degraded")
 
 
@@ -65,7 +66,8 @@ def up(
         with ThreadPoolExecutor(len(codenames)) as pool:
             list(pool.map(lambda codename: ensure_rootfs(codename, lambda text: _note(emit, text)), codenames))
         state.save(lab)
-        machine.raise_limits()
+        if changed := machine.Kernel().prepare((*MODULES, *cluster.host.modules)):
+            _note(emit, f"set in this machine's kernel until `lab down`: {', '.join(changed)}")
         network.ensure_bridge(lab.twin)
         keys.write_known_hosts(site.known_hosts, lab.twin.hosts)
         _write_overlay(cluster, lab.twin, site.overlay, upgraded_to(site.overlay) if found else "")
@@ -136,7 +138,7 @@ def power_on(hosts: Sequence[TwinHost], lab: LabState, hierarchies: Hierarchies,
     for number, one in enumerate(hosts):
         if number:
             time.sleep(_STAGGER)
-        hierarchies.kill(one.name)  # remains of a crash
+        host.kill(one.name, hierarchies)  # remains of a crash
         host.prepare(one, public)
         host.boot(one, hierarchies)
         _note(emit, "powered on", one.name)
@@ -192,6 +194,8 @@ def reset(names: Sequence[str], config: Path | None, emit: Emit) -> None:
 def down(config: Path | None, emit: Emit) -> tuple[str, ...]:
     """Removes the lab: all its processes, mounts, namespaces, cgroups and links. Returns the parts that remain.
 
+    The last lab of a machine also restores the settings of its kernel.
+
     It searches the machine instead of reading the state file, so it also works after a crash and can be repeated. The
     files in `.mlops-infra/lab/` and the cached root file systems stay. Raises LabError if the lab belongs to another
     cluster.yaml.
@@ -212,12 +216,14 @@ def down(config: Path | None, emit: Emit) -> tuple[str, ...]:
         if not left:
             shutil.rmtree(STATE, ignore_errors=True)
             left += [f"directory {STATE}"] if STATE.exists() else []
+        if not left and not state.other_labs() and (in_use := machine.Kernel().restore()):
+            _note(emit, f"these modules are in use and stay loaded: {', '.join(in_use)}")
         _note(emit, "the lab is removed" if names else "there was no lab")
     return tuple(left)
 
 
 def _remove(name: str, hierarchies: Hierarchies) -> list[str]:
-    tally = hierarchies.kill(name)
+    tally = host.kill(name, hierarchies)
     left = [f"process {pid} of {name}" for pid in tally.processes]
     left += [f"cgroup {path}" for path in tally.directories]
     left += [f"mount {path}" for path in disk.unmount(name)]

@@ -23,6 +23,7 @@ PROGRAMS = {
     "mkfs.ext4": "e2fsprogs",
     "nsenter": "util-linux",
     "zstd": "zstd",
+    "modprobe": "kmod",
 }
 """The Debian package of each program."""
 

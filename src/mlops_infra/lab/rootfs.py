@@ -40,17 +40,28 @@ _MASKED = ("systemd-networkd", "getty@tty1", "console-getty", "systemd-udevd", "
 
 # cgroup v1 only: nspawn mounts the controllers read-only. "remount,rw" fails with EBUSY, "remount,bind,rw" works.
 # The kubelet needs shared mount propagation for bidirectional mounts; on a real machine systemd sets it.
+# /run is noexec, as initramfs-tools mounts it on Debian and Ubuntu.
+# Files of the host cover what belongs to the machine: `swapoff -a` would turn off its swap, and the kubelet would make
+# it panic on an oops. The kubelet writes nothing where it finds its own values.
 _PREPARE = """\
 #!/bin/sh
 for c in /sys/fs/cgroup/*/; do
   [ ! -e "$c/cgroup.clone_children" ] || mount -o remount,bind,rw "$c" || :
 done
+mount -o remount,bind,nosuid,nodev,noexec /run
+cover() {
+  echo "$2" >"/run/lab-${1##*/}" && mount --bind "/run/lab-${1##*/}" "$1"
+}
+cover /proc/swaps "$(head -n 1 /proc/swaps)"
+cover /proc/sys/kernel/panic 10
+cover /proc/sys/kernel/panic_on_oops 1
+cover /proc/sys/vm/panic_on_oom 0
 mount --make-rshared /
 exit 0
 """
 _PREPARE_UNIT = """\
 [Unit]
-Description=Make this container's cgroups writable, as they are on a machine
+Description=Give this container the mounts of a machine
 DefaultDependencies=no
 Before=sysinit.target
 

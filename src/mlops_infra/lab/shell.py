@@ -15,7 +15,7 @@ def run(
     arguments: Sequence[str | Path],
     *,
     stdin: str | None = None,
-    timeout: float = 60,
+    timeout: float = 300,
     environment: Mapping[str, str] | None = None,
 ) -> str:
     """Runs a program and returns its output. Raises LabError with its error message if it fails or takes too long."""

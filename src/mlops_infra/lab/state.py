@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.lab.errors import LabError
-from mlops_infra.lab.paths import LOCK, STATE_FILE
+from mlops_infra.lab.paths import LOCK, STATE, STATE_FILE
 from mlops_infra.lab.twin import Twin
 
-__all__ = ["LabState", "load", "locked", "save"]
+__all__ = ["LabState", "load", "locked", "other_labs", "save"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +40,11 @@ def load(path: Path = STATE_FILE) -> LabState | None:
         return LabState(config=Path(data["config"]), twin=Twin.from_data(data["twin"]))
     except (OSError, ValueError, KeyError, TypeError):
         return None
+
+
+def other_labs() -> tuple[Path, ...]:
+    """The state files of the other labs of this machine."""
+    return tuple(path for path in STATE.parent.glob(f"mlops-infra-lab*/{STATE_FILE.name}") if path != STATE_FILE)
 
 
 @contextmanager

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab import clients, disk, keys, machine, requirements, rootfs, state
+from mlops_infra.lab import clients, disk, keys, requirements, rootfs, state
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import CGROUP, HOSTS
@@ -149,16 +149,6 @@ def test_parallel_changes_of_the_lab_are_refused(tmp_path: Path) -> None:
         pytest.fail("the lock was given twice")
     with state.locked(lock):
         assert lock.exists()
-
-
-def test_shared_limits_are_raised_and_never_lowered(tmp_path: Path) -> None:
-    directory = tmp_path / "fs/inotify"
-    directory.mkdir(parents=True)
-    (directory / "max_user_instances").write_text("128\n")
-    (directory / "max_user_watches").write_text("99999999\n")
-    machine.raise_limits(tmp_path)
-    assert (directory / "max_user_instances").read_text() == "8192\n"
-    assert (directory / "max_user_watches").read_text() == "99999999\n"
 
 
 def test_missing_programs_are_reported_with_their_packages() -> None:

@@ -24,7 +24,6 @@ def _swap(view: View, host: str) -> Verdict:
     if view.cluster.host.swap != "off":
         return Skipped("cluster.yaml allows swap")
     areas = view.facts(host).value(SWAPS) or ()
-    # Containers see the swap areas of the machine below them, which are not theirs: the plan takes that into account.
     changes = changes_of(view, host, "^swap$")
     if view.plan is not None and not changes:
         return OK
