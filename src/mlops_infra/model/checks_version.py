@@ -28,6 +28,9 @@ def check_versions(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
             yield ConfigFinding(keys, message, f"it supports {names[0]} to {names[-1]}")
             continue
         yield from _patch(component, version, minor, keys)
+        if not minor.is_packaged and not cluster.mirrors.apt:
+            message = f"the public repository has no package of {title} {minor.name}"
+            yield ConfigFinding(keys, message, _alive(component, today), warning=True)
         yield from _age(component, version, minor, keys, today)
     yield from _pairs(cluster)
     if cluster.ingress.controller == "nginx" and cluster.pod_nodes:
@@ -65,15 +68,18 @@ def _age(component: str, version: str, minor: Minor, keys: Keys, today: date) ->
     lacking = releases().lacking(component, version)
     fixes = ", ".join(f.id for f in lacking)
     if minor.eol < today:
-        known = releases().minors(component)
-        alive = [m.name for m in known.values() if m.eol >= today]
         message = f"{TITLES[component]} {minor.name} reached its end of life on {minor.eol}"
         message += f"; {version} lacks the fixes of {fixes}" if fixes else ""
-        hint = f"supported today: {', '.join(alive)}" if alive else ""
-        yield ConfigFinding(keys, message, hint, warning=True)
+        yield ConfigFinding(keys, message, _alive(component, today), warning=True)
     elif fixes:
         message = f"{TITLES[component]} {version} lacks the fixes of {fixes}"
-        yield ConfigFinding(keys, message, f"{minor.last} is the latest release known to mlops-infra", warning=True)
+        hint = f"{minor.last} has them" if minor.is_packaged else _alive(component, today)
+        yield ConfigFinding(keys, message, hint, warning=True)
+
+
+def _alive(component: str, today: date) -> str:
+    names = [m.name for m in releases().minors(component).values() if m.eol >= today and m.is_packaged]
+    return f"supported today: {', '.join(names)}" if names else ""
 
 
 def _pairs(cluster: Cluster) -> Iterator[ConfigFinding]:

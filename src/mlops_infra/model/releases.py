@@ -35,12 +35,16 @@ VERSION = re.compile(r"(\d+)\.(\d+)\.(\d+)")
 
 @dataclass(frozen=True, slots=True)
 class Minor:
-    """A minor release, e.g. 1.31. `last` is its latest patch release, or the final one if `final`."""
+    """A minor release, e.g. 1.31. `last` is its latest patch release, or the final one if `final`.
+
+    `is_packaged`: the public apt repository has releases of it.
+    """
 
     name: str
     eol: date
     last: str
     final: bool = False
+    is_packaged: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +116,8 @@ class Releases:
 
     kubernetes: Mapping[str, Minor]
     containerd: Mapping[str, Minor]
+    withdrawn_containerd: Mapping[str, str]
+    """By default version: an earlier default, which the platforms that run it keep."""
     oldest_kubernetes: str
     last_with_containerd_1: str
     last_signed_with_version_3: str
@@ -171,12 +177,16 @@ def releases() -> Releases:
     data = tomllib.loads((files("mlops_infra.model") / "release_data.toml").read_text("utf-8"))
     kubernetes = data["kubernetes"]
     tables = {
-        name: {m: Minor(m, i["eol"], i["last"], i.get("final", False)) for m, i in data[name]["minors"].items()}
+        name: {
+            m: Minor(m, i["eol"], i["last"], i.get("final", False), i.get("is_packaged", True))
+            for m, i in data[name]["minors"].items()
+        }
         for name in ("kubernetes", "containerd")
     }
     return Releases(
         kubernetes=tables["kubernetes"],
         containerd=tables["containerd"],
+        withdrawn_containerd=data["containerd"]["withdrawn"],
         oldest_kubernetes=kubernetes["oldest"],
         last_with_containerd_1=next(m for m, i in kubernetes["minors"].items() if i.get("last_containerd_1")),
         last_signed_with_version_3=kubernetes["last_signed_with_version_3"],

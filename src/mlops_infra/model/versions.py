@@ -19,7 +19,7 @@ class Versions(Section):
     kubernetes: Version = "1.31.4"
     """The version of kubeadm, kubelet, kubectl and the control plane."""
     containerd: Version = "1.7.27"
-    """With Kubernetes 1.36 and later: 2.3.8."""
+    """With Kubernetes 1.36 and later: 2.3.6."""
     flannel: Version = "0.26.7"
     """With Kubernetes 1.37 and later: 0.28.11."""
     metallb: Version = "0.14.8"

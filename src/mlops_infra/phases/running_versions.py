@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
-from mlops_infra.core import ApiObject, Facts, Probe
+from mlops_infra.core import ApiObject, Facts, Package, Probe
 from mlops_infra.model.releases import parse_version
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
 from mlops_infra.phases.logging import shared as logs
@@ -14,7 +14,15 @@ from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.ready import NODES
 from mlops_infra.render.catalogue import ARTIFACTS
 
-__all__ = ["WORKLOADS", "pending_upgrade", "running_versions", "version_probes"]
+__all__ = [
+    "CONTAINERD",
+    "WORKLOADS",
+    "installed_containerd",
+    "pending_upgrade",
+    "running_versions",
+    "version_probes",
+    "withdrawn_containerd",
+]
 
 WORKLOADS: Mapping[str, ApiObject] = {
     "flannel": ApiObject("apps/v1", "DaemonSet", "kube-flannel-ds", "kube-flannel"),
@@ -31,6 +39,7 @@ WORKLOADS: Mapping[str, ApiObject] = {
     **{store: ApiObject("apps/v1", "Deployment", name, logs.NAMESPACE) for store, name in logs.NAMES.items()},
 }
 """By the names in `versions`: the workload whose first container has that version as its image's tag."""
+CONTAINERD = Package("containerd.io")
 _VERSION = re.compile(r"[:/]v?(\d+\.\d+\.\d+)(?:@|$)")
 
 
@@ -56,6 +65,11 @@ def running_versions(api: Facts) -> dict[str, str]:
     return {name: version for name, version in found.items() if version}
 
 
+def installed_containerd(hosts: Iterable[Facts]) -> frozenset[str]:
+    """The versions in the answers to `CONTAINERD`, without the revision of the package. They need no API server."""
+    return frozenset(found.version.partition("-")[0] for facts in hosts if (found := facts.value(CONTAINERD)))
+
+
 def pending_upgrade(name: str, declared: str, running: str) -> PreflightFinding:
     """`name`: of a component in `versions`. `declared`: its version in cluster.yaml, newer than the running one."""
     return PreflightFinding(
@@ -64,6 +78,17 @@ def pending_upgrade(name: str, declared: str, running: str) -> PreflightFinding:
         f"versions.{name} in cluster.yaml is {declared}, the cluster has {running} and keeps it",
         "",
         f"mlops-infra upgrade apply {name.replace('_', '-')}",
+    )
+
+
+def withdrawn_containerd(version: str) -> PreflightFinding:
+    """`version`: an earlier default that the nodes keep."""
+    return PreflightFinding(
+        "",
+        "warn",
+        f"the nodes keep containerd {version}, which Docker's repository probably lacks",
+        "",
+        f'keep it in your mirror, and set `versions.containerd: "{version}"` in cluster.yaml',
     )
 
 

@@ -194,7 +194,7 @@ def test_releases_after_an_interrupted_one_are_asked_too(config: Path, monkeypat
 
 def test_the_plan_names_the_containerd_that_a_release_brings(config: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert not planned(monkeypatch, config, "1.35").parts
-    assert "containerd 1.7.27 → 2.3.8" in upgrade_plan_text(planned(monkeypatch, config, "1.36"), PLAIN)
+    assert "containerd 1.7.27 → 2.3.6" in upgrade_plan_text(planned(monkeypatch, config, "1.36"), PLAIN)
 
 
 LABELS = {"app": "web"}

@@ -201,5 +201,5 @@ def test_config_show_tells_which_versions_do_not_follow_kubernetes(
     (here / "cluster.yaml").write_text(text + "versions: {kubernetes: 1.36.8, containerd: 2.2.10, flannel: 0.26.7}\n")
     assert run(["config", "show"]) == 0
     out = capsys.readouterr().out
-    assert "containerd: 2.2.10 # pinned; 2.3.8 was tested with this Kubernetes" in " ".join(out.split())
+    assert "containerd: 2.2.10 # pinned; 2.3.6 was tested with this Kubernetes" in " ".join(out.split())
     assert out.count("pinned") == 1

@@ -262,6 +262,15 @@ def test_end_of_life_gives_a_warning_from_the_next_day() -> None:
     assert "Kubernetes 1.35 reached its end of life on 2027-02-28" in warnings(text, date(2027, 3, 1))
 
 
+def test_only_packaged_releases_of_containerd_are_recommended() -> None:
+    today = date(2026, 12, 26)
+    assert "2.0" not in warnings(document(), today).replace("2.0.", "")
+    assert "supported today: 2.3, 2.4" in warnings(document(), today)
+    found = warnings(document(versions={"containerd": "2.0.3"}), today)
+    assert "the public repository has no package of containerd 2.0" in found
+    assert "2.0.14" not in found
+
+
 def test_old_versions_give_warnings_with_missing_fixes() -> None:
     found = warnings(document())
     assert "Kubernetes 1.31 reached its end of life on 2025-11-11" in found

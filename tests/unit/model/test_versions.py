@@ -16,8 +16,8 @@ NEWEST = releases().newest_platform
         ({}, "1.7.27"),
         ({"kubernetes": "1.31.4"}, "1.7.27"),
         ({"kubernetes": "1.35.12"}, "1.7.27"),
-        ({"kubernetes": "1.36.8"}, "2.3.8"),
-        ({"kubernetes": "1.37.3"}, "2.3.8"),
+        ({"kubernetes": "1.36.8"}, "2.3.6"),
+        ({"kubernetes": "1.37.3"}, "2.3.6"),
         ({"kubernetes": "1.36.8", "containerd": "2.2.10"}, "2.2.10"),
     ],
 )
@@ -30,8 +30,8 @@ def test_what_a_file_does_not_name_follows_kubernetes(named: dict[str, str], con
     ("named", "to", "changes"),
     [
         ({"kubernetes": "1.31.4"}, "1.32.13", {}),
-        ({"kubernetes": "1.31.4"}, "1.36.8", {"containerd": "2.3.8"}),
-        ({"kubernetes": "1.31.4", "containerd": "1.7.27"}, "1.36.8", {"containerd": "2.3.8"}),
+        ({"kubernetes": "1.31.4"}, "1.36.8", {"containerd": "2.3.6"}),
+        ({"kubernetes": "1.31.4", "containerd": "1.7.27"}, "1.36.8", {"containerd": "2.3.6"}),
         ({"kubernetes": "1.31.4", "containerd": "1.7.36"}, "1.36.8", {}),
         ({"kubernetes": "1.36.8"}, "1.37.3", {"flannel": "0.28.11", "metallb": "0.16.2"}),
         ({"kubernetes": "1.36.8"}, "1.31.4", {"containerd": "1.7.27"}),

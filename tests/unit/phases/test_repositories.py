@@ -206,7 +206,7 @@ def test_the_phases_of_an_installation_need_the_repository_on_every_bare_host(
     ("release", "given", "hosts"),
     [
         (("ubuntu", "26.04", "resolute"), {}, ["master-1", "worker-1"]),
-        (("ubuntu", "26.04", "resolute"), {"versions": {"containerd": "2.3.8"}}, []),
+        (("ubuntu", "26.04", "resolute"), {"versions": {"containerd": "2.3.6"}}, []),
         (("ubuntu", "26.04", "resolute"), {"versions": {"kubernetes": "1.36.8"}}, []),
         (("ubuntu", "26.04", "resolute"), {"mirrors": {"apt": [{"url": "http://x", "key_file": "key.asc"}]}}, []),
         (("ubuntu", "24.04", "noble"), {}, []),
@@ -234,7 +234,7 @@ def test_a_containerd_that_docker_does_not_publish_for_the_release_is_refused(
     assert [(f.host, f.severity) for f in refused] == [(host, "refuse") for host in hosts]
     for one in refused:
         assert one.brief == "Docker's repository for Ubuntu 26.04 has no containerd 1.7.27"
-        assert 'set `versions.containerd: "2.3.8"`' in one.remedy
+        assert 'set `versions.containerd: "2.3.6"`' in one.remedy
     there = {Package("containerd.io"): PackageFact("1.7.27-1~ubuntu.24.04~noble", held=False)}
     assert found(there) == [], "it stays where it is installed"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -15,6 +15,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.finding import ConfigFinding
 from mlops_infra.model.load import Loaded, load_cluster
 from mlops_infra.model.problem import Problem
+from mlops_infra.model.releases import releases
 from mlops_infra.model.site import Site
 from mlops_infra.model.versions import Versions, following
 
@@ -41,6 +42,16 @@ class SiteContext:
         versions = self.cluster.versions
         changed = following(versions, version) if component == "kubernetes" else {component: version}
         return replace(self, cluster=self.cluster.model_copy(update={"versions": versions.model_copy(update=changed)}))
+
+    def with_installed_containerd(self, installed: Iterable[str]) -> SiteContext:
+        """The same platform with the withdrawn default of containerd, if a node has it and cluster.yaml names none.
+
+        `installed`: the versions on the nodes.
+        """
+        withdrawn = releases().withdrawn_containerd.get(self.cluster.versions.containerd, "")
+        if withdrawn and withdrawn in installed and "containerd" not in (self.document.get("versions") or {}):
+            return self.with_version("containerd", withdrawn)
+        return self
 
     @property
     def declared(self) -> Versions:
