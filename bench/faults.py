@@ -1,7 +1,7 @@
 """Writes docs/reference/faults.md, the diagnosis of real faults by `doctor`, from the records of tests/lab.
 
 MLOPS_INFRA_FAULTS=faults.jsonl pytest tests/lab/test_doctor.py
-python bench/faults.py faults.jsonl ["other load on the machine"]
+python bench/faults.py faults.jsonl
 """
 
 from __future__ import annotations
@@ -27,21 +27,17 @@ removed it.
 | column | meaning |
 |---|---|
 | first finding | the check, its host, and its message |
-| run s | duration of the `doctor` run that found the cause |
-| found after s | from the fault to the end of that run |
-| healthy after s | from there to the end of a run without findings. *: the test removed the fault |
+| repaired by | the command that the finding recommends, or the test |
 | consequences, others | findings shown as consequences of another one, and all other findings |
 """
 
 
-def page(lines: Iterable[Mapping[str, Any]], machine_: str, meanwhile: str) -> str:
+def page(lines: Iterable[Mapping[str, Any]], machine_: str) -> str:
     """The text of the page, with the newest record of each fault."""
     last = {tuple(line["faults"]): line for line in lines}
-    loads = sorted(line["load"] for line in last.values())
     days = sorted({line["at"][:10] for line in last.values()})
     when = " to ".join(dict.fromkeys((days[0], days[-1])))
-    how = [machine_, when, f"load averages {loads[0]:g} to {loads[-1]:g}", *([meanwhile] if meanwhile else [])]
-    parts = [_HEAD, "; ".join(how) + ".\n"]
+    parts = [_HEAD, f"{machine_}; {when}.\n"]
     for title, several in (("One at a time", False), ("Two at once", True)):
         rows = [line for faults, line in last.items() if (len(faults) > 1) is several]
         if rows:
@@ -55,23 +51,22 @@ def _sum(rows: list[Mapping[str, Any]]) -> str:
     by_command = sum(not row["removed"] for row in repaired)
     return (
         f"Faults: {len(rows)}. First finding correct: {right}. Repaired: {len(repaired)}, {by_command} of them by the "
-        f"recommended command, and {len(repaired) - by_command} by the test (marked *)."
+        f"recommended command, and {len(repaired) - by_command} by the test."
     )
 
 
 def _table(rows: list[Mapping[str, Any]]) -> str:
     lines = [
-        "| fault | first finding | correct | run s | found after s | healthy after s | consequences, others |",
-        "|---|---|---|---|---|---|---|",
+        "| fault | first finding | correct | repaired by | consequences, others |",
+        "|---|---|---|---|---|",
     ]
     for row in rows:
         found = "<br>".join(_finding(*one) for one in row["first"])
         others = row["findings"] - len(row["faults"])
-        seconds = row["healthy_after"]
-        healthy = "**not**" if seconds is None else f"{seconds:.0f}" + " *" * bool(row["removed"])
+        by = "**nothing**" if row["healthy_after"] is None else "test" if row["removed"] else "command"
         lines.append(
             f"| {'<br>'.join(row['faults'])} | {found or 'none'} | {'yes' if row['correct'] else '**no**'} "
-            f"| {row['run']:.1f} | {row['found_after']:.0f} | {healthy} | {row['folded']}, {others} |"
+            f"| {by} | {row['folded']}, {others} |"
         )
     return "\n".join(lines) + "\n"
 
@@ -83,4 +78,4 @@ def _finding(check: str, host: str, brief: str) -> str:
 
 if __name__ == "__main__":
     text = Path(sys.argv[1]).read_text().splitlines()
-    _PAGE.write_text(page(map(json.loads, text), machine(), " ".join(sys.argv[2:])))
+    _PAGE.write_text(page(map(json.loads, text), machine()))

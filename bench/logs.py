@@ -155,7 +155,7 @@ def main() -> int:
         memory, _ = usage(lab, "^/(victoria-logs|vlagent|vmauth)|sidecar.py|mlops-infra-journal")
         lines = [
             f"- memory of store, vmauth, sidecar, six vlagents and seven senders: {memory:.0f} MiB (target {MOST_MIB})",
-            f"- `up` without changes: {without:.2f} s without logs, {longer:+.2f} s with them (target {MOST_SECONDS})",
+            f"- `up` without changes: logs add {longer:.2f} s to {without:.2f} s (target {MOST_SECONDS})",
         ]
         ours = filled(lab, platform, "victoria-logs", end)
         lines += [collecting(lab, platform, rate) for rate in (1000, 10_000)]

@@ -1,7 +1,4 @@
-"""Writes results to bench/results/NAME.md, and all of them to docs/explanation/performance.md.
-
-python bench/results.py     inserts all results between the markers of that page
-"""
+"""Writes results to bench/results/NAME.md. docs/explanation/performance.md has their main figures."""
 
 from __future__ import annotations
 
@@ -17,23 +14,6 @@ Part = tuple[list[str], bool]
 """The lines of a result, and whether the target was reached."""
 
 _RESULTS = Path(__file__).parent / "results"
-_PAGE = Path(__file__).parents[1] / "docs/explanation/performance.md"
-_BEGIN, _END = "<!-- results: begin (bench/run_all.sh) -->", "<!-- results: end -->"
-_ORDER = (
-    "noop",
-    "fresh",
-    "fresh-held",
-    "weekly",
-    "platform",
-    "against",
-    "recovery",
-    "fleet",
-    "help",
-    "failover",
-    "upgrade",
-    "machines",
-    "logs",
-)
 
 
 def measured(parts: Mapping[str, Callable[[], Part]]) -> tuple[list[str], list[str]]:
@@ -60,16 +40,3 @@ def publish(name: str, title: str, lines: list[str]) -> None:
     print(text)
     _RESULTS.mkdir(exist_ok=True)
     (_RESULTS / f"{name}.md").write_text(text)
-
-
-def collect() -> None:
-    found = [_RESULTS / f"{name}.md" for name in _ORDER]
-    texts = [path.read_text().strip() for path in found if path.exists()]
-    page = _PAGE.read_text()
-    head, _, rest = page.partition(_BEGIN)
-    _, _, tail = rest.partition(_END)
-    _PAGE.write_text(f"{head}{_BEGIN}\n\n" + "\n\n".join(texts) + f"\n\n{_END}{tail}")
-
-
-if __name__ == "__main__":
-    collect()

@@ -1,6 +1,6 @@
 #!/bin/bash
 # run_all.sh : runs all benchmarks in a separate lab. Needs root; PYTHON sets another interpreter with mlops-infra installed.
-# Results are written to bench/results/ and docs/explanation/performance.md. If a benchmark fails or misses its target, the exit code is 1.
+# Results are written to bench/results/. If a benchmark fails or misses its target, the exit code is 1.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/mlops-infra
@@ -30,7 +30,6 @@ done
 # Other hosts, so another lab.
 (cd "$MLOPS_INFRA_BENCH_SITE" && "$program" lab down)
 timeout 3000 "$PYTHON" bench/machines.py || failed+=("machines.py")
-"$PYTHON" bench/results.py || failed+=("results.py")
 echo "== $(date +%H:%M:%S)"
 if [ ${#failed[@]} -gt 0 ]; then
   printf 'failed, or missed the target: %s\n' "${failed[@]}"

@@ -236,7 +236,6 @@ def test_no_command_writes_what_is_refused_or_not_confirmed(
 
 
 def test_the_up_that_ends_a_restore_obeys_preflight(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It once applied its plan whatever preflight found."""
     changed = Change("file:/etc/a", "/etc/a", Kind.CREATE, "not there", ())
     plan = Plan("c", (PlannedStep(StepId("hosts", "m1"), (changed,)),))
     engine = SimpleNamespace(apply=lambda **_: pytest.fail("applied"), interrupt=lambda: None)
