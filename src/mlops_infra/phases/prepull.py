@@ -19,6 +19,11 @@ __all__ = ["Prepull", "with_prepull"]
 
 _JOINED = "/etc/kubernetes/kubelet.conf"
 _SCRIPT = "/run/mlops-infra-prepull"
+# By /bin/sh, because /run is mounted noexec. The pull of an interrupted run may still be active.
+_START = f"""\
+systemctl is-active --quiet mlops-infra-prepull ||
+  systemd-run --quiet --collect --unit=mlops-infra-prepull /bin/sh {_SCRIPT}
+"""
 _HOMES = 3
 """How many nodes get the images of Deployments. The scheduler prefers nodes that have an image; on all nodes they
 would count against the pull limits of public registries."""
@@ -48,8 +53,7 @@ class Prepull:
     def diff(self, facts: Facts) -> Change | None:
         if any(facts.value(Stat(path)) is not None for path in (_JOINED, self.started)):
             return None
-        run = f"systemd-run --quiet --collect --unit=mlops-infra-prepull {_SCRIPT} || :\ntouch {self.started}\n"
-        actions = (PutFile(_SCRIPT, self.script.encode(), mode=0o755), Shell(self.title, run))
+        actions = (PutFile(_SCRIPT, self.script.encode()), Shell(self.title, f"{_START}touch {self.started}\n"))
         return Change(self.id, self.title, Kind.RUN, "not started", actions)
 
 
