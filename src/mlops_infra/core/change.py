@@ -76,7 +76,8 @@ class Change:
 
     `reason` is short ("content differs", "not enabled"). `diff` is a unified diff or `field: old → new` lines, masked
     where sensitive. `wants` are probes that would improve the diff (e.g. the current text of the file): the planner
-    queries them in one second round at most, and computes the diff again.
+    queries them in one second round at most, and computes the diff again. `is_wait`: it only waits for a state, so it
+    may be repeated.
     """
 
     resource: str
@@ -88,6 +89,7 @@ class Change:
     notifies: tuple[Handler, ...] = ()
     disruptive: bool = False
     wants: frozenset[Probe[Any]] = frozenset()
+    is_wait: bool = False
 
 
 @runtime_checkable

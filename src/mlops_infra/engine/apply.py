@@ -30,8 +30,11 @@ from mlops_infra.transport.errors import LinkLost, TimedOut, TransportError, Tru
 
 __all__ = ["Group", "GroupRun", "RunContext"]
 
-PASSES = 2
-"""Batches per group. One batch may change what another resource of the group declares; a second one fixes it."""
+PASSES = 3
+"""Batches per group. One batch may change what another resource of the group declares, and what was waited for may not
+last, e.g. a pod that fails its probe once."""
+PAUSES = (1, 2, 4, 8, 15, 30, 30)
+"""Seconds between the reads of an API that does not answer, e.g. because etcd elects a leader while a master joins."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,12 +115,13 @@ class GroupRun:
         done: set[str] = set()
         for _ in range(PASSES):
             wanted = self._diff()
-            repeated = [c for changes in wanted.values() for c in changes if c.resource in done]
+            repeated = [c for changes in wanted.values() for c in changes if c.resource in done and not c.is_wait]
             if repeated or not wanted:
                 break
             if not self._one_batch(wanted):
                 return
             done |= {c.resource for changes in wanted.values() for c in changes}
+            self._confirm(done)
         self._verify()
 
     # ------------------------------------------------------------------------------------------------------------
@@ -126,6 +130,30 @@ class GroupRun:
         facts = self.exchanges.world.of(self.group.scope)
         found = {s.id: [c for r in s.resources if (c := r.diff(facts)) is not None] for s in self.group.steps}
         return {step: changes for step, changes in found.items() if changes}
+
+    def _differing(self, applied: set[str]) -> frozenset[Probe[Any]]:
+        """The probes of those `applied` resources that the latest facts do not show as declared."""
+        facts = self.exchanges.world.of(self.group.scope)
+        resources = (r for s in self.group.steps for r in s.resources if r.id in applied and r.diff(facts) is not None)
+        return frozenset(probe for resource in resources for probe in resource.probes())
+
+    def _unanswered(self, probes: Iterable[Probe[Any]]) -> list[str]:
+        """Why some of these probes have no answer; empty if all have one."""
+        facts = self.exchanges.world.of(self.group.scope)
+        return sorted({a.reason or "no answer" for p in probes if isinstance(a := facts.answer(p), Unknown)})
+
+    def _confirm(self, applied: set[str]) -> None:
+        """Read again what seems to differ after it was applied: once, and from the API until all of it is answered."""
+        for pause in (0, *PAUSES) if self.group.scope == API else (0,):
+            probes = self._differing(applied)
+            if not probes or (pause and not self._unanswered(probes)):
+                return
+            time.sleep(pause)
+            if self.group.scope == API:
+                self._ask_masters(self.group.host, probes)
+            else:
+                self.observe_again()
+                self.refresh_api(probes)
 
     def _one_batch(self, wanted: dict[StepId, list[Change]]) -> bool:
         """Send one batch. False when the group has failed."""
@@ -147,7 +175,7 @@ class GroupRun:
         if (failed := result.failure) is not None:
             self._attribute(wanted, result, failed)
             return False
-        self._keep(wanted, result)
+        self._keep(wanted)
         return True
 
     def _recover(self, error: InfraError) -> None:
@@ -160,15 +188,26 @@ class GroupRun:
     def _send(self, wanted: dict[StepId, list[Change]]) -> BatchResult:
         world, group = self.exchanges.world, self.group
         changes = [c for step in group.steps for c in wanted.get(step.id, ())]
+        changed = {c.resource for c in changes}
         if group.scope != API:
             facts = world.of(group.host)
-            changed = {c.resource for c in changes}
             ours = [r for r in self.program.resources[group.host] if r.id in changed or r.diff(facts) is None]
             changes.append(
                 manifest_change(facts, ours, run_id=self.program.run_id, cluster=self.program.cluster),
             )
         names = ", ".join(step.phase for step in group.steps if step.id in wanted)
-        return self.exchanges.send(group.host, self.batch(names, tuple(changes)), group.steps[0].id)
+        written = {p for step in group.steps for r in step.resources if r.id in changed for p in r.probes()}
+        return self.send(self.batch(names, tuple(changes)), group.steps[0].id, written)
+
+    def send(self, batch: Batch, step: StepId, written: Iterable[Probe[Any]]) -> BatchResult:
+        """Send a batch, and store its answers. `written`: the probes whose answers it changes."""
+        world = self.exchanges.world
+        asked = world.now()
+        result = self.exchanges.send(self.group.host, batch, step)
+        world.learn(self.group.scope, result.facts, asked=asked, written=result.facts.keys() & written)
+        if self.group.scope == API and result.facts:
+            world.api_answered(self.group.host if known(result.facts, result.facts) else None)
+        return result
 
     def batch(self, title: str, changes: tuple[Change, ...] = (), **more: Any) -> Batch:
         """A batch of this group. Its verification also queries what the host's other unfinished steps need."""
@@ -200,12 +239,6 @@ class GroupRun:
         """Observe the host without changing anything."""
         self.exchanges.observe(self.group.host, self.probes(), api=self.group.scope == API)
 
-    def learn(self, result: BatchResult) -> None:
-        world = self.exchanges.world
-        world.learn(self.group.scope, result.facts)
-        if self.group.scope == API and result.facts:
-            world.api_answered(self.group.host if known(result.facts, result.facts) else None)
-
     def refresh_api(self, probes: Iterable[Probe[Any]]) -> None:
         """Query the API probes of a host's step on a master that responds, in a separate exchange.
 
@@ -213,8 +246,10 @@ class GroupRun:
         """
         queries = frozenset(p for p in probes if is_api_probe(p))
         host = self.exchanges.world.api_host
-        if not queries or not host or self.group.scope == API:
-            return
+        if queries and host and self.group.scope != API:
+            self._ask_masters(host, queries)
+
+    def _ask_masters(self, host: str, queries: frozenset[Probe[Any]]) -> None:
         # That API server may have stopped since, e.g. because this run has removed its master.
         others = (m for m in self.exchanges.masters if m != host and m in self.exchanges.world.observation.facts)
         for master in (host, *others):
@@ -223,11 +258,10 @@ class GroupRun:
 
     def forget_api(self, probes: Iterable[Probe[Any]]) -> None:
         """Mark answers of the API as unknown after an operation. They are queried again when they are needed."""
-        stale = [p for p in probes if is_api_probe(p)]
-        self.exchanges.world.learn(API, {p: Unknown("not queried since the change") for p in stale})
+        world = self.exchanges.world
+        world.learn(API, {}, asked=world.now(), written=filter(is_api_probe, probes))
 
-    def _keep(self, wanted: dict[StepId, list[Change]], result: BatchResult) -> None:
-        self.learn(result)
+    def _keep(self, wanted: dict[StepId, list[Change]]) -> None:
         self.refresh_api(p for s in self.group.steps if s.id in wanted for r in s.resources for p in r.probes())
         for step, changes in wanted.items():
             self.group.changed.setdefault(step, []).extend(c.resource for c in changes)
@@ -236,18 +270,27 @@ class GroupRun:
         left = self._diff()
         for step in self.group.steps:
             if step.id in left and step.id not in self.group.results:
-                changes = left[step.id]
-                self.group.fail(
-                    step,
-                    VerifyFailed(
-                        f"{changes[0].title} is still not as declared, although it was applied without an error",
-                        host=self.group.host,
-                        details=drift_text(changes),
-                        cause="Another program on the host writes the same setting, or reverted the change.",
-                        remedy=f"Find it on {self.group.host}, then run again. `mlops-infra plan` shows what differs.",
-                    ),
-                )
+                self.group.fail(step, self._not_as_declared(left[step.id]))
                 return
+
+    def _not_as_declared(self, changes: list[Change]) -> VerifyFailed:
+        first, host = changes[0], self.group.host
+        if reasons := self._unanswered(self._differing({first.resource})):
+            return VerifyFailed(
+                f"{first.title} was applied without an error, but the result could not be read",
+                host=host,
+                details="\n".join(reasons),
+                remedy="Run again: finished work is recognised. `mlops-infra doctor` checks the hosts and the API.",
+            )
+        if first.is_wait:
+            brief = f"{first.title}: this was true for a moment only"
+            return VerifyFailed(brief, host=host, details=drift_text(changes), remedy="mlops-infra doctor")
+        return VerifyFailed(
+            f"{first.title} is still not as declared, although it was applied without an error",
+            host=host,
+            details=drift_text(changes),
+            remedy="Run again. If `mlops-infra plan` still shows it then, look for another program that writes it.",
+        )
 
     def _fail_all(self, wanted: dict[StepId, list[Change]], error: InfraError) -> None:
         """It is unknown which changes the batch has made: every step with changes gets the error."""
@@ -263,7 +306,7 @@ class GroupRun:
         skipped = {f.resource for f in result.frames if f.kind == "handler" and f.outcome == "skipped"}
         for step in self.group.steps:
             changes = wanted.get(step.id, [])
-            self.group.changed[step.id] = [c.resource for c in changes if c.resource in done]
+            self.group.changed[step.id] = [c.resource for c in changes if c.resource in done and not c.is_wait]
         error = ActionFailed(
             f"{failed.title}: {'timed out' if failed.rc in (124, 137) else f'exit status {failed.rc}'}",
             host=self.group.host,

@@ -59,9 +59,10 @@ class Exchanges:
     def observe(self, host: str, probes: frozenset[Probe[Any]], *, api: bool = False) -> Facts:
         """Query one host, and store the answers. With `api`, the probes go to its own API server."""
         endpoint = self.masters[host].endpoint if api else None
+        asked = self.world.now()
         with self.connections.query_slots(host):
             found = split_answers(self.wire.observe(self.connections.session(host), probes, endpoint), probes)
-        self.world.learn(API if api else host, found)
+        self.world.learn(API if api else host, found, asked=asked)
         if api:
             self.world.api_answered(host if known(found, probes) else None)
         return found

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import itertools
 import threading
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
-from mlops_infra.core import API, Facts, Probe
+from mlops_infra.core import API, Facts, Probe, Unknown
 from mlops_infra.engine.observation import Observation, is_api_probe
 
 __all__ = ["LatestFacts"]
@@ -19,6 +20,8 @@ class LatestFacts:
         self._observation = observation
         self._lock = threading.Lock()
         self._api_host = observation.api_host
+        self._clock = itertools.count(1)
+        self._written: dict[tuple[str, Probe[Any]], int] = {}
 
     @property
     def observation(self) -> Observation:
@@ -39,15 +42,28 @@ class LatestFacts:
         with self._lock:
             return self._observation.of(host)
 
-    def learn(self, host: str, facts: Mapping[Probe[Any], Any]) -> None:
-        """Store newer answers. Those about the API count for all hosts."""
+    def now(self) -> int:
+        """A point in the order of this run's queries and writes. Take it before a query is sent, for `learn`."""
         with self._lock:
-            found = self._observation
-            if host == API:
-                found = found.with_facts(API, facts)
-            else:
-                api = {p: a for p, a in facts.items() if is_api_probe(p)}
-                found = found.with_facts(host, {p: a for p, a in facts.items() if p not in api})
-                if api:
-                    found = found.with_facts(API, api)
-            self._observation = found
+            return next(self._clock)
+
+    def learn(
+        self, host: str, facts: Mapping[Probe[Any], Any], *, asked: int, written: Iterable[Probe[Any]] = ()
+    ) -> None:
+        """Store answers, except those that were `asked` before a write to their subject had ended.
+
+        `written`: the probes whose subjects the same exchange has changed. Answers about the API count for all hosts.
+        """
+
+        def scope(probe: Probe[Any]) -> str:
+            return API if is_api_probe(probe) else host
+
+        with self._lock:
+            newer = {p: a for p, a in facts.items() if self._written.get((scope(p), p), 0) < asked}
+            for probe in written:
+                newer.setdefault(probe, Unknown("not queried since the change"))
+                self._written[scope(probe), probe] = next(self._clock)
+            for where in {host, API}:
+                self._observation = self._observation.with_facts(
+                    where, {p: a for p, a in newer.items() if scope(p) == where}
+                )

@@ -98,8 +98,7 @@ class OperationsRun:
         )
         journal = self.exchanges.journal
         journal.record("operation_intent", sync=True, host=self.run.group.host, operation=operation.id, batch=batch.id)
-        result = self.exchanges.send(self.run.group.host, batch, self.step.id)
-        self.run.learn(result)
+        result = self.run.send(batch, self.step.id, operation.probes)
         journal.record(
             "operation_done",
             sync=True,

@@ -69,7 +69,7 @@ class NodesReady:
 
     def _wait(self, reason: str) -> Change:
         shell = Shell("wait until nodes are Ready", _WAIT % {"seconds": SECONDS}, deadline=SECONDS * 2)
-        return Change(self.id, self.title, Kind.RUN, reason, (shell,))
+        return Change(self.id, self.title, Kind.RUN, reason, (shell,), is_wait=True)
 
 
 def ready_phase(cluster: Cluster, context: PhaseContext) -> Phase:

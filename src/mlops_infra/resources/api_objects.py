@@ -72,17 +72,19 @@ class ApiObjects:
                     if keys := undeclared_entries(manifest, answer):
                         surplus.append(remove_entries(manifest, keys, self.kubeconfig))
                     lines += [f"~ {_named(manifest)}", *(f"    {line}" for line in found)]
+            elif not isinstance(answer, Absent):
+                lines.append(f"? {_named(manifest)}")
             else:
                 missing.append(manifest)
                 lines += [f"+ {_named(manifest)}", *(f"    + {line}" for line in shown_object(manifest))]
         gone = kept.dropped(facts) if (kept := self._kept()) else ()
-        if not wrong and not missing and not gone and (kept is None or kept.is_noted(facts)):
+        if not (wrong or missing or unknown or gone) and (kept is None or kept.is_noted(facts)):
             return None
         lines += [f"- {owned.shown()}" for owned in gone]
-        applied = tuple(m for m in self.manifests if m in wrong or m in missing)
+        applied = tuple(m for m in self.manifests if m in wrong or m in missing or m in unknown)
         kind = Kind.CREATE if missing and len(missing) == len(self.manifests) else Kind.UPDATE
         kind = kind if self.manifests else Kind.REMOVE
-        reason = _reason(wrong, missing, gone) + (f": {self.parting}" if gone and self.parting else "")
+        reason = _reason(wrong, missing, unknown, gone) + (f": {self.parting}" if gone and self.parting else "")
         pause = self.pause if self.manifests and (wrong or gone) else None
         change = self._change(kind, reason, applied, lines, gone, pause=pause)
         return replace(change, actions=(*change.actions, *surplus))
@@ -132,9 +134,10 @@ def _named(manifest: Manifest) -> str:
     return f"{manifest['kind']} {meta['namespace'] + '/' if meta.get('namespace') else ''}{meta['name']}"
 
 
-def _reason(wrong: list[Manifest], missing: list[Manifest], gone: tuple[Owned, ...]) -> str:
+def _reason(wrong: list[Manifest], missing: list[Manifest], unknown: list[Manifest], gone: tuple[Owned, ...]) -> str:
     said = [f"{_some(wrong)} differ{'s' if len(wrong) == 1 else ''}"] if wrong else []
     said += [f"{_some(missing)} not there"] if missing else []
+    said += [f"{_some(unknown)} could not be read"] if unknown else []
     said += [f"{len(gone)} no longer wanted"] if gone else []
     return "; ".join(said) or "not in the inventory of the cluster"
 

@@ -114,7 +114,7 @@ class ApiReady:
         script += _WAIT.replace("@SECONDS@", str(self.deadline)).replace("@WORKLOADS@", "\n".join(self._lines()))
         script = script.replace("@MEANWHILE@", self.meanwhile)
         shell = Shell(f"wait for {', '.join(names)} of {self.name}", script, self.deadline + 60)
-        return Change(self.id, self.title, Kind.RUN, "; ".join(missing), (shell,))
+        return Change(self.id, self.title, Kind.RUN, "; ".join(missing), (shell,), is_wait=True)
 
     def _lines(self) -> list[str]:
         lines = []
