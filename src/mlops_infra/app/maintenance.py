@@ -118,7 +118,7 @@ class StartMaintenance:
         run = apply_proposal(platform, person, planned.proposal, exactly=not person.agreed_before)
         if run.exit_code in (ExitCode.DONE, ExitCode.INTERRUPTED):
             return Maintained(self.name, run, planned.since, is_out=run.exit_code is ExitCode.DONE)
-        person.note(f"{self.name} could not leave: it is given back")
+        person.note(f"{self.name} could not be drained: it returns to service")
         back = _return(platform, self.name, planned.by)
         return Maintained(self.name, run, returned=apply_proposal(platform, person, back, exactly=False))
 
@@ -171,7 +171,7 @@ def other_master(cluster: Cluster, host: Host, seen: Observation) -> Host:
     others = [m for m in cluster.hosts.masters if m != host and m.name not in away and members_of(seen.of(m.name))]
     if not others:
         raise InfraError(
-            f"Nothing was changed: no other master works while {host.name} is away",
+            f"Nothing was changed: no other master works while {host.name} is off",
             details=f"in maintenance: {', '.join(away)}" if away else "",
             cause="It is the only master, or the others do not respond." if host in cluster.hosts.masters else "",
             remedy="mlops-infra doctor --only etcd,api",
@@ -248,7 +248,7 @@ def _node_named(cluster: Cluster, name: str) -> Host:
             f"{name} is a load balancer, which has no maintenance mode",
             cause="The other one takes the address `lb.vip` over as soon as this one is off."
             if has_second
-            else "It is the only way to the API and the ingress: both are away while it is off.",
+            else "It is the only way to the API and the ingress: both are down while it is off.",
             remedy=f"mlops-infra hosts exec --limit {name} -- systemctl stop keepalived   # moves the address now"
             if has_second
             else "Add a second host to `hosts.lb` and an address to `lb.vip` first: mlops-infra up",

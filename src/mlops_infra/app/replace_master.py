@@ -110,7 +110,7 @@ class ReplaceMaster:
             raise InfraError(
                 f"nothing was replaced: its old machine at {host.address} still runs",
                 host=self.name,
-                remedy="To drain and clear that machine first, add --allow-reset.",
+                remedy="To drain and reset that machine first, add --allow-reset.",
             )
         return plan_departure(platform, host, seen, pending, self.allowed, resets=True)
 
@@ -157,5 +157,5 @@ def _in_use(name: str, *, works: bool) -> InfraError:
         f"nothing was replaced: its machine {'works as a master' if works else 'still has the files of a master'}",
         host=name,
         cause="" if works else "It is the old machine, and mlops-infra doctor may repair it.",
-        remedy="To clear this machine and let it join again, add --allow-reset.",
+        remedy="To reset this machine and let it join again, add --allow-reset.",
     )

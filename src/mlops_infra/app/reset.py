@@ -187,7 +187,7 @@ def _check_left(platform: Platform, hosts: Sequence[Host]) -> None:
     if seen.api.value(NODES) is None:
         if any(name not in seen.facts or seen.of(name).value(ADMIN_KUBECONFIG) is not None for name in masters):
             error = no_api(f"whether the cluster uses {', '.join(host.name for host in hosts)}", seen)
-            error.remedy = "mlops-infra doctor   To give up the whole platform: mlops-infra reset"
+            error.remedy = "mlops-infra doctor   To uninstall the whole platform: mlops-infra reset"
             raise error
         return
     used = {host.name: way for host in hosts if (way := _way_out(cluster, host, hosts, seen))}

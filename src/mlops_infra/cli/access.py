@@ -17,7 +17,7 @@ __all__ = ["app"]
 
 PART = Part(frozenset({"access"}), ("nodes",))
 
-app = group("Kubeconfigs for people: grant, list, revoke", PART, has_status=False)
+app = group("Kubeconfigs for users: grant, list, revoke", PART, has_status=False)
 
 
 @app.command(epilog="Example:  mlops-infra access kubeconfig --role operator --for ada --expires 12h")
@@ -30,7 +30,7 @@ def kubeconfig(
     expires: str = typer.Option("30d", "--expires", metavar="SPAN", help="How long it is valid: 10m to 365d."),
     out_file: Path | None = typer.Option(None, "--out", metavar="FILE", help="The file to write (0600)."),
 ) -> int:
-    """Create a kubeconfig for a person, with a role and an end date.
+    """Create a kubeconfig for a user, with a role and an expiry.
 
     The private key is created on this machine and stored only in that file; the cluster signs a certificate for it.
     """

@@ -14,7 +14,7 @@ from mlops_infra.cli.backup_drill import drill
 from mlops_infra.cli.backup_resources import put_back, resources
 from mlops_infra.cli.backup_restore import restore
 from mlops_infra.cli.backup_schedule import schedule
-from mlops_infra.cli.options import options_of
+from mlops_infra.cli.options import AllHosts, options_of
 
 if TYPE_CHECKING:
     from mlops_infra.app.site.context import SiteContext
@@ -116,7 +116,7 @@ def verify(
     out.answer({"bundle": str(path), "ok": True, **manifest_shape(manifest, files=False)})
 
 
-app.command()(restore)
+app.command(cls=AllHosts)(restore)
 app.command()(resources)
 app.command("put-back")(put_back)
 app.command()(copy)

@@ -67,8 +67,9 @@ def fetch(
 def prune(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
     """Remove old bundles here and at all copy destinations.
 
-    Retention is backup.keep and backup.keep_days. Asks first. The newest bundle that verifies is kept everywhere; if
-    none verifies, nothing is removed. Files of `backup resources` are counted separately. Exit 3: a destination failed.
+    The newest backup.keep bundles stay, whatever their age. Nothing is removed while a clock may be wrong
+    (backup.keep_days). Asks first. The newest bundle that verifies is kept everywhere; if none verifies, nothing is
+    removed. Files of `backup resources` are counted separately. Exit 3: a destination failed.
     """
     from mlops_infra.app.backup.prune import Prune, Pruned, Retention
     from mlops_infra.app.change import change

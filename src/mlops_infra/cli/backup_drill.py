@@ -20,8 +20,8 @@ def drill(
 ) -> int:
     """Restore a bundle into a temporary cluster, and compare.
 
-    An etcd and an API server run in containers on a master, without network and with limited memory and CPU; nothing
-    that serves is touched, and everything is removed. Reports the time it took and the age of the data. Exit 2:
+    An etcd and an API server run in containers on a master, without network and with limited memory and CPU; the
+    cluster is not touched, and everything is removed. Reports the time it took and the age of the data. Exit 2:
     something of the bundle did not come back.
 
     Example:  mlops-infra backup drill

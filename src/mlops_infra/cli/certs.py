@@ -9,12 +9,12 @@ from mlops_infra.cli.options import options_of
 
 __all__ = ["app"]
 
-app = typer.Typer(help="Certificates: when they end, and new ones.")
+app = typer.Typer(help="Certificates: check expiry dates, renew.")
 
 
 @app.command(epilog="Examples:  mlops-infra certs status  |  mlops-infra certs status --json")
 def status(ctx: typer.Context) -> int:
-    """Show all certificates, the first to end first.
+    """Show all certificates, sorted by expiry.
 
     Those of control plane, kubelets and CAs, and the kubeconfigs of the administrator. Changes nothing, and works
     without the API. Exit codes: 0 shown, 3 some hosts did not respond, 4 none did.
@@ -28,9 +28,9 @@ def status(ctx: typer.Context) -> int:
 @app.command(epilog="Examples:  mlops-infra certs renew  |  mlops-infra certs renew --all --yes")
 def renew(
     ctx: typer.Context,
-    everything: bool = typer.Option(False, "--all", help="Also renew certificates that do not end soon."),
+    everything: bool = typer.Option(False, "--all", help="Also renew certificates that do not expire soon."),
 ) -> int:
-    """Renew the masters' certificates that end within 60 days.
+    """Renew the masters' certificates that expire within 60 days.
 
     A timer on each master does the same every week. API servers and etcd are not restarted; controller managers and
     schedulers are, one master after the other. Also renews the administrator's kubeconfigs, on the masters and here,

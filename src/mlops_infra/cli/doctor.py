@@ -36,8 +36,9 @@ def doctor(
 ) -> int:
     """Check the platform: what is wrong, why, and how to fix it.
 
-    The most urgent finding comes first. Changes nothing, except with --fix: that starts stopped services of ours, turns
-    swap off, sets kernel settings and runs the approver for kubelet certificates, then checks again.
+    The most urgent finding comes first. Changes nothing, except with --fix: that starts the platform's stopped
+    services, turns swap off, sets kernel settings and runs the approver for kubelet certificates, then checks
+    again.
 
     Exit codes: 0 healthy, 2 findings, 3 some hosts could not be reached, 4 none. Advice does not count as a finding.
     """

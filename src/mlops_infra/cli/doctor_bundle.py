@@ -23,7 +23,7 @@ def bundle(
 ) -> int:
     """Collect logs and state in one archive, without secrets.
 
-    For people who help you. Limited in time and size; works with the API down and hosts lost. Start with its
+    For support requests. Limited in time and size; works with the API down and hosts lost. Start with its
     index.html. Removed: keys, tokens, passwords, contents of Secrets. Logs of your own pods are not collected. Exit 3:
     some hosts did not respond, and the archive names them; 4: none did.
 

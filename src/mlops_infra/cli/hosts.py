@@ -137,7 +137,7 @@ def apply(ctx: typer.Context) -> int:
 
     This is `up`, limited to these phases.
 
-    Example:  mlops-infra hosts apply --limit worker-4
+    Example:  mlops-infra hosts apply --limit worker-3
     """
     return flow.converge(options_of(ctx), part=_PREPARED)
 
@@ -154,7 +154,7 @@ def patch(
     """Install the distribution's package updates, host by host.
 
     Load balancers first, then masters, then workers. A node that needs a reboot leaves service before, and the next
-    host waits until it is well again. Kubernetes and containerd stay as they are: `upgrade` is for them. The first
+    host waits until it is healthy again. Kubernetes and containerd stay as they are: `upgrade` is for them. The first
     failure stops the rest; the same command continues.
 
     Exit codes: 0 done, 1 failed, 3 a host was not rebooted although it needs it.

@@ -27,13 +27,13 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     user: str = typer.Option("", "--user", help="The user that SSH logs in as."),
     port: int | None = typer.Option(None, "--port", help="The port that sshd listens on; default: 22."),
     identity: str = typer.Option("", "--identity", metavar="FILE", help="The private key; default: the agent."),
-    lb: list[str] = typer.Option([], "--lb", metavar=HOST, help="A load balancer (again for more)."),
-    master: list[str] = typer.Option([], "--master", metavar=HOST, help="A master (again for more)."),
-    worker: list[str] = typer.Option([], "--worker", metavar=HOST, help="A worker (again for more)."),
+    lb: list[str] = typer.Option([], "--lb", metavar=HOST, help="A load balancer (repeatable)."),
+    master: list[str] = typer.Option([], "--master", metavar=HOST, help="A master (repeatable)."),
+    worker: list[str] = typer.Option([], "--worker", metavar=HOST, help="A worker (repeatable)."),
     external_lb: str = typer.Option(
         "", "--external-lb", metavar="ADDRESS", help="The address of an external load balancer."
     ),
-    endpoint: str = typer.Option("", "--endpoint", metavar="NAME", help="What nodes call the API."),
+    endpoint: str = typer.Option("", "--endpoint", metavar="NAME", help="The DNS name or address of the API."),
     pool: str = typer.Option("", "--pool", metavar="FIRST-LAST", help="Addresses for MetalLB."),
     kubernetes: str = typer.Option("", "--kubernetes", metavar="VERSION", help="The Kubernetes version."),
     from_ansible: Path | None = typer.Option(None, "--from-ansible", metavar="FILE", help="An Ansible inventory."),
@@ -43,7 +43,7 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     fingerprint: list[str] = typer.Option(
         [], "--fingerprint", metavar="SHA256:...", help="With --from-cluster: a host key that you know."
     ),
-    force: bool = typer.Option(False, "--force", help="Replace a file that is there."),
+    force: bool = typer.Option(False, "--force", help="Overwrite an existing file."),
 ) -> None:
     """Write a commented cluster.yaml.
 

@@ -21,13 +21,13 @@ def logs(  # noqa: PLR0917 - Typer reads options from parameters
         "",
         metavar="TARGET",
         help="kubelet, containerd, haproxy, keepalived, etcd, apiserver, controller-manager, scheduler, kube-proxy, "
-        "coredns, flannel, metallb, ingress, approver, sshd; or POD, or NAMESPACE/POD.",
+        "coredns, flannel, metallb, ingress, approver, renewal, sshd; or POD, or NAMESPACE/POD.",
     ),
     follow: bool = typer.Option(False, "-f", "--follow", help="Follow until Ctrl-C."),
     since: str = typer.Option("", "--since", metavar="SPAN", help="Only newer lines (30s, 10m, 2h, 1d)."),
     lines: int = typer.Option(100, "-n", "--lines", min=1, help="The last lines of each log, or of those found."),
     search: str = typer.Option("", "--search", metavar="TEXT", help="Lines with this text in the central log store."),
-    host: list[str] = typer.Option([], "--host", metavar="NAME", help="Only of this host, which may be gone."),
+    host: list[str] = typer.Option([], "--host", metavar="NAME", help="Only this host, even a removed one."),
 ) -> int:
     """Show the log of a component or a pod, from all its hosts.
 

@@ -60,10 +60,10 @@ COMMANDS: dict[str, Entry] = {
         Entry("logs", "Show the log of a component or a pod.", _PLATFORM, network=True),
         Entry("events", "Show the events of the cluster, newest first.", _PLATFORM, network=True),
         Entry("upgrade", "Upgrade Kubernetes, release by release.", _PLATFORM, group=True, network=True),
-        Entry("reset", "Make bare machines of the hosts again.", _PLATFORM, network=True),
+        Entry("reset", "Uninstall the platform from its hosts.", _PLATFORM, network=True),
         Entry("kubeconfig", "Fetch the administrator's kubeconfig.", _PLATFORM, network=True),
-        Entry("certs", "Certificates: when they end, and new ones.", _PLATFORM, group=True, network=True),
-        Entry("access", "Kubeconfigs for people: grant, list, revoke.", _PLATFORM, group=True, network=True),
+        Entry("certs", "Certificates: check expiry dates, renew.", _PLATFORM, group=True, network=True),
+        Entry("access", "Kubeconfigs for users: grant, list, revoke.", _PLATFORM, group=True, network=True),
         Entry("lb", "Load balancers: HAProxy in front of API and ingress.", _PARTS, group=True, network=True),
         Entry("masters", "Control plane: API servers, etcd, controllers.", _PARTS, group=True, network=True),
         Entry("workers", "Worker nodes.", _PARTS, group=True, network=True),
@@ -74,7 +74,7 @@ COMMANDS: dict[str, Entry] = {
         Entry("metrics", "metrics-server, for `kubectl top` and autoscaling.", _PARTS, group=True, network=True),
         Entry("monitoring", "Prometheus, Alertmanager, Grafana.", _PARTS, group=True, network=True),
         Entry("logging", "Central logs: the store and its collectors.", _PARTS, group=True, network=True),
-        Entry("security", "Firewall, and roles for people.", _PARTS, group=True, network=True),
+        Entry("security", "Firewall, and roles for users.", _PARTS, group=True, network=True),
         Entry("config", "Show cluster.yaml with all defaults, or its JSON Schema.", _HOSTS, group=True),
         Entry("hosts", "Connect to the hosts, and prepare them.", _HOSTS, group=True, network=True),
         Entry("runs", "List and show earlier runs.", _HOSTS, group=True),
@@ -83,11 +83,21 @@ COMMANDS: dict[str, Entry] = {
     )
 }
 
+_OTHER_NAMES = {
+    **dict.fromkeys(("uninstall", "destroy", "teardown"), "reset"),
+    **dict.fromkeys(("install", "apply", "deploy", "create"), "up"),
+    **dict.fromkeys(("troubleshoot", "diagnose", "check"), "doctor"),
+    "diff": "plan",
+}
+"""What other tools call our commands. They are hints, not aliases: a guess must not change a platform."""
+
 
 class LazyGroup(TyperGroup):
     """Loads the module of a command only when it is called; the table has its name and help."""
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        if (ours := _OTHER_NAMES.get(args[0])) and not ctx.resilient_parsing:
+            raise UsageError(f"No such command '{args[0]}'.", remedy=f"`{PROGRAM} {ours}`: {COMMANDS[ours].help}")
         name, command, rest = super().resolve_command(ctx, args)
         if name in COMMANDS:
             command = load(COMMANDS[name], forgiving=ctx.resilient_parsing) or command
@@ -118,7 +128,7 @@ def load(entry: Entry, *, forgiving: bool = False) -> Any:
         ) from error
     command = _command_in(module, entry)
     command.name = entry.name
-    return adopt(command, _enter_lab if entry.network else None)
+    return adopt(command, _enter_lab if entry.network else None, has_hosts=entry.network)
 
 
 def _command_in(module: ModuleType, entry: Entry) -> Any:
@@ -227,7 +237,7 @@ def _show_usage(error: typer.TyperException, *, as_json: bool) -> int:
     if type(error).__name__ == "NoArgsIsHelpError":
         _write(sys.stderr, f"{error.format_message()}\n")
         return ExitCode.USAGE
-    remedy = f"`{context.command_path} --help` shows what it takes." if context is not None else ""
+    remedy = f"`{context.command_path} --help` shows its usage." if context is not None else ""
     return _show(UsageError(error.format_message(), remedy=remedy), as_json=as_json)
 
 

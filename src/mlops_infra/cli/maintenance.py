@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.options import options_of
+from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.cli.remove import POD_LOSS, check_limit
 
 if TYPE_CHECKING:
@@ -15,12 +15,13 @@ if TYPE_CHECKING:
 
 __all__ = ["app"]
 
-app = typer.Typer(help="Take a node out of service to work on its machine, and back.")
+app = typer.Typer(help="Drain a node for maintenance, and return it to service.")
 _NODE = typer.Argument(..., metavar="HOST", help="A master or a worker.")
 
 
 @app.command(
-    epilog="Examples:  mlops-infra hosts maintenance on worker-2  |  mlops-infra hosts maintenance on master-1 --yes"
+    cls=AllHosts,
+    epilog="Examples:  mlops-infra hosts maintenance on worker-2  |  mlops-infra hosts maintenance on master-1 --yes",
 )
 def on(ctx: typer.Context, host: str = _NODE, allow_pod_loss: bool = POD_LOSS) -> int:
     """Take a node out of service: you can then switch it off.
@@ -36,13 +37,13 @@ def on(ctx: typer.Context, host: str = _NODE, allow_pod_loss: bool = POD_LOSS) -
     return _change(ctx, StartMaintenance(host, allow_pod_loss))
 
 
-@app.command(epilog="Example:  mlops-infra hosts maintenance off worker-2")
+@app.command(cls=AllHosts, epilog="Example:  mlops-infra hosts maintenance off worker-2")
 def off(ctx: typer.Context, host: str = _NODE) -> int:
-    """Use a node again after its maintenance.
+    """Return a node to service after its maintenance.
 
     Waits until its kubelet is Ready, and the API server of a master. Then pods may start there, and HAProxy uses it.
 
-    Exit codes: 0 in service, 1 it is not well and stays in maintenance.
+    Exit codes: 0 in service, 1 it is not healthy and stays in maintenance.
     """
     from mlops_infra.app.maintenance import EndMaintenance
 

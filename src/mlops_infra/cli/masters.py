@@ -4,7 +4,7 @@ import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.flow import Part
-from mlops_infra.cli.options import options_of
+from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.cli.part import group
 from mlops_infra.cli.remove import POD_LOSS, VOLUME_LOSS, check_limit
 from mlops_infra.cli.remove import remove as remove_node
@@ -15,10 +15,12 @@ app = group(
 )
 
 
-@app.command(epilog="Examples:  mlops-infra masters remove master-3  |  mlops-infra masters remove master-3 --yes")
+@app.command(
+    cls=AllHosts, epilog="Examples:  mlops-infra masters remove master-3  |  mlops-infra masters remove master-3 --yes"
+)
 def remove(
     ctx: typer.Context,
-    name: str = typer.Argument(..., metavar="NAME", help="Of the node, also if cluster.yaml no longer has it."),
+    name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
     allow_volume_loss: bool = VOLUME_LOSS,
     allow_pod_loss: bool = POD_LOSS,
 ) -> int:
@@ -33,18 +35,19 @@ def remove(
 
 
 @app.command(
-    epilog="Examples:  mlops-infra masters replace master-2  |  mlops-infra masters replace master-2 --address 10.0.0.9"
+    cls=AllHosts,
+    epilog="Examples:  mlops-infra masters replace master-2  |  mlops-infra masters replace m1 --address 10.0.0.9",
 )
 def replace(
     ctx: typer.Context,
     *,
-    name: str = typer.Argument(..., metavar="NAME", help="Of the master, which the new machine gets too."),
-    address: str = typer.Option("", "--address", metavar="ADDRESS", help="The new machine's. Default: as before."),
+    name: str = typer.Argument(..., metavar="NAME", help="The master; the new machine gets its name."),
+    address: str = typer.Option("", "--address", metavar="ADDRESS", help="The new address. Default: the old one."),
     fingerprint: list[str] = typer.Option(
-        [], "--fingerprint", metavar="SHA256:...", help="Of the new host key, known from another source."
+        [], "--fingerprint", metavar="SHA256:...", help="The new host key's, known from another source."
     ),
     allow_reset: bool = typer.Option(
-        False, "--allow-reset", help="Clear a machine that still has the files of a master."
+        False, "--allow-reset", help="Reset a machine that still has the files of a master."
     ),
     allow_volume_loss: bool = VOLUME_LOSS,
     allow_pod_loss: bool = POD_LOSS,

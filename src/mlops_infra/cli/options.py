@@ -4,7 +4,7 @@ A command module writes:
 
     from mlops_infra.cli.options import options_of
 
-    app = typer.Typer(help="Speak to the hosts.")
+    app = typer.Typer(help="Connect to the hosts.")
 
     @app.command()
     def ping(ctx: typer.Context) -> None:
@@ -24,7 +24,7 @@ from typing import Any
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-__all__ = ["DEFAULT_CONFIG", "Options", "adopt", "common_parameters", "options_of"]
+__all__ = ["DEFAULT_CONFIG", "AllHosts", "Options", "adopt", "common_parameters", "options_of"]
 
 DEFAULT_CONFIG = Path("cluster.yaml")
 _META = "mlops_infra.options"
@@ -41,6 +41,10 @@ class Options:
     yes: bool = False
     verbose: int = 0
     limit: tuple[str, ...] = ()
+
+
+class AllHosts(TyperCommand):
+    """A command that refuses `--limit`, so that its help does not offer it: `@app.command(cls=AllHosts)`."""
 
 
 @dataclass(slots=True)
@@ -105,19 +109,23 @@ def common_parameters() -> list[Any]:
     return parameters
 
 
-def adopt(command: Any, before: Callable[[Options], None] | None = None) -> Any:
+def adopt(command: Any, before: Callable[[Options], None] | None = None, *, has_hosts: bool = True) -> Any:
     """Gives a command, and all below it, the common options and the plain help; returns it.
 
     An option that the command declares itself stays its own. `before` is called with the options when a leaf command,
-    or a group that does something without one, has parsed its line and is about to run.
+    or a group that does something without one, has parsed its line and is about to run. Without
+    `has_hosts` the help leaves `--limit` out, which has no effect there.
     """
     command.rich_markup_mode = None
     command.params = [p for p in command.params if p.name not in ("install_completion", "show_completion")]
     taken = {name for p in command.params for name in (*p.opts, *p.secondary_opts)}
-    command.params += [p for p in common_parameters() if not taken.intersection(p.opts)]
+    for parameter in common_parameters():
+        if not taken.intersection(parameter.opts):
+            parameter.hidden = parameter.name == "limit" and (isinstance(command, AllHosts) or not has_hosts)
+            command.params.append(parameter)
     if isinstance(command, TyperGroup):
         for child in command.commands.values():
-            adopt(child, before)
+            adopt(child, before, has_hosts=has_hosts)
         if before is not None and command.invoke_without_command:
             _call_before(command, before)
     elif before is not None and isinstance(command, TyperCommand):

@@ -18,7 +18,7 @@ def plan(  # noqa: PLR0917 - Typer reads options from parameters
     out: Path | None = typer.Option(None, "--out", "-o", help="Save the plan for `up FILE`.", metavar="FILE"),
     adopt: bool = typer.Option(False, "--adopt", help="Take over a cluster that mlops-infra did not build."),
     replace: list[str] = typer.Option(
-        [], "--replace", metavar="HOST", help="Replace what somebody else has configured on this host (again for more)."
+        [], "--replace", metavar="HOST", help="Replace a configuration that mlops-infra did not write (repeatable)."
     ),
     allow_readdress: bool = typer.Option(False, "--allow-readdress", help="Allow Services to lose their address."),
     allow_log_loss: bool = typer.Option(False, "--allow-log-loss", help="Allow a log store to be deleted."),

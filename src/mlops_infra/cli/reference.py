@@ -21,7 +21,8 @@ _HEAD = f"""# Commands
 
 ## Options that every command takes
 
-Before or after the command's name; the environment speaks where the command line does not.
+Before or after the command's name. The command line overrides the environment. `--limit` is for the commands whose
+`--help` lists it.
 """
 
 

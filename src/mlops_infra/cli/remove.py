@@ -12,7 +12,7 @@ from mlops_infra.errors import UsageError
 
 __all__ = ["POD_LOSS", "VOLUME_LOSS", "check_limit", "remove"]
 
-VOLUME_LOSS = typer.Option(False, "--allow-volume-loss", help="Give up the local volumes on the node.")
+VOLUME_LOSS = typer.Option(False, "--allow-volume-loss", help="Accept that the data of local volumes is lost.")
 POD_LOSS = typer.Option(
     False, "--allow-pod-loss", help="Delete pods without a controller, and those that no other node can run."
 )

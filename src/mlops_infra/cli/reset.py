@@ -1,4 +1,4 @@
-"""`reset`: bare machines again."""
+"""`reset`: uninstall the platform."""
 
 from __future__ import annotations
 
@@ -18,13 +18,14 @@ def reset(
     allow_volume_loss: bool = VOLUME_LOSS,
     no_backup: bool = typer.Option(False, "--no-backup", help="Make no backup of the cluster before."),
 ) -> int:
-    """Make bare machines of the hosts again.
+    """Uninstall the platform from its hosts.
 
-    Shows what will be lost, and wants the name of the platform typed. Makes a backup, then removes Kubernetes, etcd,
+    Shows what will be lost, and asks you to type the platform's name. Makes a backup, then removes Kubernetes, etcd,
     volumes, HAProxy's configuration and everything else that `up` has written. Packages stay, but do not run. SSH
     logins are not changed. Works without the API. Hosts that do not respond are named, and left as they are.
 
-    With HOST only these. A host that the cluster still uses is refused: see `workers remove` and `masters remove`.
+    With HOST it resets only these hosts. A host that the cluster still uses is refused: see `workers remove` and
+    `masters remove`.
 
     Exit codes: 0 done, 1 failed, 3 done on some hosts, 4 no host was reachable.
     """

@@ -12,7 +12,7 @@ from mlops_infra.cli.options import options_of
 app = typer.Typer()
 
 
-@app.command(epilog="Examples:  mlops-infra up  |  mlops-infra up --yes --limit worker4  |  mlops-infra up plan.json")
+@app.command(epilog="Examples:  mlops-infra up  |  mlops-infra up --yes --limit lb-1  |  mlops-infra up plan.json")
 def up(  # noqa: PLR0917 - Typer reads options from parameters
     ctx: typer.Context,
     plan: Path | None = typer.Argument(
@@ -20,7 +20,7 @@ def up(  # noqa: PLR0917 - Typer reads options from parameters
     ),
     adopt: bool = typer.Option(False, "--adopt", help="Take over a cluster that mlops-infra did not build."),
     replace: list[str] = typer.Option(
-        [], "--replace", metavar="HOST", help="Replace what somebody else has configured on this host (again for more)."
+        [], "--replace", metavar="HOST", help="Replace a configuration that mlops-infra did not write (repeatable)."
     ),
     allow_readdress: bool = typer.Option(False, "--allow-readdress", help="Allow Services to lose their address."),
     allow_log_loss: bool = typer.Option(False, "--allow-log-loss", help="Allow a log store to be deleted."),

@@ -7,7 +7,7 @@ from pathlib import Path
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.options import options_of
+from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.errors import ExitCode, UsageError
 
 __all__ = ["app"]
@@ -26,7 +26,7 @@ _COMPONENTS = typer.Argument(
 
 @app.command(epilog="Examples:  mlops-infra upgrade plan  |  mlops-infra upgrade plan --to 1.33")
 def plan(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO) -> int:
-    """Show the releases to pass, and what must be fixed first.
+    """Show the upgrade path, and what must be fixed first.
 
     Components other than Kubernetes get the versions in cluster.yaml.
 
@@ -41,7 +41,9 @@ def plan(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO)
     return found.exit_code
 
 
-@app.command(epilog="Examples:  mlops-infra upgrade rehearse  |  mlops-infra upgrade rehearse x.tar.age --to 1.33")
+@app.command(
+    cls=AllHosts, epilog="Examples:  mlops-infra upgrade rehearse  |  mlops-infra upgrade rehearse x.tar.age --to 1.33"
+)
 def rehearse(
     ctx: typer.Context,
     bundle: str = typer.Argument("last", help="A backup of the platform: a path, a file name, or `last`."),
@@ -73,12 +75,14 @@ def rehearse(
     return done.exit_code
 
 
-@app.command(epilog="Examples:  mlops-infra upgrade apply --to 1.33 --yes  |  mlops-infra upgrade apply containerd")
+@app.command(
+    cls=AllHosts, epilog="Examples:  mlops-infra upgrade apply --to 1.33 --yes  |  mlops-infra upgrade apply containerd"
+)
 def apply(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO) -> int:
     """Upgrade the cluster without taking it out of service.
 
     Makes a backup, then upgrades the masters one after the other, and the workers in rounds. Each node leaves the load
-    balancer, and its pods move away within their disruption budgets. Stops at the first failure; the same command
+    balancer, and it is drained within the disruption budgets. Stops at the first failure; the same command
     continues from there. cluster.yaml gets the new version after each finished release.
 
     Components other than Kubernetes get the versions in cluster.yaml.

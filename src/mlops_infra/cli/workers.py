@@ -3,23 +3,27 @@
 import typer
 
 from mlops_infra.cli.flow import Part
+from mlops_infra.cli.options import AllHosts
 from mlops_infra.cli.part import group
 from mlops_infra.cli.remove import POD_LOSS, VOLUME_LOSS
 from mlops_infra.cli.remove import remove as remove_node
 
 app = group("Worker nodes", Part(frozenset({"workers"}), ("nodes",), ("worker",)))
+app.info.epilog = "To add a worker, enter it in cluster.yaml, then run `hosts trust NAME` and `up`."
 
 
-@app.command(epilog="Examples:  mlops-infra workers remove worker-3  |  mlops-infra workers remove worker-3 --yes")
+@app.command(
+    cls=AllHosts, epilog="Examples:  mlops-infra workers remove worker-3  |  mlops-infra workers remove worker-3 --yes"
+)
 def remove(
     ctx: typer.Context,
-    name: str = typer.Argument(..., metavar="NAME", help="Of the node, also if cluster.yaml no longer has it."),
+    name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
     allow_volume_loss: bool = VOLUME_LOSS,
     allow_pod_loss: bool = POD_LOSS,
 ) -> int:
     """Remove a worker from the cluster and from cluster.yaml.
 
-    It leaves the load balancer, its pods move away within their disruption budgets, and its host is cleared with
+    It leaves the load balancer, it is drained within the disruption budgets, and its host is reset with
     `kubeadm reset`. A host that does not respond is only removed. After a failure run it again: it continues where it
     stopped.
 

@@ -77,7 +77,7 @@ def check_pod_nodes(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Without a node for ordinary pods there is nothing that applications and the add-ons could run on."""
     if not cluster.pod_nodes:
         message = "no node runs ordinary pods, so MetalLB, ingress, storage and other add-ons are not installed"
-        hint = "add `hosts.workers`, or `taints: []` to the masters that shall run applications too"
+        hint = "add `hosts.workers`, or `taints: []` to the masters that should run applications too"
         yield ConfigFinding(("hosts", "masters"), message, hint, warning=True, at_key=True)
 
 

@@ -205,7 +205,7 @@ def check_sizes(cluster: Cluster) -> Iterator[ConfigFinding]:
             ("network", "service_cidr"), message, f"use a /{services.max_prefixlen - 20} or a smaller network"
         )
     if services.num_addresses < 16:
-        message = f"`network.service_cidr` {services} is too small: kubeadm wants at least 10 addresses"
+        message = f"`network.service_cidr` {services} is too small: kubeadm needs at least 10 addresses"
         yield ConfigFinding(("network", "service_cidr"), message, "use a larger network, such as a /16")
 
 

@@ -39,12 +39,12 @@ _OUTSIDE_NAMESPACES: tuple[tuple[str, tuple[str, ...]], ...] = (
 def access_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """One step at the API, as soon as the first master is ready."""
     resources = (
-        ApiObjects("roles for people", _roles(), inventory="access"),
+        ApiObjects("roles for users", _roles(), inventory="access"),
         # No inventory, so that a namespace is not deleted when it is removed from the list.
         Namespaces("operators' namespaces", cluster.access.operator_namespaces, cluster.access.pod_security),
     )
     step = Step(NAME, API, resources, needs=frozenset({StepId("control-plane", seed_of(cluster, context))}))
-    return Phase(NAME, "Roles for people", (step,))
+    return Phase(NAME, "Roles for users", (step,))
 
 
 def _roles() -> tuple[dict[str, Any], ...]:

@@ -48,7 +48,7 @@ def removal_phases(
         Phase(LEAVE, "Out of HAProxy", out),
         Phase(DRAIN, "Pods move to other nodes", (drain,) if runs else ()),
         Phase(FORGET, "Out of the cluster", (forget,)),
-        Phase(RESET, "Clear the host", (reset,) if resets else ()),
+        Phase(RESET, "Reset the host", (reset,) if resets else ()),
         Phase(BACK, "Back in HAProxy", back, FailurePolicy(1.0)),
     )
 
@@ -59,4 +59,4 @@ def reset_phases(cluster: Cluster, hosts: Iterable[Host]) -> tuple[Phase, ...]:
     steps = (
         Step("bare", host.name, declared, operations=(reset_host(host.name, cluster.storage.path),)) for host in hosts
     )
-    return (Phase("bare", "Bare machines", tuple(steps), FailurePolicy(1.0)),)
+    return (Phase("bare", "Uninstall", tuple(steps), FailurePolicy(1.0)),)

@@ -26,7 +26,7 @@ REVOCABLE = ("All rights, at once, also before the certificate expires: `mlops-i
 NOT_REVOCABLE = (
     "Certificates. Until it expires, a certificate still proves a user name. Without rights, that user can only read "
     "the API's version and its own permissions.",
-    "Tokens of service accounts that an operator created. To end them, delete the service account "
+    "Tokens of service accounts that an operator created. To revoke them, delete the service account "
     "(`kubectl get serviceaccounts -A`).",
     "The administrator's kubeconfig. It works until its certificate expires (`mlops-infra doctor` reports the date) "
     "or the cluster gets a new CA.",

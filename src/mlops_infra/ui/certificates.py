@@ -26,12 +26,12 @@ def state_text(state: CertificateState, style: Style) -> str:
         rows.setdefault((end, _days(one, state), one.purpose, one.path), []).append(one.host)
     lines = []
     if rows:
-        heading = ("ENDS", "DAYS", "CERTIFICATE OF", "FILE", "ON")
+        heading = ("EXPIRES", "DAYS", "CERTIFICATE OF", "FILE", "ON")
         lines = table([heading, *((*row, hosts_text(sorted(hosts))) for row, hosts in rows.items())], style)
     elif not state.problems:
         lines = ["There are no certificates: the platform is not installed yet (`mlops-infra up`)."]
     if any(one.is_renewed and one.end and one.end < state.at + BEFORE_END for one in state.certificates):
-        lines += ["", f"{style.warn('ends soon:')} `mlops-infra certs renew` makes new ones"]
+        lines += ["", f"{style.warn('expires soon:')} `mlops-infra certs renew` renews them"]
     return joined([*lines, *problems_text(state.problems, style)])
 
 
@@ -72,14 +72,14 @@ def renewed_shape(done: Renewed) -> dict[str, Any]:
 
 def _renewed_text(done: Renewed, style: Style) -> str:
     first = next((one for one in done.state.certificates if one.is_renewed and one.end), None)
-    until = f"the first one ends on {first.end:%Y-%m-%d} ({first.host}: {first.path})" if first else ""
+    until = f"the first one expires on {first.end:%Y-%m-%d} ({first.host}: {first.path})" if first else ""
     lines = [results_text(done.run.results, style)]
     if done.exit_code is not ExitCode.DONE:
         lines.append(f"Full log: {done.run.directory}. `mlops-infra certs renew` continues from here.")
     elif done.run.changed:
         lines.append(f"{style.good('renewed')} and in use: {until}")
     else:
-        lines.append(f"Nothing to do: {until}. `--all` makes new ones nevertheless.")
+        lines.append(f"Nothing to do: {until}. `--all` renews them anyway.")
     if done.kubeconfig and done.kubeconfig.source:
         lines.append(f"{style.good('renewed')} {done.kubeconfig.path}")
     return joined([line for line in lines if line])

@@ -31,7 +31,7 @@ def fix_views(*, all_lines: bool) -> dict[type, View]:
     def fixed(out: Output, done: Fixed) -> None:
         out.text(diagnosis_text(done.diagnosis, out.style, all_lines=all_lines))
         if done.run is None and done.diagnosis.findings:
-            out.aside("None of these can be fixed safely without a person: run the commands beside them.")
+            out.aside("None of these can be fixed automatically: run the commands beside them.")
 
     return {FixPlan: planned, RunResult: results, Fixed: fixed}
 

@@ -27,7 +27,7 @@ def reset_views() -> dict[type, View]:
 
 def _plan_text(plan: ResetPlan, style: Style) -> str:
     hosts = hosts_text([host for host, paths in plan.paths.items() if paths])
-    lines = [style.strong(f"These hosts become bare machines: {hosts}")]
+    lines = [style.strong(f"The platform is uninstalled from: {hosts}")]
     lost = [f"the nodes {hosts_text(plan.nodes)}"] if plan.nodes else []
     lost += [f"all objects of the cluster, with etcd on {hosts_text(plan.etcd)}"] if plan.etcd else []
     lost += [f"the volume {name}" for name in plan.volumes]

@@ -93,11 +93,11 @@ def upgrade_plan_text(plan: UpgradePlan, style: Style) -> str:
         for name in plan.bare_pods
     ]
     if plan.only_node:
-        lines.append(f"No other node can run the pods of {plan.only_node}: they are away while it is upgraded.")
+        lines.append(f"No other node can run the pods of {plan.only_node}: they are down while it is upgraded.")
     elif plan.single_pod_workloads:
         each = " in each release" if len(plan.path) > 1 else ""
         lines.append(
-            f"Not available{each} while their only pod moves, or as long as the node with their local volume is away:"
+            f"Not available{each} while their only pod moves, or while the node with their local volume is down:"
         )
         lines += [f"  {name}" for name in plan.single_pod_workloads]
     if plan.seconds_away:

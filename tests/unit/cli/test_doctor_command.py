@@ -212,7 +212,7 @@ def test_fix_of_what_nobody_can_mend_changes_nothing_and_says_so(
     monkeypatch.setattr(fix_module.Fix, "plan", lambda self, platform: planned)
     assert cli.run(["doctor", "--fix", "--yes", "--json"]) == 2
     captured = capsys.readouterr()
-    assert "without a person" in captured.err
+    assert "fixed automatically" in captured.err
     assert json.loads(captured.out)["repaired"] is None
 
 

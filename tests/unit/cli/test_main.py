@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,6 +13,7 @@ from types import ModuleType
 import pytest
 import typer
 
+from mlops_infra.app.logs import SOURCES
 from mlops_infra.cli import main as cli
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
@@ -152,6 +154,7 @@ def test_ctrl_c_exits_130(probe: Probe, capsys: pytest.CaptureFixture[str]) -> N
 
 WAITING = """
 import threading, time
+from mlops_infra.app.logs import SOURCES
 from mlops_infra.cli import main as cli
 
 def interrupted(arguments):
@@ -196,8 +199,41 @@ def test_every_command_of_the_table_loads_and_has_help_and_all_common_options(
 ) -> None:
     assert cli.run([name, "--help"]) == 0
     shown = capsys.readouterr().out
-    for option in ("--config", "--lab", "--json", "--yes", "--verbose", "--limit"):
+    for option in ("--config", "--lab", "--json", "--yes", "--verbose"):
         assert option in shown
+    assert ("--limit HOST" in shown) is cli.COMMANDS[name].network
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "upgrade apply",
+        "upgrade rehearse",
+        "backup restore",
+        "workers remove w1",
+        "masters remove m1",
+        "masters replace m1",
+        "hosts maintenance on w1",
+        "hosts maintenance off w1",
+    ],
+)
+def test_a_command_that_refuses_limit_does_not_offer_it(line: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.run([*line.split(), "--limit", "m1"]) == 64
+    assert "not possible" in capsys.readouterr().err
+    assert cli.run([*line.split(), "--help"]) == 0
+    assert "--limit" not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("word", "ours"), [("uninstall", "reset"), ("install", "up"), ("troubleshoot", "doctor")])
+def test_the_word_of_another_tool_gets_a_hint(word: str, ours: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.run([word, "--yes"]) == 64
+    assert f"try: `mlops-infra {ours}`" in capsys.readouterr().err
+
+
+def test_the_help_of_logs_names_every_component(capsys: pytest.CaptureFixture[str]) -> None:
+    assert cli.run(["logs", "--help"]) == 0
+    shown = re.sub(r"-\n +", "-", capsys.readouterr().out)
+    assert [name for name in SOURCES if not re.search(rf"\s{name}[,;]", shown)] == []
 
 
 @pytest.mark.parametrize(

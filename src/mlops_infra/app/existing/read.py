@@ -90,7 +90,7 @@ def read_cluster(site: Site, login: Login, person: Person) -> Existing:
         api = observe_all(connections, ShWire(), at_api, (master,), _quietly).api
     if read_configuration(api) is None or api.value(NODES) is None:
         raise InfraError(
-            f"The API server of {login.address} does not tell how the cluster is configured",
+            f"The API server of {login.address} does not report how the cluster is configured",
             cause=str(getattr(api.answer(CLUSTER_CONFIGURATION), "reason", ""))
             or "there is no ConfigMap kubeadm-config",
             remedy="on the master: kubectl -n kube-system get configmap kubeadm-config",
