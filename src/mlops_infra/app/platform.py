@@ -36,7 +36,12 @@ from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.phases.restarts import restarting_masters, with_detours
-from mlops_infra.phases.running_versions import pending_upgrade, running_versions
+from mlops_infra.phases.running_versions import (
+    installed_containerd,
+    pending_upgrade,
+    running_versions,
+    withdrawn_containerd,
+)
 from mlops_infra.phases.waits import READY
 from mlops_infra.transport.ssh import SshTransport
 
@@ -250,6 +255,10 @@ class Platform:
             if name in managed and name not in self.request.upgrade and is_older(version, wanted):
                 found.append(pending_upgrade(name, wanted, version))
                 self.context = self.context.with_version(name, version)
+        kept = self.context.with_installed_containerd(installed_containerd(seen.facts.values()))
+        if kept is not self.context:
+            found.append(withdrawn_containerd(kept.cluster.versions.containerd))
+            self.context = kept
         return tuple(found)
 
     def _keep_maintenance(self, seen: Observation) -> tuple[str, ...]:

@@ -31,6 +31,7 @@ from mlops_infra.model.versions import following
 from mlops_infra.operations.service import UPGRADE
 from mlops_infra.phases.programs import upgrade_phases
 from mlops_infra.phases.ready import NODES
+from mlops_infra.phases.running_versions import CONTAINERD, installed_containerd
 
 __all__ = ["Release", "Upgrade", "Upgraded"]
 
@@ -75,6 +76,8 @@ class Release:
 
     def plan(self, platform: Platform) -> Proposal:
         context = platform.context.with_version("kubernetes", self.version)
+        seen = platform.observe({host.name: frozenset({CONTAINERD}) for host in platform.cluster.nodes})
+        context = context.with_installed_containerd(installed_containerd(seen.facts.values()))
         phases = upgrade_phases(context.cluster, phase_context(context), self.at_once, _masters(platform))
         return platform.plan_only(phases, ())
 
