@@ -23,6 +23,8 @@ mkdir -p /srv/repo
 rm -rf /etc/apt/sources.list /etc/apt/sources.list.d /var/lib/apt/lists; mkdir -p /etc/apt/sources.list.d
 echo 'deb [trusted=yes] file:/srv/repo ./' >/etc/apt/sources.list
 make tkubelet 1.31.4-1.1; make tkubelet 1.31.5-1.1; make tcri 1.31.1-1.1
+"""
+INDEX = """
 cd /srv/repo
 : >Packages
 for f in *.deb; do
@@ -34,7 +36,7 @@ done
 
 @pytest.fixture
 def site(sandbox: Sandbox) -> Sandbox:
-    sandbox.run(SITE)
+    sandbox.run(SITE + INDEX)
     return sandbox
 
 
@@ -123,3 +125,47 @@ def test_installed_packages_of_later_steps_keep_their_version(site: Sandbox) -> 
     site.converge(Packages("kubernetes", {"tkubelet": "1.31.4-*"}, hold=True))
     site.converge(Packages("base", {"tcri": None}, along={"tkubelet": "1.31.5-*"}))
     assert installed(site, "tkubelet") == "1.31.4-1.1 hold", "an upgrade begins with a drain, not with a base package"
+
+
+def publish(box: Sandbox, name: str, version: str = "1", fields: str = "") -> None:
+    """Adds a package to the repository, in place of its other versions. The lists of the host stay as they are."""
+    control = f"Package: {name}\nVersion: {version}\nArchitecture: all\nMaintainer: T\nDescription: t\n{fields}".strip()
+    box.run(
+        f"mkdir -p /tmp/one/DEBIAN; echo '{control}' >/tmp/one/DEBIAN/control; rm -f /srv/repo/{name}_*; "
+        f"dpkg-deb --build -Znone /tmp/one /srv/repo/{name}_{version}_all.deb >/dev/null\n{INDEX}"
+    )
+
+
+def failure_of(box: Sandbox, packages: Packages) -> str:
+    change = box.diff(packages)
+    assert change is not None
+    failure = box.send(box.batch(change)).failure
+    assert failure is not None
+    return failure.output
+
+
+def test_lists_that_name_a_dropped_file_are_updated_even_beside_a_broken_repository(site: Sandbox) -> None:
+    # With `file:` apt reads the repository's index in place.
+    site.run("echo 'deb [trusted=yes] copy:/srv/repo ./' >/etc/apt/sources.list; apt-get update")
+    publish(site, "tcri", "1.31.2-1.1")
+    site.run("echo 'deb copy:/srv/gone stable main' >>/etc/apt/sources.list")
+    site.converge(Packages("a", {"tcri": None}))
+    assert installed(site, "tcri") == "1.31.2-1.1 install"
+
+
+def test_no_package_is_removed_that_the_change_does_not_show(site: Sandbox) -> None:
+    for name, fields in (("told", ""), ("tnew", "Conflicts: told"), ("tuser", "Depends: told")):
+        publish(site, name, fields=fields)
+    site.converge(Packages("a", {"tuser": None}))
+    assert "tuser" in failure_of(site, Packages("b", {"tnew": None}))
+    assert "also remove tuser" in failure_of(site, Packages("b", {"tnew": None}, remove=("told",)))
+    site.converge(Packages("c", {"tcri": None}, along={"tnew": None}))
+    assert installed(site, "told") == installed(site, "tuser") == "1 install"
+
+
+def test_a_package_that_needs_one_of_two_stays_while_one_replaces_the_other(site: Sandbox) -> None:
+    for name, fields in (("told", ""), ("tnew", "Conflicts: told"), ("tuser", "Depends: told | tnew")):
+        publish(site, name, fields=fields)
+    site.converge(Packages("a", {"told": None, "tuser": None}))
+    site.converge(Packages("b", {"tnew": None}, remove=("told",)))
+    assert installed(site, "tnew") == installed(site, "tuser") == "1 install"

@@ -38,8 +38,8 @@ class HostSettings(Section):
     modules: tuple[ModuleName, ...] = ()
     """Additional kernel modules."""
     time_sync: Literal["auto", "timesyncd", "chrony", "none"] = "auto"
-    """The service that synchronises the clock. `auto`: chrony on hosts that have it, as Ubuntu 26.04 does, and
-    systemd-timesyncd on the others. `timesyncd` and `chrony` replace each other. `none`: managed by others."""
+    """The service that synchronises the clock. `auto`: the one that a host has (chrony, ntpsec, OpenNTPD), or else
+    systemd-timesyncd. `timesyncd` and `chrony` replace any other. `none`: managed by others."""
     time_servers: tuple[HostOrAddress, ...] = ()
     """NTP servers. Default: those of the distribution."""
     chrony_options: Options = ""

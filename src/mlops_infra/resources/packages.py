@@ -14,7 +14,10 @@ __all__ = ["APT_PRELUDE", "Packages"]
 
 APT_PRELUDE = """\
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_MODE=l NEEDRESTART_SUSPEND=1 APT_LISTCHANGES_FRONTEND=none
-apt() { apt-get -q -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold -o Dpkg::Use-Pty=0 "$@"; }
+apt() {
+  apt-get -q -y -o DPkg::Lock::Timeout=600 -o Dpkg::Options::=--force-confold -o Dpkg::Use-Pty=0 \\
+    -o APT::Get::Remove=false -o APT::Get::AutomaticRemove=false "$@"
+}
 # Not every apt waits for the lock on the package lists, which the first boot's own update may hold for a while.
 refresh() {
   tries=0
@@ -29,10 +32,11 @@ refresh() {
 finish() {
   [ -n "$(ls /var/lib/dpkg/updates; dpkg --audit)" ] || return 0
   dpkg --force-confold --configure -a || :
-  apt install --fix-broken --no-remove --no-install-recommends
+  apt install --fix-broken --no-install-recommends
 }
 """
-"""Calls apt so that it never prompts, keeps changed configuration files, restarts no services and waits for locks."""
+"""Calls apt so that it never prompts, removes no package, keeps changed configuration files, restarts no services and
+waits for locks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +44,7 @@ class Packages:
     """A set of packages installed together: name → version glob (`1.31.4-*`), or None for any version.
 
     `hold` prevents upgrades by other tools; where only the hold is missing, only that is set. `hold=False` does not
-    remove a hold. Packages in `remove` must not be installed.
+    remove a hold. Packages in `remove` must not be installed. Where apt would remove any other, the change fails.
 
     `along`: packages that later steps of the host declare. When apt runs anyway, those that are missing and can be
     installed are added to the same transaction, which saves time. The later steps check and hold them.
@@ -77,7 +81,7 @@ class Packages:
         lines += [transition(n, _version(facts.value(Package(n))), "removed") for n in extra]
         # Not those of another version: replacing them could interrupt a service.
         absent = [n for n in self.along if n not in self.packages and _is_absent(facts, n)]
-        script = self._install(wrong, absent) + self._remove(extra) + _hold(unheld)
+        script = self._transaction(wrong, extra, absent) + _hold(unheld)
         if wrong or extra:
             script = APT_PRELUDE + script
         fresh = bool(wrong) and all(now[n] is None for n in wrong)
@@ -101,28 +105,43 @@ class Packages:
         said += [f"remove {', '.join(extra)}"] if extra else []
         return " and ".join(said) or f"hold {', '.join(self.packages)}"
 
-    def _install(self, names: list[str], absent: list[str]) -> str:
-        if not names:
+    def _transaction(self, wrong: list[str], extra: list[str], absent: list[str]) -> str:
+        if not wrong and not extra:
             return ""
-        own = [_wanted(n, self.packages[n]) for n in names]
-        there = " && ".join(f"have {quote(n)} {quote(self.packages[n] or '*')}" for n in names)
+        # `name-` removes. In one transaction, packages that need one of two alternatives stay.
+        own = " ".join([*(_wanted(n, self.packages[n]) for n in wrong), *(quote(f"{n}-") for n in extra)])
         more = " ".join(_wanted(n, self.along[n]) for n in absent)
-        along = f'apt -s install $flags "$@" {more} >/dev/null 2>&1 && set -- "$@" {more}\n' if absent else ""
-        # The lists are updated only when a simulation fails: it takes 0.3 s, an update many seconds. Packages that
-        # an earlier transaction of this batch installed are found with dpkg.
-        return (
-            f"{_HAVE}if ! {{ {there}; }}; then\nfinish || exit $?\n"
-            f"set -- {' '.join(own)}\n"
-            "flags='--no-install-recommends --allow-downgrades --allow-change-held-packages'\n"
-            'apt -s install $flags "$@" >/dev/null 2>&1 || refresh || exit $?\n'
-            f"{along}"
-            'apt install $flags "$@"\nfi\n'
-        )
+        # An earlier transaction of this batch may have installed them.
+        there = " && ".join(f"have {quote(n)} {quote(self.packages[n] or '*')}" for n in wrong)
+        flags = "--no-install-recommends --allow-downgrades --allow-change-held-packages"
+        lines = [
+            f"flags='{flags}{' -o APT::Get::Remove=true' if extra else ''}'",
+            'possible() { apt -s install $flags "$@" >/dev/null 2>&1; }',
+            "attempt() {",
+            "  finish || return",
+            *([f'  possible "$@" {more} && set -- "$@" {more}'] if absent else []),
+            *([f'  only_removes {quote(" ".join(extra))} "$@" || return'] if extra else []),
+            '  apt install $flags "$@"',
+            "}",
+            f"set -- {own}",
+            # Old lists lack a version, or name a file that the archive has dropped. They are updated only then: it
+            # takes many seconds. An update fails for one broken repository, and still reads the others.
+            ("" if extra else f"{there} || ")
+            + '{ possible "$@" && attempt "$@"; } || { refresh || :; attempt "$@"; } || exit $?',
+        ]
+        return (_ONLY_REMOVES if extra else _HAVE) + "\n".join(lines) + "\n"
 
-    def _remove(self, names: list[str]) -> str:
-        return f"apt remove --allow-change-held-packages {' '.join(map(quote, names))}\n" if names else ""
 
-
+_ONLY_REMOVES = """\
+only_removes() { # names, arguments of apt
+  shown=$1; shift
+  steps=$(apt -s install $flags "$@") || return
+  for name in $(printf '%s\\n' "$steps" | sed -nE 's/^(Remv|Purg) ([^ ]*).*/\\2/p'); do
+    case " $shown " in *" $name "*) continue ;; esac
+    echo "E: apt would also remove $name, which is not in the plan"; return 100
+  done
+}
+"""
 _HAVE = """\
 have() { # name glob
   v=$(dpkg-query -W -f '${db:Status-Status} ${Version}' "$1" 2>/dev/null) || return 1

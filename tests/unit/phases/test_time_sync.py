@@ -59,3 +59,9 @@ def test_a_service_in_the_file_replaces_the_other_one_and_the_plan_says_so(
     change = changes(make(host={"time_sync": wanted}), there, unit)["packages:time"]
     assert f"{there.name} installed" in change.reason
     assert "removed" in change.diff
+
+
+@pytest.mark.parametrize("name", ["ntpsec", "ntp", "openntpd", "ntpd-rs"])
+def test_another_daemon_stays_unless_the_file_names_a_service(make: Callable[..., Cluster], name: str) -> None:
+    assert changes(make(host={"time_servers": SERVERS}), Package(name)) == {}
+    assert f"{name}: 4.8 → removed" in changes(make(host={"time_sync": "chrony"}), Package(name))["packages:time"].diff

@@ -14,9 +14,9 @@ from mlops_infra.resources import AptRepository, File
 
 __all__ = [
     "ARCHITECTURES",
-    "CHRONY",
     "DOCKER_KEY",
     "SUPPORTED",
+    "TIME_SERVICES",
     "DistributionRepository",
     "base_packages",
     "docker_repository",
@@ -59,12 +59,16 @@ _DEBIAN_ARCH = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64"
 _OLDEST_CONTAINERD = {("ubuntu", "26.04"): "2.2.0"}
 """Releases for which Docker publishes no containerd 1.7. Source: the packages in
 https://download.docker.com/linux/ubuntu/dists/resolute/pool/stable/amd64/"""
-CHRONY = Package("chrony")
-"""The time service of Ubuntu 26.04. On Debian and Ubuntu, installing another one uninstalls it."""
-_TIME_SERVICES = {
-    "timesyncd": ("systemd-timesyncd", "systemd-timesyncd.service"),
-    "chrony": ("chrony", "chrony.service"),
+TIME_SERVICES = {
+    "chrony": "chrony.service",
+    "ntpsec": "ntpsec.service",
+    "ntp": "ntp.service",
+    "ntpd-rs": "ntpd-rs.service",
+    "openntpd": "openntpd.service",
+    "systemd-timesyncd": "systemd-timesyncd.service",
 }
+"""The packages that synchronise the clock, with their units. Installing one uninstalls the others. Where ntpsec exists,
+ntp is only a transitional package for it."""
 
 
 def base_packages(role: str) -> tuple[str, ...]:
@@ -83,9 +87,10 @@ def is_supported(os_id: str, version: str) -> bool:
 
 def time_service(kind: str, facts: Facts | None = None) -> tuple[str, str]:
     """Package and unit of `host.time_sync`; `facts` of the host decide for `auto`. Raises KeyError for `none`."""
-    if kind == "auto":
-        kind = "chrony" if facts is not None and facts.value(CHRONY) is not None else "timesyncd"
-    return _TIME_SERVICES[kind]
+    package = "systemd-timesyncd" if kind in ("auto", "timesyncd") else kind
+    if kind == "auto" and facts is not None:
+        package = next((name for name in TIME_SERVICES if facts.value(Package(name)) is not None), package)
+    return package, TIME_SERVICES[package]
 
 
 def oldest_containerd(system: SystemFact) -> str | None:

@@ -2,31 +2,43 @@
 
 from __future__ import annotations
 
-from mlops_infra.core import Resource
+from dataclasses import dataclass
+from typing import Any
+
+from mlops_infra.core import Change, Facts, Package, Probe, Resource
 from mlops_infra.model.host_settings import HostSettings
-from mlops_infra.phases.host.distribution import CHRONY, time_service
-from mlops_infra.phases.host.only_where import OnlyWhere
-from mlops_infra.resources import File, Packages, UnitState, restart_unit
+from mlops_infra.phases.host.distribution import TIME_SERVICES, time_service
+from mlops_infra.resources import File, Packages, UnitState, Wrapper, restart_unit
 
 __all__ = ["time_resources"]
 
 
 def time_resources(settings: HostSettings) -> tuple[Resource, ...]:
-    """The service of `host.time_sync` and its servers. With `auto` a host keeps the chrony that it has."""
+    """The service of `host.time_sync` and its servers. With `auto` a host keeps the one that it has."""
     kind, servers = settings.time_sync, settings.time_servers
     if kind == "none":
         return ()
-    if kind == "auto":
-        package, _ = time_service("timesyncd")
-        without_chrony = (Packages("time", {package: None}), *_service("timesyncd", servers))
-        return (
-            *(OnlyWhere(one, CHRONY, lambda there: there is None) for one in without_chrony),
-            *(OnlyWhere(one, CHRONY, lambda there: there is not None) for one in _service("chrony", servers)),
-        )
     package, _ = time_service(kind)
-    other, _ = time_service("timesyncd" if kind == "chrony" else "chrony")
-    # apt removes the other one in any case: named here, it is in the plan.
-    return (Packages("time", {package: None}, remove=(other,)), *_service(kind, servers, settings.chrony_options))
+    if kind == "auto":
+        return (
+            *(_WhereUsed(one, package) for one in (Packages("time", {package: None}), *_service("timesyncd", servers))),
+            *(_WhereUsed(one, "chrony") for one in _service("chrony", servers)),
+        )
+    others = tuple(name for name in TIME_SERVICES if name != package)
+    return (Packages("time", {package: None}, remove=others), *_service(kind, servers, settings.chrony_options))
+
+
+@dataclass(frozen=True, slots=True)
+class _WhereUsed(Wrapper):
+    """A resource of the hosts on which `time_sync: auto` means this package."""
+
+    package: str
+
+    def probes(self) -> frozenset[Probe[Any]]:
+        return self.resource.probes() | {Package(name) for name in TIME_SERVICES}
+
+    def diff(self, facts: Facts) -> Change | None:
+        return self.resource.diff(facts) if time_service("auto", facts)[0] == self.package else None
 
 
 def _service(kind: str, servers: tuple[str, ...], chrony_options: str = "") -> tuple[Resource, ...]:
