@@ -1,19 +1,21 @@
-"""Builds the images of the platform, with upstream names and no more tools than the public images."""
+"""Builds the images of the platform, with the names and properties of the official ones."""
 
 from __future__ import annotations
 
 import shutil
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from importlib.resources import as_file, files
 from pathlib import Path
 
 from mlops_infra.lab.mirror.addon_images import AddonImages
 from mlops_infra.lab.mirror.cache import Cache, Recipe, sha256_file
-from mlops_infra.lab.mirror.components import flannel
+from mlops_infra.lab.mirror.components import CONTROL_PLANE, flannel
 from mlops_infra.lab.mirror.debian import BASE_CODENAME, base_packages
 from mlops_infra.lab.mirror.golang import Toolchain
 from mlops_infra.lab.mirror.ingress import ingress_image
 from mlops_infra.lab.mirror.oci import Image, Layer, LayerFile, files_below, layer_of_files
+from mlops_infra.lab.mirror.official import like_official, official
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import MirrorError, Say
 from mlops_infra.lab.mirror.python_image import python_image
@@ -21,8 +23,6 @@ from mlops_infra.lab.mirror.versions import MirrorPlan
 
 __all__ = ["ImageMaker"]
 
-SHELL_TOOLS = ("cat", "cp", "ls", "mkdir", "sh")
-"""Programs that init containers in the manifests call."""
 LOADER = Path("/lib64/ld-linux-x86-64.so.2")
 
 
@@ -32,77 +32,58 @@ class ImageMaker:
     def __init__(self, plan: MirrorPlan, programs: Mapping[str, Path], shells: Path, cache: Cache, say: Say) -> None:
         self._plan = plan
         self._programs = programs
-        self._busybox = shells / "busybox"
-        self._bash = shells / "bash"
+        self._shells = shells
         self._cache = cache
         self._say = say
 
     def all(self, toolchain: Toolchain) -> Iterable[Image]:
+        return (like_official(image, self._shells, self._cache) for image in self._contents(toolchain))
+
+    def _contents(self, toolchain: Toolchain) -> Iterable[Image]:
         plan, versions = self._plan, self._plan.versions
         k8s = "registry.k8s.io"
         if "kubernetes" in plan.components:
             yield self._pause(toolchain)
-            for name in ("kube-apiserver", "kube-controller-manager", "kube-scheduler"):
+            for name in CONTROL_PLANE:
+                below = self.base() if name == "kube-proxy" else self._loader()
                 where = f"{k8s}/{name}:v{versions.kubernetes}"
-                self._say(f"image {where}")
-                program = self._program_layer("kubernetes", {name: f"/usr/local/bin/{name}"})
-                yield Image(where, (self._loader(), program))
-            yield self._on_base(
-                f"{k8s}/kube-proxy:v{versions.kubernetes}", "kubernetes", {"kube-proxy": "/usr/local/bin/kube-proxy"}
-            )
+                yield self._image(where, "kubernetes", {name: f"/usr/local/bin/{name}"}, below)
         if "etcd" in plan.components:
             yield self._etcd()
         if "coredns" in plan.components:
-            where = f"{k8s}/coredns/coredns:v{versions.coredns}"
-            yield self._bare(where, "coredns", {"coredns": "/coredns"}, entrypoint="/coredns")
+            yield self._image(f"{k8s}/coredns/coredns:v{versions.coredns}", "coredns", {"coredns": "/coredns"})
         if "flannel" in plan.components:
             programs = {name: f"/opt/bin/{name}" for name in flannel(versions.flannel).commands}
-            where = f"ghcr.io/flannel-io/flannel:v{versions.flannel}"
-            yield self._on_base(where, "flannel", programs, entrypoint="/opt/bin/flanneld")
+            yield self._image(f"ghcr.io/flannel-io/flannel:v{versions.flannel}", "flannel", programs, self.base())
             yield self._flannel_cni()
         if "metallb" in plan.components:
             for part in ("controller", "speaker"):
                 where = f"quay.io/metallb/{part}:v{versions.metallb}"
-                yield self._bare(where, "metallb", {f"metallb-{part}": f"/{part}"}, entrypoint=f"/{part}")
+                yield self._image(where, "metallb", {f"metallb-{part}": f"/{part}"})
         if "ingress" in plan.components:
-            reference = f"{k8s}/ingress-nginx/controller:v{versions.ingress_nginx}"
-            self._say(f"image {reference} (with substitutes)")
-            yield ingress_image(
-                reference,
-                self._programs["ingress"],
-                self._busybox,
-                toolchain=toolchain,
-                cache=self._cache,
-                say=self._say,
-            )
-
-        if "traefik" in plan.components:
-            where = f"docker.io/library/traefik:v{versions.traefik}"
+            where = f"{k8s}/ingress-nginx/controller:v{versions.ingress_nginx}"
             self._say(f"image {where} (with substitutes)")
-            yield Image(where, (self._program_layer("traefik", {"traefik": "/traefik"}),), ("/traefik",))
+            yield ingress_image(where, self._programs["ingress"], toolchain=toolchain, cache=self._cache, say=self._say)
+        if "traefik" in plan.components:
+            where, program = f"docker.io/library/traefik:v{versions.traefik}", "/usr/local/bin/traefik"
+            image = self._image(where, "traefik", {"traefik": program}, remark=" (with substitutes)")
+            yield replace(image, entrypoint=(program,))
 
-        yield from AddonImages(versions, self._programs, self._busybox, self._cache, self._say).of(
+        yield from AddonImages(versions, self._programs, self._shells / "busybox", self._cache, self._say).of(
             plan.components, toolchain
         )
 
         if "examples" in plan.components:
             yield python_image(f"docker.io/library/python:{versions.python}", self._cache, self._say)
 
-    def _bare(self, reference: str, component: str, binaries: Mapping[str, str], entrypoint: str = "") -> Image:
-        """An image with only the program, like the distroless images of upstream."""
-        self._say(f"image {reference}")
-        return Image(reference, (self._program_layer(component, binaries),), (entrypoint,) if entrypoint else ())
-
-    def _on_base(self, reference: str, component: str, binaries: Mapping[str, str], entrypoint: str = "") -> Image:
-        self._say(f"image {reference}")
-        layers = (self.base(), self._program_layer(component, binaries))
-        return Image(reference, layers, (entrypoint,) if entrypoint else ())
-
-    def _program_layer(self, component: str, binaries: Mapping[str, str]) -> Layer:
-        home = self._programs[component]
-        return layer_of_files(
-            [LayerFile(home / name, path) for name, path in binaries.items()], self._cache, "-".join(binaries)
-        )
+    def _image(
+        self, reference: str, component: str, binaries: Mapping[str, str], *below: Layer, remark: str = ""
+    ) -> Image:
+        """An image with programs of a component; `binaries` has the path in the image for each."""
+        self._say(f"image {reference}{remark}")
+        home, may_bind = self._programs[component], official(reference).may_bind
+        parts = [LayerFile(home / name, path, may_bind=path in may_bind) for name, path in binaries.items()]
+        return Image(reference, (*below, layer_of_files(parts, self._cache, "-".join(binaries))))
 
     def _loader(self) -> Layer:
         """The loader of libc: from 1.33 on conda-forge links the programs of Kubernetes so that they need it."""
@@ -110,21 +91,10 @@ class ImageMaker:
         return layer_of_files([LayerFile(library, str(LOADER))], self._cache, "loader")
 
     def _etcd(self) -> Image:
-        """etcd, its tools and a shell, like the public image: etcdutl is there from 3.6 on.
-
-        The shell is bash, because busybox would also contain the tools.
-        """
         reference = self._plan.versions.etcd_reference
         self._say(f"image {reference}")
-        parts = [
-            LayerFile(self._programs["etcd"] / "etcd", "/usr/local/bin/etcd"),
-            *(
-                LayerFile(self._programs[tool] / tool, f"/usr/local/bin/{tool}")
-                for tool in ("etcdctl", "etcdutl")
-                if tool in self._programs
-            ),
-            LayerFile(self._bash, "/bin/sh"),
-        ]
+        built = (name for name in ("etcd", "etcdctl", "etcdutl") if name in self._programs)
+        parts = [LayerFile(self._programs[name] / name, f"/usr/local/bin/{name}") for name in built]
         return Image(reference, (layer_of_files(parts, self._cache, "etcd"),))
 
     def _flannel_cni(self) -> Image:
@@ -133,14 +103,8 @@ class ImageMaker:
         reference = f"ghcr.io/flannel-io/flannel-cni-plugin:v{self._plan.versions.flannel_cni}"
         self._say(f"image {reference} (substitute)")
         with as_file(files("mlops_infra.lab.mirror.stand_ins").joinpath("flannel-cni")) as plugin:
-            parts = [LayerFile(plugin, "/flannel"), *self._shell("/bin")]
-            layer = layer_of_files(parts, self._cache, "flannel-cni")
+            layer = layer_of_files([LayerFile(plugin, "/flannel")], self._cache, "flannel-cni")
         return Image(reference, (layer,))
-
-    def _shell(self, directory: str) -> Iterable[LayerFile]:
-        yield LayerFile(self._busybox, f"{directory}/busybox")
-        for tool in SHELL_TOOLS:
-            yield LayerFile(self._busybox, f"{directory}/{tool}", link="busybox")
 
     def _pause(self, toolchain: Toolchain) -> Image:
         """The pause program, which is one C file in the source code of Kubernetes."""
@@ -158,11 +122,11 @@ class ImageMaker:
 
         home = self._cache.product("pause", recipe, make)
         layer = layer_of_files([LayerFile(home / "pause", "/pause")], self._cache, "pause")
-        return Image(reference, (layer,), ("/pause",), user="65535:65535")
+        return Image(reference, (layer,))
 
     def base(self) -> Layer:
-        """The base layer: only a shell, iptables, ip and conntrack, which kube-proxy and Flannel call."""
-        return layer_of_files([*files_below(self._base_root()), *self._shell("/usr/bin")], self._cache, "base")
+        """The base layer: iptables, ip and conntrack, which kube-proxy and Flannel call."""
+        return layer_of_files(files_below(self._base_root()), self._cache, "base")
 
     def _base_root(self) -> Path:
         debs = base_packages(self._cache, self._say)

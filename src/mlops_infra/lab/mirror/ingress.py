@@ -19,7 +19,8 @@ from mlops_infra.lab.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.lab.mirror.components import INGRESS_MODULE
 from mlops_infra.lab.mirror.debian import ingress_packages
 from mlops_infra.lab.mirror.golang import Toolchain
-from mlops_infra.lab.mirror.oci import Image, layer_of_tar
+from mlops_infra.lab.mirror.oci import BIND_CAPABILITY, Image, layer_of_tar
+from mlops_infra.lab.mirror.official import official
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import MirrorError, Say
 
@@ -33,9 +34,6 @@ _MADE = (
     "etc/ingress-controller/ssl", "etc/ingress-controller/auth", "etc/ingress-controller/geoip",
     "etc/ingress-controller/telemetry", "var/log/nginx", "var/lib/nginx", "tmp/nginx", "run", "dev", "proc", "sys",
 )  # fmt: skip
-_MAY_BIND = ("nginx-ingress-controller", "usr/sbin/nginx", "usr/bin/dumb-init")
-# struct vfs_cap_data, revision 2, effective: CAP_NET_BIND_SERVICE (10) permitted.
-_BIND_CAPABILITY = bytes((1, 0, 0, 2, 0, 1 << 2, 0, 0, *(0,) * 12)).decode()
 _ACCOUNTS = {
     "etc/passwd": f"root:x:0:0::/:/bin/sh\nwww-data:x:{USER}:{_GROUP}::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n",
     "etc/group": f"root:x:0:\nwww-data:x:{_GROUP}:\nnogroup:x:65534:\n",
@@ -56,20 +54,19 @@ stream {
 """
 
 
-def ingress_image(
-    reference: str, programs: Path, busybox: Path, *, toolchain: Toolchain, cache: Cache, say: Say
-) -> Image:
+def ingress_image(reference: str, programs: Path, *, toolchain: Toolchain, cache: Cache, say: Say) -> Image:
     """The image with its upstream name. `programs` is the directory with the controller and its helper programs."""
     scratch = cache.root / ".modules"
     scratch.mkdir(parents=True, exist_ok=True)
     upstream = toolchain.module(*INGRESS_MODULE, scratch) / "rootfs" / "etc" / "nginx"
-    debs = ingress_packages(cache, say)
+    debs, may_bind = ingress_packages(cache, say), official(reference).may_bind
     with as_file(files("mlops_infra.lab.mirror.stand_ins").joinpath("lua")) as lua:
-        inputs = [*debs.glob("*.deb"), *programs.iterdir(), *lua.iterdir(), Path(__file__), busybox]
+        inputs = [*debs.glob("*.deb"), *programs.iterdir(), *lua.iterdir(), Path(__file__)]
         recipe: Recipe = {
             "kind": "ingress-root",
             "inputs": {path.name: sha256_file(path) for path in sorted(inputs) if path.is_file()},
             "module": list(INGRESS_MODULE),
+            "may_bind": may_bind,
         }
 
         def make(into: Path) -> None:
@@ -77,13 +74,12 @@ def ingress_image(
             root = into / "root"
             _unpack(debs, root)
             _add_controller(root, programs, upstream, lua)
-            _add_shell(root, busybox)
-            pack(root, into / "layer.tar")
+            pack(root, into / "layer.tar", may_bind)
             shutil.rmtree(root)
 
         home = cache.product("ingress-root", recipe, make)
     layer = layer_of_tar(home / "layer.tar", cache, "ingress")
-    return Image(reference, (layer,), ("/usr/bin/dumb-init", "--"), user=str(USER))
+    return Image(reference, (layer,))
 
 
 def adapted_template(template: str) -> str:
@@ -126,7 +122,7 @@ def _add_controller(root: Path, programs: Path, upstream: Path, lua: Path) -> No
     template = nginx / "template" / "nginx.tmpl"
     template.write_text(adapted_template(template.read_text()))
     (nginx / "modules").symlink_to("/usr/lib/nginx/modules")
-    for name in ("nginx-ingress-controller", "wait-shutdown", "dbg"):
+    for name in ("nginx-ingress-controller", "wait-shutdown"):
         shutil.copyfile(programs / name, root / name)
         (root / name).chmod(0o755)
     for name in _MADE:
@@ -155,18 +151,10 @@ def _mimalloc(root: Path) -> str:
     return "/" + str(found[0].relative_to(root))
 
 
-def _add_shell(root: Path, busybox: Path) -> None:
-    shutil.copyfile(busybox, root / "usr/bin/busybox")
-    (root / "usr/bin/busybox").chmod(0o755)
-    for tool in ("cat", "cp", "ls", "mkdir", "rm", "sh"):
-        link = root / "usr" / "bin" / tool
-        if not link.exists():
-            link.symlink_to("busybox")
+def pack(root: Path, target: Path, may_bind: tuple[str, ...]) -> None:
+    """Packs the directory as a tarball, owned by root except what the controller writes.
 
-
-def pack(root: Path, target: Path) -> None:
-    """Packs the directory as a tarball: owned by root except what the controller writes, and nginx may bind low
-    ports."""
+    The files `may_bind` get the capability to bind low ports."""
     with tarfile.open(target, "w", format=tarfile.PAX_FORMAT) as tar:
         for path in _sorted(root):
             inside = str(path.relative_to(root))
@@ -176,8 +164,8 @@ def pack(root: Path, target: Path) -> None:
             entry.mtime = 0
             if any(inside == owned or inside.startswith(f"{owned}/") for owned in _OWNED):
                 entry.uid, entry.gid = USER, _GROUP
-            if inside in _MAY_BIND:
-                entry.pax_headers = {"SCHILY.xattr.security.capability": _BIND_CAPABILITY}
+            if f"/{inside}" in may_bind:
+                entry.pax_headers = BIND_CAPABILITY
             if entry.isreg():
                 entry.mode = stat.S_IMODE(path.stat().st_mode)
                 with path.open("rb") as file:

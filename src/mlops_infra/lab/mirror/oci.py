@@ -7,6 +7,7 @@ and tag. Writing it directly needs no running registry and no second copy of a l
 from __future__ import annotations
 
 import hashlib
+import io
 import json
 import os
 import shutil
@@ -21,6 +22,7 @@ from mlops_infra.lab.mirror.cache import Cache, place, sha256_file
 from mlops_infra.lab.mirror.programs import compress
 
 __all__ = [
+    "BIND_CAPABILITY",
     "Image",
     "Layer",
     "LayerFile",
@@ -36,28 +38,35 @@ MANIFEST_TYPE = "application/vnd.oci.image.manifest.v1+json"
 CONFIG_TYPE = "application/vnd.oci.image.config.v1+json"
 LAYER_TYPE = "application/vnd.oci.image.layer.v1.tar+zstd"
 PATH = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+# struct vfs_cap_data, revision 2, effective: CAP_NET_BIND_SERVICE (10) permitted.
+BIND_CAPABILITY = {"SCHILY.xattr.security.capability": bytes((1, 0, 0, 2, 0, 1 << 2, 0, 0, *(0,) * 12)).decode()}
+"""The PAX header of a file after `setcap cap_net_bind_service=+ep`."""
 
 
 @dataclass(frozen=True, slots=True)
 class LayerFile:
-    """A file in a layer, with its source and its absolute path in the image."""
+    """A file in a layer, with its source or content, and its absolute path in the image."""
 
-    source: Path
+    source: Path | bytes
     path: str
     mode: int = 0o755
     link: str = ""
     """The target, if this is a symbolic link."""
+    may_bind: bool = False
+    """It has the file capability to bind low ports."""
 
 
 @dataclass(frozen=True, slots=True)
 class Layer:
     """A zstd-compressed tarball. `digest` is that of the compressed data, `diff_id` of the tarball, both with
-    `sha256:`."""
+    `sha256:`. `paths` are its files and links, `binding` those with a file capability."""
 
     blob: Path
     digest: str
     diff_id: str
     size: int
+    paths: frozenset[str]
+    binding: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,18 +75,24 @@ class Image:
     layers: tuple[Layer, ...]
     entrypoint: tuple[str, ...] = ()
     user: str = ""
+    cmd: tuple[str, ...] = ()
+    workdir: str = ""
+    volumes: tuple[str, ...] = ()
 
     def config(self) -> bytes:
-        settings: dict[str, Any] = {"Env": [PATH]}
-        if self.entrypoint:
-            settings["Entrypoint"] = list(self.entrypoint)
-        if self.user:
-            settings["User"] = self.user
+        settings = {
+            "Env": [PATH],
+            "Entrypoint": self.entrypoint,
+            "Cmd": self.cmd,
+            "User": self.user,
+            "WorkingDir": self.workdir,
+            "Volumes": {path: {} for path in self.volumes},
+        }
         document = {
             "architecture": "amd64",
             "os": "linux",
             "created": "1970-01-01T00:00:00Z",
-            "config": settings,
+            "config": {name: value for name, value in settings.items() if value},
             "rootfs": {"type": "layers", "diff_ids": [layer.diff_id for layer in self.layers]},
         }
         return json.dumps(document, sort_keys=True).encode()
@@ -118,6 +133,10 @@ def _digest(content: bytes) -> str:
     return "sha256:" + hashlib.sha256(content).hexdigest()
 
 
+def _content_digest(source: Path | bytes) -> str:
+    return _digest(source) if isinstance(source, bytes) else sha256_file(source)
+
+
 def files_below(root: Path, at: str = "") -> Iterable[LayerFile]:
     """The files and links of a directory, for the path `at` in an image."""
     for folder, names, leaves in os.walk(root):
@@ -133,7 +152,7 @@ def files_below(root: Path, at: str = "") -> Iterable[LayerFile]:
 def layer_of_files(files: Iterable[LayerFile], cache: Cache, name: str) -> Layer:
     """A layer of files, owned by root and dated 1970, so that the same files have the same digest."""
     wanted = sorted(files, key=lambda each: each.path)
-    described = [[one.path, one.mode, one.link or sha256_file(one.source)] for one in wanted]
+    described = [[one.path, one.mode, one.may_bind, one.link or _content_digest(one.source)] for one in wanted]
 
     def fill(tar: tarfile.TarFile) -> None:
         for parent in sorted({str(parent) for one in wanted for parent in Path(one.path).parents} - {"/"}):
@@ -147,12 +166,15 @@ def layer_of_files(files: Iterable[LayerFile], cache: Cache, name: str) -> Layer
                 entry.type, entry.linkname = tarfile.SYMTYPE, one.link
                 tar.addfile(entry)
                 continue
-            entry.size = one.source.stat().st_size
-            with one.source.open("rb") as file:
+            if one.may_bind:
+                entry.pax_headers = BIND_CAPABILITY
+            with io.BytesIO(one.source) if isinstance(one.source, bytes) else one.source.open("rb") as file:
+                entry.size = file.seek(0, os.SEEK_END)
+                file.seek(0)
                 tar.addfile(entry, file)
 
     def write(plain: Path) -> None:
-        with tarfile.open(plain, "w", format=tarfile.GNU_FORMAT) as tar:
+        with tarfile.open(plain, "w", format=tarfile.PAX_FORMAT) as tar:
             fill(tar)
 
     return _layer(cache, name, {"kind": "layer", "files": described}, write)
@@ -168,14 +190,22 @@ def _layer(cache: Cache, name: str, recipe: dict[str, Any], write: Callable[[Pat
         plain = into / "layer.tar"
         write(plain)
         compress(plain, into / "blob")
-        made = {"digest": sha256_file(into / "blob"), "diff_id": sha256_file(plain)}
+        with tarfile.open(plain) as tar:
+            entries = [entry for entry in tar if not entry.isdir()]
+        made = {
+            "digest": sha256_file(into / "blob"),
+            "diff_id": sha256_file(plain),
+            "paths": [f"/{entry.name}" for entry in entries],
+            "binding": [f"/{entry.name}" for entry in entries if BIND_CAPABILITY.keys() <= entry.pax_headers.keys()],
+        }
         plain.unlink()
         (into / "layer.json").write_text(json.dumps(made))
 
-    home = cache.product(f"layer-{name}", {**recipe, "type": LAYER_TYPE}, make)
+    home = cache.product(f"layer-{name}", {**recipe, "type": LAYER_TYPE, "form": 2}, make)
     made = json.loads((home / "layer.json").read_text())
     blob = home / "blob"
-    return Layer(blob, f"sha256:{made['digest']}", f"sha256:{made['diff_id']}", blob.stat().st_size)
+    digests = f"sha256:{made['digest']}", f"sha256:{made['diff_id']}"
+    return Layer(blob, *digests, blob.stat().st_size, frozenset(made["paths"]), frozenset(made["binding"]))
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,7 +18,7 @@ _LEFT_OUT = ("idlelib", "lib2to3", "pydoc_data", "turtledemo", "test", "ensurepi
 
 
 def python_image(reference: str, cache: Cache, say: Say) -> Image:
-    """An image with Python and its standard library, without pip and shell; the paths are those of the public image."""
+    """An image with Python and its standard library, without pip; the paths are those of the public image."""
     debs = sorted(python_packages(cache, say).glob("*.deb"))
     recipe: Recipe = {"kind": "python-root", "debs": {deb.name: sha256_file(deb) for deb in debs}, "form": 1}
 
@@ -44,4 +44,4 @@ def python_image(reference: str, cache: Cache, say: Say) -> Image:
 
     root = cache.product("python-root", recipe, make) / "root"
     say(f"image {reference} (Debian's Python)")
-    return Image(reference, (layer_of_files(files_below(root), cache, "python"),), ("python3",))
+    return Image(reference, (layer_of_files(files_below(root), cache, "python"),))
