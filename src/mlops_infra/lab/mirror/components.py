@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from importlib.resources import files
-
 from mlops_infra.lab.mirror.golang import GoProgram
 from mlops_infra.model.logging import LOG_PARTS
 from mlops_infra.model.releases import flannel_parts
@@ -35,12 +33,8 @@ ASKED_COMPONENTS: tuple[str, ...] = ("traefik", *LOG_PARTS)
 """Components that the mirror of the lab contains only if cluster.yaml uses them: their build takes long."""
 
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy")
-CNI_PLUGINS = (
-    "main/bridge", "main/dummy", "main/host-device", "main/ipvlan", "main/loopback", "main/macvlan", "main/ptp",
-    "main/tap", "main/vlan", "ipam/dhcp", "ipam/host-local", "ipam/static", "meta/bandwidth", "meta/firewall",
-    "meta/portmap", "meta/sbr", "meta/tuning", "meta/vrf",
-)  # fmt: skip
-"""The plugins in release 1.5.1 of containernetworking/plugins."""
+CNI_PLUGINS = ("main/bridge", "main/loopback", "ipam/host-local", "meta/portmap")
+"""The plugins of containernetworking/plugins that Flannel and containerd run."""
 
 
 def kubernetes(version: str) -> GoProgram:
@@ -71,15 +65,17 @@ def kubernetes(version: str) -> GoProgram:
     )
 
 
-def crictl(kubernetes: str) -> GoProgram:
-    """A substitute for crictl: one source file that uses the CRI client of Kubernetes."""
+def crictl() -> GoProgram:
+    """One release serves all versions of Kubernetes: they speak the same version of the CRI."""
+    module, version = "sigs.k8s.io/cri-tools", "v1.37.0"
     return GoProgram(
         name="crictl",
-        module="k8s.io/kubernetes",
-        version=f"v{kubernetes}",
-        commands={"crictl": "."},
-        packages=1250,  # the libraries that most programs share; 5 if Kubernetes itself was compiled
-        main=files("mlops_infra.lab.mirror.stand_ins").joinpath("crictl.go").read_text(),
+        module=module,
+        version=version,
+        commands={"crictl": f"{module}/cmd/crictl"},
+        packages=420,
+        own=("",),  # all: its libraries are of a later Kubernetes
+        stamps={f"{module}/pkg/version.Version": version},
     )
 
 
@@ -90,7 +86,7 @@ def containerd(version: str) -> GoProgram:
         module=module,
         version=f"v{version}",
         commands={name: f"{module}/cmd/{name}" for name in ("containerd", "containerd-shim-runc-v2", "ctr")},
-        packages=370,
+        packages=800,
         tags="no_btrfs no_zfs no_devmapper",
         own=("github.com/containerd/", "k8s.io/cri-api"),
         stamps={f"{module}/version.Version": f"v{version}"},
@@ -142,7 +138,7 @@ def flannel(version: str) -> GoProgram:
         module=module,
         version=f"v{version}",
         commands={"flanneld": module, **installer},
-        packages=45,
+        packages=450,
         left_out=("pkg/backend/udp", "pkg/backend/tencentvpc"),
     )
 
@@ -153,7 +149,7 @@ def cni_plugins(version: str) -> GoProgram:
         name="cni",
         module=module,
         version=f"v{version}",
-        packages=110,
+        packages=80,
         own=("github.com/vishvananda/",),
         commands={path.split("/")[1]: f"{module}/plugins/{path}" for path in CNI_PLUGINS},
         stamps={f"{module}/pkg/utils/buildversion.BuildVersion": f"v{version}"},
@@ -189,8 +185,9 @@ def metrics_server(version: str) -> GoProgram:
         name="metrics-server",
         module=module,
         version=f"v{version}",
-        packages=800,
-        own=("",),  # all: it uses a part of the API server's library that was removed later
+        packages=330,
+        # It uses a part of the API server's library that was removed later.
+        own=("k8s.io/apiserver", "k8s.io/component-base", "k8s.io/kms", "github.com/google/cel-go"),
         commands={"metrics-server": f"{module}/cmd/metrics-server"},
         stamps={"k8s.io/client-go/pkg/version.gitVersion": f"v{version}"},
     )
@@ -242,7 +239,7 @@ INGRESS_MODULE = ("k8s.io/ingress-nginx", "v0.0.0-20240708192948-52c50467d67d")
 
 
 def ingress(version: str) -> GoProgram:
-    """The controller and the two helper programs in its image; `version` is the version that it reports."""
+    """The controller and the program that stops it; `version` is the version that it reports."""
     module, number = INGRESS_MODULE
     return GoProgram(
         name="ingress",
@@ -253,7 +250,6 @@ def ingress(version: str) -> GoProgram:
         commands={
             "nginx-ingress-controller": f"{module}/cmd/nginx",
             "wait-shutdown": f"{module}/cmd/waitshutdown",
-            "dbg": f"{module}/cmd/dbg",
         },
         stamps={f"{module}/version.RELEASE": f"v{version}"},
         # The version in its go.mod is not in Go's checksum database.

@@ -153,7 +153,7 @@ def kubernetes_packages(versions: PackageVersions, kubernetes: Path, crictl: Pat
         ),
         Deb(
             "cri-tools", f"{versions.cri_tools}-{versions.kubernetes_revision}",
-            "Command-line utility for container runtimes (lab stand-in for crictl)",
+            "Command-line utility for container runtimes",
             (DebFile("/usr/bin/crictl", crictl / "crictl", 0o755),), section="admin",
         ),
         Deb(

@@ -31,8 +31,6 @@ MODULE_FILES = {
     "metallb": ("go.universe.tf/metallb", "config/manifests/metallb-native.yaml"),
 }
 """The path of the manifest in the Go module, where it is identical to the release."""
-CRICTL_FROM = "1.31.4"
-"""The release of Kubernetes whose client is in the stand-in for crictl: later ones have other types."""
 INGRESS_FILE = "deploy/static/provider/baremetal/deploy.yaml"
 
 
@@ -108,9 +106,9 @@ class _Source:
         compiling = Compiling(self.say, sum(one.packages for one in missing))
 
         def made(program: GoProgram) -> Path:
-            # crictl needs the client of the release that it was written for.
-            own = libraries_of(CRICTL_FROM, self.cache, self.toolchain) if program.name == "crictl" else libraries
-            return build(program, self.cache, self.toolchain, self.say, libraries=own, compiled=compiling.one_more)
+            return build(
+                program, self.cache, self.toolchain, self.say, libraries=libraries, compiled=compiling.one_more
+            )
 
         if has_kubernetes and "kubernetes" not in built:
             built["kubernetes"] = made(programs.kubernetes(plan.versions.kubernetes))
@@ -125,7 +123,7 @@ class _Source:
     def _programs(self) -> tuple[GoProgram, ...]:
         versions = self.plan.versions
         offered: dict[str, tuple[GoProgram, ...]] = {
-            "kubernetes": (programs.kubernetes(versions.kubernetes), programs.crictl(CRICTL_FROM)),
+            "kubernetes": (programs.kubernetes(versions.kubernetes), programs.crictl()),
             "containerd": (programs.containerd(versions.containerd),),
             "cni": (programs.cni_plugins(versions.cni),),
             "etcd": programs.etcd(versions.etcd),
