@@ -243,6 +243,8 @@ def _show_usage(error: typer.TyperException, *, as_json: bool) -> int:
 
 def main() -> NoReturn:
     """The program's entry point."""
+    if sys.platform == "win32":
+        sys.exit(f"{PROGRAM} does not run on Windows itself: install it in WSL (`wsl --install`), and run it there.")
     # A short run keeps nearly all of its 200,000 objects: garbage collection took a tenth of its time.
     gc.set_threshold(300_000, 50, 50)
     with keeping_compiled_code():

@@ -254,3 +254,18 @@ def test_the_shell_completes_commands_and_options(
     with pytest.raises(SystemExit):
         cli.run([])
     assert capsys.readouterr().out.split() == [expected]
+
+
+def test_windows_gets_one_sentence_and_no_traceback():
+    """Windows is simulated: its name, and none of the modules that only Unix has."""
+    script = (
+        "import sys\n"
+        "sys.modules.update(dict.fromkeys(('fcntl', 'termios', 'pwd', 'grp', 'resource')))\n"
+        "from mlops_infra.cli.main import main\n"
+        "sys.platform = 'win32'\n"
+        "main()\n"
+    )
+    done = subprocess.run([sys.executable, "-c", script, "plan"], capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    (line,) = done.stderr.splitlines()
+    assert "WSL" in line
