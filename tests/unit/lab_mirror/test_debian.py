@@ -60,6 +60,14 @@ def test_a_missing_archive_is_reported_with_a_remedy(etc: Path) -> None:
     assert "MLOPS_INFRA_DEBIAN_ARCHIVE" in caught.value.remedy
 
 
+def test_an_ubuntu_machine_uses_the_public_archives_of_debian(etc, monkeypatch):
+    (etc / "sources.list").write_text("deb http://archive.example/ubuntu noble main\n")
+    monkeypatch.setattr("platform.freedesktop_os_release", lambda: {"ID": "ubuntu", "VERSION_CODENAME": "noble"})
+    text = sources_for("trixie", machine_sources(etc))
+    assert "URIs: http://deb.debian.org/debian\nSuites: trixie\n" in text
+    assert "ubuntu" not in text
+
+
 def test_the_environment_variable_takes_precedence(etc: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (etc / "sources.list.d/debian.sources").write_text(DEB822)
     monkeypatch.setenv("MLOPS_INFRA_DEBIAN_ARCHIVE", "http://mine.example/debian")

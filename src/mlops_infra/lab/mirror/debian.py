@@ -5,6 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import platform
 import re
 import shutil
 from collections.abc import Iterable
@@ -81,9 +82,19 @@ class DebianSource:
         )
 
 
+_PUBLIC = (
+    DebianSource("http://deb.debian.org/debian", "{codename}", str(KEYRING)),
+    DebianSource("http://deb.debian.org/debian", "{codename}-updates", str(KEYRING)),
+    DebianSource("http://deb.debian.org/debian-security", "{codename}-security", str(KEYRING)),
+)
+
+
 def machine_sources(etc: Path = Path("/etc/apt"), codename: str | None = None) -> tuple[DebianSource, ...]:
-    """The Debian archives in the apt sources of this machine. Raises MirrorError if there is none."""
-    codename = codename or _os_codename()
+    """The Debian archives in the apt sources of this machine; the public ones on another system, such as Ubuntu.
+
+    Raises MirrorError if there is none."""
+    release = {} if codename else platform.freedesktop_os_release()
+    codename = codename or release.get("VERSION_CODENAME", "")
     found: dict[tuple[str, str], DebianSource] = {}
     for uri, suite, signed_by in _entries(etc):
         if suite == codename or suite.startswith(f"{codename}-"):
@@ -92,6 +103,8 @@ def machine_sources(etc: Path = Path("/etc/apt"), codename: str | None = None) -
     given = os.environ.get("MLOPS_INFRA_DEBIAN_ARCHIVE")
     if given:
         return (DebianSource(given, "{codename}", str(KEYRING)),)
+    if release.get("ID", "debian") != "debian":
+        return _PUBLIC
     if not any(source.suite == "{codename}" for source in found.values()):
         raise MirrorError(
             "the apt sources of this machine have no Debian archive",
@@ -103,12 +116,6 @@ def machine_sources(etc: Path = Path("/etc/apt"), codename: str | None = None) -
 
 def sources_for(codename: str, sources: Iterable[DebianSource]) -> str:
     return "\n".join(source.stanza(codename) for source in sources)
-
-
-def _os_codename() -> str:
-    release = Path("/etc/os-release").read_text()
-    match = re.search(r"^VERSION_CODENAME=(\w+)", release, re.M)
-    return match[1] if match else ""
 
 
 def _entries(etc: Path) -> Iterable[tuple[str, str, str]]:
