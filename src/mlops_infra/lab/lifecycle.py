@@ -15,9 +15,10 @@ from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, keys, machine, mirroring, network, state
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
+from mlops_infra.lab.mirror.build import usable_source
 from mlops_infra.lab.overlay import make_overlay
 from mlops_infra.lab.paths import HOSTS, STATE
-from mlops_infra.lab.requirements import install_missing, need_programs, need_root
+from mlops_infra.lab.requirements import COMPILER, PROGRAMS, install_missing, missing_packages, need_programs, need_root
 from mlops_infra.lab.rootfs import ensure_rootfs
 from mlops_infra.lab.state import LabState
 from mlops_infra.lab.status import current, other_lab
@@ -54,7 +55,8 @@ def up(
     """
     need_root()
     if install:
-        install_missing(lambda text: _note(emit, text))
+        compiles = mirror and missing_packages(needed=COMPILER) and usable_source() == "source"
+        install_missing(lambda text: _note(emit, text), PROGRAMS | (COMPILER if compiles else {}))
     need_programs()
     config = config.resolve()
     with state.locked():
