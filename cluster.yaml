@@ -235,3 +235,6 @@ backup:
     enabled: false
     calendar: "*-*-* 02:00:00"    # format: systemd.time(7), in the time zone of the masters
     delay: 15min                  # maximum random delay
+
+timeouts:
+  scale: 1                        # multiplies all time limits, also kubeadm's: for slow machines and slow lines

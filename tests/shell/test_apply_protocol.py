@@ -11,7 +11,19 @@ from dataclasses import replace
 import pytest
 from sandbox import NONCE, Sandbox, needs_root
 
-from mlops_infra.core import Change, Handler, Kind, PutFile, Script, Shell, Stat, StatFact
+from mlops_infra.core import (
+    SCALE_VARIABLE,
+    Change,
+    Command,
+    Handler,
+    Kind,
+    PutFile,
+    Script,
+    Shell,
+    Stat,
+    StatFact,
+    scaled,
+)
 from mlops_infra.engine.protocol.payload import (
     BATCH_COMMAND,
     Batch,
@@ -327,3 +339,12 @@ def test_thirty_files_cost_two_programs_each(sandbox: Sandbox) -> None:
     assert sandbox.send(sandbox.batch(change(*puts))).ok
     forks = sandbox.run("sort /tmp/forks | uniq -c").split()
     assert dict(zip(forks[1::2], map(int, forks[::2]), strict=True)) == {"install": 30, "mv": 30, "mkdir": 1, "rm": 1}
+
+
+def test_the_time_scale_reaches_actions_probes_and_detached_operations(sandbox: Sandbox) -> None:
+    slow = f"sleep 1.2; echo {scaled(2)}\n"
+    probe = Command("limit", f"echo {scaled(3)}")
+    batch = sandbox.batch(change(Shell("slow", slow, deadline=1)), verify={probe}, script=Script(f"echo {scaled(4)}"))
+    reply = sandbox.exchange(f"export {SCALE_VARIABLE}=30; {BATCH_COMMAND}", compile_batch(batch))
+    result = parse_batch(reply, batch)
+    assert (result.frames[0].output, result.facts[probe].stdout, result.operation_output) == ("60\n", "90\n", "120")

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from products import KUBEADM
 
-from mlops_infra.core import Secret
+from mlops_infra.core import Secret, scaled
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join, telling
 
 STAND_INS = {
@@ -163,7 +163,7 @@ def test_a_bare_host_becomes_the_first_master_and_leaves_nothing_behind(host: Ho
 
 def test_no_init_begins_while_the_load_balancer_is_missing(host: Host) -> None:
     init = kubeadm_init("n", "10.0.0.11", "config", endpoint="127.0.0.1", endpoint_port=1, has_balancer=True)
-    done = host.run(init.script({}).text.replace(" + 20))", " + 1))"))
+    done = host.run(init.script({}).text.replace(scaled(20), "1"))
     assert (done.returncode, host.verbs) == (1, [])
     assert "no load balancer accepts connections at 127.0.0.1:1" in init.telling(done.stdout)
 
@@ -267,8 +267,8 @@ def test_a_query_without_an_answer_does_not_undo_an_init_that_had_finished(
 def test_data_of_an_interrupted_init_is_moved_and_never_deleted(host: Host, *, serves: bool) -> None:
     begun(host, *(["api"] if serves else []))
     text = init_script()
-    assert text.count(" + 240))") == 2
-    done = host.run(text.replace(" + 240))", " + 2))"))
+    assert text.count(scaled(240)) == 2
+    done = host.run(text.replace(scaled(240), "2"))
     assert done.returncode == 0, done.stdout + done.stderr
     assert host.verbs == ["reset", "config", "init"]
     (kept,) = (host.root / "var/lib/mlops-infra/interrupted-init").iterdir()
@@ -283,7 +283,7 @@ def test_an_unfinished_cluster_that_others_have_joined_is_not_undone(host: Host,
     """Where the API server does not respond etcd is queried."""
     begun(host, *(["api"] if serves else []))
     host.touch("nodes", text="node/n\nnode/other\n")
-    done = host.run(init_script().replace(" + 240))", " + 2))"))
+    done = host.run(init_script().replace(scaled(240), "2"))
     assert done.returncode == 1
     assert "other nodes have joined" in done.stdout
     assert host.verbs == []
@@ -355,8 +355,8 @@ def test_a_join_that_the_cluster_does_not_count_on_is_undone_and_repeated(host: 
 
 def test_what_never_answers_is_waited_for_by_the_clock(host: Host) -> None:
     text = join_script("worker").replace('get node "$node"', "get node gone")
-    assert " + 240))" in text
-    done = host.run(text.replace(" + 240))", " + 1))"))
+    assert scaled(240) in text
+    done = host.run(text.replace(scaled(240), "1"))
     assert done.returncode == 1
     assert "n has joined but does not report ready" in done.stdout
     assert host.there(JOIN_MARKER)
@@ -372,7 +372,7 @@ def test_a_worker_that_had_joined_is_left_as_it_is(host: Host) -> None:
 
 def test_a_worker_that_may_be_in_use_is_not_reset_while_the_api_is_silent(host: Host) -> None:
     host.touch(JOIN_MARKER, "/etc/kubernetes/kubelet.conf")
-    done = host.run(join_script("worker").replace(" + 240))", " + 2))"))
+    done = host.run(join_script("worker").replace(scaled(240), "2"))
     assert done.returncode == 1
     assert "n may be in use" in done.stdout
     assert host.verbs == []
@@ -487,8 +487,8 @@ def minted(host: Host, patience: int = 60) -> dict[str, str]:
     subprocess.run([*make, "-keyout", key, "-out", ca, "-subj", "/CN=ca"], check=True, capture_output=True)
     joiner = Joiner("n", "10.0.0.12", "master", "https://api:6443", {"controlPlane": {}})
     (wanted,) = kubeadm_join(joiner, seed="m", kubernetes="1.31.4").inputs
-    assert " + 60))" in wanted.script
-    script = wanted.script.replace('"${#key}" = 64', '"$key" = KEY').replace(" + 60))", f" + {patience}))")
+    assert scaled(60) in wanted.script
+    script = wanted.script.replace('"${#key}" = 64', '"$key" = KEY').replace(scaled(60), str(patience))
     done = host.run(script)
     assert done.returncode == 0, done.stderr
     return dict(line.split("=", 1) for line in done.stdout.splitlines())

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.core import Operation
+from mlops_infra.core import Operation, scaled
 from mlops_infra.operations.service import MAINTENANCE, ServingNode
 
 KUBECTL = r"""#!/usr/bin/env python3
@@ -66,7 +66,7 @@ class Cluster:
         return json.loads((self.root / "node.json").read_text())[part]
 
     def run(self, operation: Operation) -> subprocess.CompletedProcess[str]:
-        text = operation.script({}).text.replace("+ 240))", "+ 1))")
+        text = operation.script({}).text.replace(scaled(240), "1")
         environment = {"PATH": f"{self.root}:{os.environ['PATH']}", "ROOT": str(self.root)}
         return subprocess.run(
             ["sh", "-s"],

@@ -7,12 +7,13 @@ import socketserver
 import threading
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from http.server import SimpleHTTPRequestHandler
 from pathlib import Path
 
 import pytest
 
-from mlops_infra.core import Stat, StatFact, System
+from mlops_infra.core import Stat, StatFact, System, scaled
 from mlops_infra.engine.protocol.observe import OBSERVE_COMMAND, compile_observe
 from mlops_infra.engine.protocol.parse import parse_answers
 from mlops_infra.transport import ssh_session
@@ -262,3 +263,9 @@ def test_a_proxy_of_the_login_is_not_asked_for_the_platform_itself(
         own = session.exchange(ask, b"", deadline=10, cancel=threading.Event())
         server.shutdown()
     assert "127.0.0.1 port 9" in own.stderr, "commands of `hosts exec` keep their environment"
+
+
+def test_the_time_scale_stretches_the_deadline_and_reaches_the_script(site: Site) -> None:
+    session = site.transport().connect(replace(site.target, time_scale=30))
+    script = f"sleep 1.2; echo {scaled(2)}".encode()
+    assert session.exchange("sh -s", script, deadline=1).stdout == b"60\n"

@@ -89,7 +89,9 @@ def run_alert_test(
         try:
             report(f"creating the ConfigMap {NAMESPACE}/{OBJECT}, which makes a rule fire")
             _run(session, create_script())
-            result = _watch(session, deliveries, before, start, report, patience=patience)
+            result = _watch(
+                session, deliveries, before, start, report, patience=patience * context.cluster.timeouts.scale
+            )
         finally:
             left = _delete(session)
     return AlertTest(result.deliveries, result.fired, result.sent, round(time.monotonic() - start, 1), left)

@@ -82,13 +82,14 @@ def settled(
 ) -> frozenset[str]:
     """Waits until all workloads are ready but `ignored`, or nothing changes any more. Returns those that are not."""
     found: frozenset[str] | None = None
+    scale = platform.cluster.timeouts.scale
     began = changed = time.monotonic()
     while True:
         listed = platform.observe({API: frozenset({_WORKLOADS})}).api.value(_WORKLOADS)
         now = time.monotonic()
         if listed is not None and (seen := unready(listed)) != found:
             found, changed = seen, now
-        if (found is not None and (found <= ignored or now - changed > _QUIET)) or now - began > _LIMIT:
+        if (found is not None and (found <= ignored or now - changed > _QUIET * scale)) or now - began > _LIMIT * scale:
             return found or frozenset()
         sleep(_PAUSE)
 

@@ -124,6 +124,7 @@ def wait_until_answered(
 
     Raises InfraError with the Services that do not after `seconds`.
     """
+    seconds *= platform.cluster.timeouts.scale
     cluster, end, reported = platform.cluster, time.monotonic() + seconds, ""
     with _engine_of(platform) as engine:
         while True:

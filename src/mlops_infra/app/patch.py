@@ -194,11 +194,12 @@ class _Rollout:
         run = self._apply(phase for h in hosts for phase in reboot_phases(cluster, h, by, old[h.name].boot))
         down = {r.id.host for r in run.results if r.outcome is Outcome.CHANGED}
         away = [host for host in hosts if host.name in down or not self.done.has_stopped]
-        deadline = time.monotonic() + BOOTING
+        booting = BOOTING * cluster.timeouts.scale
+        deadline = time.monotonic() + booting
         while away and self.done.runs[-1].exit_code is not ExitCode.INTERRUPTED:
             if time.monotonic() > deadline:
                 raise InfraError(
-                    f"it is not back {BOOTING // 60} minutes after its reboot",
+                    f"it is not back {booting // 60} minutes after its reboot",
                     host=away[0].name,
                     cause="It does not boot, or its network has changed: its console tells.",
                     remedy="Start it, then run the same command again: it gives the node back.",

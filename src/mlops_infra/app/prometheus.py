@@ -9,7 +9,7 @@ from shlex import quote
 from typing import Any
 from urllib.parse import quote as escaped
 
-from mlops_infra.core import Command, CommandFact, Facts
+from mlops_infra.core import Command, CommandFact, Facts, scaled
 from mlops_infra.phases.monitoring.prometheus import NAMESPACE
 from mlops_infra.resources import kubectl_prelude
 
@@ -50,7 +50,7 @@ def alertmanager_path(path: str) -> str:
 def query_script(paths: Sequence[str]) -> str:
     """Prints the response for each path; an empty one for a failed request."""
     calls = "".join(
-        f"echo {_MARK}; kubectl get --request-timeout={_SECONDS}s --raw {quote(path)} 2>/dev/null || :; echo\n"
+        f"echo {_MARK}\nkubectl get --request-timeout={scaled(_SECONDS)}s --raw {quote(path)} 2>/dev/null || :; echo\n"
         for path in paths
     )
     return kubectl_prelude() + calls

@@ -31,11 +31,15 @@ from mlops_infra.core.probe import (
 )
 from mlops_infra.core.secret import MASK, SHAPES, Secret
 from mlops_infra.core.text import to_bytes
+from mlops_infra.core.time_limits import IF_SLOW, SCALE, SCALE_VARIABLE, Scaled, scaled
 
 __all__ = [
     "ABSENT",
     "API",
+    "IF_SLOW",
     "MASK",
+    "SCALE",
+    "SCALE_VARIABLE",
     "SHAPES",
     "UNKNOWN",
     "Absent",
@@ -72,6 +76,7 @@ __all__ = [
     "ReadText",
     "Resource",
     "Rollout",
+    "Scaled",
     "Script",
     "Secret",
     "Sha256",
@@ -92,5 +97,6 @@ __all__ = [
     "bracketed",
     "closure_of",
     "https_url",
+    "scaled",
     "to_bytes",
 ]

@@ -148,7 +148,7 @@ class GroupRun:
             probes = self._differing(applied)
             if not probes or (pause and not self._unanswered(probes)):
                 return
-            time.sleep(pause)
+            time.sleep(pause * self.exchanges.connections.time_scale)
             if self.group.scope == API:
                 self._ask_masters(self.group.host, probes)
             else:

@@ -61,6 +61,7 @@ class Connections:
         self._batch_locks = {name: threading.Lock() for name in targets}
         self._query_slots = {name: threading.BoundedSemaphore(QUERIES_AT_ONCE) for name in targets}
         self._closed = False
+        self.time_scale = max((target.time_scale for target in targets.values()), default=1)
 
     def batch_lock(self, host: str) -> threading.Lock:
         """Locked while a batch runs: a host runs one at a time."""

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
-from mlops_infra.core import Facts, to_bytes
+from mlops_infra.core import IF_SLOW, Facts, scaled, to_bytes
 from mlops_infra.engine.connect import Connections, in_threads
 from mlops_infra.engine.errors import LockBusy, NoMajority
 from mlops_infra.engine.protocol.observe import OBSERVE_COMMAND
@@ -76,7 +76,7 @@ printf '%s\\n' {shlex.quote(holder.line())} >{lock}
 echo "{_MARK} held"
 if [ "$m" -gt 0 ]; then head -c "$m" | ( {OBSERVE_COMMAND} ) 2>/dev/null 9>&-; fi
 echo; echo "{_MARK} observed"
-while timeout {silence} sh -c 'IFS= read -r beat' 9>&-; do :; done
+while timeout {scaled(silence)} sh -c 'IFS= read -r beat' 9>&-; do :; done
 : >{lock}
 """.encode()
     return f"{len(script)} {len(observe)}\n".encode() + script + observe
@@ -162,7 +162,7 @@ class RunLock:
     def _take(self, host: str, wanted: LockObservation | None) -> None:
         observe = self._wire.observe_script(wanted) if wanted else b""
         held = self._connections.session(host).hold(HOLD_COMMAND, compile_holder(self._holder, observe))
-        answer = held.line(ANSWER)
+        answer = held.line(ANSWER * self._connections.time_scale)
         if answer == f"{_MARK} held":
             self._held[host] = held
             return
@@ -178,11 +178,12 @@ class RunLock:
         )
 
     def _busy(self, host: str, who: str) -> LockBusy:
+        silence = SILENCE * self._connections.time_scale
         return LockBusy(
             f"Another run is changing the platform: {who or 'unknown user'}",
             host=host,
             cause="Only one run may change a platform at a time. The lock ends with that run or with its connection.",
-            remedy=f"Wait for it and run again. The lock of a run that was killed expires after {SILENCE} s.",
+            remedy=f"Wait for it and run again. The lock of a run that was killed expires after {silence} s.",
         )
 
     def _check_majority(self, of: int, failed: Mapping[str, InfraError]) -> None:
@@ -197,11 +198,11 @@ class RunLock:
 
     def _read_observation(self, host: str, wanted: LockObservation) -> Facts:
         held, lines, size = self._held[host], list[str](), 0
-        until = time.monotonic() + observe_deadline(wanted.probes)
+        until = time.monotonic() + observe_deadline(wanted.probes) * self._connections.time_scale
         while (line := held.line(max(0.0, until - time.monotonic()))) != f"{_MARK} observed":
             if line is None:
                 raise TimedOut(
-                    f"{host} does not respond in time", host=host, remedy="Run again, or check: mlops-infra hosts ping"
+                    f"{host} does not respond in time", host=host, remedy=f"{IF_SLOW} Else: mlops-infra hosts ping"
                 )
             lines.append(line)
             size += len(line)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from mlops_infra.core import Change, Command, CommandFact, Operation, Step, StepId
+from mlops_infra.core import Change, Command, CommandFact, Operation, Step, StepId, scaled
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.errors import QuorumAtRisk
 from mlops_infra.engine.exchange import Exchanges
@@ -22,8 +22,8 @@ def member_health(master: Master) -> Command:
     ask = f"kubectl --kubeconfig /etc/kubernetes/admin.conf --server {master.endpoint.server}"
     return Command(
         "member-health",
-        f"ends=$(($(date +%s) + {PATIENCE}))\n"
-        f"until {ask} --request-timeout=5s get --raw=/readyz >/dev/null; do\n"
+        f"ends=$(($(date +%s) + {scaled(PATIENCE)}))\n"
+        f"until {ask} --request-timeout={scaled(5)}s get --raw=/readyz >/dev/null; do\n"
         '  [ "$(date +%s)" -lt "$ends" ] || exit 1\n  sleep 1\ndone\n',
         timeout=PATIENCE + 10,
     )

@@ -20,6 +20,7 @@ from mlops_infra.model.network import Network
 from mlops_infra.model.ranges import is_address
 from mlops_infra.model.ssh import Ssh
 from mlops_infra.model.storage import Storage
+from mlops_infra.model.timeouts import Timeouts
 from mlops_infra.model.values import Cidr, ClusterName, HostOrAddress
 from mlops_infra.model.versions import Versions
 
@@ -71,6 +72,7 @@ class Cluster(Section):
     security: Security = Security()
     access: Access = Access()
     backup: BackupSettings = BackupSettings()
+    timeouts: Timeouts = Timeouts()
 
     @property
     def endpoint_name(self) -> str:

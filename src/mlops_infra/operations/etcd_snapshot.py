@@ -117,12 +117,15 @@ def choose(members: Iterable[EtcdMember]) -> EtcdMember | None:
     return max(usable, key=lambda m: m.index, default=None)
 
 
-def snapshot_script(*, node: str, address: str, cluster: str, tool: str) -> str:
-    """The script that `SNAPSHOT_COMMAND` and the masters' timer run. Its argument is a temporary directory."""
+def snapshot_script(*, node: str, address: str, cluster: str, tool: str, borrows_etcdutl: bool = True) -> str:
+    """The script that `SNAPSHOT_COMMAND` and the masters' timer run. Its argument is a temporary directory.
+
+    `borrows_etcdutl`: False where the image of etcd is known to have all its programs.
+    """
     return render(
         "backup/snapshot.sh.j2",
         node=node, server=https_url(address, 6443), cluster=cluster, tool=tool,
-        paths=MASTER_PATHS, deadline=900,
+        paths=MASTER_PATHS, deadline=900, borrows_etcdutl=borrows_etcdutl,
     )  # fmt: skip
 
 
@@ -191,6 +194,11 @@ _FAILURES = {
         "another backup is running there",
         "Another user or a timer started it.",
         "Wait until it has finished, then: mlops-infra backup etcd",
+    ),
+    "no-etcdutl": (
+        "the image with etcdutl cannot be pulled",
+        "The image of etcd in Kubernetes 1.34.0 and 1.34.1 has no etcdutl, which checks the snapshot.",
+        "Add the image to your mirror, or upgrade Kubernetes to 1.34.3 or later.",
     ),
     "no-etcd": (
         "etcd is not running there",

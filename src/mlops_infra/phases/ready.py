@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.core import API, ApiList, Change, Facts, FailurePolicy, Kind, Phase, Probe, Shell, Step, StepId
+from mlops_infra.core import API, ApiList, Change, Facts, FailurePolicy, Kind, Phase, Probe, Shell, Step, StepId, scaled
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.service import MAINTENANCE
 from mlops_infra.phases.context import PhaseContext
@@ -29,7 +29,7 @@ waiting=''
 until nodes=$(kubectl get nodes -o jsonpath="$ready") &&
     waiting=$(printf '%%s\\n' "$nodes" | sed -n 's/=False=$//p' | tr '\\n' ' ') && [ -z "$waiting" ]; do
     i=$((i + 1))
-    if [ "$i" -ge %(seconds)d ]; then
+    if [ "$i" -ge %(seconds)s ]; then
         echo "not ready: ${waiting:-the API}"
         for node in $waiting; do
             message='{.status.conditions[?(@.type=="Ready")].message}{"\\n"}'
@@ -68,7 +68,7 @@ class NodesReady:
         return self._wait(f"not ready: {', '.join(waiting)}") if waiting else None
 
     def _wait(self, reason: str) -> Change:
-        shell = Shell("wait until nodes are Ready", _WAIT % {"seconds": SECONDS}, deadline=SECONDS * 2)
+        shell = Shell("wait until nodes are Ready", _WAIT % {"seconds": scaled(SECONDS)}, deadline=SECONDS * 2)
         return Change(self.id, self.title, Kind.RUN, reason, (shell,), is_wait=True)
 
 

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from mlops_infra.cache import COMPILED
+from mlops_infra.core import scaled
 from mlops_infra.errors import InfraError
 from mlops_infra.render.loader import template_directory
 from mlops_infra.render.writers import comment_text, haproxy_word, plain_text, shell_words, systemd_value
@@ -52,6 +53,7 @@ def _base() -> Environment:
     environment.filters["comment"] = lambda value: Markup(comment_text(value))  # noqa: S704 - as above
     # The only kind of value that may be inside quotes of a shell template. Raises TypeError for anything else.
     environment.filters["number"] = operator.index
+    environment.filters["scaled"] = scaled
     return environment
 
 

@@ -10,6 +10,7 @@ import re
 import shlex
 from typing import Any
 
+from mlops_infra.core import Scaled
 from mlops_infra.errors import ConfigError
 
 __all__ = ["comment_text", "haproxy_word", "plain_text", "shell_words", "systemd_value"]
@@ -26,6 +27,8 @@ def shell_words(value: Any) -> str:
     A word may touch literal text (`DNS:{{ name }}.svc`). It must not be inside quotes, a here-document or `$((…))`:
     tests/unit/render/test_shell_templates.py checks that.
     """
+    if isinstance(value, Scaled):
+        return str(value)
     if isinstance(value, list | tuple):
         return " ".join(shell_words(one) for one in value)
     text = str(value)

@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from mlops_infra.core import Shell
+from mlops_infra.core import Shell, scaled
 from mlops_infra.resources.text import quote
 
 __all__ = ["APPLY", "FIELD_MANAGER", "KUBECTL", "LONGEST", "OWN_SERVER", "apply_actions", "remove_entries", "serves"]
@@ -29,7 +29,7 @@ LONGEST = _PATIENCE * 6
 # After a power cut the API server responds before etcd has a leader, and an apply fails for a few seconds.
 _SERVES = """\
 tries=0
-until {kubectl} --request-timeout=5s get --raw=/readyz >/dev/null 2>&1; do
+until {kubectl} --request-timeout={each}s get --raw=/readyz >/dev/null 2>&1; do
   tries=$((tries + 1)); [ "$tries" -lt {patience} ] || break
   sleep 1
 done
@@ -46,7 +46,7 @@ apply || {{ sleep 10; apply; }}
 
 def serves(kubectl: str = "kubectl") -> str:
     """Waits until the API server is ready, at most LONGEST seconds."""
-    return _SERVES.format(kubectl=kubectl, patience=_PATIENCE)
+    return _SERVES.format(kubectl=kubectl, each=scaled(5), patience=scaled(_PATIENCE))
 
 
 def apply_actions(
@@ -63,7 +63,7 @@ def apply_actions(
     actions, longest = [], deadline + LONGEST
     if first:
         crds = " ".join(quote(f"crd/{m['metadata']['name']}") for m in first if m["kind"] != "Namespace")
-        wait = f"{kubectl} wait --for=condition=Established --timeout={deadline}s {crds}\n" if crds else ""
+        wait = f"{kubectl} wait --for=condition=Established --timeout={scaled(deadline)}s {crds}\n" if crds else ""
         actions.append(Shell(f"apply namespaces and types of {title}", apply + wait, longest, _listed(first)))
     if rest:
         actions.append(Shell(f"apply {title}", apply, longest, _listed(rest)))

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from mlops_infra.core import ApiObject, Facts, Probe, Shell
+from mlops_infra.core import ApiObject, Facts, Probe, Shell, scaled
 from mlops_infra.resources.api_apply import FIELD_MANAGER, KUBECTL, OWN_SERVER, apply_actions
 from mlops_infra.resources.text import quote
 
@@ -108,7 +108,7 @@ class Inventory:
         return action
 
     def remove(self, gone: tuple[Owned, ...], kubeconfig: str, deadline: int) -> Shell:
-        script = _REMOVE.replace("@MANAGER@", FIELD_MANAGER).replace("@SECONDS@", str(deadline))
+        script = _REMOVE.replace("@MANAGER@", FIELD_MANAGER).replace("@SECONDS@", scaled(deadline))
         prelude = f'{OWN_SERVER}kubectl() {{ command {KUBECTL.format(quote(kubeconfig))} "$@"; }}\n'
         documents = b"".join(owned.document() + b"\n" for owned in gone)
         return Shell(f"delete {len(gone)} objects of {self.component}", prelude + script, 2 * deadline, documents)

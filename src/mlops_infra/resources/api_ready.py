@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from mlops_infra.core import Absent, ApiObject, Change, Facts, Kind, Probe, Shell
+from mlops_infra.core import Absent, ApiObject, Change, Facts, Kind, Probe, Shell, scaled
 from mlops_infra.resources.api_apply import KUBECTL, OWN_SERVER
 from mlops_infra.resources.text import quote
 
@@ -111,7 +111,7 @@ class ApiReady:
             return None
         names = [w["metadata"]["name"] for w in self.workloads]
         script = kubectl_prelude(self.kubeconfig) + WAIT_FUNCTIONS
-        script += _WAIT.replace("@SECONDS@", str(self.deadline)).replace("@WORKLOADS@", "\n".join(self._lines()))
+        script += _WAIT.replace("@SECONDS@", scaled(self.deadline)).replace("@WORKLOADS@", "\n".join(self._lines()))
         script = script.replace("@MEANWHILE@", self.meanwhile)
         shell = Shell(f"wait for {', '.join(names)} of {self.name}", script, self.deadline + 60)
         return Change(self.id, self.title, Kind.RUN, "; ".join(missing), (shell,), is_wait=True)

@@ -18,7 +18,7 @@ not count, the script around it does not parse any more."""
 def expanded(source: str, value: str) -> str:
     """The template's text with all its branches and includes, and one turn of each loop.
 
-    `value` is put in for each value, and 7 where the template has `| number`.
+    `value` is put in for each value, and 7 where the template has `| number` or `| scaled`.
     """
     text, inside = "", ""
     words: list[str] = []
@@ -26,7 +26,7 @@ def expanded(source: str, value: str) -> str:
         if kind in ("variable_begin", "block_begin"):
             inside, words = kind, []
         elif kind == "variable_end":
-            text += "7" if words[-2:] == ["|", "number"] else shell_words(value)
+            text += "7" if words[-2:] in (["|", "number"], ["|", "scaled"]) else shell_words(value)
             inside = ""
         elif kind == "block_end":
             if words[0] == "include":

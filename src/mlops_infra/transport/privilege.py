@@ -15,6 +15,7 @@ from math import ceil
 from shlex import quote
 from typing import Literal
 
+from mlops_infra.core import SCALE_VARIABLE
 from mlops_infra.transport.errors import AuthFailed, MissingTool, SudoDenied, TransportError
 from mlops_infra.transport.refusals import quoted, refusal
 from mlops_infra.transport.target import Target
@@ -75,17 +76,20 @@ def root_method_of(target: Target) -> RootMethod:
     return "nopasswd" if target.sudo == "nopasswd" else "ask"
 
 
-def wrap(command: str, method: RootMethod, deadline: float | None, *, stoppable: bool = False) -> Wrapped:
+def wrap(
+    command: str, method: RootMethod, deadline: float | None, *, stoppable: bool = False, scale: int = 1
+) -> Wrapped:
     """After `deadline` seconds the host itself kills the command and its process group.
 
     A `stoppable` command has an empty stdin, and is killed when the channel's stdin closes. It is the user's own, and
-    gets the proxy variables of the login as they are.
+    gets the proxy variables of the login as they are. Others get `scale` for the time limits inside them.
     """
     ready, prompt = secrets.token_hex(12), secrets.token_hex(12)
     limit = f"timeout -k {KILL_AFTER} {ceil(deadline)} " if deadline is not None else ""
     # Each additional shell costs the host a millisecond. These words mean the same in every login shell.
     limited = f"{limit}{command if _PLAIN.fullmatch(command) else f'sh -c {quote(command)}'}"
-    limited = f"sh -c {quote(_STOPPABLE.format(limited=limited))}" if stoppable else f"{_DIRECTLY} {limited}"
+    environment = _DIRECTLY if scale == 1 else f"{_DIRECTLY} {SCALE_VARIABLE}={scale}"
+    limited = f"sh -c {quote(_STOPPABLE.format(limited=limited))}" if stoppable else f"{environment} {limited}"
     inner = f"echo {ready}; exec {limited}"
     if method == "root":
         return Wrapped(inner, ready.encode(), b"")

@@ -69,9 +69,12 @@ class Session(Protocol):
     ) -> Reply:
         """Run `command` (POSIX sh, a constant without secrets) as root on one channel, and wait for its end.
 
-        `deadline` is in seconds, enforced here and on the host (`timeout`). `on_line` gets each line of stdout as it
-        comes, without its newline. stdout is kept in memory up to a limit. `sink` instead gets stdout in pieces as it
-        comes, without a limit: `Reply.stdout` is empty then, and an exception of `sink` ends the exchange.
+        `deadline` is in seconds, enforced here and on the host (`timeout`). It is multiplied by the target's
+        `time_scale`, except with `cancel`: that command and its deadline are the user's own.
+
+        `on_line` gets each line of stdout as it comes, without its newline. stdout is kept in memory up to a limit.
+        `sink` instead gets stdout in pieces as it comes, without a limit: `Reply.stdout` is empty then, and an
+        exception of `sink` ends the exchange.
 
         With `cancel` the command has an empty stdin, and setting the event stops it on the host (SIGTERM to its process
         group, SIGKILL five seconds later); so does a broken connection. The reply then has the status of the signal.

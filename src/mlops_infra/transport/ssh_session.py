@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Any, Protocol
 
 from mlops_infra.core.secret import Secret
+from mlops_infra.core.time_limits import IF_SLOW
 from mlops_infra.errors import InfraError
 from mlops_infra.transport.errors import LinkLost, Refused, TimedOut, oversized_answer
 from mlops_infra.transport.lines import LineSplitter
@@ -59,6 +60,7 @@ class SshSession:
         self._target = target
         self._connection = connection
         self._password = password
+        self._handshake = HANDSHAKE * target.time_scale
         self._root_method: RootMethod = root_method_of(target)
 
     @property
@@ -77,6 +79,8 @@ class SshSession:
         cancel: threading.Event | None = None,
     ) -> Reply:
         """See `Session.exchange`."""
+        if cancel is None:
+            deadline *= self._target.time_scale
         # The host's deadline starts before we see READY, so it may end a little before ours.
         started = time.monotonic()
         running, first = self._begin(command, deadline, stoppable=cancel is not None)
@@ -91,11 +95,11 @@ class SshSession:
             if cancel is not None and cancel.is_set() and not running.finished:
                 complete = self._stop(running, give)
             if not complete:
-                raise self._too_late(deadline, running)
+                raise self._too_late(deadline, running, is_scaled=cancel is None)
             kept.end()
             rc = self._exit_status(running)
             if rc in (124, 137) and time.monotonic() - started >= deadline:
-                raise self._too_late(deadline, running)
+                raise self._too_late(deadline, running, is_scaled=cancel is None)
             return Reply(rc, kept.data(), running.stderr.text())
         finally:
             running.close()
@@ -118,7 +122,7 @@ class SshSession:
         from mlops_infra.transport.channel import start
 
         method = self._root_method
-        words = wrap(command, method, deadline, stoppable=stoppable)
+        words = wrap(command, method, deadline, stoppable=stoppable, scale=self._target.time_scale)
         running = start(self._channel(), words.line)
         try:
             first = self._await_ready(running, words, method)
@@ -132,15 +136,16 @@ class SshSession:
         with self._counting:
             self.channels += 1
         try:
-            return transport.open_session(timeout=HANDSHAKE)
+            return transport.open_session(timeout=self._handshake)
         except Exception as error:
             if not transport.is_active():
                 raise self._lost("the connection had ended") from error
             if "imeout" in str(error):
                 raise TimedOut(
-                    f"{self.name} opens no channel within {HANDSHAKE:g} s",
+                    f"{self.name} opens no channel within {self._handshake:g} s",
                     host=self.name,
                     cause="The host hangs: no memory, no disk, or frozen.",
+                    remedy=IF_SLOW,
                 ) from error
             raise Refused(
                 f"{self.name} opens no further channel",
@@ -154,7 +159,7 @@ class SshSession:
         out = b""
         answered = False
         prompts = 0
-        until = time.monotonic() + HANDSHAKE
+        until = time.monotonic() + self._handshake
         mark = words.ready + b"\n"
         while mark not in out:
             # What the login shell prints before READY is kept for error messages. It may be endless.
@@ -171,10 +176,11 @@ class SshSession:
                 if not prompts and self._is_shell(running):
                     raise other_shell(self._target)
                 raise TimedOut(
-                    f"no shell on {self.name} within {HANDSHAKE:g} s",
+                    f"no shell on {self.name} within {self._handshake:g} s",
                     host=self.name,
                     details=running.stderr.text()[-400:],
                     cause="sudo or the login shell waits for something (a directory service, a full disk).",
+                    remedy=IF_SLOW,
                 )
             out += running.read(min(1.0, until - time.monotonic()))
             prompts = bytes(running.stderr).count(words.prompt) if words.prompt else 0
@@ -185,7 +191,7 @@ class SshSession:
             if not answered:
                 password = self._given_password()
                 answered = True
-                until = time.monotonic() + HANDSHAKE
+                until = time.monotonic() + self._handshake
                 running.write(password.reveal().encode() + b"\n", last=False, until=until)
         if method == "ask" and not answered and self._target.sudo == "auto":
             self._root_method = "nopasswd"
@@ -242,12 +248,13 @@ class SshSession:
             remedy="Run again: finished work is recognised, and the rest is done.",
         )
 
-    def _too_late(self, deadline: float, running: Running) -> TimedOut:
+    def _too_late(self, deadline: float, running: Running, *, is_scaled: bool) -> TimedOut:
         return TimedOut(
             f"{self.name} did not finish within {deadline:g} s",
             host=self.name,
             details=running.stderr.text()[-1000:],
-            cause="The host is slow or hangs. The command that was running there has been stopped.",
+            cause="The host is slow or hangs. The command that was running there has been stopped."
+            + (f" {IF_SLOW}" if is_scaled else ""),
             remedy=f"mlops-infra hosts exec --limit {self.name} -- uptime",
         )
 

@@ -18,7 +18,8 @@ class Target:
 
     `identity`: the only private key file to use. None: the SSH agent (if `agent`), then ssh's default key files.
     `host_key`: a fingerprint `SHA256:…` from cluster.yaml; it has priority over known_hosts. `connect_timeout`: seconds
-    until the authenticated connection, with all attempts.
+    until the authenticated connection, with all attempts. `time_scale` multiplies the deadlines of
+    exchanges.
     """
 
     name: str
@@ -31,6 +32,7 @@ class Target:
     host_key: str | None = None
     bastion: Target | None = None
     connect_timeout: float = 10.0
+    time_scale: int = 1
 
     @property
     def key_name(self) -> str:

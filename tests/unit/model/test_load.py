@@ -154,7 +154,7 @@ def test_an_error_shows_its_line_with_a_caret() -> None:
         ),
         ("lb: {timeouts: {conect: 1s}}", "did you mean `connect`?"),
         ("mirrors: {apt: [{urll: http://a, key_file: k}]}", "did you mean `url`?"),
-        ("timeouts: {masters: 900}", "`timeouts` belongs in `lb:`"),
+        ("stats: {port: 900}", "`stats` belongs in `lb:`"),
         ("metallb: {zzz: 1}", "known here: pool, pools, enabled"),
     ],
 )

@@ -107,7 +107,7 @@ def plan_restore(
         digest = hashlib.file_digest(file, "sha256").hexdigest()
     steps.start("look")
     hosts, sessions = observe_hosts(context, transport)
-    hosts = wait_for_leader(masters, hosts, sessions, patience=patience)
+    hosts = wait_for_leader(masters, hosts, sessions, patience=patience * cluster.timeouts.scale)
     token, ca = restore_to_resume(hosts, masters, digest), manifest.cluster.ca_sha256 or ""
     check_allowed(cluster, hosts, ca, token, roll_back=roll_back)
     check_space(masters, hosts, manifest.files[SNAPSHOT][0])

@@ -151,7 +151,10 @@ def _prove(platform: Platform, person: Person, steps: StepTimer) -> Proof:
     steps.start("up")
     converged = _converge(platform, person)
     steps.start("smoke")
-    smoke = smoke_after(person, lambda: retried(lambda: smoke_test(platform.context, person), person))
+    patience = CATCH_UP_SECONDS * platform.cluster.timeouts.scale
+    smoke = smoke_after(
+        person, lambda: retried(lambda: smoke_test(platform.context, person), person, patience=patience)
+    )
     steps.start("doctor")
     with open_platform(platform.request, person.ask_secret) as again:
         diagnosis = examine(again).diagnosis

@@ -19,6 +19,7 @@ from mlops_infra.model.base import FileName
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.secret import SecretSource
 from mlops_infra.model.site import Site
+from mlops_infra.model.timeouts import without_timeouts
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
 from mlops_infra.phases.monitoring.alertmanager import secret_name
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch
@@ -68,7 +69,7 @@ def phase_context(context: SiteContext, seed: str | None = None) -> PhaseContext
         kept |= {name: one.reveal() for name, one in found.items()}
         sources |= own
     copies = {
-        "cluster.yaml": Secret(site.config.read_text("utf-8")),
+        "cluster.yaml": Secret(without_timeouts(site.config.read_text("utf-8"))),
         "secrets.json": Secret(json.dumps(kept) + "\n"),
     }
     generated = [name for name, source in sources.items() if source.generate]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 from mlops_infra.app.site.context import SiteContext
@@ -37,7 +38,9 @@ def transport_of(context: SiteContext, ask: AskPassword | None = None) -> SshTra
 def targets(cluster: Cluster, base: Path) -> dict[str, Target]:
     """One target per host, in the order of cluster.yaml. `base` is its directory, for relative identity paths."""
     bastion = bastion_target(cluster.ssh, base)
-    return {host.name: _target(host, cluster.ssh, bastion, base) for host in cluster.all_hosts}
+    scale = cluster.timeouts.scale
+    bastion = _slowed(bastion, scale) if bastion else None
+    return {host.name: _slowed(_target(host, cluster.ssh, bastion, base), scale) for host in cluster.all_hosts}
 
 
 def bastion_target(ssh: Ssh, base: Path) -> Target | None:
@@ -56,6 +59,10 @@ def bastion_target(ssh: Ssh, base: Path) -> Target | None:
         host_key=jump.host_key,
         connect_timeout=ssh.connect_timeout,
     )
+
+
+def _slowed(target: Target, scale: int) -> Target:
+    return replace(target, connect_timeout=target.connect_timeout * scale, time_scale=scale)
 
 
 def _target(host: Host, ssh: Ssh, bastion: Target | None, base: Path) -> Target:

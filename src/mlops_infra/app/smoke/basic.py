@@ -102,6 +102,10 @@ class _SmokeRun:
     def lock(self) -> str:
         return f"/run/mlops-infra/smoke-{self.token}.lock"
 
+    def here(self, seconds: float) -> float:
+        """The time limit of a wait on this machine. Scripts and their deadlines are scaled by the session."""
+        return seconds * self.context.cluster.timeouts.scale
+
     def server(self, master: str) -> str:
         """The URL of this master's own API server."""
         return self.context.cluster.host_named(master).own_api_server
@@ -344,7 +348,7 @@ def _http_probes(run: _SmokeRun, deployed: Deployed) -> Iterable[tuple[str, str,
 
 def _from_here(run: _SmokeRun, deployed: Deployed) -> list[Callable[[], ProbeResult]]:
     return [
-        partial(repeat, id, fetch(address, port, host, "/metrics", run.token, tls=tls), float(PATIENCE))
+        partial(repeat, id, fetch(address, port, host, "/metrics", run.token, tls=tls), run.here(PATIENCE))
         for id, address, port, host, tls in _http_probes(run, deployed)
     ]
 

@@ -67,6 +67,7 @@ class SmokeRun(Protocol):
     @property
     def patience(self) -> int: ...
 
+    def here(self, seconds: float) -> float: ...
     def server(self, master: str) -> str: ...
     def run_script(self, name: str, script: str, deadline: float) -> str: ...
 
@@ -281,14 +282,13 @@ def _send_requests(run: SmokeRun, endpoints: list[Endpoint], golden: Golden, out
         script = render("smoke/full-outside.sh.j2", token=run.token, patience=run.patience, commands=commands)
         return list(parse_probes(run.run_script(outside, script, run.patience + 30.0), outside))
     work: list[Callable[[], ProbeResult]] = []
+    patience = run.here(run.patience)
     for p in endpoints:
         work += [
-            partial(repeat, f"{p.id}:{n}", prediction_at(p.address, p.port, p.host, case.features), float(run.patience))
+            partial(repeat, f"{p.id}:{n}", prediction_at(p.address, p.port, p.host, case.features), patience)
             for n, case in enumerate(golden.cases)
         ]
-        work.append(
-            partial(repeat, f"{p.id}:metrics", families_at(p.address, p.port, p.host, FAMILIES), float(run.patience))
-        )
+        work.append(partial(repeat, f"{p.id}:metrics", families_at(p.address, p.port, p.host, FAMILIES), patience))
     with ThreadPoolExecutor(min(16, len(work))) as pool:
         return list(pool.map(lambda job: job(), work))
 
@@ -310,7 +310,8 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
         except InfraError as error:
             return {"lost": [error.brief]}
         checks = (check_top, check_targets, check_alerts, partial(check_scraped, is_served=is_served))
-        if all(check(metrics).result is not Result.FAILED for check in checks) or time.monotonic() - began > SCRAPED:
+        is_late = time.monotonic() - began > run.here(SCRAPED)
+        if is_late or all(check(metrics).result is not Result.FAILED for check in checks):
             return metrics
         time.sleep(3)
 
@@ -327,6 +328,6 @@ def _logs(run: SmokeRun, nodes: set[str]) -> SmokeCheck:
             hosts = {line.host for line in ask_store(run.context, run.transport, query)}
         except InfraError as error:
             problem = f"{error.brief}: {error.details}" if error.details else error.brief
-        if nodes <= hosts or time.monotonic() - began > run.patience:
+        if nodes <= hosts or time.monotonic() - began > run.here(run.patience):
             return check_logs(nodes, hosts, problem)
         time.sleep(2)

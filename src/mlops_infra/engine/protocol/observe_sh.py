@@ -9,6 +9,8 @@ probes run one by one.
 
 from __future__ import annotations
 
+from mlops_infra.core import SCALE
+
 __all__ = ["PROLOGUE", "SECTIONS"]
 
 PROLOGUE = r"""LC_ALL=C; export LC_ALL
@@ -16,6 +18,7 @@ PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin; export PATH
 umask 077
 set -u
 N=@NONCE@
+S=@SCALE@
 n=0
 t='@TAB@'
 nl='
@@ -25,7 +28,7 @@ r() { n=$((n+1)); held=$held$1$nl; [ ${#held} -lt 4000 ] || flush; }
 flush() { printf %s "$held"; held=; }
 count() { set -f; IFS=$nl; c=0; for l in $1; do c=$((c+1)); done; }
 next() { id=${ids%% *}; ids=${ids#* }; }
-plain() { set +f; unset IFS; }""".replace("@TAB@", "\t")
+plain() { set +f; unset IFS; }""".replace("@TAB@", "\t").replace("@SCALE@", SCALE)
 
 # One `stat` reports files, the targets of links (literally, after "name -> "), and the time: /proc/self/ is as old as
 # the process that reads it.
@@ -247,7 +250,7 @@ _COMMAND = r"""
 q_some() { for f; do [ ! -s "$f" ] || return 0; done; return 1; }
 q_command() {
   printf '%s %s\n' "$N" "$1"
-  a=$2; m=$3; x=$4; shift 4
+  a=$(($2 * S)); m=$3; x=$4; shift 4
   if [ $# -eq 0 ] || q_some "$@"; then
     e=$({ { timeout -k 2 "$a" sh -c "$x" </dev/null 2>/dev/null; echo $? >&4; } | head -c "$m" >&3; } 4>&1)
   else e=0; fi
@@ -258,8 +261,8 @@ q_command() {
 # needs three to five times as long, because it reads one after the other. But only kubectl can find the API path of
 # lists in other API groups.
 _API = r"""
-kc() { timeout -k 2 20 kubectl --kubeconfig "$kf" --server "$ks" --cache-dir /run/mlops-infra/kubectl \
-  --request-timeout=5s "$@"; }
+kc() { timeout -k 2 $((20 * S)) kubectl --kubeconfig "$kf" --server "$ks" --cache-dir /run/mlops-infra/kubectl \
+  --request-timeout=$((5 * S))s "$@"; }
 frame() {
   printf '%s %s %s\n' "$N" "$1" "$2"
   if [ -n "$3" ]; then printf '%s' "$3"; fi
@@ -293,9 +296,9 @@ q_api_get() {
   while [ $# -gt 0 ]; do c="${c}url=\"$ks$2\"${nl}output=\"$d/a/$1\"$nl"; shift 2; done
   mkdir -p "$d/a"
   printf '%s got -\n' "$N"
-  err=$(printf '%s' "$c" | timeout -k 2 20 curl -q -sSgZ --no-progress-meter --noproxy '*' -A mlops-infra \
-    --parallel-max 16 --connect-timeout 5 --cacert "$d/certificate-authority" --cert "$d/client-certificate" \
-    --key "$d/client-key" -K - 2>&1); e=$?
+  err=$(printf '%s' "$c" | timeout -k 2 $((20 * S)) curl -q -sSgZ --no-progress-meter --noproxy '*' -A mlops-infra \
+    --parallel-max 16 --connect-timeout $((5 * S)) --cacert "$d/certificate-authority" \
+    --cert "$d/client-certificate" --key "$d/client-key" -K - 2>&1); e=$?
   head -v -c 16777216 -- "$d"/a/* 2>/dev/null
   printf '\n%s %s\n' "$N" "$e"
   frame got-said - "$err"

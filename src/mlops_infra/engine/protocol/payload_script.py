@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from shlex import quote
 from typing import Literal
 
-from mlops_infra.core import PutFile, Shell
+from mlops_infra.core import SCALE, SCALE_VARIABLE, PutFile, Shell, scaled
 from mlops_infra.engine.protocol.batch import Batch
 from mlops_infra.resources.pending import PENDING_DIR
 
@@ -45,7 +45,7 @@ LC_ALL=C; export LC_ALL
 umask 077
 cd /
 trap : HUP PIPE
-count=0 failed='' op_rc=''
+count=0 failed='' op_rc='' scale={SCALE}
 say() {{ count=$((count + 1)); printf '%s\\n' "$*"; }}
 """
 # Child processes get the default action of a caught signal. An ignored signal would stay ignored, and pipelines rely on
@@ -68,7 +68,7 @@ put() { # number mode owner group directory name check
     install -m "$2" -o "$3" -g "$4" "$d/f/$1" "$staged"
     # uutils 0.8 (Ubuntu 26.04) sets the owner last, which removes the set-user-ID bit.
     case $2 in 0*) ;; *) chmod "$2" "$staged" ;; esac
-    [ -z "$7" ] || timeout -k 10 50 sh -c "$7" sh "$staged"
+    [ -z "$7" ] || timeout -k 10 $((50 * scale)) sh -c "$7" sh "$staged"
     mv -f -T "$staged" "$5/$6"
   ) >"$d/log" 2>&1 </dev/null 9>&-
   rc=$?
@@ -77,7 +77,7 @@ put() { # number mode owner group directory name check
 }
 run() { # kind number deadline
   say "$1 $2 start"
-  timeout -k 10 "$3" sh -eu "$d/a/$2.sh" <"$d/i/$2" >"$d/log" 2>&1 9>&-
+  timeout -k 10 $(($3 * scale)) sh -eu "$d/a/$2.sh" <"$d/i/$2" >"$d/log" 2>&1 9>&-
   rc=$?
   ended "$1" "$2" "$rc"
 }
@@ -104,10 +104,10 @@ follow() { # directory, turns to wait
     part=$part$line
     [ -z "$over" ] || break
     turns=$((turns + 1))
-    [ "$turns" -le "$2" ] || { say 'O late'; failed=1; return; }
+    [ "$turns" -le $(($2 * scale)) ] || { say 'O late'; failed=1; return; }
     if [ $((turns % 10)) -eq 0 ]; then
       pid=''; [ ! -e "$1/pid" ] || read -r pid <"$1/pid"
-      if [ -z "$pid" ]; then gone=$((gone + 1)); limit=15; else
+      if [ -z "$pid" ]; then gone=$((gone + 1)); limit=$((15 * scale)); else
         limit=1
         if [ -d "/proc/$pid" ]; then gone=0; else gone=$((gone + 1)); fi
       fi
@@ -170,8 +170,8 @@ def operation_runner(batch: Batch) -> str:
         f"PATH={_PATH}; export PATH\nHOME=/root; export HOME\numask 022\ncd {_RUN}/{batch.id} || exit 1\n"
         "echo $$ >pid.new && mv pid.new pid\n"
         f"exec 9>>{_RUN}/batch.lock\n"
-        f"if flock -w 60 9; then echo {quote(batch.id)} >{_RUN}/batch.lock\n"
-        f"  timeout -k 10 {batch.deadline} sh {_RUN}/{batch.id}/op.sh </dev/null >>out 2>&1 9>&-\n  rc=$?\n"
+        f"if flock -w {scaled(60)} 9; then echo {quote(batch.id)} >{_RUN}/batch.lock\n"
+        f"  timeout -k 10 {scaled(batch.deadline)} sh {_RUN}/{batch.id}/op.sh </dev/null >>out 2>&1 9>&-\n  rc=$?\n"
         "else echo 'the lock of this host was taken by another batch' >>out; rc=75; fi\n"
         f"{removal}rm -f op.sh\necho $rc >rc.new && mv rc.new rc\n"
     )
@@ -217,7 +217,7 @@ def _start(batch: Batch, op: str) -> str:
     detach = (
         f"if [ -d /run/systemd/system ] && command -v systemd-run >/dev/null 2>&1; then\n"
         f"  systemd-run --collect --quiet --unit={quote(unit)} --description={quote(batch.title or unit)} "
-        f'/bin/sh {op}/run.sh </dev/null >"$d/log" 2>&1 9>&-\n'
+        f'--setenv={SCALE_VARIABLE}="$scale" /bin/sh {op}/run.sh </dev/null >"$d/log" 2>&1 9>&-\n'
         f"else setsid sh {op}/run.sh </dev/null >/dev/null 2>&1 9>&- & fi\n"
     )
     here = f"sh {op}/run.sh </dev/null >/dev/null 2>&1 9>&- &\n"

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from mlops_infra.core import Command, Facts, Input, Probe, Secret, to_bytes
+from mlops_infra.core import SCALE, Command, Facts, Input, Probe, Secret, to_bytes
 from mlops_infra.engine.protocol.observe import OBSERVE_COMMAND, ApiEndpoint, compile_observe
 from mlops_infra.engine.protocol.parse import parse_answers
 from mlops_infra.engine.protocol.payload import (
@@ -28,7 +28,7 @@ __all__ = ["LockObservation", "ShWire", "Wire", "new_nonce", "observe_deadline"]
 ANSWERED = "mlops-infra-answered"
 ASK_COMMAND = f"umask 077; sh -eus && echo && echo {ANSWERED}"
 """Runs the script of an input on its standard input. The output stays in memory. Its last line proves it complete."""
-IDLE_COMMAND = "read -r t; exec flock -w $t /run/mlops-infra/batch.lock true"
+IDLE_COMMAND = f"read -r t; exec flock -w $((t * {SCALE})) /run/mlops-infra/batch.lock true"
 
 
 def new_nonce() -> str:

@@ -45,6 +45,15 @@ _AUDIT = {
     "audit-log-maxage": "30",  # days
 }
 """Flags of the API server with `security.audit`: at most 600 MB on each master."""
+_MINUTES = {
+    "controlPlaneComponentHealthCheck": 4,
+    "kubeletHealthCheck": 4,
+    "kubernetesAPICall": 1,
+    "etcdAPICall": 2,
+    "tlsBootstrap": 5,
+    "discovery": 5,
+}
+"""kubeadm's default time limits for an init or a join (`Timeouts` of v1beta4)."""
 
 
 def init_yaml(cluster: Cluster, host: Host) -> str:
@@ -52,7 +61,7 @@ def init_yaml(cluster: Cluster, host: Host) -> str:
     return render(
         "kubeadm/init.yaml.j2",
         node=host,
-        init=_init_configuration(cluster, host),
+        init=_init_configuration(cluster, host) | _timeouts(cluster),
         cluster=_new_cluster_configuration(cluster),
         kubelet=kubelet_configuration(cluster),
         kube_proxy=kube_proxy_configuration(cluster),
@@ -183,6 +192,7 @@ def join_document(cluster: Cluster, host: Host) -> dict[str, Any]:
         "apiVersion": _API,
         "kind": "JoinConfiguration",
         "nodeRegistration": _registration(cluster, host),
+        **_timeouts(cluster),
     }
     if cluster.role(host.name) == "master":
         document["controlPlane"] = {"localAPIEndpoint": _endpoint(host)}
@@ -199,17 +209,25 @@ def _init_configuration(cluster: Cluster, host: Host) -> dict[str, Any]:
     }
 
 
+def _timeouts(cluster: Cluster) -> dict[str, Any]:
+    scale = cluster.timeouts.scale
+    return {"timeouts": {name: f"{minutes * scale}m0s" for name, minutes in _MINUTES.items()}} if scale > 1 else {}
+
+
 def _endpoint(host: Host) -> dict[str, Any]:
     return {"advertiseAddress": host.node_address, "bindPort": MASTER_PORT}
 
 
 def _registration(cluster: Cluster, host: Host) -> dict[str, Any]:
+    # kubeadm wants /var/lib/etcd empty, but a disk there has lost+found, and a restore leaves the data from before it.
+    # A master with etcd's own data is refused by `init_status` and `join_status`.
+    own = ("DirAvailable--var-lib-etcd",) if host in cluster.hosts.masters else ()
     return {
         "name": host.name,
         "criSocket": CRI_SOCKET,
         # Present even when empty, or kubeadm adds its default taint.
         "taints": [taint.as_object() for taint in cluster.taints_of(host)],
-        "ignorePreflightErrors": list(ignored_preflight_errors(cluster)),
+        "ignorePreflightErrors": list(dict.fromkeys((*ignored_preflight_errors(cluster), *own))),
         "kubeletExtraArgs": _pairs(kubelet_flags(cluster, host)),
     }
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from mlops_infra.core import API, ApiObject, Change, Facts, Kind, Phase, Probe, Resource, Shell, Step, StepId
+from mlops_infra.core import API, ApiObject, Change, Facts, Kind, Phase, Probe, Resource, Shell, Step, StepId, scaled
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.host_settings import Kubeadm, Kubelet
 from mlops_infra.phases.context import PhaseContext
@@ -35,7 +35,7 @@ _RECORD = ApiObject("v1", "ConfigMap", "mlops-infra-declared", "kube-system")
 _KUBECTL = "kubectl --kubeconfig /etc/kubernetes/admin.conf -n kube-system"
 _RESTART = f"""\
 {_KUBECTL} rollout restart daemonset/kube-proxy
-{_KUBECTL} rollout status daemonset/kube-proxy --timeout=240s
+{_KUBECTL} rollout status daemonset/kube-proxy --timeout={scaled(240)}s
 """
 
 
