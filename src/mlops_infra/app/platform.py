@@ -11,12 +11,13 @@ from typing import Any
 
 from mlops_infra.app.address_guard import address_findings
 from mlops_infra.app.preflight_report import preflight_probes, problems_of, remarks_of
+from mlops_infra.app.scope import scope, selected_phases, without_hosts
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.site.signing_keys import fetch_document
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.status import Status, orphans_of, status_of, status_probes
-from mlops_infra.core import API, Emit, Event, OperationState, Phase, Plan, Probe, Secret, Step, StepId, closure_of
+from mlops_infra.core import API, Emit, Event, Phase, Plan, Probe, Secret, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
@@ -27,7 +28,6 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.phases.adopted import left_alone, managed_components
 from mlops_infra.phases.kubeadm.first_master import choose_seed
-from mlops_infra.phases.lb import phase as lb
 from mlops_infra.phases.logging.store import log_loss_findings
 from mlops_infra.phases.maintenance import maintained
 from mlops_infra.phases.metallb import pending
@@ -42,7 +42,6 @@ from mlops_infra.phases.running_versions import (
     running_versions,
     withdrawn_containerd,
 )
-from mlops_infra.phases.waits import READY
 from mlops_infra.transport.ssh import SshTransport
 
 __all__ = [
@@ -115,6 +114,8 @@ class Platform:
         self.context = context
         self.request = request
         self.transport = transport
+        self.other_containerd = ""
+        """The version that `plan` chose because the default is not packaged."""
         self._engines: list[Engine] = []
         self._listener: Emit | None = None
 
@@ -160,6 +161,14 @@ class Platform:
             engine.close()
             phases, engine = self._phases(seed, seen, plan if restarts else None)
             plan, seen = _planned(engine, queries)
+        while isinstance(downloads := self._downloads(phases, plan, seen), str):
+            from mlops_infra.app.downloads.containerd import replaced_containerd
+
+            engine.close()
+            kept += (replaced_containerd(self.cluster.versions.containerd, downloads),)
+            self.context, self.other_containerd = self.context.with_version("containerd", downloads), downloads
+            phases, engine = self._phases(seed, seen, plan if restarts else None)
+            plan, seen = _planned(engine, queries)
         if (chosen := engine.settings.selection.hosts) is not None:
             # The engine also connects to masters that are switched off for maintenance.
             expected = self.context.maintenance - chosen
@@ -177,6 +186,7 @@ class Platform:
             *address_findings(self.cluster, plan, seen.api, allow_readdress=self.request.allow_readdress),
             *(() if self.request.allow_log_loss else log_loss_findings(self.cluster, plan, seen.api)),
             *repository_findings(self.cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
+            *downloads,
         )
         orphans = (
             f"{name} is a node, but not in cluster.yaml. To remove it: mlops-infra {group_of(node)} remove {name}"
@@ -185,7 +195,7 @@ class Platform:
         stay: tuple[str, ...] = ()
         if self.cluster.is_adopted:
             known = {**{name: seen.of(name) for name in seen.facts}, API: seen.api}
-            stay = left_alone(_cut(phases, engine.settings.selection), known, in_full=self.request.adopt)
+            stay = left_alone(selected_phases(phases, engine.settings.selection), known, in_full=self.request.adopt)
         plan = replace(
             plan,
             problems=(*plan.problems, *problems_of(findings)),
@@ -261,6 +271,17 @@ class Platform:
             self.context = kept
         return tuple(found)
 
+    def _downloads(
+        self, phases: tuple[Phase, ...], plan: Plan, seen: Observation
+    ) -> tuple[PreflightFinding, ...] | str:
+        """As `check_plan`. A plan without changes downloads nothing."""
+        if plan.is_empty:
+            return ()
+        from mlops_infra.app.downloads.check import check_plan  # a run without changes does not pay for the import
+
+        is_fixed = bool(self.other_containerd or self.request.upgrade)
+        return check_plan(self.context, self.transport, phases, plan, seen, is_fixed=is_fixed)
+
     def _keep_maintenance(self, seen: Observation) -> tuple[str, ...]:
         """HAProxy goes on without the nodes in maintenance. Returns a note for each."""
         away = maintained(self.cluster, seen.facts, seen.api)
@@ -275,12 +296,17 @@ class Platform:
         self, seed: str | None, before: Observation | None = None, restarts: Plan | None = None
     ) -> tuple[tuple[Phase, ...], Engine]:
         """`restarts`: a plan that restarts API servers."""
-        phases = tuple(install_phases(self.cluster, phase_context(self.context, seed)))
+        inputs = phase_context(self.context, seed)
+        if self.other_containerd:
+            from mlops_infra.app.downloads.containerd import as_pinned
+
+            inputs = as_pinned(inputs, self.context, self.other_containerd)
+        phases = tuple(install_phases(self.cluster, inputs))
         if restarts is not None and before is not None:
             phases = with_detours(phases, self.cluster, restarts, before.facts)
         selection = scope(phases, self.request, before)
         if before is not None:
-            selection = _without(
+            selection = without_hosts(
                 self.context.maintenance - before.facts.keys() - {*self.request.limit}, phases, selection
             )
         return phases, self._engine(phases, selection)
@@ -316,7 +342,7 @@ class Platform:
     ) -> Proposal:
         selection = engine.settings.selection
         hosts = sum(1 for h in self.cluster.all_hosts if selection.hosts is None or h.name in selection.hosts)
-        return Proposal(plan, findings, _cut(phases, selection), observation, hosts, engine)
+        return Proposal(plan, findings, selected_phases(phases, selection), observation, hosts, engine)
 
     def _warnings(self) -> tuple[str, ...]:
         """What is true whatever the hosts answer: versions past their end, and what is pending."""
@@ -338,46 +364,6 @@ def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None =
         yield platform
     finally:
         platform.close()
-
-
-def scope(phases: Iterable[Phase], request: Request, seen: Observation | None = None) -> Selection:
-    """The steps that a command means: the named phases with their waits, and what these depend on; on the named hosts.
-
-    `seen` tells whether the cluster is still to be made: then the load balancers in front of it are meant too.
-    """
-    hosts = frozenset(request.limit) or None
-    if request.phases is None:
-        return Selection(hosts=hosts)
-    steps = {step.id: step for phase in phases for step in phase.steps}
-    named = {s for s in steps if s.phase.removesuffix(READY) in request.phases and (hosts is None or s.host in hosts)}
-    meant = closure_of(named, lambda step: steps[step].needs)
-    if seen is not None:
-        fronts = {s for s in _fronts(steps, meant, seen) if hosts is None or s.host in hosts}
-        meant |= closure_of(fronts, lambda step: steps[step].needs)
-    return Selection(
-        hosts=hosts or frozenset({s.host for s in meant} | {API}), phases=frozenset({s.phase for s in meant})
-    )
-
-
-def _without(silent: frozenset[str], phases: Iterable[Phase], selection: Selection) -> Selection:
-    """Leaves out hosts that are switched off for maintenance, unless steps on other hosts need theirs."""
-    steps = [step for phase in phases for step in phase.steps]
-    silent -= {need.host for step in steps if step.host not in silent for need in step.needs}
-    hosts = frozenset(step.host for step in steps) if selection.hosts is None else selection.hosts
-    return replace(selection, hosts=hosts - silent) if silent else selection
-
-
-def _cut(phases: Iterable[Phase], selection: Selection) -> tuple[Phase, ...]:
-    cut = (replace(p, steps=tuple(s for s in p.steps if selection.takes(s.id))) for p in phases)
-    return tuple(p for p in cut if p.steps)
-
-
-def _fronts(steps: Mapping[StepId, Step], meant: Iterable[StepId], seen: Observation) -> Iterator[StepId]:
-    """Load balancers that an operation still to be run waits for: `kubeadm init` itself calls the endpoint."""
-    for step in (steps[s] for s in meant):
-        statuses = (o.status(seen.of(step.host)) for o in step.operations if step.host in seen.facts)
-        if any(s.state in (OperationState.PENDING, OperationState.UNKNOWN) for s in statuses):
-            yield from (s for s in step.after if s.phase == lb.NAME)
 
 
 def exit_code_of_plan(plan: Plan, hosts: int) -> ExitCode:

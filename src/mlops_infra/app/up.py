@@ -63,6 +63,12 @@ class Converge:
 
     def apply(self, platform: Platform, person: Person, planned: Proposal) -> Converged:
         was_asked = bool(self.question) and not person.agreed_before
+        if (containerd := platform.other_containerd) and self.is_needed(planned):
+            from mlops_infra.app.downloads.containerd import pin
+
+            # Before the run: an interrupted one, new workers and a restore must get the same version.
+            pin(platform.context, containerd)
+            person.note(f"cluster.yaml: versions.containerd is {containerd}")
         run = apply_proposal(platform, person, planned, exactly=was_asked or self.saved is not None)
         seen = fetch_after(platform, planned.engine, run)
         return Converged(run, platform.status(seen), planned.plan, planned.hosts)

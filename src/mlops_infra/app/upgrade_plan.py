@@ -9,6 +9,7 @@ from typing import Any
 
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.doctor.diagnose import examine
+from mlops_infra.app.downloads.upgrade import download_findings
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.pods import bare_pods, single_pod_workloads
 from mlops_infra.app.rounds import workers_at_once
@@ -138,7 +139,10 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
             at_once=workers_at_once(cluster, api),
         )
         # Nothing may keep the begun release from being finished; the later ones may not have been checked yet.
-        return _with_findings(plan, _of_releases(platform.context, rest, seen.observation.facts) if rest else ())
+        later = _of_releases(platform.context, rest, seen.observation.facts) if rest else ()
+        begun = download_findings(platform, seen.observation, (state.unfinished,), {})
+        later += download_findings(platform, seen.observation, rest, {})
+        return _with_findings(plan, (*later, *(replace(f, severity="warn") for f in begun)))
     path: tuple[str, ...] = ()
     if "kubernetes" in chosen:
         newer = state.declared if is_older(state.configured, state.declared) else ""
@@ -170,6 +174,7 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
             single_pod_workloads=single_pod_workloads(pods),
             only_node=only_node(cluster),
         )
+    found += download_findings(platform, seen.observation, path, {n: new for n, (_, new) in plan.parts.items()})
     return _with_findings(plan, found)
 
 

@@ -63,3 +63,8 @@ def test_a_mirror_replaces_its_registry(make: Callable[..., Cluster]) -> None:
     assert ("10.0.0.5", 5000) in found
     assert "registry-1.docker.io" not in names(cluster, "worker-1")
     assert ("quay.io", 443) in found
+
+
+def test_a_mirror_of_all_registries_takes_the_place_of_each(make: Callable[..., Cluster]) -> None:
+    cluster = make(mirrors={"registries": {"_default": "http://all.test", "ghcr.io": "http://one.test"}})
+    assert names(cluster, "worker-1") == PACKAGES | {"all.test", "one.test"}

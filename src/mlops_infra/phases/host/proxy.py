@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import ipaddress
+from contextlib import suppress
 from urllib.parse import urlsplit
 
 from mlops_infra.core import Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.resources import File
 
-__all__ = ["apt_proxy", "proxy_environment", "proxy_of"]
+__all__ = ["apt_proxy", "containerd_proxy", "proxy_environment", "proxy_of"]
 
 _APT_PROXY = "/etc/apt/apt.conf.d/95mlops-infra-proxy"
 
@@ -43,6 +44,20 @@ def proxy_environment(cluster: Cluster) -> dict[str, str]:
     proxies = {"HTTP_PROXY": proxy_of(cluster, "http:"), "HTTPS_PROXY": proxy_of(cluster, "https:")}
     found = {name: proxy for name, proxy in proxies.items() if proxy}
     return {**found, "NO_PROXY": ",".join(_direct(cluster))} if found else {}
+
+
+def containerd_proxy(cluster: Cluster, url: str) -> str:
+    """The proxy through which containerd reaches a URL; empty for none. Go's rules for NO_PROXY apply."""
+    parts = urlsplit(url)
+    name = parts.hostname or ""
+    names = (name, f"{name}:{parts.port or (80 if parts.scheme == 'http' else 443)}")
+    for entry in _direct(cluster):
+        with suppress(ValueError):
+            if ipaddress.ip_address(name) in ipaddress.ip_network(entry, strict=False):
+                return ""
+        if any(one == entry.lower() or one.endswith(f".{entry.lower().removeprefix('.')}") for one in names):
+            return ""
+    return proxy_of(cluster, url)
 
 
 def _direct(cluster: Cluster) -> tuple[str, ...]:

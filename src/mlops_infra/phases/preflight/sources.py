@@ -14,11 +14,15 @@ from mlops_infra.phases.monitoring.exporters import exporter_images
 from mlops_infra.phases.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.monitoring.phase import monitoring_images
 from mlops_infra.phases.storage import storage_images
+from mlops_infra.transport.registry import ImageName, origin_of
 
-__all__ = ["download_servers"]
+__all__ = ["download_servers", "mirror_of"]
 
-_UPSTREAM = {"docker.io": "registry-1.docker.io"}
-"""Registries whose server has another name than their images."""
+
+def mirror_of(cluster: Cluster, registry: str) -> str:
+    """The URL of the mirror that containerd asks before this registry; empty if there is none."""
+    mirrors = cluster.mirrors.registries
+    return mirrors.get(registry) or mirrors.get("_default", "")
 
 
 def download_servers(cluster: Cluster, host: Host) -> tuple[tuple[str, int], ...]:
@@ -29,8 +33,8 @@ def download_servers(cluster: Cluster, host: Host) -> tuple[tuple[str, int], ...
     if not urls and node:
         urls = [proxy_of(cluster, url) or url for url in ("https://pkgs.k8s.io", "https://download.docker.com")]
     for registry in dict.fromkeys(_registries(cluster, host)):
-        public = f"https://{_UPSTREAM.get(registry, registry)}"
-        urls.append(cluster.mirrors.registries.get(registry, proxy_of(cluster, public) or public))
+        public = origin_of(registry)
+        urls.append(mirror_of(cluster, registry) or proxy_of(cluster, public) or public)
     found = []
     for url in urls:
         parts = urlsplit(url)
@@ -54,10 +58,4 @@ def _registries(cluster: Cluster, host: Host) -> Iterator[str]:
         images += monitoring_images(cluster) if is_wanted(cluster) else ()
         images += storage_images(cluster) if cluster.storage.is_ours else ()
         images += traefik_images(cluster) if cluster.ingress.controller == "traefik" else ()
-    yield from map(_registry_of, images)
-
-
-def _registry_of(image: str) -> str:
-    """The registry in an image name, as containerd reads it: Docker Hub where the name has none."""
-    first, slash, _ = image.partition("/")
-    return first if slash and ("." in first or ":" in first or first == "localhost") else "docker.io"
+    yield from (ImageName.of(image).registry for image in images)

@@ -1,0 +1,1 @@
+"""Preflight of downloads: whether hosts can get the packages and images of a change."""

@@ -1,0 +1,17 @@
+"""The images that manifests name."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+__all__ = ["images_in"]
+
+# In a pod, or in a text such as the pod of local-path's helper.
+_IMAGE = re.compile(r'"image\\*": \\*"([^"\\]+)')
+
+
+def images_in(manifest: Mapping[str, Any]) -> tuple[str, ...]:
+    return tuple(_IMAGE.findall(json.dumps(manifest)))
