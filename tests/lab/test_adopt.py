@@ -5,6 +5,7 @@ The tests of this module depend on each other: each uses the cluster as the prev
 
 from __future__ import annotations
 
+import re
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -17,6 +18,7 @@ from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
 from mlops_infra.lab.mirror import default_directory
+from mlops_infra.model.addon_releases import addons
 from mlops_infra.model.versions import Versions
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000), pytest.mark.long]
@@ -119,7 +121,8 @@ def test_the_file_describes_what_is_there(company: Company) -> None:
     text = company.platform.config.read_text()
     for part in ("endpoint: k8s.example.test", "pod_cidr: 10.42.0.0/16", f"external: {BALANCER}", "rack: r1"):
         assert part in text
-    company.platform.config.write_text(text + SETTINGS)
+    # With the default versions of the add-ons, which the lab's mirror has.
+    company.platform.config.write_text(re.sub(rf"(?m)^  ({'|'.join(addons())}): .*\n", "", text) + SETTINGS)
 
 
 def test_nothing_is_changed_without_adopt(company: Company) -> None:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.lab.mirror.versions import Versions
+from mlops_infra.lab.mirror.versions import from_debian
 from mlops_infra.lab.twin import Twin
 from mlops_infra.model.cluster import Cluster
 
@@ -18,9 +18,6 @@ APT_PORT = 8080
 REGISTRY_PORT = 5000
 REGISTRIES = ("registry.k8s.io", "ghcr.io", "quay.io", "docker.io")
 
-_HERE = Versions()
-# These programs are Debian packages, which have only one version (lab/mirror/addon_images.py).
-_BUILT = {name: getattr(_HERE, name) for name in ("prometheus", "alertmanager", "node_exporter")}
 _CRI = "io.containerd.grpc.v1.cri"
 _WANTED_OPEN_FILES = 1048576  # the value in containerd's systemd unit
 _FILES_PER_CONNECTION = 5  # HAProxy needs two per connection and some more
@@ -52,6 +49,9 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
     """
     http = f"http://{twin.bridge_address}:{APT_PORT}"
     registry = f"http://{twin.bridge_address}:{REGISTRY_PORT}"
+    debian = {
+        name: has for name, has in from_debian(cluster.versions).items() if has != getattr(cluster.versions, name)
+    }
     overlay: dict[str, Any] = {
         "ssh": {
             "identity": ".mlops-infra/lab/id_ed25519",
@@ -85,7 +85,7 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
         },
         # The version that the lab can build without a public registry (lab/mirror/ingress.py). Its digest differs from
         # upstream.
-        "versions": {"ingress_nginx": INGRESS_VERSION, **_BUILT},
+        "versions": {"ingress_nginx": INGRESS_VERSION, **debian},
         "ingress": {"image": f"registry.k8s.io/ingress-nginx/controller:v{INGRESS_VERSION}"},
         "kubeadm": {
             "ignore_preflight_errors": ["HTTPProxyCIDR"],

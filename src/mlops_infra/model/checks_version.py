@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import date
 
+from mlops_infra.model.checks_addon import check_addons
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.finding import ConfigFinding
 from mlops_infra.model.releases import Minor, minor_of, parse_version, releases
@@ -33,6 +34,7 @@ def check_versions(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
             yield ConfigFinding(keys, message, _alive(component, today), warning=True)
         yield from _age(component, version, minor, keys, today)
     yield from _pairs(cluster)
+    yield from check_addons(cluster, today)
     if cluster.ingress.controller == "nginx" and cluster.pod_nodes:
         yield from _ingress(cluster)
     if cluster.ingress.controller == "traefik":

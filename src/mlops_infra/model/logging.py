@@ -9,11 +9,13 @@ from mlops_infra.model.monitoring import Size
 from mlops_infra.model.secret import SecretSource
 from mlops_infra.model.values import Cidr, LoginName, example, matches
 
-__all__ = ["LOG_PARTS", "VMAUTH", "Logging", "log_images"]
+__all__ = ["LOG_PARTS", "PYTHON", "VMAUTH", "Logging", "log_images"]
 
 LOG_PARTS = ("victorialogs", "opensearch", "elasticsearch", "logstash")
 VMAUTH = "1.148.0"
 """The version of the proxy that checks passwords for every store."""
+PYTHON = "library/python:3.13-slim"
+"""The image on docker.io that runs our own scripts in pods."""
 
 Days = Annotated[str, matches(r"[1-9][0-9]*[dwy]", "a number of days, weeks or years such as 7d or 4w"), example("7d")]
 
@@ -58,8 +60,8 @@ class Logging(Section):
 
 def log_images(part: str, versions: Any) -> dict[str, str]:
     """The images of one of LOG_PARTS by their purpose. `versions`: an object with attributes such as `opensearch`."""
-    fluentd = "fluent/fluentd-kubernetes-daemonset:v1.18-debian"
-    beside = {"vmauth": f"victoriametrics/vmauth:v{VMAUTH}", "sidecar": "library/python:3.13-slim"}
+    fluentd = f"fluent/fluentd-kubernetes-daemonset:v{versions.fluentd}-debian"
+    beside = {"vmauth": f"victoriametrics/vmauth:v{VMAUTH}", "sidecar": PYTHON}
     images = {
         "victorialogs": {
             "store": f"victoriametrics/victoria-logs:v{versions.victorialogs}",

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Annotated, Any
 
 from pydantic import model_validator
 
 from mlops_infra.model.base import Section
 from mlops_infra.model.releases import versions_with
-from mlops_infra.model.values import Version
+from mlops_infra.model.values import Version, example, matches
 
 __all__ = ["Versions", "following", "tested_with"]
 
 
 class Versions(Section):
-    """Versions without a leading v. Those that are not set follow `kubernetes`: they were tested together."""
+    """Versions without a leading v. Those that are not set follow `kubernetes`: they were tested together.
+
+    Some defaults of add-ons are past their end of life. `init` and `upgrade apply addons` name supported ones."""
 
     kubernetes: Version = "1.31.4"
     """The version of kubeadm, kubelet, kubectl and the control plane."""
@@ -36,14 +38,16 @@ class Versions(Section):
     node_exporter: Version = "1.9.0"
     """Used on nodes; load balancers use the package of their distribution."""
     kube_state_metrics: Version = "2.13.0"
-    """From 2.15 on it does not count the events of the cluster: a dashboard and an alert of them stay empty."""
     grafana: Version = "11.2.0"
+    """From 12.4 on its plugin for VictoriaLogs has a pinned version and checksum, and comes from `mirrors.files`."""
     victorialogs: Version = "1.52.0"
     """The version of VictoriaLogs and of its collector, vlagent."""
     opensearch: Version = "3.9.0"
     """Also of OpenSearch Dashboards."""
     elasticsearch: Version = "8.19.14"
     """Also of Kibana and Logstash."""
+    fluentd: Annotated[str, matches(r"[0-9]+\.[0-9]+", "a minor release such as 1.19"), example("1.19")] = "1.18"
+    """The minor release of the collector for OpenSearch and Elasticsearch."""
 
     @model_validator(mode="before")
     @classmethod

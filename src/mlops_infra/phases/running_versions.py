@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from mlops_infra.core import ApiObject, Facts, Package, Probe
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases import parse_version
+from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
 from mlops_infra.phases.logging import shared as logs
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -18,6 +20,7 @@ __all__ = [
     "CONTAINERD",
     "WORKLOADS",
     "installed_containerd",
+    "lost_metrics",
     "pending_upgrade",
     "running_versions",
     "version_probes",
@@ -79,6 +82,19 @@ def pending_upgrade(name: str, declared: str, running: str) -> PreflightFinding:
         "",
         f"mlops-infra upgrade apply {name.replace('_', '-')}",
     )
+
+
+def lost_metrics(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
+    """Refuses a Prometheus that cannot read what the running one has stored, by its migration guide."""
+    running, wanted = _tag(api.value(WORKLOADS["prometheus"]) or {}), cluster.versions.prometheus
+    if cluster.monitoring.enabled and running and not is_older(running, "3") and is_older(wanted, "2.55"):
+        yield PreflightFinding(
+            "",
+            "refuse",
+            f"Prometheus {running} runs, and {wanted} cannot read its metrics",
+            "releases before 2.55 do not know the data format of Prometheus 3",
+            f'set `versions.prometheus: "{running}"` in cluster.yaml',
+        )
 
 
 def withdrawn_containerd(version: str) -> PreflightFinding:

@@ -16,7 +16,7 @@ from typing import Protocol
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError
 
-__all__ = ["ARTIFACTS", "IMAGES", "Artifact", "ArtifactError", "FileMirror", "Image", "artifact", "fetch"]
+__all__ = ["ARTIFACTS", "IMAGES", "LOG_PLUGIN", "Artifact", "ArtifactError", "FileMirror", "Image", "artifact", "fetch"]
 
 DEADLINE = 30.0
 """Seconds without data after which a download fails."""
@@ -66,6 +66,16 @@ def _in_repository(name: str, repository: str, path: str, checksums: Mapping[str
         yield Artifact(name, version, url, sha256, f"{name}/v{version}/{path.rpartition('/')[2]}")
 
 
+_PLUGIN = "v0.32.0/victoriametrics-logs-datasource-v0.32.0.tar.gz"
+LOG_PLUGIN = Artifact(
+    name="grafana_logs_plugin",
+    version="0.32.0",
+    url=f"https://github.com/VictoriaMetrics/victorialogs-datasource/releases/download/{_PLUGIN}",
+    sha256="e100b767f19cd614ac8ac3860458a3fb33f5aa7a876e924d0340010e40d1c0d4",
+    mirror_path=f"grafana-logs-plugin/{_PLUGIN}",
+)
+"""Grafana's data source for VictoriaLogs, which Grafana's pod downloads. Four other projects pin this checksum."""
+
 ARTIFACTS: tuple[Artifact, ...] = (
     *_in_repository("flannel", "flannel-io/flannel", "Documentation/kube-flannel.yml", FLANNEL),
     *_in_repository("metallb", "metallb/metallb", "config/manifests/metallb-native.yaml", METALLB),
@@ -81,8 +91,9 @@ ARTIFACTS: tuple[Artifact, ...] = (
         )
         for version in ("1.11.1", "1.11.5")
     ),
+    LOG_PLUGIN,
 )
-"""The checksums are those of the files in the projects' Go modules, which Go's checksum database confirms."""
+"""The manifests' checksums are those of the files in their Go modules, which Go's checksum database confirms."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,7 +136,7 @@ IMAGES: tuple[Image, ...] = (
     ),
     # No public source names the digests of these for certain, or the tag is rebuilt. A mirror that is filled with
     # `mirror build --from upstream` records the digests that it received.
-    Image("docker.io/grafana/grafana:11.2.0"),
+    *(Image(f"docker.io/grafana/grafana:{version}") for version in ("11.2.0", "12.4.15")),
     Image("docker.io/library/busybox:1.36.1"),
     Image("docker.io/library/traefik:v3.7.13"),
     Image("docker.io/library/python:3.13-slim"),
@@ -133,16 +144,21 @@ IMAGES: tuple[Image, ...] = (
     Image("docker.io/victoriametrics/vmauth:v1.148.0"),
     *(Image(f"docker.io/opensearchproject/{part}:3.9.0") for part in ("opensearch", "opensearch-dashboards")),
     *(Image(f"docker.io/library/{part}:8.19.14") for part in ("elasticsearch", "kibana", "logstash")),
-    Image("docker.io/fluent/fluentd-kubernetes-daemonset:v1.18-debian-opensearch-1"),
-    Image("docker.io/fluent/fluentd-kubernetes-daemonset:v1.18-debian-elasticsearch8-1"),
-    Image("docker.io/rancher/local-path-provisioner:v0.0.30"),
+    *(
+        Image(f"docker.io/fluent/fluentd-kubernetes-daemonset:v{version}-debian-{store}-1")
+        for version in ("1.18", "1.19")
+        for store in ("opensearch", "elasticsearch8")
+    ),
+    *(Image(f"docker.io/rancher/local-path-provisioner:v{version}") for version in ("0.0.30", "0.0.37")),
     Image("ghcr.io/flannel-io/flannel-cni-plugin:v1.6.2-flannel1"),
     Image("ghcr.io/flannel-io/flannel-cni-plugin:v1.10.0-flannel1"),
     *(Image(f"ghcr.io/flannel-io/flannel:v{version}") for version in FLANNEL),
     *(Image(f"quay.io/metallb/{part}:v{version}") for version in METALLB for part in ("controller", "speaker")),
-    Image("quay.io/prometheus/alertmanager:v0.28.1"),
-    Image("quay.io/prometheus/node-exporter:v1.9.0"),
-    Image("quay.io/prometheus/prometheus:v2.53.3"),
+    *(Image(f"quay.io/prometheus/alertmanager:v{version}") for version in ("0.28.1", "0.34.1")),
+    *(Image(f"quay.io/prometheus/node-exporter:v{version}") for version in ("1.9.0", "1.12.1")),
+    *(Image(f"quay.io/prometheus/prometheus:v{version}") for version in ("2.53.3", "3.13.5")),
+    Image("registry.k8s.io/kube-state-metrics/kube-state-metrics:v2.20.0"),
+    Image("registry.k8s.io/metrics-server/metrics-server:v0.9.0"),
 )
 """The images of all add-ons in the tested versions."""
 

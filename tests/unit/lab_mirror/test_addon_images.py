@@ -51,6 +51,8 @@ def test_a_lab_gets_versions_that_can_be_built() -> None:
     built = asked.from_source().images
     assert f"quay.io/prometheus/prometheus:v{Versions().prometheus}" in built
     assert "docker.io/grafana/grafana:12.0.1" in built
+    supported = MirrorPlan.of(cluster(**ALL)).with_supported_addons()
+    assert "quay.io/prometheus/prometheus:v3.13.5" in supported.from_source().images
 
 
 @pytest.fixture

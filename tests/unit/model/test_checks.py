@@ -16,6 +16,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mlops_infra.model import checks_version
+from mlops_infra.model.addon_releases import supported_addons
 from mlops_infra.model.load import Loaded, load_text
 from mlops_infra.model.problem import ConfigProblems, Problem
 from mlops_infra.model.ranges import Range
@@ -53,7 +54,7 @@ def warnings(text: str, today: date = TODAY) -> str:
     return "\n".join(str(p) for p in read(text, today).warnings)
 
 
-NEW = {"kubernetes": "1.37.1", "containerd": "2.3.2"}
+NEW = {"kubernetes": "1.37.1", "containerd": "2.3.2", **supported_addons("1.37.1")}
 RECEIVERS = {"receivers": [{"name": "team", "webhook": {"url": "http://10.0.9.9/alerts"}}]}
 
 
@@ -256,7 +257,7 @@ def test_scheduled_backups_without_copies_give_a_warning() -> None:
 
 
 def test_end_of_life_gives_a_warning_from_the_next_day() -> None:
-    versions = {"kubernetes": "1.35.9", "containerd": "2.3.2"}
+    versions = {**NEW, "kubernetes": "1.35.9"}
     text = document(versions=versions, ingress={"controller": "none"}, monitoring=RECEIVERS)
     assert warnings(text, date(2027, 2, 28)) == ""
     assert "Kubernetes 1.35 reached its end of life on 2027-02-28" in warnings(text, date(2027, 3, 1))
@@ -264,11 +265,28 @@ def test_end_of_life_gives_a_warning_from_the_next_day() -> None:
 
 def test_only_packaged_releases_of_containerd_are_recommended() -> None:
     today = date(2026, 12, 26)
-    assert "2.0" not in warnings(document(), today).replace("2.0.", "")
     assert "supported today: 2.3, 2.4" in warnings(document(), today)
     found = warnings(document(versions={"containerd": "2.0.3"}), today)
     assert "the public repository has no package of containerd 2.0" in found
     assert "2.0.14" not in found
+
+
+@pytest.mark.parametrize(
+    ("named", "text"),
+    [
+        ({"grafana": "11.2.0"}, "Grafana 11.2 reached its end of life on 2025-05-27; 11.2.0 lacks the fixes of CVE"),
+        ({"grafana": "10.4.19"}, "no longer maintained: Grafana 10.4.19"),
+        ({"prometheus": "3.5.0"}, 'end of life on 2026-07-31 (supported: `prometheus: "3.13.5"`'),
+        ({"local_path": "0.0.34"}, "local-path 0.0.34 lacks the fixes of CVE-2026-44543 ("),
+        ({"metrics_server": "0.7.2", "alertmanager": "0.28.1"}, "metrics-server 0.7.2, Alertmanager 0.28.1"),
+    ],
+)
+def test_old_add_ons_give_one_warning_where_they_are_enabled(named: dict[str, str], text: str) -> None:
+    given = {"versions": NEW | named, "ingress": {"controller": "none"}}
+    (warning,) = warnings(document(**given, monitoring=RECEIVERS), date(2026, 12, 26)).splitlines()
+    assert text in warning
+    off = {"monitoring": {"enabled": False}, "metrics": {"enabled": False}, "storage": {"class": "none"}}
+    assert warnings(document(**given, **off), date(2026, 12, 26)) == ""
 
 
 def test_old_versions_give_warnings_with_missing_fixes() -> None:

@@ -20,6 +20,7 @@ KUBECTL = """\
 #!/bin/sh
 case "$*" in
 *"get pods"*) [ ! -e {home}/none ] && echo pod/prometheus-0 ;;
+*jsonpath*) echo quay.io/prometheus/prometheus:v2.53.3@sha256:ab ;;
 *exec*)
   n={home}/seen/$(ls {home}/seen | wc -l); cat >$n; echo "$*" >>{home}/calls
   if grep -q nonsense $n; then echo "line 1: no"; exit 1; fi ;;
@@ -69,6 +70,12 @@ def test_every_file_of_rules_is_checked_and_a_bad_one_stops_the_run(
     assert {good, "nonsense\n", "groups: []\n", prometheus_config(make()), alertmanager_config(make(), {})} == seen
     asked = [line.partition(" -- ")[2] for line in (home / "calls").read_text().splitlines()]
     assert asked[-2:] == ["promtool check config --syntax-only /dev/stdin", "amtool check-config /dev/stdin"]
+
+
+def test_prometheus_2_checks_the_rules_but_not_the_settings_for_prometheus_3(make, context, home):
+    cluster = make(versions={"prometheus": "3.13.5"})
+    assert run(check_of(cluster, context, {"own.yaml": "groups: []\n"}), home, "dash").returncode == 0
+    assert {p.read_text() for p in (home / "seen").iterdir()} == {"groups: []\n", alertmanager_config(cluster, {})}
 
 
 def test_good_rules_and_a_platform_without_prometheus_continue(

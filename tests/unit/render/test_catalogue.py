@@ -132,7 +132,7 @@ def test_every_image_of_an_add_on_is_in_the_catalogue_and_every_digest_has_a_sou
     """Add a new add-on's images to IMAGES, with a digest only where a public source names it."""
     addons = ("flannel", "metallb", "ingress", "traefik", "storage", "metrics", "monitoring", *LOG_PARTS)
     plan = MirrorPlan(components=frozenset(addons)).with_kubernetes(kubernetes)
-    assert {*plan.images} <= {image.reference for image in IMAGES}
+    assert {*plan.images, *plan.with_supported_addons().images} <= {image.reference for image in IMAGES}
     assert all(artifact(name, getattr(plan.versions, name)) for name in ("flannel", "metallb"))
     for image in IMAGES:
         assert (image.digest is None) == (not image.source)

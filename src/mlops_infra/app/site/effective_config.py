@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.model.addon_releases import supported_addons
 from mlops_infra.model.base import Section
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.hosts import Host
@@ -38,8 +39,9 @@ def effective_yaml(config: Path, lab: bool = False) -> tuple[str, SiteContext]: 
     out = io.StringIO()
     shown = effective(site.cluster)
     versions = shown["versions"] = CommentedMap(shown["versions"])
+    supported = supported_addons(versions["kubernetes"])
     for name, version in tested_with(versions["kubernetes"]).items():
-        if versions[name] != version:
+        if versions[name] not in (version, supported.get(name)):
             versions.yaml_add_eol_comment(f"pinned; {version} was tested with this Kubernetes", name)
     yaml.dump(shown, out)
     return out.getvalue(), site

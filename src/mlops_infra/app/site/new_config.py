@@ -11,6 +11,7 @@ from textwrap import wrap
 from typing import Any
 
 from mlops_infra.errors import ConfigError, UsageError
+from mlops_infra.model.addon_releases import supported_addons
 from mlops_infra.model.edit import replace_file
 from mlops_infra.model.load import load_text
 from mlops_infra.model.network import Network
@@ -124,10 +125,12 @@ def compose(answers: Answers) -> str:
         else f"# control_plane_endpoint: api.{a.name}.internal",
         "",
     ]
+    kubernetes = a.kubernetes or releases().newest_platform
     lines += [
         "# Other components get the versions that were tested with this Kubernetes, unless they are named here.",
         "versions:",
-        f'  kubernetes: "{a.kubernetes or releases().newest_platform}"',
+        f'  kubernetes: "{kubernetes}"',
+        *(f'  {name}: "{version}"' for name, version in supported_addons(kubernetes).items()),
         "",
     ]
     lines += [

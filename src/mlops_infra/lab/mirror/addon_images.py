@@ -1,5 +1,4 @@
-"""Images of the add-ons: Prometheus and exporters from Debian packages, others from Go modules, a substitute for
-Grafana."""
+"""Images of the add-ons: programs from Go modules or Debian packages, and a substitute for Grafana."""
 
 from __future__ import annotations
 
@@ -17,8 +16,9 @@ from mlops_infra.lab.mirror.oci import Image, Layer, LayerFile, files_below, lay
 from mlops_infra.lab.mirror.opensearch import opensearch_home
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import MirrorError, Say
+from mlops_infra.lab.mirror.prometheus import build_monitoring
 from mlops_infra.lab.mirror.python_image import python_image
-from mlops_infra.lab.mirror.versions import Versions
+from mlops_infra.lab.mirror.versions import Versions, from_debian
 from mlops_infra.model.logging import LOG_PARTS, log_images
 
 __all__ = ["AddonImages"]
@@ -89,13 +89,17 @@ class AddonImages:
         versions = self.versions
         state = f"registry.k8s.io/kube-state-metrics/kube-state-metrics:v{versions.kube_state_metrics}"
         yield self._bare(state, "kube-state-metrics", "kube-state-metrics", "/kube-state-metrics")
-        root = self._debian()
         for name, version, programs in (
             ("prometheus", versions.prometheus, {"prometheus": "prometheus", "promtool": "promtool"}),
             ("alertmanager", versions.alertmanager, {"prometheus-alertmanager": "alertmanager", "amtool": "amtool"}),
-            ("node-exporter", versions.node_exporter, {"prometheus-node-exporter": "node_exporter"}),
+            ("node_exporter", versions.node_exporter, {"prometheus-node-exporter": "node_exporter"}),
         ):
-            yield self._from_debian(f"quay.io/prometheus/{name}:v{version}", root, programs)
+            reference = f"quay.io/prometheus/{name.replace('_', '-')}:v{version}"
+            if name in from_debian(versions):
+                yield self._from_debian(reference, self._debian(), programs)
+            else:
+                home = build_monitoring(name, version, self.cache, toolchain, self.say)
+                yield self._compiled(reference, home, tuple(programs.values()))
         grafana = f"docker.io/grafana/grafana:{versions.grafana}"
         self.say(f"image {grafana} (substitute)")
         parts = [LayerFile(self._grafana(toolchain), "/run.sh"), LayerFile(self.busybox, "/bin/sh")]
@@ -106,6 +110,11 @@ class AddonImages:
         self.say(f"image {reference}")
         parts = [LayerFile(self.programs[component] / binary, path)]
         return Image(reference, (layer_of_files(parts, self.cache, binary),), (path,))
+
+    def _compiled(self, reference: str, home: Path, programs: tuple[str, ...]) -> Image:
+        self.say(f"image {reference}")
+        layer = layer_of_files([LayerFile(home / name, f"/bin/{name}") for name in programs], self.cache, programs[0])
+        return Image(reference, (layer,), (f"/bin/{programs[0]}",), user="65534")
 
     def _from_debian(self, reference: str, root: Path, programs: Mapping[str, str]) -> Image:
         """An image with programs from Debian under the names of upstream, and Debian's C library, which they need."""

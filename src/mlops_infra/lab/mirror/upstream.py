@@ -23,8 +23,10 @@ from mlops_infra.lab.mirror.progress import MirrorError, Say
 from mlops_infra.lab.mirror.upstream_apt import SignedRepository, pick
 from mlops_infra.lab.mirror.upstream_registry import RegistryClient
 from mlops_infra.lab.mirror.versions import MirrorPlan
+from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
-from mlops_infra.render.catalogue import Artifact, artifact, fetch
+from mlops_infra.phases.monitoring.grafana import PINNED_PLUGIN_FROM
+from mlops_infra.render.catalogue import LOG_PLUGIN, Artifact, artifact, fetch
 
 __all__ = ["docker_repository", "fill_from_upstream", "kubernetes_repository"]
 
@@ -75,10 +77,12 @@ class _Upstream:
         self.lock.append({"what": what, "url": url, "sha256": sha256, "vouched_for_by": vouched})
 
     def write_files(self) -> None:
-        for name, component in (("flannel", "flannel"), ("metallb", "metallb"), ("ingress_nginx", "ingress")):
-            if component not in self.plan.components:
-                continue
-            item = artifact(name, getattr(self.plan.versions, name))
+        components, versions = self.plan.components, self.plan.versions
+        manifests = {"flannel": "flannel", "metallb": "metallb", "ingress_nginx": "ingress"}
+        items = [artifact(name, getattr(versions, name)) for name, part in manifests.items() if part in components]
+        if {"monitoring", "victorialogs"} <= components and not is_older(versions.grafana, PINNED_PLUGIN_FROM):
+            items.append(LOG_PLUGIN)
+        for item in items:
             content = self._pinned(item)
             target = self.layout.files / item.mirror_path
             target.parent.mkdir(parents=True, exist_ok=True)

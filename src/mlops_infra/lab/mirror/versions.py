@@ -9,12 +9,15 @@ from typing import Any
 from mlops_infra.lab.mirror.components import ASKED_COMPONENTS, DEFAULT_COMPONENTS, OPTIONAL_COMPONENTS
 from mlops_infra.lab.mirror.debian import CODENAMES
 from mlops_infra.lab.mirror.progress import MirrorError
+from mlops_infra.lab.mirror.prometheus import COMMANDS
+from mlops_infra.model.addon_releases import addons, supported_addons
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.logging import LOG_PARTS, log_images
-from mlops_infra.model.releases import etcd_image, flannel_parts, parse_version
-from mlops_infra.model.versions import following
+from mlops_infra.model.releases import etcd_image, flannel_parts, minor_of, parse_version
+from mlops_infra.model.upgrade_path import is_older
+from mlops_infra.model.versions import following, tested_with
 
-__all__ = ["MirrorPlan", "Versions"]
+__all__ = ["MirrorPlan", "Versions", "from_debian"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,13 +45,14 @@ class Versions:
     metrics_server: str = "0.7.2"
     kube_state_metrics: str = "2.13.0"
     prometheus: str = "2.53.3"
-    """The version in Debian 13, like the next two. Other mirrors use the version in cluster.yaml."""
+    """The version in Debian 13, like the next two: see `from_debian`."""
     alertmanager: str = "0.28.1"
     node_exporter: str = "1.9.0"
     grafana: str = "11.2.0"
     victorialogs: str = "1.52.0"
     opensearch: str = "3.9.0"
     elasticsearch: str = "8.19.14"
+    fluentd: str = "1.18"
 
     @property
     def flannel_cni(self) -> str:
@@ -102,6 +106,18 @@ class Versions:
         return tuple(named)
 
 
+def from_debian(versions: Any) -> dict[str, str]:
+    """Debian's version of each program of Prometheus that is not compiled: only supported minors and later ones are.
+
+    `versions`: an object with attributes such as `prometheus`.
+    """
+    return {
+        name: getattr(Versions(), name)
+        for name in COMMANDS
+        if is_older(getattr(versions, name), minor_of(addons()[name].supported))
+    }
+
+
 @dataclass(frozen=True, slots=True)
 class MirrorPlan:
     """The required contents of a mirror."""
@@ -141,16 +157,15 @@ class MirrorPlan:
             raise MirrorError(f"{version} is not a version of Kubernetes", remedy="Write it as 1.32.13.")
         return replace(self, versions=replace(self.versions, **following(self.versions, version)))
 
+    def with_supported_addons(self) -> MirrorPlan:
+        """This plan after `upgrade apply addons`: add-ons that are not pinned have their supported release."""
+        supported, defaults = supported_addons(self.versions.kubernetes), tested_with(self.versions.kubernetes)
+        changed = {name: new for name, new in supported.items() if getattr(self.versions, name) == defaults[name]}
+        return replace(self, versions=replace(self.versions, **changed))
+
     def from_source(self) -> MirrorPlan:
         """This plan with versions that can be built from source."""
-        here = Versions()
-        versions = replace(
-            self.versions,
-            ingress_nginx=here.ingress_nginx,
-            prometheus=here.prometheus,
-            alertmanager=here.alertmanager,
-            node_exporter=here.node_exporter,
-        )
+        versions = replace(self.versions, ingress_nginx=Versions().ingress_nginx, **from_debian(self.versions))
         return MirrorPlan(versions, self.components, self.codenames)
 
     def describe(self) -> dict[str, Any]:

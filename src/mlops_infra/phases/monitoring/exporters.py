@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.logging import PYTHON
+from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.phases.addons import evict_early
 from mlops_infra.phases.monitoring.host_exporters import TEXTFILES
 from mlops_infra.phases.monitoring.prometheus import NAMESPACE
@@ -74,8 +76,11 @@ def node_exporter_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
 
 
 def kube_state_metrics_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
-    """Metrics about objects of the API, and about the cluster's events (templates/monitoring/events.yaml)."""
-    events, image = plain_templates("monitoring", ".yaml")["events"], exporter_images(cluster)[1]
+    """Metrics about objects of the API, and about the cluster's events."""
+    image = exporter_images(cluster)[1]
+    # Later releases describe only kinds that have a custom resource definition.
+    counts_events = is_older(cluster.versions.kube_state_metrics, "2.15")
+    counter, files = _events_by_configuration(image) if counts_events else _events_by_script()
     pod: dict[str, Any] = {
         "serviceAccountName": _STATE,
         "securityContext": pod_security(NOBODY),
@@ -90,24 +95,7 @@ def kube_state_metrics_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
                 ready=("/metrics", "telemetry"),
                 alive=("/livez", "metrics"),
             ),
-            # A separate container: with custom resources configured, kube-state-metrics reports nothing until the
-            # cluster has its first custom resource definition.
-            container(
-                "events",
-                image,
-                (
-                    "--port=8082",
-                    "--telemetry-port=8083",
-                    "--custom-resource-state-only",
-                    "--custom-resource-state-config-file=/etc/kube-state-metrics/events.yaml",
-                ),
-                ports={"events": 8082, "telemetry-ev": 8083},
-                cpu="10m",
-                memory="32Mi",
-                mounts={"/etc/kube-state-metrics": "config"},
-                ready=("/metrics", "telemetry-ev"),
-                alive=("/livez", "events"),
-            ),
+            counter,
         ],
         "volumes": [{"name": "config", "configMap": {"name": _STATE}}],
     }  # fmt: skip
@@ -131,16 +119,40 @@ def kube_state_metrics_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
                 rule("certificates.k8s.io", "certificatesigningrequests", read_only),
                 rule("storage.k8s.io", "storageclasses volumeattachments", read_only),
                 rule("networking.k8s.io", "ingresses", read_only),
-                rule("events.k8s.io", "events", read_only),
+                rule("events.k8s.io" if counts_events else "core", "events", read_only),
                 rule("apiextensions.k8s.io", "customresourcedefinitions", read_only),
             ),
         ),
         cluster_role_binding(
             "mlops-infra-kube-state-metrics", "mlops-infra-kube-state-metrics", NAMESPACE, _STATE
         ),
-        config_map(_STATE, NAMESPACE, {"events.yaml": events}),
-        deployment(_STATE, NAMESPACE, pod, notes={"mlops-infra/config": digest(events)}),
+        config_map(_STATE, NAMESPACE, files),
+        deployment(_STATE, NAMESPACE, pod, notes={"mlops-infra/config": digest(*files.values())}),
     )  # fmt: skip
+
+
+def _events_by_configuration(image: str) -> tuple[dict[str, Any], dict[str, str]]:
+    """A second kube-state-metrics that counts events, and its files. With custom resources configured, the first would
+    report nothing until the cluster has a custom resource definition."""
+    arguments = (
+        "--port=8082",
+        "--telemetry-port=8083",
+        "--custom-resource-state-only",
+        "--custom-resource-state-config-file=/etc/kube-state-metrics/events.yaml",
+    )
+    return container(
+        "events", image, arguments, ports={"events": 8082, "telemetry-ev": 8083}, cpu="10m", memory="32Mi",
+        mounts={"/etc/kube-state-metrics": "config"}, ready=("/metrics", "telemetry-ev"), alive=("/livez", "events"),
+    ), {"events.yaml": plain_templates("monitoring", ".yaml")["events"]}  # fmt: skip
+
+
+def _events_by_script() -> tuple[dict[str, Any], dict[str, str]]:
+    """A container that counts events with a script of ours, and its files."""
+    return container(
+        "events", f"docker.io/{PYTHON}", ("/etc/events/events.py", "8082"), command=["python3"], ports={"events": 8082},
+        cpu="10m", memory="32Mi", mounts={"/etc/events": "config"}, ready=("/livez", "events"),
+        alive=("/livez", "events"),
+    ), {"events.py": plain_templates("monitoring", ".py")["events"]}  # fmt: skip
 
 
 _RESOURCES = (

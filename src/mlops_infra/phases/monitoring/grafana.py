@@ -7,7 +7,10 @@ from typing import Any
 
 from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.logging import PYTHON
+from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.phases.addons import evict_early, restricted_service
+from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.phases.logging.shared import PORT, READER, store_host
 from mlops_infra.phases.monitoring.dashboard_json import LOG_SOURCE, board_json
 from mlops_infra.phases.monitoring.dashboards import DASHBOARDS, logs_board
@@ -23,12 +26,14 @@ from mlops_infra.phases.objects import (
     secret,
     service,
 )
-from mlops_infra.render import to_yaml
+from mlops_infra.render import plain_templates, to_yaml
+from mlops_infra.render.catalogue import LOG_PLUGIN
 
 __all__ = [
     "GRAFANA",
     "PASSWORD_KEY",
     "PASSWORD_SECRET",
+    "PINNED_PLUGIN_FROM",
     "dashboards",
     "grafana_image",
     "grafana_objects",
@@ -38,7 +43,10 @@ __all__ = [
 GRAFANA = "grafana"
 PASSWORD_SECRET = "grafana-admin"  # noqa: S105 - the name of an object
 PASSWORD_KEY = "admin-password"  # noqa: S105 - of a key in it
+PINNED_PLUGIN_FROM = "12.4"
+"""Older releases of Grafana keep the pod that running platforms have, which installs the latest plugin for logs."""
 _READER_KEY = "log-reader"
+_LOGIN_KEY = "mirror-login"
 _USER = 472
 """The user ID in Grafana's image."""
 _SETTINGS = {
@@ -51,6 +59,10 @@ _SETTINGS = {
     "GF_ANALYTICS_CHECK_FOR_PLUGIN_UPDATES": "false",
     "GF_NEWS_NEWS_FEED_ENABLED": "false",
 }
+_OFFLINE = {"GF_PLUGINS_PREINSTALL_DISABLED": "true", "GF_PLUGINS_PUBLIC_KEY_RETRIEVAL_DISABLED": "true"}
+"""Without these, Grafana 12 downloads the latest release of several plugins, and signing keys, at every start."""
+_PLUGINS = "/var/lib/grafana/plugins"
+_WRITABLE = {"/var/lib/grafana": "data", "/tmp": "tmp"}  # noqa: S108 - in the container
 
 
 def grafana_image(cluster: Cluster) -> str:
@@ -58,10 +70,16 @@ def grafana_image(cluster: Cluster) -> str:
 
 
 def grafana_objects(
-    cluster: Cluster, password: Secret, own: Mapping[str, str], *, mark: str, reader: Secret
+    cluster: Cluster,
+    password: Secret,
+    own: Mapping[str, str],
+    *,
+    mark: str,
+    reader: Secret,
+    mirror_login: Secret | None = None,
 ) -> tuple[dict[str, Any], ...]:
     """`own`: the user's dashboards by file name. `mark`: an annotation that changes with the password.
-    `reader`: the password for searches in the log store.
+    `reader`: the password for searches in the log store. `mirror_login`: `USER:PASSWORD` for `mirrors.files`.
 
     Grafana reads the password variable only when it creates its database. The database is in the pod, so a new password
     needs a new pod.
@@ -70,11 +88,14 @@ def grafana_objects(
     files, shown = provisioning(cluster), dashboards(cluster, own)
     logs = {_READER_KEY: reader.reveal()} if _reads_logs(cluster) else {}
     config = digest(*files.values(), *logs.values())  # that password is random
+    if mirror_login and _has_pinned_plugin(cluster):
+        logs[_LOGIN_KEY] = mirror_login.reveal()
+    notes = {"mlops-infra/password": mark, "mlops-infra/config": config}
     return (
         secret(PASSWORD_SECRET, NAMESPACE, {"admin-user": settings.user, PASSWORD_KEY: password.reveal(), **logs}),
         config_map("grafana-provisioning", NAMESPACE, files),
         config_map("grafana-dashboards", NAMESPACE, shown),
-        _deployment(cluster, {"mlops-infra/password": mark, "mlops-infra/config": config}),
+        _deployment(cluster, notes, has_login=_LOGIN_KEY in logs),
         service(
             GRAFANA, NAMESPACE, GRAFANA, (port("web", 3000, nodePort=settings.node_port),), type="NodePort"
         ),
@@ -123,6 +144,15 @@ def _reads_logs(cluster: Cluster) -> bool:
     return cluster.logging.store == "victorialogs"
 
 
+def _downloads_nothing(cluster: Cluster) -> bool:
+    return not is_older(cluster.versions.grafana, PINNED_PLUGIN_FROM)
+
+
+def _has_pinned_plugin(cluster: Cluster) -> bool:
+    """Whether Grafana's pod downloads LOG_PLUGIN."""
+    return _reads_logs(cluster) and _downloads_nothing(cluster)
+
+
 def _log_source(cluster: Cluster) -> Iterator[dict[str, Any]]:
     if _reads_logs(cluster):
         yield {
@@ -137,17 +167,31 @@ def _log_source(cluster: Cluster) -> Iterator[dict[str, Any]]:
         }
 
 
-def _log_plugin(cluster: Cluster) -> dict[str, Any]:
-    """Not GF_INSTALL_PLUGINS: with it Grafana does not start where grafana.com cannot be reached."""
-    install = f"timeout 60 grafana cli --pluginsDir /var/lib/grafana/plugins plugins install {LOG_SOURCE['type']}"
-    script = f"{install} || echo 'Grafana starts without the plugin for logs'"
+def _pinned_plugin(cluster: Cluster, *, has_login: bool) -> dict[str, Any]:
+    """Installs the plugin for logs from the mirror, or else from its project through the site's proxy."""
+    mirror = cluster.mirrors.files
+    url = f"{mirror.rstrip('/')}/{LOG_PLUGIN.mirror_path}" if mirror else LOG_PLUGIN.url
+    env: list[dict[str, Any]] = [from_secret("MIRROR_LOGIN", PASSWORD_SECRET, _LOGIN_KEY)] if has_login else []
+    if not mirror and (proxy := proxy_of(cluster, url)):
+        env.append({"name": "https_proxy", "value": proxy})
+    arguments = ("-c", plain_templates("monitoring", ".py")["log_plugin"], url, LOG_PLUGIN.sha256, _PLUGINS)
     return container(
-        "log-plugin", grafana_image(cluster), ("-c", script), command=["/bin/sh"], ports={}, cpu="10m", memory="64Mi",
-        mounts={"/var/lib/grafana": "data", "/tmp": "tmp"},  # noqa: S108 - in the container
+        "log-plugin", f"docker.io/{PYTHON}", arguments, command=["python3"], ports={}, cpu="10m", memory="64Mi",
+        mounts=_WRITABLE, **({"env": env} if env else {}),
     )  # fmt: skip
 
 
-def _deployment(cluster: Cluster, notes: Mapping[str, str]) -> dict[str, Any]:
+def _latest_plugin(cluster: Cluster) -> dict[str, Any]:
+    """Not GF_INSTALL_PLUGINS: with it Grafana does not start where grafana.com cannot be reached."""
+    install = f"timeout 60 grafana cli --pluginsDir {_PLUGINS} plugins install {LOG_SOURCE['type']}"
+    script = f"{install} || echo 'Grafana starts without the plugin for logs'"
+    return container(
+        "log-plugin", grafana_image(cluster), ("-c", script), command=["/bin/sh"], ports={}, cpu="10m", memory="64Mi",
+        mounts=_WRITABLE,
+    )  # fmt: skip
+
+
+def _deployment(cluster: Cluster, notes: Mapping[str, str], *, has_login: bool) -> dict[str, Any]:
     secrets = {"GF_SECURITY_ADMIN_USER": "admin-user", "GF_SECURITY_ADMIN_PASSWORD": PASSWORD_KEY}
     env: list[dict[str, Any]] = [{"name": name, "value": value} for name, value in _SETTINGS.items()]
     env += [from_secret(name, PASSWORD_SECRET, key) for name, key in secrets.items()]
@@ -164,8 +208,7 @@ def _deployment(cluster: Cluster, notes: Mapping[str, str]) -> dict[str, Any]:
                 cpu="50m",
                 memory="128Mi",
                 mounts={
-                    "/var/lib/grafana": "data",
-                    "/tmp": "tmp",  # noqa: S108 - in the container
+                    **_WRITABLE,
                     "/etc/grafana/dashboards": "dashboards",
                     "/etc/grafana/provisioning/datasources": "datasources",
                     "/etc/grafana/provisioning/dashboards": "providers",
@@ -185,7 +228,13 @@ def _deployment(cluster: Cluster, notes: Mapping[str, str]) -> dict[str, Any]:
     }  # fmt: skip
     if _reads_logs(cluster):
         env.append(from_secret("LOG_READER", PASSWORD_SECRET, _READER_KEY))
-        pod["initContainers"] = [_log_plugin(cluster)]
+        is_pinned = _has_pinned_plugin(cluster)
+        pod["initContainers"] = [_pinned_plugin(cluster, has_login=has_login) if is_pinned else _latest_plugin(cluster)]
+    if _downloads_nothing(cluster):
+        env += [{"name": name, "value": value} for name, value in _OFFLINE.items()]
+        # Every pod creates its database, with hundreds of migrations: minutes on a slow disk.
+        (grafana,) = pod["containers"]
+        grafana["startupProbe"] = {**grafana["readinessProbe"], "failureThreshold": 120}
     evict_early(pod)
     return deployment(GRAFANA, NAMESPACE, pod, notes=notes)
 

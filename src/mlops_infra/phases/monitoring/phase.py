@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 import hmac
 from typing import Any
+from urllib.parse import urlsplit
 
 from mlops_infra.core import API, Phase, Shell, StepId
 from mlops_infra.model.cluster import Cluster
@@ -66,6 +67,7 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
             given.dashboards,
             mark=_mark(context, f"{cluster.monitoring.grafana.user}:{given.grafana_password.reveal()}"),
             reader=context.logging.reader,
+            mirror_login=context.mirror_logins.get(urlsplit(cluster.mirrors.files or "").netloc),
         ),
     )  # fmt: skip
 
@@ -76,7 +78,9 @@ def _checked(cluster: Cluster, context: PhaseContext) -> tuple[Shell, ...]:
     listed = [("rules", name, text) for name, text in given.rules.items()]
     listed.append(("prometheus", "prometheus.yml", prometheus_config(cluster)))
     listed.append(("alertmanager", "alertmanager.yml", alertmanager_config(cluster, given.secrets)))
-    script = kubectl_prelude() + render("monitoring/check-files.sh.j2", namespace=NAMESPACE)
+    script = kubectl_prelude() + render(
+        "monitoring/check-files.sh.j2", namespace=NAMESPACE, image=prometheus_image(cluster)
+    )
     files = b"".join(f"{len(text.encode())} {kind} {name}\n".encode() + text.encode() for kind, name, text in listed)
     return (Shell("check the files of Prometheus and Alertmanager", script, 60, files),)
 

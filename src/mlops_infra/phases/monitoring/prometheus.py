@@ -9,6 +9,7 @@ from mlops_infra.core import bracketed
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.monitoring import seconds_of, size_of
 from mlops_infra.model.releases import metallb_metrics
+from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.phases.addons import data_volume, evict_early, restricted_service, volume_claim
 from mlops_infra.phases.logging.shared import NAMESPACE as LOGS
 from mlops_infra.phases.logging.shared import has_store
@@ -90,6 +91,7 @@ def prometheus_config(cluster: Cluster) -> str:
         stats_port=cluster.lb.stats.port,
         exposed=cluster.security.expose_metrics,
         adopted=cluster.is_adopted,
+        strict=not is_older(cluster.versions.prometheus, "3.13"),
         ingress=cluster.ingress.controller != "none",
         logging=LOGS if has_store(cluster) else None,
         metallb=metallb_metrics(cluster.versions.metallb) if cluster.metallb.enabled else None,

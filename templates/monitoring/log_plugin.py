@@ -1,0 +1,48 @@
+"""Installs a plugin of Grafana, with Python's standard library only. Written by mlops-infra.
+
+Arguments: the URL of its archive, the archive's sha256, and Grafana's directory of plugins. MIRROR_LOGIN can hold
+`USER:PASSWORD`. A failure is no error: the dashboards of metrics are needed most when something else is down.
+"""
+
+import hashlib
+import os
+import signal
+import sys
+import tarfile
+import tempfile
+import urllib.request
+from base64 import b64encode
+from http.client import HTTPException
+
+SECONDS = 180
+
+
+def install(url: str, sha256: str, plugins: str) -> None:
+    request = urllib.request.Request(url)  # noqa: S310 - cluster.yaml admits http(s) URLs only
+    if login := os.environ.get("MIRROR_LOGIN"):
+        # Not sent to another host that the mirror redirects to.
+        request.add_unredirected_header("Authorization", f"Basic {b64encode(login.encode()).decode()}")
+    digest = hashlib.sha256()
+    with urllib.request.urlopen(request, timeout=15) as answer, tempfile.TemporaryFile() as file:  # noqa: S310
+        while part := answer.read(2**20):
+            digest.update(part)
+            file.write(part)
+        signal.alarm(0)
+        if digest.hexdigest() != sha256:
+            raise ValueError(f"its sha256 is {digest.hexdigest()}, not the pinned {sha256}")
+        file.seek(0)
+        with tarfile.open(fileobj=file) as archive:
+            archive.extractall(plugins)  # noqa: S202 - the pinned archive
+
+
+def too_slow(*_: object) -> None:
+    raise TimeoutError(f"the download takes more than {SECONDS} s")
+
+
+if __name__ == "__main__":
+    signal.signal(signal.SIGALRM, too_slow)
+    signal.alarm(SECONDS)
+    try:
+        install(*sys.argv[1:])
+    except (OSError, HTTPException, ValueError) as error:
+        sys.stdout.write(f"Grafana starts without the plugin for logs: {sys.argv[1]}: {error}\n")

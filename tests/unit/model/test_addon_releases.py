@@ -1,0 +1,46 @@
+"""New files get supported releases, and every default has evidence that it can be installed."""
+
+import tomllib
+from datetime import date
+from importlib.resources import files
+
+from mlops_infra.app.site.new_config import Answers, NewHost, compose
+from mlops_infra.model import versions
+from mlops_infra.model.addon_releases import addons
+from mlops_infra.model.checks_version import check_versions
+from mlops_infra.model.load import load_text
+from mlops_infra.model.releases import releases
+
+EVIDENCE = tomllib.loads((files("mlops_infra.model") / "release_evidence.toml").read_text())
+
+
+def new_cluster(tmp_path, **more):
+    text = compose(Answers("c", "ops", [NewHost("m1", "10.0.0.11")], **more))
+    return load_text(text, tmp_path / "cluster.yaml").cluster
+
+
+def test_every_default_has_evidence():
+    for kubernetes in (versions.Versions().kubernetes, *(f"{minor}.0" for minor in releases().together)):
+        for name, version in versions.tested_with(kubernetes).items():
+            assert version in EVIDENCE[name], f"{name} {version}"
+
+
+def test_what_only_new_files_get_was_seen():
+    new = {name: addon.supported for name, addon in addons().items()}
+    new |= {"kubernetes": releases().newest_platform}
+    new |= {"containerd": versions.tested_with(releases().newest_platform)["containerd"]}
+    assert [name for name, version in new.items() if "seen" not in EVIDENCE[name].get(version, {})] == []
+
+
+def test_a_new_file_has_supported_versions_only(tmp_path):
+    assert list(check_versions(new_cluster(tmp_path), date(2026, 12, 26))) == []
+
+
+def test_a_new_file_for_an_old_kubernetes_gets_what_runs_with_it(tmp_path):
+    found = new_cluster(tmp_path, kubernetes="1.33.13").versions
+    assert (found.metrics_server, found.grafana) == ("0.7.2", "12.4.15")
+
+
+def test_a_file_that_names_only_kubernetes_keeps_its_add_ons():
+    found = versions.Versions(kubernetes="1.37.3")
+    assert (found.grafana, found.prometheus, found.local_path) == ("11.2.0", "2.53.3", "0.0.30")
