@@ -85,6 +85,7 @@ def maker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AddonImages:
     base = packed("base", "libc6", "/usr/lib/x/libc.so.6", "/usr/lib64/ld-linux-x86-64.so.2", "/usr/sbin/ldconfig")
     monkeypatch.setattr(addon_images, "monitoring_packages", lambda cache, say: debs)
     monkeypatch.setattr(addon_images, "base_packages", lambda cache, say: base)
+    monkeypatch.setattr(addon_images, "python_image", lambda reference, cache, say: Image(reference, ()))
     busybox = tmp_path / "busybox"
     busybox.write_text("busybox")
     return AddonImages(Versions(), programs, busybox, Cache(tmp_path / "cache"), say_through(None))
@@ -115,8 +116,6 @@ def test_debian_programs_get_upstream_names_and_a_c_library(maker: AddonImages, 
     programs = {"bin/alertmanager", "bin/amtool", "usr/share/prometheus/alertmanager/default.tmpl"}
     library = {"usr/lib/x/libc.so.6", "usr/lib64/ld-linux-x86-64.so.2", "lib64"}
     assert names_in(image) == programs | library
-    assert image.entrypoint == ("/bin/alertmanager",)
-    assert image.user == "65534"
 
 
 def test_all_images_of_the_plan_are_built(maker: AddonImages, tmp_path: Path) -> None:
@@ -124,10 +123,6 @@ def test_all_images_of_the_plan_are_built(maker: AddonImages, tmp_path: Path) ->
     wanted = set(MirrorPlan.of(cluster(**ALL)).images) - set(MirrorPlan.of(cluster(**none)).images)
     assert len(wanted) == 11
     assert {image.reference for image in made(maker, tmp_path).values()} >= wanted
-
-
-def test_the_helper_image_has_the_required_commands(maker: AddonImages, tmp_path: Path) -> None:
-    assert {"bin/sh", "bin/mkdir", "bin/rm"} <= names_in(made(maker, tmp_path)["docker.io/library/busybox"])
 
 
 def test_the_substitute_for_grafana_is_labelled() -> None:

@@ -23,8 +23,6 @@ from mlops_infra.model.logging import LOG_PARTS, log_images
 
 __all__ = ["AddonImages"]
 
-_HELPER_TOOLS = ("cat", "chmod", "cp", "ln", "ls", "mkdir", "mv", "rm", "sh")
-
 
 @dataclass(frozen=True, slots=True)
 class AddonImages:
@@ -52,9 +50,7 @@ class AddonImages:
         yield self._bare(reference, "local-path", "local-path-provisioner", "/usr/bin/local-path-provisioner")
         helper = f"docker.io/library/busybox:{self.versions.busybox}"
         self.say(f"image {helper} (Debian's busybox)")
-        parts = [LayerFile(self.busybox, "/bin/busybox")]
-        parts += [LayerFile(self.busybox, f"/bin/{tool}", link="busybox") for tool in _HELPER_TOOLS]
-        yield Image(helper, (layer_of_files(parts, self.cache, "busybox"),))
+        yield Image(helper, (layer_of_files([LayerFile(self.busybox, "/bin/busybox")], self.cache, "busybox"),))
 
     def _logging(self, part: str) -> Iterable[Image]:
         for purpose, reference in log_images(part, self.versions).items():
@@ -102,19 +98,18 @@ class AddonImages:
                 yield self._compiled(reference, home, tuple(programs.values()))
         grafana = f"docker.io/grafana/grafana:{versions.grafana}"
         self.say(f"image {grafana} (substitute)")
-        parts = [LayerFile(self._grafana(toolchain), "/run.sh"), LayerFile(self.busybox, "/bin/sh")]
-        layer = layer_of_files(parts, self.cache, "grafana")
-        yield Image(grafana, (layer,), ("/run.sh",), user="472")
+        layer = layer_of_files([LayerFile(self._grafana(toolchain), "/run.sh")], self.cache, "grafana")
+        yield Image(grafana, (layer,))
 
     def _bare(self, reference: str, component: str, binary: str, path: str) -> Image:
         self.say(f"image {reference}")
         parts = [LayerFile(self.programs[component] / binary, path)]
-        return Image(reference, (layer_of_files(parts, self.cache, binary),), (path,))
+        return Image(reference, (layer_of_files(parts, self.cache, binary),))
 
     def _compiled(self, reference: str, home: Path, programs: tuple[str, ...]) -> Image:
         self.say(f"image {reference}")
         layer = layer_of_files([LayerFile(home / name, f"/bin/{name}") for name in programs], self.cache, programs[0])
-        return Image(reference, (layer,), (f"/bin/{programs[0]}",), user="65534")
+        return Image(reference, (layer,))
 
     def _from_debian(self, reference: str, root: Path, programs: Mapping[str, str]) -> Image:
         """An image with programs from Debian under the names of upstream, and Debian's C library, which they need."""
@@ -125,7 +120,7 @@ class AddonImages:
         texts = sorted((root / "usr" / "share" / "prometheus" / first).glob("*.tmpl"))
         parts += [LayerFile(path, f"/{path.relative_to(root)}", 0o644) for path in texts]
         layers = (self._library(), layer_of_files(parts, self.cache, first))
-        return Image(reference, layers, (f"/bin/{first}",), user="65534")
+        return Image(reference, layers)
 
     def _debian(self) -> Path:
         debs = monitoring_packages(self.cache, self.say)

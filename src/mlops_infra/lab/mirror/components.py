@@ -181,13 +181,14 @@ def local_path(version: str) -> GoProgram:
 
 def metrics_server(version: str) -> GoProgram:
     module = "sigs.k8s.io/metrics-server"
+    # It fits only its own release of the API server's library; for 0.7 the others can be those of Kubernetes 1.31.
+    server = ("k8s.io/apiserver", "k8s.io/component-base", "k8s.io/kms", "github.com/google/cel-go")
     return GoProgram(
         name="metrics-server",
         module=module,
         version=f"v{version}",
         packages=330,
-        # It uses a part of the API server's library that was removed later.
-        own=("k8s.io/apiserver", "k8s.io/component-base", "k8s.io/kms", "github.com/google/cel-go"),
+        own=server if version.startswith("0.7.") else ("",),
         commands={"metrics-server": f"{module}/cmd/metrics-server"},
         stamps={"k8s.io/client-go/pkg/version.gitVersion": f"v{version}"},
     )
