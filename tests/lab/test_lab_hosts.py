@@ -36,8 +36,16 @@ def test_two_releases_of_debian_are_real(small_lab: SmallLab) -> None:
 def test_hosts_are_bare_and_without_any_source_of_packages(small_lab: SmallLab) -> None:
     programs = "python3 containerd kubelet haproxy conntrack curl"
     assert small_lab.on("small-master", f"command -v {programs}; true").strip() == ""
-    assert small_lab.on("small-master", "cat /etc/apt/sources.list /etc/apt/sources.list.d/* 2>/dev/null; true") == ""
+    assert "http" not in small_lab.on("small-master", "cat /etc/apt/sources.list /etc/apt/sources.list.d/*; true")
     assert small_lab.on("small-master", "cat /etc/ssh/sshd_config.d/* 2>/dev/null; true") == "", "sshd is stock"
+
+
+@pytest.mark.parametrize("name", ["small-master", "small-worker"])
+def test_the_lists_of_apt_are_stale_until_they_are_updated(small_lab: SmallLab, name: str) -> None:
+    small_lab.on(name, "apt-get install --simulate haproxy")
+    assert "Failed to fetch" in small_lab.on(name, "apt-get install -y haproxy", rc=100)
+    small_lab.on(name, "apt-get update --error-on=any")
+    assert "dropped" not in small_lab.on(name, "apt-cache policy haproxy")
 
 
 def test_nothing_in_run_can_be_executed(small_lab: SmallLab) -> None:

@@ -85,6 +85,7 @@ def prepare(host: TwinHost, authorized_key: str) -> Path:
         _name(host, merged)
         _install_host_keys(host, merged)
         _add_user(host, merged, authorized_key)
+        _make_lists_stale(merged)
         (merged / "etc/machine-id").write_text(f"{uuid.uuid4().hex}\n")  # last: it marks the host as complete
     return merged
 
@@ -128,6 +129,23 @@ def _add_user(host: TwinHost, merged: Path, authorized_key: str) -> None:
         for path, mode in ((directory, 0o700), (file, 0o600)):
             path.chmod(mode)
             os.chown(path, uid, gid)
+
+
+def _make_lists_stale(merged: Path) -> None:
+    """Gives apt an outdated list, as in the template of a virtual machine: it names files that its archive has dropped.
+
+    The archive is an empty directory on the host. Until `apt-get update`, these packages cannot be installed.
+    """
+    archive = merged / "usr/share/lab-archive"
+    archive.mkdir(exist_ok=True)
+    (archive / "Packages").touch()
+    (merged / "etc/apt/sources.list").write_text("deb [trusted=yes] copy:/usr/share/lab-archive ./\n")
+    entries = (
+        f"Package: {name}\nVersion: 9:0-dropped\nArchitecture: amd64\n"
+        f"Filename: {name}.deb\nSize: 1\nSHA256: {'0' * 64}\n"
+        for name in ("conntrack", "haproxy")
+    )
+    (merged / "var/lib/apt/lists/_usr_share_lab-archive_._Packages").write_text("\n".join(entries))
 
 
 def boot(host: TwinHost, hierarchies: Hierarchies) -> None:
