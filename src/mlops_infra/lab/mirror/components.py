@@ -181,14 +181,15 @@ def local_path(version: str) -> GoProgram:
 
 def metrics_server(version: str) -> GoProgram:
     module = "sigs.k8s.io/metrics-server"
-    # It fits only its own release of the API server's library; for 0.7 the others can be those of Kubernetes 1.31.
-    server = ("k8s.io/apiserver", "k8s.io/component-base", "k8s.io/kms", "github.com/google/cel-go")
+    # 0.7 uses a part of the API server's library that 0.31 removed; 0.30 still works with the clients of 0.31.
+    shares = version.startswith("0.7.")
     return GoProgram(
         name="metrics-server",
         module=module,
         version=f"v{version}",
         packages=330,
-        own=server if version.startswith("0.7.") else ("",),
+        own=("github.com/google/cel-go", "golang.org/x/exp") if shares else ("",),
+        replaced={"k8s.io/apiserver": "v0.30.14"} if shares else {},
         commands={"metrics-server": f"{module}/cmd/metrics-server"},
         stamps={"k8s.io/client-go/pkg/version.gitVersion": f"v{version}"},
     )

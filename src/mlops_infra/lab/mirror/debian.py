@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import json
 import os
@@ -200,18 +201,19 @@ class Archive:
         )  # fmt: skip
 
 
-def _archive(codename: str, cache: Cache) -> Archive:
-    archive = Archive(cache.root / f"apt-state-{codename}", codename)
-    archive.prepare(machine_sources())
-    return archive
+@functools.cache
+def _updated(archive: Archive) -> str:
+    """The digest of the archive's current lists. They are downloaded once in a process: apt takes seconds for it."""
+    return archive.update()
 
 
 def _fetched(name: str, codename: str, packages: tuple[str, ...], cache: Cache, say: Say, *, alone: bool) -> Path:
-    archive = _archive(codename, cache)
+    archive = Archive(cache.root / f"apt-state-{codename}", codename)
+    archive.prepare(machine_sources())
     stem = f"{name}-{codename}"
     recipe: Recipe = {"kind": name, "codename": codename, "packages": sorted(packages)}
     try:
-        recipe["lists"] = archive.update()
+        recipe["lists"] = _updated(archive)
     except MirrorError:
         # The archive is not reachable: use an earlier download of the same packages.
         for path in sorted(

@@ -85,7 +85,7 @@ class GoProgram:
     """Prefixes of modules that keep the versions in this program's go.mod, because its code or behaviour depends on
     them."""
     replaced: dict[str, str] = field(default_factory=dict)
-    """Modules with another version than the main module requires, because that one is not available."""
+    """Modules with another version than the main module requires: that one is not available, or does not fit."""
     alike: tuple[str, ...] = ()
     """Modules of the same release that a module proxy may lack: the highest lower patch release is used then."""
     left_out: tuple[str, ...] = ()
