@@ -45,11 +45,13 @@ class Homes:
                 return self.instead[start].rstrip("/") + ("/" if start.endswith("/") else "") + rest
         return public
 
-    def get(self, public: str, headers: Mapping[str, str] = _NOTHING) -> HttpAnswer:
+    def get(self, public: str, headers: Mapping[str, str] = _NOTHING, method: str = "GET") -> HttpAnswer:
         """Gets a small document. HTTP errors such as 401 and 404 are returned; raises MirrorError without a
         response."""
         try:
-            with urllib.request.urlopen(self._request(public, headers), timeout=PATIENCE) as reply:  # noqa: S310
+            request = self._request(public, headers)
+            request.method = method
+            with urllib.request.urlopen(request, timeout=PATIENCE) as reply:  # noqa: S310
                 return HttpAnswer(reply.status, {k.lower(): v for k, v in reply.headers.items()}, reply.read())
         except urllib.error.HTTPError as error:
             with error:

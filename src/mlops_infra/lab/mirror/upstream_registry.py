@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
-import urllib.parse
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -13,17 +11,9 @@ from typing import Any
 from mlops_infra.lab.mirror.homes import Homes, HttpAnswer
 from mlops_infra.lab.mirror.oci import Reference, RegistryStore, split_reference
 from mlops_infra.lab.mirror.progress import MirrorError
+from mlops_infra.transport.registry import ACCEPT, origin_of, token_of, token_url
 
 __all__ = ["RegistryClient"]
-
-INDEX_TYPES = (
-    "application/vnd.oci.image.index.v1+json",
-    "application/vnd.docker.distribution.manifest.list.v2+json",
-)
-MANIFEST_TYPES = (
-    "application/vnd.oci.image.manifest.v1+json",
-    "application/vnd.docker.distribution.manifest.v2+json",
-)
 
 
 @dataclass(slots=True)
@@ -60,7 +50,7 @@ class RegistryClient:
             digest = str(blob["digest"])
             value = digest.removeprefix("sha256:")
             target = self.downloads / value / "blob"
-            url = f"{_home(where)}/v2/{where.name}/blobs/{digest}"
+            url = f"{origin_of(where.registry)}/v2/{where.name}/blobs/{digest}"
             self.homes.download(url, value, target, self._authorization(where))
             store.put_blob(where.repository, digest, target)
 
@@ -78,8 +68,8 @@ class RegistryClient:
         return answer.body
 
     def _get(self, where: Reference, path: str) -> HttpAnswer:
-        url = f"{_home(where)}/v2/{where.name}/{path}"
-        accept = {"Accept": ", ".join((*INDEX_TYPES, *MANIFEST_TYPES))}
+        url = f"{origin_of(where.registry)}/v2/{where.name}/{path}"
+        accept = {"Accept": ACCEPT}
         answer = self.homes.get(url, {**accept, **self._authorization(where)})
         if answer.status == 401:
             self._tokens[where.repository] = self._token(where, answer.headers.get("www-authenticate", ""))
@@ -91,19 +81,9 @@ class RegistryClient:
         return {"Authorization": f"Bearer {token}"} if token else {}
 
     def _token(self, where: Reference, challenge: str) -> str:
-        asked = dict(re.findall(r'(\w+)="([^"]*)"', challenge))
-        if not challenge.lower().startswith("bearer") or "realm" not in asked:
+        if not (service := token_url(challenge, where.name)):
             raise MirrorError(f"{where.registry} requires credentials", details=challenge)
-        query = {"scope": asked.get("scope", f"repository:{where.name}:pull")}
-        if "service" in asked:
-            query["service"] = asked["service"]
-        found = json.loads(self.homes.document(f"{asked['realm']}?{urllib.parse.urlencode(query)}"))
-        return str(found.get("token") or found.get("access_token") or "")
-
-
-def _home(where: Reference) -> str:
-    """The URL of the API of a registry; for Docker Hub it differs from the name in image references."""
-    return f"https://{'registry-1.docker.io' if where.registry == 'docker.io' else where.registry}"
+        return token_of(self.homes.document(service))
 
 
 def _digest(content: bytes) -> str:
