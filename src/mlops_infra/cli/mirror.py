@@ -46,6 +46,7 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     kubernetes: str = typer.Option(
         "", "--kubernetes", metavar="VERSION", help="Add this release beside those in the mirror, for an upgrade."
     ),
+    addons: bool = typer.Option(False, "--addons", help="Add the releases that `upgrade apply addons` installs."),
     extra: list[str] = typer.Option(
         [],
         "--with",
@@ -68,6 +69,8 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     plan = _plan(options.config).with_components(*extra)
     if kubernetes:
         plan = plan.with_kubernetes(kubernetes)
+    if addons:
+        plan = plan.with_supported_addons()
     if wrong := [pair for pair in homes if "=" not in pair]:
         raise UsageError(f"--home {wrong[0]}: it is PUBLIC=URL")
     instead = Homes(dict(pair.split("=", 1) for pair in homes))

@@ -23,6 +23,7 @@ from mlops_infra.lab.rootfs import ensure_rootfs
 from mlops_infra.lab.state import LabState
 from mlops_infra.lab.status import current, other_lab
 from mlops_infra.lab.twin import Twin, TwinHost, make_twin
+from mlops_infra.model.addon_releases import addons
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value
 from mlops_infra.model.site import Site
@@ -72,7 +73,7 @@ def up(
             _note(emit, f"set in this machine's kernel until `lab down`: {', '.join(changed)}")
         network.ensure_bridge(lab.twin)
         keys.write_known_hosts(site.known_hosts, lab.twin.hosts)
-        _write_overlay(cluster, lab.twin, site.overlay, upgraded_to(site.overlay) if found else "")
+        _write_overlay(cluster, lab.twin, site.overlay, upgraded_to(site.overlay) if found else {})
         hierarchies = discover()
         power_on([one for one in lab.twin.hosts if host.leader(one.name, hierarchies) is None], lab, hierarchies, emit)
         if mirror:
@@ -114,21 +115,22 @@ def _merge(found: LabState | None, cluster: Cluster, config: Path, debian12: Seq
     return LabState(config, merged)
 
 
-def upgraded_to(overlay: Path) -> str:
-    """The version of Kubernetes that `upgrade apply --lab` wrote there; empty if it was not used."""
+def upgraded_to(overlay: Path) -> dict[str, str]:
+    """The versions of Kubernetes and of add-ons that `upgrade apply --lab` wrote there."""
     if not overlay.exists():
-        return ""
-    return str((YAML(typ="safe", pure=True).load(overlay) or {}).get("versions", {}).get("kubernetes", ""))
+        return {}
+    named = (YAML(typ="safe", pure=True).load(overlay) or {}).get("versions", {})
+    supported = {(name, addon.supported) for name, addon in addons().items()}
+    return {name: version for name, version in named.items() if name == "kubernetes" or (name, version) in supported}
 
 
-def _write_overlay(cluster: Cluster, twin: Twin, path: Path, kubernetes: str) -> None:
-    """`kubernetes`: the version to which the lab was upgraded; empty for that of cluster.yaml."""
+def _write_overlay(cluster: Cluster, twin: Twin, path: Path, upgraded: dict[str, str]) -> None:
+    """`upgraded`: the versions to which the lab was upgraded."""
     yaml = YAML(typ="safe", pure=True)
     yaml.default_flow_style = False
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     overlay = make_overlay(cluster, twin, open_files=open_files, cgroup_v1=not discover().unified)
-    if kubernetes:
-        overlay["versions"]["kubernetes"] = kubernetes
+    overlay["versions"] |= upgraded
     with path.open("w") as file:
         file.write("# Written by `mlops-infra lab up` and read by every command with --lab. Changes are overwritten.\n")
         yaml.dump(overlay, file)
@@ -186,8 +188,8 @@ def reset(names: Sequence[str], config: Path | None, emit: Emit) -> None:
         if left:
             raise LabError("some parts of the hosts could not be removed", details="\n".join(left))
         overlay = Site(lab.config, lab=True).overlay
-        if not names and upgraded_to(overlay):
-            remove_value(overlay, ("versions", "kubernetes"))
+        for component in () if names else upgraded_to(overlay):
+            remove_value(overlay, ("versions", component))
         for one in chosen:
             network.disconnect(one.namespace)  # also removes its routes, rules and links
         power_on(chosen, lab, hierarchies, emit)

@@ -96,9 +96,10 @@ def test_settings_of_network_namespaces_are_not_skipped(config: Path) -> None:
 def test_an_upgraded_lab_keeps_its_version(config: Path, tmp_path: Path) -> None:
     """`lab up` writes the overlay again, also for hosts that run already."""
     cluster, overlay = load_cluster(config).cluster, tmp_path / "overlay.yaml"
-    assert upgraded_to(overlay) == ""
-    _write_overlay(cluster, make_twin(cluster), overlay, "")
-    assert upgraded_to(overlay) == ""
-    _write_overlay(cluster, make_twin(cluster), overlay, "1.32.13")
-    assert upgraded_to(overlay) == "1.32.13"
+    assert upgraded_to(overlay) == {}
+    _write_overlay(cluster, make_twin(cluster), overlay, {})
+    assert upgraded_to(overlay) == {}
+    upgraded = {"kubernetes": "1.32.13", "prometheus": "3.13.5"}
+    _write_overlay(cluster, make_twin(cluster), overlay, upgraded)
+    assert upgraded_to(overlay) == upgraded
     assert load_cluster(config, overlay).cluster.versions.kubernetes == "1.32.13"
