@@ -38,6 +38,7 @@ from mlops_infra.phases.programs import install_phases
 from mlops_infra.phases.restarts import restarting_masters, with_detours
 from mlops_infra.phases.running_versions import (
     installed_containerd,
+    lost_metrics,
     pending_upgrade,
     running_versions,
     withdrawn_containerd,
@@ -183,6 +184,7 @@ class Platform:
                 replace=self.request.replace,
             ),
             *kept,
+            *lost_metrics(self.cluster, seen.api),
             *address_findings(self.cluster, plan, seen.api, allow_readdress=self.request.allow_readdress),
             *(() if self.request.allow_log_loss else log_loss_findings(self.cluster, plan, seen.api)),
             *repository_findings(self.cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
+from mlops_infra.app.addon_upgrade import write_addon_versions
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.change import Person, apply_proposal, change
 from mlops_infra.app.departure import nodes_of
@@ -145,6 +146,7 @@ class Upgrade:
             if done.exit_code is not ExitCode.DONE:
                 return done
         if planned.parts:
+            write_addon_versions(platform.context, planned.parts, person.note)
             done = replace(done, converged=_converge(platform.request, person, planned.parts))
         return _tested(platform.request, person, done)
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
 
+from mlops_infra.app.addon_upgrade import prometheus_findings, unsupported_parts
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.downloads.upgrade import download_findings
@@ -108,11 +109,12 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
 
     `wanted`: the version of Kubernetes; empty for the one in cluster.yaml if that is newer than the cluster's, else for
     the next release. `components`: names in `versions`, or `addons` for all but Kubernetes and containerd; empty for
-    all of them.
+    all of them. Add-ons that are named here and not pinned in cluster.yaml get their supported release.
 
     Raises UsageError for a version that cannot be reached or an unknown component, InfraError where no API server
     responds.
     """
+    components = tuple(components)
     chosen = _chosen(components)
     if wanted and "kubernetes" not in chosen:
         raise UsageError(
@@ -150,6 +152,8 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
     parts = _parts(platform.context.declared, api, path[-1] if path else state.configured)
     managed = managed_components(cluster)
     parts = {name: change for name, change in parts.items() if name in managed}
+    if components:
+        parts |= unsupported_parts(platform.context, running_versions(api), chosen)
     if path:
         chosen |= {"containerd"}  # changes with the kubelet of each node
     found = [f for f in judge(cluster, {**seen.observation.facts, API: api}) if f.severity == "refuse"]
@@ -175,6 +179,7 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
             only_node=only_node(cluster),
         )
     found += download_findings(platform, seen.observation, path, {n: new for n, (_, new) in plan.parts.items()})
+    found += prometheus_findings(platform.context, plan.parts)
     return _with_findings(plan, found)
 
 

@@ -28,7 +28,8 @@ _COMPONENTS = typer.Argument(
 def plan(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO) -> int:
     """Show the upgrade path, and what must be fixed first.
 
-    Components other than Kubernetes get the versions in cluster.yaml.
+    Components other than Kubernetes get the versions in cluster.yaml. With `addons`, or the name of an add-on, those
+    that have their default version get a supported release instead.
 
     Changes nothing. Exit codes: 0 nothing to upgrade, 2 an upgrade is possible, 4 no host was reachable.
     """

@@ -104,7 +104,9 @@ def _missing(host: str, image: ImageName, said: Sequence[Resolved], *, has_other
     if first.state == "rejected":
         remedy = f"correct the login of {first.endpoint.server} in `mirrors.credentials`"
     elif first.endpoint.is_mirror:
-        remedy = f"add it to the mirror (mlops-infra mirror build), or {remedy}"
+        remedy = (
+            f"add it to the mirror (mlops-infra mirror build; for an upgrade --kubernetes or --addons), or {remedy}"
+        )
     return PreflightFinding(host, "refuse", f"the image {image} cannot be pulled", cause, remedy)
 
 
