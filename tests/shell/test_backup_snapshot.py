@@ -227,3 +227,13 @@ def test_only_one_backup_runs_at_a_time(host: Host) -> None:
         time.sleep(0.3)
         assert b"! busy" in host.run()[1]
         holder.kill()
+
+
+def test_etcdutl_comes_from_a_later_image_where_that_of_etcd_has_none(host: Host) -> None:
+    without = 'case "$*" in *3.6.4-0*etcdutl*) exit 127 ;; esac\nshift 2'
+    host.put("/bin/ctr", CTR.replace("3.5.15", "3.6.4").replace("shift 2", without, 1))
+    host.put("/bin/crictl", '#!/bin/sh\n[ "$2" = registry.k8s.io/etcd:3.6.5-0 ] && [ -e "$ROOT/mirrored" ]\n')
+    (host.root / "bin/crictl").chmod(0o755)
+    assert b"! no-etcdutl " in host.run()[1]
+    host.put("/mirrored", "")
+    assert b'"version": "3.6.4"' in host.run()[1]

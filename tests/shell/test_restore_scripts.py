@@ -180,6 +180,19 @@ def test_etcdutl_restores_from_3_6_and_other_minors_are_refused(host: Sandbox) -
     assert " etcdutl snapshot restore " in host.run("tail -n 1 /tmp/ctr.log")
 
 
+def test_etcdutl_comes_from_a_later_image_where_that_of_etcd_has_none(host: Sandbox) -> None:
+    host.run("echo '    image: mirror.test:5000/etcd:3.6.4-0' >/etc/kubernetes/manifests/etcd.yaml")
+    host.run("echo 3.6.5 >/tmp/release; sed -i 's/echo there ;;/;;/' /usr/local/bin/ctr")
+    restore = Restore(TOKEN, MASTERS, "3.6.4", RESTORE.sha256, 5_000)
+    host.run("echo '[ -e /tmp/mirrored ]' >>/usr/local/bin/crictl")
+    assert "mirror.test:5000/etcd:3.6.5-0, which has it, cannot be pulled" in refused(host, restore.stop(M1))
+    assert "etcd.yaml" in host.run("ls /etc/kubernetes/manifests"), "the control plane still runs"
+    host.run(": >/tmp/mirrored")
+    run(host, restore.stop(M1))
+    run(host, restore.data(M1))
+    assert " mirror.test:5000/etcd:3.6.5-0 " in host.run("grep 'etcdutl snapshot restore' /tmp/ctr.log")
+
+
 def test_a_damaged_snapshot_is_refused_before_data_is_moved(host: Sandbox) -> None:
     run(host, RESTORE.stop(M1))
     host.run(f"echo x >>{WORK}/snapshot.db")

@@ -29,6 +29,8 @@ _TIMER = f"/etc/systemd/system/{UNIT}.timer"
 _SECONDS = {"s": 1, "min": 60, "m": 60, "h": 3600, "": 1}
 _SLACK = 120
 """Seconds that a master's clock, and its view of the other masters' backups, may be late."""
+_WITHOUT_ETCDUTL = ("1.34.0", "1.34.1", "1.34.2")
+"""Releases before 1.34.3, whose image of etcd 3.6 is known to have etcdutl. The script looks at the image itself."""
 
 
 def backup_phase(cluster: Cluster, context: PhaseContext) -> Phase:
@@ -52,8 +54,11 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
     packages |= {"openssh-client": None} if any(p.ssh for p in settings.copies) else {}
     packages |= {"curl": None} if any(p.s3 for p in settings.copies) else {}
     snapshot = snapshot_script(
-        node=host.name, address=host.node_address, cluster=cluster.name, tool="mlops-infra, on a master"
-    )
+        node=host.name, address=host.node_address, cluster=cluster.name, tool="mlops-infra, on a master",
+        borrows_etcdutl=cluster.versions.kubernetes in _WITHOUT_ETCDUTL,
+    )  # fmt: skip
+    window, has_s3 = _window(settings.schedule.delay), any(p.s3 for p in settings.copies)
+    script = scheduled_script(host.name, cluster.name, window, settings.keep, settings.keep_days, has_s3=has_s3)
     return (
         Packages("backup", packages),
         Directory(DIRECTORY, mode=0o700),
@@ -62,13 +67,7 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
         File(f"{_SETTINGS}/snapshot.sh", snapshot, mode=0o600),
         File(f"{_SETTINGS}/site.tar", given.site, mode=0o600, sensitive=True),
         *(resource for place in settings.copies for resource in _place(place, given)),
-        File(
-            SCRIPT,
-            scheduled_script(
-                host.name, cluster.name, _window(settings.schedule.delay), settings.keep, settings.keep_days
-            ),
-            mode=0o755,
-        ),
+        File(SCRIPT, script, mode=0o755),
         File(_SERVICE, render("backup/backup.service.j2", script=SCRIPT), notifies=reload),
         File(
             _TIMER,
@@ -80,12 +79,12 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
     )
 
 
-def scheduled_script(node: str, cluster: str, window: int, keep: int, keep_days: int) -> str:
+def scheduled_script(node: str, cluster: str, window: int, keep: int, keep_days: int, *, has_s3: bool = True) -> str:
     """The script that the timer runs. A backup of another master in the last `window` seconds counts as this one."""
     return render(
         "backup/scheduled.sh.j2",
         settings=_SETTINGS, directory=DIRECTORY, metrics=TEXTFILES, node=node, cluster=cluster,
-        window=window, keep=keep, keep_days=keep_days,
+        window=window, keep=keep, keep_days=keep_days, has_s3=has_s3,
         put=PUT, commit=COMMIT, list=LIST, remove=REMOVE,
     )  # fmt: skip
 

@@ -202,6 +202,7 @@ _FAILURES: Mapping[str, tuple[str, str, str]] = {
         "mlops-infra backup drill --on MASTER   with another master, or try again later",
     ),
     "no-images": ("no drill can run there", "It has no control plane.", "mlops-infra backup drill --on MASTER"),
+    "no-etcdutl": ("the image with etcdutl cannot be pulled", "", "Add the image to your mirror."),
     "differs": ("the uploaded snapshot is damaged", "Its disk or memory is faulty.", "mlops-infra hosts exec -- dmesg"),
     "no-restore": (
         "this bundle cannot be restored",
