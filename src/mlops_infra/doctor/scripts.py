@@ -40,9 +40,10 @@ def machine() -> str:
     return (
         _TAB
         + r"""
-df -P -k / /var /var/lib /var/lib/etcd /var/lib/containerd /var/lib/kubelet /var/log 2>/dev/null |
+root=$(sed -n 's/^root = "\(.*\)"$/\1/p' /etc/containerd/config.toml 2>/dev/null)
+df -P -k / /var /var/lib /var/lib/etcd "${root:-/var/lib/containerd}" /var/lib/kubelet /var/log 2>/dev/null |
   sed 1d | sort -u | report disk
-df -P -i / /var /var/lib /var/lib/etcd /var/lib/containerd /var/lib/kubelet /var/log 2>/dev/null |
+df -P -i / /var /var/lib /var/lib/etcd "${root:-/var/lib/containerd}" /var/lib/kubelet /var/log 2>/dev/null |
   sed 1d | sort -u | report inodes
 systemctl list-units --state=failed --plain --no-legend --no-pager 2>/dev/null | cut -d' ' -f1 | report failed
 # Skipped in containers, which use the machine's clock. timedatectl would start a service, so timesyncd's file is first.

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
+from mlops_infra.core import API, FailurePolicy, Phase, Resource, Stat, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.hosts import MASTER_PORT, Host
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.host.only_where import OnlyWhere
 from mlops_infra.phases.kubeadm.approver import approver_resources
 from mlops_infra.phases.kubeadm.config import api_server, init_yaml, join_document
 from mlops_infra.phases.kubeadm.first_master import seed_of
@@ -81,8 +82,10 @@ def _join_step(cluster: Cluster, host: Host, seed: str, previous: str) -> Step:
 
 def _resources(cluster: Cluster, host: Host) -> tuple[Resource, ...]:
     # Owned by root and not by an etcd user, because kubeadm runs etcd as root (CIS 1.1.11 wants mode 0700).
+    data = Directory("/var/lib/etcd", mode=0o700)
     return (
-        *kept(host, (Directory("/var/lib/etcd", mode=0o700),)),
+        # A link to another disk stays: a directory in its place would hide etcd's data.
+        *kept(host, (OnlyWhere(data, Stat(data.path), lambda found: found is None or found.kind != "symlink"),)),
         *approver_resources(cluster),
         *renewal_resources(cluster, host),
         *master_exporter(cluster),

@@ -15,10 +15,12 @@ from mlops_infra.phases.kubeadm.drift import drift, read_configuration
 from mlops_infra.phases.kubeadm.releases import NO_CGROUP_V1, minor_of
 from mlops_infra.phases.preflight.connectivity import tcp_findings, udp_findings
 from mlops_infra.phases.preflight.finding import PreflightFinding, Severity
+from mlops_infra.phases.preflight.host_firewall import firewall_findings
 from mlops_infra.phases.preflight.ports import needed_ports, tcp_targets, udp_targets
 from mlops_infra.phases.preflight.report import HostReport, parse_report
 from mlops_infra.phases.preflight.repositories import APT_POLICY
 from mlops_infra.phases.preflight.sources import download_servers
+from mlops_infra.phases.preflight.used_hosts import containerd_root, used_findings, used_script
 from mlops_infra.render import render
 
 __all__ = ["NEEDS", "PreflightFinding", "judge", "judge_cgroup", "probes"]
@@ -30,13 +32,15 @@ NEEDS: Mapping[str, tuple[int, int, int]] = {
     "master": (2, 1700, 4096),
     "worker": (1, 1000, 4096),
 }
+_BESIDE_IMAGES = 1024
+"""MiB below /var/lib where containerd's root is on another disk: for packages, etcd and the files of pods."""
 _SKEW_WARN, _SKEW_REFUSE = 5.0, 30.0
 """Seconds between a clock and the median. More than 30 harm etcd and certificates. Less than 5 mean nothing, because a
 busy workstation reads the clocks over a few seconds."""
 
 
 def probes(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    """The queries to one host. On a prepared host the script only checks for three files."""
+    """The queries to one host. On a host in service the script only checks a few files."""
     return frozenset({System(), APT_POLICY, _command(cluster, host), *_mounted(cluster, host)})
 
 
@@ -63,9 +67,11 @@ def judge(
             cards[host.name] = report.mac
             found += _source(host, report)
             found += _state(cluster, host, report, adopt=adopt, is_replaced=host.name in replace)
+            found += used_findings(cluster, host, report, facts[host.name])
             if report.kubeadm and not has_configuration:
                 found += _kubelet(cluster, host, facts[host.name].value(Package("kubelet")))
             found += _missing_files(cluster, host, facts[host.name])
+    found += firewall_findings(cluster, reports)
     found += tcp_findings(cluster, reports)
     found += udp_findings(cluster, reports)
     found += _clocks(systems)
@@ -89,7 +95,7 @@ def _command(cluster: Cluster, host: Host) -> Command:
         outbound=() if host.adopted else download_servers(cluster, host),
         udp=udp_targets(cluster, host),
     )
-    return Command("preflight", text, timeout=20)
+    return Command("preflight", used_script(cluster, host) + text, timeout=20)
 
 
 def _mounted(cluster: Cluster, host: Host) -> tuple[Stat, ...]:
@@ -210,15 +216,7 @@ def _state(
         )
     if report.prepared:
         return
-    needed = NEEDS[role][2]
-    if report.disk is not None and report.disk < needed:
-        yield PreflightFinding(
-            host.name,
-            "refuse",
-            f"{report.disk} MiB free below /var/lib, a {role} needs {needed}",
-            "",
-            "free disk space, or enlarge the disk",
-        )
+    yield from _disks(cluster, host, report)
     if not report.kubeadm:
         for port in sorted(report.listening & needed_ports(cluster, role)):
             look = f"ss -ltnp 'sport = :{port}'"
@@ -231,6 +229,17 @@ def _state(
                 if role == "lb" and not is_replaced
                 else look,
             )
+
+
+def _disks(cluster: Cluster, host: Host, report: HostReport) -> Iterator[PreflightFinding]:
+    role = cluster.role(host.name)
+    for path, free, needed in (
+        ("/var/lib", report.disk, NEEDS[role][2] if report.image_disk is None else _BESIDE_IMAGES),
+        (containerd_root(cluster), report.image_disk, NEEDS[role][2]),
+    ):
+        if free is not None and free < needed:
+            brief = f"{free} MiB free below {path}, a {role} needs {needed}"
+            yield PreflightFinding(host.name, "refuse", brief, "", "free disk space, or enlarge the disk")
 
 
 def _source(host: Host, report: HostReport) -> Iterator[PreflightFinding]:

@@ -17,12 +17,15 @@ from mlops_infra.model.releases import flannel_parts, metallb_metrics
 from mlops_infra.phases.monitoring.host_exporters import is_wanted
 
 __all__ = [
+    "CLIENTS",
     "Guarded",
     "Peers",
+    "Service",
     "guarded_ports",
     "is_ipv4",
     "needed_ports",
     "node_connections",
+    "services",
     "tcp_targets",
     "udp_targets",
 ]
@@ -45,6 +48,20 @@ class Guarded:
     ports: tuple[str, ...]
     peers: tuple[Peers, ...]
     protocols: tuple[Literal["tcp", "udp"], ...] = ("tcp",)
+
+
+CLIENTS = "clients"
+"""Stands for the users of the platform, whose addresses are not known."""
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """Ports on the addresses `servers`, and who connects to them: addresses, the network of pods, or CLIENTS."""
+
+    servers: tuple[str, ...]
+    clients: tuple[str, ...]
+    ports: tuple[int, ...]
+    protocol: str = "tcp"
 
 
 _PEERS = 24
@@ -117,6 +134,32 @@ def node_connections(cluster: Cluster, role: Role) -> tuple[tuple[str, int], ...
     return tuple(target for target in dict.fromkeys(targets) if is_ipv4(target[0]))
 
 
+def services(cluster: Cluster) -> Iterator[Service]:
+    """All that hosts serve to each other, to pods and to clients."""
+    masters, workers, balancers, serving = (
+        tuple(host.node_address for host in hosts)
+        for hosts in (cluster.hosts.masters, cluster.hosts.workers, cluster.hosts.lb, cluster.pod_nodes)
+    )
+    nodes, lb, pods = (*masters, *workers), cluster.lb, cluster.network.pod_cidr
+    yield Service(masters, (*balancers, *nodes, pods, *(() if balancers else (CLIENTS,))), (MASTER_PORT,))
+    yield Service(masters, masters, _ETCD)
+    yield Service(nodes, masters, (_KUBELET,))
+    yield Service(balancers, (*nodes, CLIENTS), (lb.api_port,))
+    if lb.vip:
+        yield Service(balancers, balancers, (0,), "vrrp")
+    if cluster.network.cni == "flannel":
+        yield Service(nodes, nodes, (_VXLAN,), "udp")
+    if not serving:
+        return
+    if cluster.ingress.controller != "none":
+        yield Service(balancers, (CLIENTS,), (lb.ingress.http_port, lb.ingress.https_port))
+        yield Service(serving, balancers, (lb.ingress.http_node_port, lb.ingress.https_node_port))
+    if cluster.metallb.enabled:
+        yield from (Service(nodes, nodes, (_SPEAKERS,), protocol) for protocol in ("tcp", "udp"))
+    for servers, role in ((masters, "master"), (workers, "worker"), (balancers, "lb")):
+        yield Service(servers, (*serving, pods), tuple(_metrics_ports(cluster, role)))
+
+
 def _flannel_health(cluster: Cluster) -> tuple[int, ...]:
     """Flannel does not start where another program uses this port. Older versions have none."""
     port = flannel_parts(cluster.versions.flannel).health_port if cluster.network.cni == "flannel" else None
@@ -154,19 +197,21 @@ def _tcp_targets(cluster: Cluster, host: Host) -> Iterator[tuple[str, int]]:
 
 def _metrics_targets(cluster: Cluster) -> Iterator[tuple[str, int]]:
     """The connections of metrics-server and Prometheus, whose pods can run on this node."""
-    masters, workers, balancers = (
-        [h.node_address for h in hosts[:_METRICS_PEERS]]
-        for hosts in (cluster.hosts.masters, cluster.hosts.workers, cluster.hosts.lb)
-    )
-    nodes = (*masters, *workers)
-    if cluster.metrics.enabled or cluster.monitoring.enabled:
-        yield from ((n, _KUBELET) for n in nodes)
+    for hosts, role in ((cluster.hosts.masters, "master"), (cluster.hosts.workers, "worker"), (cluster.hosts.lb, "lb")):
+        yield from ((h.node_address, port) for h in hosts[:_METRICS_PEERS] for port in _metrics_ports(cluster, role))
+
+
+def _metrics_ports(cluster: Cluster, role: str) -> Iterator[int]:
+    """The ports of a host of this role from which metrics-server and Prometheus read."""
+    if role != "lb" and (cluster.metrics.enabled or cluster.monitoring.enabled):
+        yield _KUBELET
     if not cluster.monitoring.enabled:
         return
-    yield from ((h, _NODE_EXPORTER) for h in (*nodes, *balancers))
-    yield from ((b, cluster.lb.stats.port) for b in balancers)
+    yield _NODE_EXPORTER
+    if role == "lb":
+        yield cluster.lb.stats.port
+        return
     if cluster.metallb.enabled:
-        yield from ((n, metallb_metrics(cluster.versions.metallb).port) for n in nodes)
+        yield metallb_metrics(cluster.versions.metallb).port
     if cluster.security.expose_metrics:
-        yield from ((n, _PROXY_METRICS) for n in nodes)
-        yield from ((m, p) for m in masters for p in (_ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER))
+        yield from (_PROXY_METRICS, *((_ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER) if role == "master" else ()))

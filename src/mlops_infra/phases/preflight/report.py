@@ -12,7 +12,7 @@ Attempt = tuple[str, int, str]
 
 @dataclass(frozen=True, slots=True)
 class HostReport:
-    """Prepared hosts report only the first four fields."""
+    """Prepared hosts do not report disks, ports and connections."""
 
     prepared: bool
     """The host has /var/lib/mlops-infra/manifest.json."""
@@ -38,6 +38,29 @@ class HostReport:
     """The MAC address of the network card with the node's address."""
     source: str = ""
     """The address from which a master that has not joined yet connects to the others."""
+    is_new: bool = False
+    """A node that has not joined, or a load balancer that is not prepared."""
+    image_disk: int | None = None
+    """Free MiB below containerd's root, if that is on another file system than /var/lib."""
+    containerd_root: str = ""
+    """The root in a configuration of containerd that would be replaced, if it is another directory than ours."""
+    dangling: tuple[str, ...] = ()
+    """Data directories that are links to nowhere."""
+    packages: tuple[tuple[str, ...], ...] = ()
+    """Name, Provides, Depends and Conflicts of installed packages that concern containers."""
+    removes: tuple[str, ...] = ()
+    """What apt would uninstall to install the packages of the distribution."""
+    time_removes: tuple[str, ...] = ()
+    """The same for the time service."""
+    is_curl_confined: bool = False
+    ufw: tuple[str, ...] = ()
+    """Lines of iptables-save, where ufw is enabled."""
+    firewalld: tuple[str, ...] = ()
+    """The lines that describe its zones, where firewalld runs."""
+    zone: str = ""
+    """firewalld's default zone."""
+    card: str = ""
+    """The interface with the node's address."""
 
 
 def parse_report(stdout: str) -> HostReport:
@@ -46,13 +69,12 @@ def parse_report(stdout: str) -> HostReport:
     for line in stdout.splitlines():
         key, _, value = line.partition(" ")
         values.setdefault(key, []).append(value.strip())
-    disk = values.get("disk")
     return HostReport(
         prepared=values.get("prepared") == ["yes"],
         kubeadm=values.get("kubeadm") == ["yes"],
         dropins=tuple(values.get("dropin", ())),
         advertised="".join(values.get("advertised", ())),
-        disk=int(disk[0]) // 1024 if disk and disk[0].isdigit() else None,
+        disk=_mebibytes(values.get("disk")),
         listening=frozenset(int(port, 16) for port in values.get("listen", ())),
         tcp=tuple(_attempt(text) for text in sorted(values.get("tcp", ()))),
         outbound=tuple(_attempt(text) for text in sorted(values.get("outbound", ()))),
@@ -60,7 +82,23 @@ def parse_report(stdout: str) -> HostReport:
         skipped=tuple(values.get("skipped", ())),
         source="".join(values.get("source", ())),
         mac="".join(values.get("mac", ())),
+        is_new=values.get("new") == ["yes"],
+        image_disk=_mebibytes(values.get("image-disk")),
+        containerd_root="".join(values.get("containerd-root", ())),
+        dangling=tuple(values.get("dangling", ())),
+        packages=tuple(tuple(row.split(";")) for row in values.get("package", ()) if row.count(";") == 3),
+        removes=tuple(values.get("removes", ())),
+        time_removes=tuple(values.get("time-removes", ())),
+        is_curl_confined="confined" in values,
+        ufw=tuple(values.get("ufw", ())),
+        firewalld=tuple(values.get("firewalld", ())),
+        zone="".join(values.get("zone", ())),
+        card=values.get("card", [""])[0],
     )
+
+
+def _mebibytes(kibibytes: list[str] | None) -> int | None:
+    return int(kibibytes[0]) // 1024 if kibibytes and kibibytes[0].isdigit() else None
 
 
 def _attempt(text: str) -> Attempt:

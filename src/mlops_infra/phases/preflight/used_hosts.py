@@ -1,0 +1,153 @@
+"""Findings about what an earlier use has left on a host: packages, containerd's data, a profile of AppArmor."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from shlex import quote
+
+from mlops_infra.core import Facts
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.hosts import Host
+from mlops_infra.model.upgrade_path import is_older
+from mlops_infra.phases.host.distribution import TIME_SERVICES, base_packages, time_service
+from mlops_infra.phases.host.node_packages import containerd_packages, kubernetes_packages
+from mlops_infra.phases.logging.shared import has_store
+from mlops_infra.phases.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.preflight.finding import PreflightFinding, Severity
+from mlops_infra.phases.preflight.report import HostReport
+from mlops_infra.render import render
+
+__all__ = ["containerd_root", "used_findings", "used_script"]
+
+_JOINED = ("/etc/kubernetes/kubelet.conf", "/etc/kubernetes/admin.conf")
+_RUNTIMES = frozenset({"containerd", "runc"})
+"""Docker's containerd.io conflicts with these, and provides them without a version (docker/packaging,
+pkg/containerd/deb/control)."""
+_CURL_RULES = (
+    "/run/mlops-infra/** rw,",
+    "/var/lib/mlops-infra/** rw,",
+    "/etc/mlops-infra/** r,",
+    "/etc/kubernetes/pki/apiserver-kubelet-client.* r,",
+)
+"""The files that curl uses on hosts. AppArmor 5.0 (profiles/apparmor.d/curl) allows it only those in home and temporary
+directories, and includes local/curl."""
+_RELATION = re.compile(r"([^\s:(]+)\S*(?: \((\S+) ([^)]*)\))?")
+
+
+def containerd_root(cluster: Cluster) -> str:
+    """The directory of images and containers on nodes."""
+    return str(cluster.containerd.config.get("root") or "/var/lib/containerd").rstrip("/")
+
+
+def used_script(cluster: Cluster, host: Host) -> str:
+    """The part of preflight's script that `used_findings` and `firewall_findings` need."""
+    role, time = cluster.role(host.name), cluster.host.time_sync
+    root = "" if role == "lb" or host.adopted else containerd_root(cluster)
+    uses_curl = role == "master" or has_store(cluster)
+    wanted = {
+        "haproxy": role == "lb",
+        "keepalived": role == "lb" and cluster.lb.vip is not None,
+        "prometheus-node-exporter": role == "lb" and is_wanted(cluster),
+        "nftables": cluster.security.firewall,
+        "age": role == "master" and cluster.backup.schedule.enabled,
+        "curl": uses_curl,
+    }
+    names = (*base_packages(role), *cluster.host.extra_packages, *(name for name in wanted if wanted[name]))
+    return render(
+        "hosts/used.sh.j2",
+        address=host.node_address,
+        in_service="/var/lib/mlops-infra/manifest.json" if role == "lb" else _JOINED,
+        packages=tuple(dict.fromkeys(names)),
+        extra_packages=tuple(dict.fromkeys(cluster.host.extra_packages)),
+        time_package="" if time == "none" else time_service(time)[0],
+        keeps_time=tuple(TIME_SERVICES) if time == "auto" else (),
+        root=root,
+        directories=(*([root] if root else ()), *(["/var/lib/etcd"] if role == "master" else ())),
+        uses_curl=uses_curl,
+    )
+
+
+def used_findings(cluster: Cluster, host: Host, report: HostReport, facts: Facts) -> Iterator[PreflightFinding]:
+    """A host that is in service gets warnings, except where apt would stop the run in any case."""
+    severity: Severity = "warn" if report.prepared and not report.is_new else "refuse"
+    yield from _conflicts(cluster, host, report)
+    yield from _removals(cluster, host, report)
+    daemon, _ = time_service("auto", facts)
+    if cluster.host.time_sync == "auto" and cluster.host.time_servers and daemon not in ("chrony", "systemd-timesyncd"):
+        brief = f"{daemon} keeps its own time servers: `host.time_servers` does not apply"
+        yield PreflightFinding(host.name, "warn", brief, remedy="to replace it, set `host.time_sync: chrony`")
+    if old := report.containerd_root:
+        root = quote(containerd_root(cluster))
+        yield PreflightFinding(
+            host.name,
+            severity,
+            f"containerd keeps its data in {old}, and would move to {containerd_root(cluster)}",
+            "/etc/containerd/config.toml is replaced by the settings of cluster.yaml",
+            f"for all nodes, set `containerd.config: {{root: {old}}}`; for this host only: "
+            f"{{ [ ! -e {root} ] || mv -T {root} {root}.old; }} && mkdir -p {quote(old)} && ln -s {quote(old)} {root}",
+        )
+    for path in report.dangling:
+        brief = f"{path} is a link to a directory that does not exist"
+        remedy = f"mount its disk, or create the directory: ls -l {quote(path)}"
+        yield PreflightFinding(host.name, "refuse", brief, remedy=remedy)
+    if report.is_curl_confined:
+        rules = " ".join(map(quote, _CURL_RULES))
+        yield PreflightFinding(
+            host.name,
+            severity,
+            "AppArmor keeps curl from the files of mlops-infra",
+            "the profile /etc/apparmor.d/curl is enforced; curl reads the API, and sends journals and backups",
+            f"printf '%s\\n' {rules} >>/etc/apparmor.d/local/curl && apparmor_parser -r /etc/apparmor.d/curl",
+        )
+
+
+def _conflicts(cluster: Cluster, host: Host, report: HostReport) -> Iterator[PreflightFinding]:
+    """Installed packages that cannot stay beside containerd and Kubernetes. apt cannot tell: it does not have their
+    repositories yet."""
+    ours = {*containerd_packages(cluster), *kubernetes_packages(cluster)}
+    version, lost = cluster.versions.containerd, []
+    for name, provides, depends, conflicts in (row for row in report.packages if row[0] not in ours):
+        needs = [_relations(one)[0] for one in depends.split(",") if one.strip() and "|" not in one]
+        if (
+            _RUNTIMES & {name, *(other for other, _, _ in _relations(provides))}
+            or any(other in _RUNTIMES and relation for other, relation, _ in needs)
+            or any(other in ours | _RUNTIMES and not relation for other, relation, _ in _relations(conflicts))
+        ):
+            lost.append(name)
+        for other, relation, bound in needs:
+            oldest = re.match(r"\d+(\.\d+)*", bound)
+            if other == "containerd.io" and relation == ">=" and oldest and is_older(version, oldest[0]):
+                yield PreflightFinding(
+                    host.name,
+                    "refuse",
+                    f"apt would uninstall {name} to install containerd.io {version}",
+                    f"{name} needs containerd.io {oldest[0]} or later",
+                    f"to keep it, set `versions.containerd` to such a version; otherwise: apt-get remove {name}",
+                )
+    if lost:
+        docker = "; Docker's own package docker-ce can run beside Kubernetes" if "docker.io" in lost else ""
+        cause = "they conflict with containerd.io or the packages of Kubernetes, or need a package that does"
+        yield _would_uninstall(host, lost, "containerd.io and Kubernetes", cause + docker)
+
+
+def _removals(cluster: Cluster, host: Host, report: HostReport) -> Iterator[PreflightFinding]:
+    """What apt's simulation uninstalls for the packages of the distribution. The plan shows the time services."""
+    if report.removes:
+        cause = "they conflict with a package of this role or of `host.extra_packages`, or need a package that does"
+        yield _would_uninstall(host, list(report.removes), "the packages of this host", cause)
+    if lost := [name for name in report.time_removes if name not in TIME_SERVICES]:
+        package, _ = time_service(cluster.host.time_sync)
+        cause = "a host has one time service; `host.time_sync: none` leaves it as it is"
+        yield _would_uninstall(host, lost, package, cause)
+
+
+def _would_uninstall(host: Host, names: list[str], wanted: str, cause: str) -> PreflightFinding:
+    brief = f"apt would uninstall {', '.join(sorted(names))} to install {wanted}"
+    remedy = f"if nothing needs them: apt-get remove {' '.join(map(quote, sorted(names)))}"
+    return PreflightFinding(host.name, "refuse", brief, cause, remedy)
+
+
+def _relations(field: str) -> list[tuple[str, str, str]]:
+    """Package, operator and version of each entry in a field such as Depends; the last two may be empty."""
+    return [(m[1], m[2] or "", m[3] or "") for entry in field.split(",") if (m := _RELATION.match(entry.strip()))]

@@ -1,0 +1,104 @@
+"""Preflight's script on hosts that were used before, with the real apt and dpkg and packages that the test makes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+from sandbox import Sandbox, needs_root
+
+from mlops_infra.core import Facts
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.preflight.report import parse_report
+from mlops_infra.phases.preflight.used_hosts import used_findings, used_script
+
+pytestmark = needs_root
+
+BASE = ("ca-certificates", "openssl", "procps", "conntrack", "ethtool", "iptables", "socat", "curl")
+DAEMON = "Provides: time-daemon\nConflicts: time-daemon"
+IN_SERVICE = "mkdir -p /etc/kubernetes; : >/etc/kubernetes/kubelet.conf; : >/tmp/prepared"
+
+
+@pytest.fixture
+def host() -> Iterator[Sandbox]:
+    box = Sandbox("dash")
+    box.run("rm -rf /etc/apt/sources.list.d /var/lib/apt/lists /etc/kubernetes /etc/containerd /var/lib/containerd")
+    packages(box, {})
+    yield box
+    box.close()
+
+
+def packages(box: Sandbox, installed: dict[str, str], offered: dict[str, str] | None = None) -> None:
+    """Replaces dpkg's database and apt's lists. The values are fields such as Depends."""
+
+    def entries(chosen: dict[str, str], more: str) -> bytes:
+        common = "Version: 1\nArchitecture: all\nMaintainer: T\nDescription: t"
+        return "".join(f"Package: {n}\n{common}\n{more}\n{f}".strip() + "\n\n" for n, f in chosen.items()).encode()
+
+    box.exchange(
+        "cat >/var/lib/dpkg/status", entries(dict.fromkeys(BASE, "") | installed, "Status: install ok installed")
+    )
+    box.exchange("mkdir -p /srv/r; cat >/srv/r/Packages", entries(offered or {}, "Filename: ./x.deb\nSize: 1"))
+    box.run("echo 'deb [trusted=yes] file:/srv/r ./' >/etc/apt/sources.list; apt-get update")
+
+
+def found(box: Sandbox, **parts: Any) -> list[PreflightFinding]:
+    hosts = {"masters": [{"name": "m1", "address": "10.0.0.1"}]}
+    cluster = Cluster.model_validate({"name": "site", "ssh": {"user": "ops"}, "hosts": hosts, **parts})
+    (master,) = cluster.hosts.masters
+    output = box.run(f"{used_script(cluster, master)}wait; [ ! -e /tmp/prepared ] || echo prepared yes")
+    return list(used_findings(cluster, master, parse_report(output), Facts()))
+
+
+def test_packages_that_containerd_would_displace_are_refused(host: Sandbox) -> None:
+    packages(
+        host, {"containerd": "", "runc": "", "docker.io": "Depends: runc (>= 1.0)", "podman": "Depends: crun | runc"}
+    )
+    (one,) = found(host)
+    assert one.severity == "refuse" and one.remedy.endswith(": apt-get remove containerd docker.io runc")
+
+    packages(host, {"containerd.io": "Provides: containerd, runc", "docker-ce": "Depends: containerd.io (>= 2.1.5)"})
+    (one,) = found(host, versions={"containerd": "1.7.27"})
+    assert one.brief == "apt would uninstall docker-ce to install containerd.io 1.7.27"
+    assert found(host, versions={"containerd": "2.3.6"}) == []
+
+
+def test_what_apt_would_remove_is_refused_unless_the_plan_shows_it(host: Sandbox) -> None:
+    offered = {"systemd-timesyncd": DAEMON, "chrony": DAEMON, "tool": "Conflicts: old-tool"}
+    packages(host, {"ntpsec": DAEMON, "old-tool": ""}, offered)
+    assert found(host) == found(host, host={"time_sync": "chrony"}) == []
+    (one,) = found(host, host={"extra_packages": ["tool"]})
+    assert one.brief.startswith("apt would uninstall old-tool ")
+
+    packages(host, {"other-clock": DAEMON}, offered)
+    (one,) = found(host)
+    assert one.brief == "apt would uninstall other-clock to install systemd-timesyncd"
+    assert found(host, host={"time_sync": "none"}) == []
+
+
+def test_containerd_does_not_leave_its_disk_unasked(host: Sandbox) -> None:
+    host.run("mkdir -p /etc/containerd /var/lib/containerd; echo \"root = '/srv/data'\" >/etc/containerd/config.toml")
+    (one,) = found(host)
+    assert one.severity == "refuse"
+    assert found(host, containerd={"config": {"root": "/srv/data"}}) == []
+    host.run(one.remedy.rpartition(": ")[2])
+    assert found(host) == []
+    host.run("rmdir /srv/data")
+    assert "/var/lib/containerd is a link to a directory that does not exist" in [one.brief for one in found(host)]
+    host.run(IN_SERVICE)
+    assert [one.severity for one in found(host)] == ["warn"]
+
+
+def test_an_enforced_profile_of_curl_is_refused_until_it_has_the_rules(host: Sandbox) -> None:
+    # Stand-ins for the kernel's list and for the program that loads profiles.
+    profiles = "/sys/kernel/security/apparmor/profiles"
+    host.run(f"mkdir -p /etc/apparmor.d/local $(dirname {profiles}); : >/etc/apparmor.d/curl")
+    host.run(f"ln -s /bin/true /usr/local/bin/apparmor_parser; echo 'curl (complain)' >{profiles}")
+    assert found(host) == []
+    host.run(f"echo 'curl (enforce)' >{profiles}")
+    (one,) = found(host)
+    assert one.severity == "refuse"
+    host.run(one.remedy)
+    assert found(host) == []
