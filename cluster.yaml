@@ -223,7 +223,7 @@ backup:
   # directory: /srv/backups/mlops # default: .mlops-infra/site/backups next to this file
   recipients: []                  # additional public keys (age1…) that can decrypt bundles
   keep: 14                        # bundles
-  keep_days: 90                   # the newest one always stays
+  keep_days: 90                   # a guard against a wrong clock: after a longer gap nothing is removed
   copies: []                      # copy destinations for each new bundle
   #  - name: vault                # another host, by SSH; bundles and masters contain the key: it must not allow anything else
   #    ssh: {address: 10.110.191.5, user: keeper, port: 22, directory: /srv/backups/mlops, identity: keys/backup,

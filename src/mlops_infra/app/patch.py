@@ -201,8 +201,8 @@ class _Rollout:
                 raise InfraError(
                     f"it is not back {booting // 60} minutes after its reboot",
                     host=away[0].name,
-                    cause="It does not boot, or its network has changed: its console tells.",
-                    remedy="Start it, then run the same command again: it gives the node back.",
+                    cause="It does not boot, or its network has changed: check its console.",
+                    remedy="Start it, then run the same command again: it returns the node to service.",
                 )
             time.sleep(1)
             boots = {name: s.boot for name, s in self._boot_states(away).items() if s.boot not in ("", old[name].boot)}
@@ -309,8 +309,8 @@ def _interruptions(cluster: Cluster, names: Set[str], boots: Mapping[str, BootSt
     for host in (one for one in cluster.all_hosts if one.name in names):
         start = f"; its last start took {boots[host.name].start}" if boots[host.name].start else ""
         if cluster.hosts.lb == (host,):
-            yield f"{host.name} is the only load balancer: API and ingress are away during its reboot{start}"
+            yield f"{host.name} is the only load balancer: API and ingress are down during its reboot{start}"
         elif cluster.hosts.masters == (host,):
-            yield f"{host.name} is the only master: the API is away during its reboot{start}"
+            yield f"{host.name} is the only master: the API is down during its reboot{start}"
         elif host.name == only:
-            yield f"{host.name} is the only node for ordinary pods: they are away during its reboot{start}"
+            yield f"{host.name} is the only node for ordinary pods: they are down during its reboot{start}"

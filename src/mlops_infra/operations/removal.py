@@ -104,6 +104,6 @@ def reset_host(name: str, volumes: str) -> Operation:
         return pending(f"it has {', '.join(left[:5])}{' …' if len(left) > 5 else ''}") if left else done()
 
     return operation(
-        f"reset-{name}", f"make {name} a bare machine", frozenset({look}), status, "operations/reset-host",
+        f"reset-{name}", f"uninstall from {name}", frozenset({look}), status, "operations/reset-host",
         deadline=900, volumes=volumes,
     )  # fmt: skip

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from typing import Any
@@ -12,6 +10,7 @@ from mlops_infra.core import Change, Facts, Kind, Phase, Probe, PutFile, Shell, 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases import etcd_image
 from mlops_infra.phases.host import runtime
+from mlops_infra.phases.images import images_in
 from mlops_infra.render import render
 from mlops_infra.resources import ApiObjects
 
@@ -27,8 +26,6 @@ systemctl is-active --quiet mlops-infra-prepull ||
 _HOMES = 3
 """How many nodes get the images of Deployments. The scheduler prefers nodes that have an image; on all nodes they
 would count against the pull limits of public registries."""
-# In a pod, or in a text such as the pod of local-path's helper.
-_IMAGE = re.compile(r'"image\\*": \\*"([^"\\]+)')
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +81,6 @@ def _images(phases: Iterable[Phase]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     applied = [r for phase in phases for step in phase.steps for r in step.resources if isinstance(r, ApiObjects)]
     found: dict[str, bool] = {}
     for manifest in (manifest for resource in applied for manifest in resource.manifests):
-        for image in _IMAGE.findall(json.dumps(manifest)):
+        for image in images_in(manifest):
             found[image] = found.get(image, False) or manifest["kind"] == "DaemonSet"
     return tuple(i for i, everywhere in found.items() if everywhere), tuple(i for i, e in found.items() if not e)

@@ -109,7 +109,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
 def test_load_balancers_come_first_and_only_machines_that_need_it_are_rebooted(site: Site) -> None:
     site.kernels = {"lb-1": "reboot libc6", "m2": "reboot Linux 6.2", "w1": "reboot Linux 6.2"}
     (note,) = site.plan().notes
-    assert note == "lb-1 is the only load balancer: API and ingress are away during its reboot; its last start took 11s"
+    assert note == "lb-1 is the only load balancer: API and ingress are down during its reboot; its last start took 11s"
     done = site.patched()
     assert (done.exit_code, [*done.rebooted]) == (ExitCode.DONE, ["lb-1", "m2", "w1"])
     assert site.ran == [
