@@ -6,12 +6,14 @@ import json
 import os
 import shutil
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from mlops_infra.core import Facts, Shell
+from mlops_infra.resources.api_apply import apply_actions
 from mlops_infra.resources.api_inventory import Inventory, Owned
 from mlops_infra.resources.api_namespaces import Namespaces
 from mlops_infra.resources.api_ready import ApiReady
@@ -94,9 +96,9 @@ def test_one_pod_of_a_daemon_set_is_waited_for_while_no_node_is_ready(tmp_path: 
 def test_when_the_time_is_over_the_reason_is_what_a_person_would_look_for(tmp_path: Path, shell: str) -> None:
     (tmp_path / "states").write_text("1 1 2 2 0 2\n")
     done = run(tmp_path, shell, wait(1))
-    assert done.returncode == 1
+    assert done.returncode == 124
     assert done.stdout.splitlines() == [
-        "not ready after 1 s: c: 0 of 2 available",
+        "timed out after 1 s without progress: c: 0 of 2 available",
         "c-1 on w-1: main is not ready, 3 restarts: CrashLoopBackOff: back-off",
         "log of c-1:",
         "panic: no such file",
@@ -134,3 +136,16 @@ def test_a_namespace_is_held_to_the_level_only_where_it_is_ours_when_it_comes_to
 
 def _lines(path: Path) -> list[str]:
     return path.read_text().splitlines()
+
+
+@pytest.mark.parametrize(("error", "tries", "rc"), [("etcdserver: leader changed", 4, 0), ("field is immutable", 2, 1)])
+def test_an_apply_is_repeated_while_the_api_is_only_busy(tmp_path: Path, error: str, tries: int, rc: int) -> None:
+    (action,) = apply_actions("them", (WORKLOAD,), "/admin.conf", 60)
+    stand_ins = f"""sleep() {{ :; }}
+kubectl() {{
+  case $* in *readyz) return ;; esac
+  cat >>{tmp_path}/tries; [ "$(wc -l <{tmp_path}/tries)" -eq 4 ] || {{ echo {error} >&2; return 1; }}
+}}
+"""
+    assert run(tmp_path, "sh", replace(action, script=stand_ins + action.script)).returncode == rc
+    assert len(_lines(tmp_path / "tries")) == tries

@@ -357,7 +357,7 @@ def test_what_never_answers_is_waited_for_by_the_clock(host: Host) -> None:
     text = join_script("worker").replace('get node "$node"', "get node gone")
     assert scaled(240) in text
     done = host.run(text.replace(scaled(240), "1"))
-    assert done.returncode == 1
+    assert done.returncode == 124
     assert "n has joined but does not report ready" in done.stdout
     assert host.there(JOIN_MARKER)
 
@@ -492,3 +492,8 @@ def minted(host: Host, patience: int = 60) -> dict[str, str]:
     done = host.run(script)
     assert done.returncode == 0, done.stderr
     return dict(line.split("=", 1) for line in done.stdout.splitlines())
+
+
+def test_the_health_checks_of_kubeadm_are_part_of_its_error() -> None:
+    checks = "[kubelet-check] The kubelet is healthy after 4s\n[api-check] The API server is not healthy after 4m0s\n"
+    assert telling(f"[certs] Generating\n{checks}{WAITED}").startswith(f"{checks}error execution phase")

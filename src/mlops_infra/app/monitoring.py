@@ -8,7 +8,15 @@ from typing import Any
 
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
-from mlops_infra.app.prometheus import Sample, prometheus_path, query_command, responses_of, samples
+from mlops_infra.app.prometheus import (
+    TARGETS_PATH,
+    Sample,
+    active_targets,
+    prometheus_path,
+    query_command,
+    responses_of,
+    samples,
+)
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import GRAFANA_PASSWORD
 from mlops_infra.app.site.secrets import resolve_existing
@@ -24,8 +32,9 @@ SERVICES = ApiList("services")
 DEPLOYMENTS = ApiList("deployments.apps")
 DAEMON_SETS = ApiList("daemonsets.apps")
 CLAIMS = ApiList("persistentvolumeclaims")
-_QUERIES = ("up", 'ALERTS{alertstate="firing",alertname!="Watchdog"}', "prometheus_tsdb_head_series")
-PROMETHEUS = query_command("monitoring", [prometheus_path(query) for query in _QUERIES])
+_QUERIES = ('ALERTS{alertstate="firing",alertname!="Watchdog"}', "prometheus_tsdb_head_series")
+_PATHS = (TARGETS_PATH, *map(prometheus_path, _QUERIES))
+PROMETHEUS = query_command("monitoring", _PATHS)
 _BALANCED = {"prometheus-server-lb": "Prometheus", "grafana-lb": "Grafana", "alertmanager-lb": "Alertmanager"}
 
 
@@ -90,8 +99,8 @@ def read_state(platform: Platform) -> MonitoringState:
     probes = {API: frozenset({SERVICES, DEPLOYMENTS, DAEMON_SETS, CLAIMS})}
     with platform.engine_over(masters) as engine:
         observation = engine.observe({**probes, **dict.fromkeys(masters, frozenset({PROMETHEUS}))})
-    found = [responses_of(observation.of(master), PROMETHEUS, len(_QUERIES)) for master in masters]
-    responses = next((one for one in found if one is not None and one[0] is not None), (None,) * len(_QUERIES))
+    found = [responses_of(observation.of(master), PROMETHEUS, len(_PATHS)) for master in masters]
+    responses = next((one for one in found if one is not None and one[0] is not None), (None,) * len(_PATHS))
     state = state_of(platform.cluster, observation.api, responses)
     if not state.known:
         raise api_unreachable("the state of monitoring")
@@ -99,13 +108,13 @@ def read_state(platform: Platform) -> MonitoringState:
 
 
 def state_of(cluster: Cluster, facts: Facts, responses: tuple[Any, ...]) -> MonitoringState:
-    """The state from the objects of the API and the results of `_QUERIES` (None for a failed one)."""
+    """The state from the objects of the API and the responses for `_PATHS` (None for a failed one)."""
     services = facts.value(SERVICES)
     if services is None:
         return MonitoringState(known=False)
     ours = [item for item in services if item["metadata"]["namespace"] == NAMESPACE]
     parts = tuple(_parts(facts))
-    up, firing, _ = (samples(response) for response in responses)
+    up, firing = active_targets(responses[0]), samples(responses[1])
     nodes = cluster.pod_nodes
     ports = [p["nodePort"] for s in ours if s["spec"].get("type") == "NodePort" for p in s["spec"]["ports"]]
     return MonitoringState(

@@ -14,7 +14,10 @@ from mlops_infra.phases.monitoring.prometheus import NAMESPACE
 from mlops_infra.resources import kubectl_prelude
 
 __all__ = [
+    "ACTIVE_TARGETS",
+    "TARGETS_PATH",
     "Sample",
+    "active_targets",
     "alertmanager_path",
     "parse_responses",
     "prometheus_path",
@@ -27,6 +30,10 @@ __all__ = [
 _SERVICES = f"/api/v1/namespaces/{NAMESPACE}/services"
 _MARK = "@@@"
 _SECONDS = 10
+ACTIVE_TARGETS = "/api/v1/targets?state=active"
+"""What Prometheus scrapes at present. The series `up` keeps a target that vanished while Prometheus was restarted for
+five more minutes."""
+TARGETS_PATH = f"{_SERVICES}/prometheus-server:web/proxy{ACTIVE_TARGETS}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +86,17 @@ def samples(response: Any) -> tuple[Sample, ...] | None:
         return None
     found = response.get("data", {}).get("result", [])
     return tuple(Sample(one["metric"], float(one["value"][1])) for one in found)
+
+
+def active_targets(response: Any) -> tuple[Sample, ...] | None:
+    """The answer to ACTIVE_TARGETS, with the value 1 for up and 0 for down; None for a failed request.
+
+    Targets that were not scraped yet are left out.
+    """
+    if not isinstance(response, Mapping) or response.get("status") != "success":
+        return None
+    found = response.get("data", {}).get("activeTargets") or ()
+    return tuple(Sample(one["labels"], float(one["health"] == "up")) for one in found if one["health"] != "unknown")
 
 
 def _json(text: str) -> Any:

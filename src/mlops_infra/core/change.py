@@ -42,13 +42,15 @@ class PutFile:
 class Shell:
     """A POSIX sh fragment, run by the apply script as root under `set -eu`. `deadline` is in seconds.
 
-    `stdin` is its standard input: secrets and manifests must not be on a command line.
+    `stdin` is its standard input: secrets and manifests must not be on a command line. `reports`: it may write
+    lines `W TEXT` to descriptor 7, which the user sees at once.
     """
 
     title: str
     script: str
     deadline: int = 120
     stdin: bytes = field(default=b"", repr=False)
+    reports: bool = False
 
 
 Action = PutFile | Shell

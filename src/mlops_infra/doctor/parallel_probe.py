@@ -8,13 +8,15 @@ from shlex import quote
 from urllib.parse import quote_plus
 
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.monitoring import seconds_of
 from mlops_infra.phases.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
 
 __all__ = ["PROGRAM", "dns_address", "from_masters", "from_nodes"]
 
-DOWN_TARGETS = "up == 0 and max_over_time(up[10m]) == 0 and up offset 10m"
-"""PromQL: targets that were down for ten minutes. Neither new ones count nor those that are no longer configured."""
+DOWN_TARGETS = "up == 0 and max_over_time(up[10m]) == 0 and up offset 10m and time() - timestamp(up) < {}"
+"""PromQL: targets that were down for ten minutes, and were scraped within the last `{}` seconds. Neither new ones count
+nor those that are no longer configured: Prometheus keeps those that vanished during its restart for five minutes."""
 DEPRECATED_CALLS = "count by (group, version, resource, removed_release) (apiserver_requested_deprecated_apis > 0)"
 
 NO_WATCHDOG = (
@@ -152,7 +154,8 @@ def _masters(cluster: Cluster) -> Iterator[str]:
         asked = f"{address}:{cluster.monitoring.prometheus.node_port}"
         if is_ipv4(address):
             # Node ports listen on every node's address, so each master queries its own.
-            queries = {"targets": DOWN_TARGETS, "deprecated": DEPRECATED_CALLS, "watchdog": NO_WATCHDOG}
+            down = DOWN_TARGETS.format(2 * seconds_of(cluster.monitoring.prometheus.scrape_interval))
+            queries = {"targets": down, "deprecated": DEPRECATED_CALLS, "watchdog": NO_WATCHDOG}
             for name, query in (queries | ({"logs": LOG_ALERTS} if cluster.logging.enabled else {})).items():
                 yield f"own:{name}:{asked}:/api/v1/query?query={quote_plus(query)}"
 

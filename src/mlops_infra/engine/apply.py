@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.core import API, Change, Outcome, Probe, Step, StepId, StepResult, Unknown
-from mlops_infra.engine.errors import ActionFailed, InDoubt, VerifyFailed
+from mlops_infra.engine.errors import InDoubt, VerifyFailed, action_failed
 from mlops_infra.engine.exchange import Exchanges
 from mlops_infra.engine.manifest import manifest_change
 from mlops_infra.engine.observation import (
@@ -90,8 +90,8 @@ class Group:
     def ordered_results(self) -> list[StepResult]:
         return [self.results[step.id] for step in self.steps]
 
-    def end_rest(self) -> None:
-        for step in self.steps:
+    def end_rest(self, before: Step | None = None) -> None:
+        for step in itertools.takewhile(lambda step: step is not before, self.steps):
             if step.id not in self.results:
                 self.end(step, Outcome.CHANGED if self.changed.get(step.id) else Outcome.OK)
 
@@ -307,12 +307,7 @@ class GroupRun:
         for step in self.group.steps:
             changes = wanted.get(step.id, [])
             self.group.changed[step.id] = [c.resource for c in changes if c.resource in done and not c.is_wait]
-        error = ActionFailed(
-            f"{failed.title}: {'timed out' if failed.rc in (124, 137) else f'exit status {failed.rc}'}",
-            host=self.group.host,
-            details=failed.output,
-            remedy=f"The full output is in {self.exchanges.journal.directory / 'output.log'}.",
-        )
+        error = action_failed(failed, self.group.host, failed.output, self.exchanges.journal.directory)
         for step in self.group.steps:
             changes = wanted.get(step.id, [])
             if any(failed.resource == c.resource or failed.resource in {h.id for h in c.notifies} for c in changes):

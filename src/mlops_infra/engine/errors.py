@@ -4,6 +4,11 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
+from mlops_infra.core import IF_SLOW
+from mlops_infra.engine.protocol.batch import Frame
 from mlops_infra.errors import InfraError
 
 __all__ = [
@@ -18,7 +23,11 @@ __all__ = [
     "QuorumAtRisk",
     "SelectionRefused",
     "VerifyFailed",
+    "action_failed",
 ]
+
+_LATE = re.compile(r"is not healthy after|context deadline exceeded|timed out waiting for the condition")
+"""How kubeadm and kubectl report that their own time limit has passed."""
 
 
 class ActionFailed(InfraError):
@@ -63,3 +72,15 @@ class PlanMoved(InfraError):
 
 class SelectionRefused(InfraError):
     """A selected step needs another one that is neither selected nor done."""
+
+
+def action_failed(failed: Frame, host: str, details: str, journal: Path) -> ActionFailed:
+    """The error for an action or operation that failed. `journal`: the directory of the run."""
+    is_late = failed.rc in (124, 137) or _LATE.search(details) is not None
+    where = f"The full output is in {journal / 'output.log'}."
+    return ActionFailed(
+        f"{failed.title}: {'timed out' if is_late else f'exit status {failed.rc}'}",
+        host=host,
+        details=details,
+        remedy=f"{IF_SLOW} {where}" if is_late else where,
+    )

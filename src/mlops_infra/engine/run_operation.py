@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import time
+from dataclasses import replace
 
 from mlops_infra.core import Event, EventKind, Operation, OperationState, OperationStatus, Outcome, Secret, Step
 from mlops_infra.engine.apply import GroupRun
-from mlops_infra.engine.errors import ActionFailed, OperationUnclear, VerifyFailed
+from mlops_infra.engine.errors import OperationUnclear, VerifyFailed, action_failed
 from mlops_infra.engine.protocol.payload import BatchBusy, BatchResult
 from mlops_infra.errors import InfraError
 
@@ -130,12 +131,9 @@ class OperationsRun:
         if result.in_doubt and may_repeat and status.state is OperationState.PENDING:
             return True
         if failed:
-            raise ActionFailed(
-                f"{operation.title}: {'timed out' if failed.rc in (124, 137) else f'exit status {failed.rc}'}",
-                host=self.step.host,
-                details=operation.telling(result.operation_output or failed.output),
-                remedy=f"The full output is in {self.exchanges.journal.directory / 'output.log'}.",
-            )
+            details = operation.telling(result.operation_output or failed.output)
+            titled = replace(failed, title=operation.title)
+            raise action_failed(titled, self.step.host, details, self.exchanges.journal.directory)
         raise VerifyFailed(
             f"{operation.title}: the script succeeded, but the state is still {status.state}",
             host=self.step.host,

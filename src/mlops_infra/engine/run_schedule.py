@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from functools import partial
 
 from mlops_infra.core import API, Event, EventKind, Step, StepId, StepResult
 from mlops_infra.engine.apply import Group, GroupRun, RunContext
@@ -28,15 +29,16 @@ def run_schedule(
     threads = min(MAX_THREADS, len(program.queries.hosts) + 1)  # one group per host, and one for the API
     with ThreadPoolExecutor(threads, thread_name_prefix="step") as pool:
         running: dict[Future[list[StepResult]], tuple[Step, ...]] = {}
-        reported: set[StepId] = set()
+        report = partial(_report, set(), exchanges)
         while not schedule.done:
             if why := stopped():
                 schedule.stop(why)
             for group in schedule.ready():
                 unfinished = schedule.pending_on(group[0].host)
                 is_stale = group[0].host == API and schedule.follows_operation(group[0])
-                running[pool.submit(_run_group, group, unfinished, program, exchanges, is_stale=is_stale)] = group
-            _report(schedule, reported, exchanges)
+                work = partial(_run_group, group, unfinished, program, exchanges, is_stale=is_stale, report=report)
+                running[pool.submit(work)] = group
+            report(schedule.results.values())
             if not running:
                 if not schedule.done:
                     raise AssertionError("steps are left that can never start")
@@ -45,12 +47,18 @@ def run_schedule(
             for future in ended:
                 running.pop(future)
                 schedule.finish(future.result())
-            _report(schedule, reported, exchanges)
+            report(schedule.results.values())
     return schedule.ordered_results()
 
 
 def _run_group(
-    steps: tuple[Step, ...], unfinished: tuple[Step, ...], program: RunContext, exchanges: Exchanges, *, is_stale: bool
+    steps: tuple[Step, ...],
+    unfinished: tuple[Step, ...],
+    program: RunContext,
+    exchanges: Exchanges,
+    *,
+    is_stale: bool,
+    report: Callable[[Iterable[StepResult]], None],
 ) -> list[StepResult]:
     """Run one group in its own thread. Each of its steps gets a result, also after an exception.
 
@@ -77,6 +85,9 @@ def _run_group(
         run.apply_resources()
         for step in steps:
             if step.operations and not group.failed:
+                # An operation may take minutes: the steps before it do not wait for that to be reported.
+                group.end_rest(before=step)
+                report(group.results.values())
                 OperationsRun(run, step).run_all()
     except InfraError as error:
         group.fail(_current(group), error)
@@ -115,9 +126,9 @@ def _machine(step: Step, exchanges: Exchanges) -> str | None:
     return None
 
 
-def _report(schedule: Schedule, reported: set[StepId], exchanges: Exchanges) -> None:
+def _report(reported: set[StepId], exchanges: Exchanges, results: Iterable[StepResult]) -> None:
     """Report the result of each step once, also of steps that never started."""
-    for result in [r for r in schedule.results.values() if r.id not in reported]:
+    for result in [r for r in results if r.id not in reported]:
         reported.add(result.id)
         exchanges.journal.record(
             "step_ended",

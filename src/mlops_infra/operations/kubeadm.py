@@ -20,10 +20,14 @@ INIT, JOIN = "kubeadm-init", "kubeadm-join"
 _TOKEN_TTL = "15m0s"  # noqa: S105 - how long one lives
 _PATIENCE = 60
 """Seconds to wait for the API and for a learner of an earlier join. Waiting for another run that creates inputs, and
-creating them, take at most as long again each."""
+creating each of them, take at most as long again."""
 _SETTLING = 240
 """Seconds in which a new API server or node must respond."""
+_LONGEST = 3600
+"""Seconds for all of an init or a join. kubeadm limits each of its waits, and containerd ends a pull that stalls."""
 _ADVICE = ("[preflight] If you know what you are doing", "To see the stack trace of this error")
+_ERRORS = ("error execution phase", "error: error execution phase")
+_CHECKS = ("[kubelet-check]", "[api-check]", "[control-plane-check]")
 _LAST_LINES = 3
 _MEMBER_WORDS = frozenset({"none", "voter", "learner", "unknown"})
 
@@ -71,7 +75,7 @@ def kubeadm_init(
         status=partial(_init_status, node),
         script=lambda _: script,
         telling=telling,
-        deadline=900,
+        deadline=_LONGEST,
     )
 
 
@@ -92,17 +96,18 @@ def kubeadm_join(joiner: Joiner, *, seed: str, kubernetes: str) -> Operation:
         probes=evidence_probes(joiner.node, JOIN),
         status=partial(_join_status, joiner.node, joiner.role),
         script=partial(_join_script, joiner),
-        inputs=(Input(seed, mint, deadline=3 * _PATIENCE),),
+        inputs=(Input(seed, mint, deadline=5 * _PATIENCE),),
         telling=telling,
-        deadline=900,
+        deadline=_LONGEST,
     )
 
 
 def telling(output: str) -> str:
-    """The lines that tell why kubeadm failed: from `error execution phase` on, or else the last ones."""
+    """The lines that tell why kubeadm failed: its health checks, then all from its error on, or else the last ones."""
     lines = [line for line in output.splitlines() if line.strip() and not line.startswith(_ADVICE)]
-    failed = [number for number, line in enumerate(lines) if line.startswith("error execution phase")]
-    return "\n".join(lines[failed[0] if failed else -_LAST_LINES :])
+    failed = [number for number, line in enumerate(lines) if line.startswith(_ERRORS)]
+    first = failed[0] if failed else -_LAST_LINES
+    return "\n".join([*(line for line in lines[:first] if line.startswith(_CHECKS)), *lines[first:]])
 
 
 def _init_status(node: str, facts: Facts) -> OperationStatus:

@@ -6,36 +6,37 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.core import API, ApiList, Change, Facts, FailurePolicy, Kind, Phase, Probe, Shell, Step, StepId, scaled
+from mlops_infra.core import API, ApiList, Change, Facts, FailurePolicy, Kind, Phase, Probe, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.service import MAINTENANCE
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of
 from mlops_infra.phases.kubeadm.first_master import seed_of
+from mlops_infra.resources.api_ready import wait_action
 
 __all__ = ["NODES", "NodesReady", "ready_phase"]
 
 NAME = "ready"
 NODES = ApiList("nodes", api_version="v1")
 SECONDS = 180
-"""Enough to pull Flannel's image and to start CoreDNS on a slow disk. Six nodes took 30 s in the lab."""
+"""Without progress of the pods that a node needs. Six nodes took 30 s in the lab."""
 
 _WAIT = """\
-export KUBECONFIG=/etc/kubernetes/admin.conf
 maintenance='{.metadata.annotations.mlops-infra/maintenance}'
 ready='{range .items[*]}{.metadata.name}={.status.conditions[?(@.type=="Ready")].status}='"$maintenance"'{"\\n"}{end}'
-i=0
+needed='kube-flannel app=flannel
+kube-system k8s-app=kube-proxy'
 waiting=''
-until nodes=$(kubectl get nodes -o jsonpath="$ready") &&
-    waiting=$(printf '%%s\\n' "$nodes" | sed -n 's/=False=$//p' | tr '\\n' ' ') && [ -z "$waiting" ]; do
-    i=$((i + 1))
-    if [ "$i" -ge %(seconds)s ]; then
-        echo "not ready: ${waiting:-the API}"
+wait_begins %(seconds)d
+until nodes=$(k get nodes -o jsonpath="$ready") &&
+    waiting=$(printf '%%s\\n' "$nodes" | sed -n 's/=False=$//p' | paste -s -d ' ' -) && [ -z "$waiting" ]; do
+    if ! goes_on "not ready: ${waiting:-the API}" "$needed"; then
+        printf '%%s\\n' "$verdict"
         for node in $waiting; do
             message='{.status.conditions[?(@.type=="Ready")].message}{"\\n"}'
-            kubectl get node "$node" -o jsonpath="$node: $message"
+            k get node "$node" -o jsonpath="$node: $message" || :
         done
-        exit 1
+        exit "$status"
     fi
     sleep 1
 done
@@ -68,7 +69,7 @@ class NodesReady:
         return self._wait(f"not ready: {', '.join(waiting)}") if waiting else None
 
     def _wait(self, reason: str) -> Change:
-        shell = Shell("wait until nodes are Ready", _WAIT % {"seconds": scaled(SECONDS)}, deadline=SECONDS * 2)
+        shell = wait_action("wait until nodes are Ready", _WAIT % {"seconds": SECONDS})
         return Change(self.id, self.title, Kind.RUN, reason, (shell,), is_wait=True)
 
 

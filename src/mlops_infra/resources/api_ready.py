@@ -1,4 +1,4 @@
-"""Waits on a master until workloads are available; after the deadline it prints the reason."""
+"""Waits on a master until workloads are available; if they do not become so, it prints the reason."""
 
 from __future__ import annotations
 
@@ -8,9 +8,10 @@ from typing import Any
 
 from mlops_infra.core import Absent, ApiObject, Change, Facts, Kind, Probe, Shell, scaled
 from mlops_infra.resources.api_apply import KUBECTL, OWN_SERVER
+from mlops_infra.resources.api_wait import LONGEST_WAIT, WAITING
 from mlops_infra.resources.text import quote
 
-__all__ = ["WAIT_FUNCTIONS", "ApiReady", "kubectl_prelude"]
+__all__ = ["WAIT_FUNCTIONS", "ApiReady", "kubectl_prelude", "wait_action"]
 
 Manifest = Mapping[str, Any]
 
@@ -24,10 +25,11 @@ left() {
   DaemonSet) f='{{.metadata.generation}} {{or .status.observedGeneration 0}} {{.status.desiredNumberScheduled}}'
     f="$f {{or .status.updatedNumberScheduled 0}} {{or .status.numberAvailable 0}}" ;;
   esac
-  s=$(kubectl -n "$2" get "$1" "$3" -o go-template="$f" 2>&1) || { echo "$1 $3: $s"; return; }
-  kind=$1 name=$3; set -- $s
+  s=$(k -n "$2" get "$1" "$3" -o go-template="$f" 2>&1) || { echo "$1 $3: $s"; return; }
+  # Warnings come first.
+  kind=$1 name=$3; set -- $(printf '%s\n' "$s" | tail -n 1)
   off=0
-  if [ "$kind" = DaemonSet ]; then off=$(kubectl get nodes --no-headers 2>/dev/null | grep -c ' NotReady' || :); fi
+  if [ "$kind" = DaemonSet ]; then off=$(k get nodes --no-headers 2>/dev/null | grep -c ' NotReady' || :); fi
   # No node is Ready before the first pod of the network runs.
   [ "$off" -eq 0 ] || [ "$off" -lt "$3" ] || off=$(($3 - 1))
   if [ "$2" -lt "$1" ]; then echo "$name: the change is not observed yet"
@@ -43,20 +45,20 @@ why() {
   t="$t"'{{end}}{{end}}{{range .status.containerStatuses}}{{if not .ready}}{{$p}} on {{$n}}: {{.name}} is not ready, '
   t="$t"'{{.restartCount}} restarts{{with .state.waiting}}: {{.reason}}: {{or .message ""}}{{end}}'
   t="$t"'{{with .state.terminated}}: ended with {{.exitCode}}{{end}}{{"\n"}}{{end}}{{end}}{{end}}'
-  kubectl -n "$1" get pods -l "$2" -o go-template="$t" 2>&1 | head -n 12
-  for pod in $(kubectl -n "$1" get pods -l "$2" --no-headers 2>/dev/null |
+  k -n "$1" get pods -l "$2" -o go-template="$t" 2>&1 | head -n 12
+  for pod in $(k -n "$1" get pods -l "$2" --no-headers 2>/dev/null |
     awk '{ split($2, n, "/"); if (n[1] != n[2]) print $1 }' | head -n 2); do
-    said=$(kubectl -n "$1" logs --tail=4 --all-containers "$pod" 2>/dev/null)
-    [ -n "$said" ] || said=$(kubectl -n "$1" logs --tail=4 --all-containers --previous "$pod" 2>/dev/null)
+    said=$(k -n "$1" logs --tail=4 --all-containers "$pod" 2>/dev/null)
+    [ -n "$said" ] || said=$(k -n "$1" logs --tail=4 --all-containers --previous "$pod" 2>/dev/null)
     [ -z "$said" ] || printf 'log of %s:\n%s\n' "$pod" "$said"
-    kubectl -n "$1" get events --field-selector "type=Warning,involvedObject.name=$pod" --sort-by=.lastTimestamp \
+    k -n "$1" get events --field-selector "type=Warning,involvedObject.name=$pod" --sort-by=.lastTimestamp \
       -o go-template='{{range .items}}event: {{.reason}}: {{.message}}{{"\n"}}{{end}}' 2>/dev/null | tail -n 3
   done
 }
 """
 
 _WAIT = r"""
-end=$(($(date +%s) + @SECONDS@))
+wait_begins @SECONDS@
 while :; do
   missing='' where=''
   while read -r kind namespace name selector; do
@@ -68,15 +70,15 @@ while :; do
 @WORKLOADS@
 WORKLOADS
   [ -n "$missing" ] || exit 0
-  [ "$(date +%s)" -lt "$end" ] || break
+  goes_on "${missing%; }" "$where" || break
   @MEANWHILE@
   # A watch: each start of kubectl takes CPU time from the pods.
   kubectl -n "$inside" rollout status "$late" --timeout=5s >/dev/null 2>&1 || :
   sleep 0.2
 done
-echo "not ready after @SECONDS@ s: ${missing%; }"
+printf '%s\n' "$verdict"
 printf '%s' "$where" | while read -r namespace selector; do why "$namespace" "$selector"; done
-exit 1
+exit "$status"
 """
 
 
@@ -84,8 +86,8 @@ exit 1
 class ApiReady:
     """Deployments and DaemonSets are available: the change is rolled out, and at least one pod is available.
 
-    After a change it waits up to `deadline` seconds for all pods on nodes that are Ready. `meanwhile`: a shell command
-    that runs every few seconds of this wait.
+    After a change it waits for all pods on nodes that are Ready, until there was no progress for `deadline` seconds.
+    `meanwhile`: a shell command that runs every few seconds of this wait.
     """
 
     name: str
@@ -110,10 +112,11 @@ class ApiReady:
         if not missing:
             return None
         names = [w["metadata"]["name"] for w in self.workloads]
-        script = kubectl_prelude(self.kubeconfig) + WAIT_FUNCTIONS
-        script += _WAIT.replace("@SECONDS@", scaled(self.deadline)).replace("@WORKLOADS@", "\n".join(self._lines()))
+        script = WAIT_FUNCTIONS + _WAIT.replace("@SECONDS@", str(self.deadline)).replace(
+            "@WORKLOADS@", "\n".join(self._lines())
+        )
         script = script.replace("@MEANWHILE@", self.meanwhile)
-        shell = Shell(f"wait for {', '.join(names)} of {self.name}", script, self.deadline + 60)
+        shell = wait_action(f"wait for {', '.join(names)} of {self.name}", script, self.kubeconfig)
         return Change(self.id, self.title, Kind.RUN, "; ".join(missing), (shell,), is_wait=True)
 
     def _lines(self) -> list[str]:
@@ -128,6 +131,12 @@ class ApiReady:
 def kubectl_prelude(kubeconfig: str = "/etc/kubernetes/admin.conf") -> str:
     """Makes `kubectl` in a script use the API server of this master."""
     return f'{OWN_SERVER}kubectl() {{ command {KUBECTL.format(quote(kubeconfig))} "$@"; }}\n'
+
+
+def wait_action(title: str, script: str, kubeconfig: str = "/etc/kubernetes/admin.conf") -> Shell:
+    """An action on a master whose script uses the functions of `WAITING`."""
+    ask = f'k() {{ kubectl --request-timeout={scaled(30)}s "$@"; }}\n'
+    return Shell(title, kubectl_prelude(kubeconfig) + ask + WAITING + script, LONGEST_WAIT + 300, reports=True)
 
 
 def _probe(workload: Manifest) -> Probe[Mapping[str, Any]]:

@@ -1,4 +1,4 @@
-"""Live progress: a line per phase, failures, the slowest steps. Without a terminal: a line per finished step."""
+"""Live progress: a line per phase, failures, the slowest steps. Without a terminal: plain lines."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ __all__ = ["FRAMES_PER_SECOND", "ROWS", "Board", "Progress"]
 FRAMES_PER_SECOND = 4
 ROWS = 20
 _SLOWEST = 5
+_REMINDER = 30.0
+"""Seconds between two reports of what is still running, without a terminal."""
 _BAD = (Outcome.FAILED, Outcome.UNREACHABLE, Outcome.IN_DOUBT)
 
 
@@ -48,7 +50,7 @@ class Board:
         """Updates the state by an event."""
         if event.kind is EventKind.STEP_STARTED and event.step:
             self.running[event.step] = (event.at, "")
-        elif event.kind in (EventKind.ACTION, EventKind.OPERATION_STARTED) and event.step:
+        elif event.kind in (EventKind.ACTION, EventKind.OPERATION_STARTED) and event.step and event.text:
             since = self.running.get(event.step, (event.at, ""))[0]
             self.running[event.step] = (since, event.text)
         elif event.kind is EventKind.STEP_ENDED and event.step:
@@ -76,6 +78,18 @@ class Board:
             rows.append(style.dim(f"  … {now - since:4.0f} s  {where(step)}  {text}".rstrip()))
         return rows[:limit]
 
+    def still_running(self, now: float) -> list[str]:
+        """What the hosts do that have been busy longest, for those that did not start just now."""
+        by_host: dict[str, tuple[float, str]] = {}
+        for step, (since, text) in self.running.items():
+            # The steps of a host run as one batch, which reports under the name of the first.
+            if now - since >= _REMINDER / 3:
+                by_host.setdefault(
+                    step.host, (since, f"{where(step)}: {now - since:.0f} s so far: {text or 'running'}")
+                )
+        lines = [line for _, line in sorted(by_host.values())]
+        return lines[:_SLOWEST] + ([f"and {len(lines) - _SLOWEST} more hosts"] if len(lines) > _SLOWEST else [])
+
     def _phase_row(self, name: str, state: _PhaseState, style: Style) -> str:
         running = sum(1 for step in self.running if step.phase == name)
         total = max(state.total, state.finished)
@@ -93,7 +107,8 @@ class Board:
 class Progress:
     """Shows events of any thread as they come. Use it as a context manager around the run.
 
-    On a terminal the rows are redrawn at most four times a second; otherwise each finished step is a line.
+    On a terminal the rows are redrawn at most four times a second; otherwise each finished step is a line, and every
+    30 s lines say what is still running.
     """
 
     def __init__(
@@ -106,6 +121,7 @@ class Progress:
         self._clock = clock
         self._lock = threading.Lock()
         self._live: Any = None
+        self._ended = threading.Event()
 
     def __enter__(self) -> Progress:
         if is_terminal(self._stream):
@@ -117,11 +133,14 @@ class Progress:
                 get_renderable=self._frame, console=console, refresh_per_second=FRAMES_PER_SECOND, transient=False
             )
             self._live.start()
+        else:
+            threading.Thread(target=self._remind, name="progress", daemon=True).start()
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, value: BaseException | None, trace: TracebackType | None
     ) -> None:
+        self._ended.set()
         if self._live is not None:
             self._live.stop()
 
@@ -132,6 +151,13 @@ class Progress:
                 line = self._line(event)
                 if line:
                     write(self._stream, f"{line}\n")
+
+    def _remind(self) -> None:
+        while not self._ended.wait(_REMINDER):
+            with self._lock:
+                now = self._clock()
+                for line in self._board.still_running(now):
+                    write(self._stream, f"{time.strftime('%H:%M:%S', time.localtime(now))} {redact(line)}\n")
 
     def _frame(self) -> Any:
         from rich.text import Text

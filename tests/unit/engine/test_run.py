@@ -855,3 +855,22 @@ def test_where_no_new_connection_is_let_in_nothing_of_the_step_is_done(world: An
     assert "/etc/kept" not in w.platform.hosts["a"].files
     assert "no longer accepts new connections" in result.failed[0].brief
     assert "reverts the change by itself" in result.failed[0].remedy
+
+
+def test_steps_before_an_operation_are_reported_before_it_starts_and_its_time_out_names_the_setting(world: Any) -> None:
+    def late(host: FakeHost) -> None:
+        raise ScriptFailed(1, "[api-check] The API server is not healthy after 4m0s")
+
+    w = world("a")
+    w.platform.scripts["do init"] = late
+    told: list[Any] = []
+    init = Phase("init", "init", (Step("init", "a", operations=(once("init"),)),))
+    with w.engine([simple("one", "a"), init], emit=told.append) as engine:
+        (failed,) = engine.apply().failed
+    order = [(e.kind, e.step.phase) for e in told if e.kind in (EventKind.STEP_ENDED, EventKind.OPERATION_STARTED)]
+    assert order == [
+        (EventKind.STEP_ENDED, "one"),
+        (EventKind.OPERATION_STARTED, "init"),
+        (EventKind.STEP_ENDED, "init"),
+    ]
+    assert failed.brief == "init it: timed out" and "`timeouts.scale`" in failed.remedy

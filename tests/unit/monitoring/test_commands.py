@@ -91,7 +91,11 @@ def answered(available: int = 2) -> Facts:
     )
 
 
-UP = vector({"job": "etcd", "node": "m-1"})
+def target(labels: Mapping[str, str], health: str) -> dict[str, Any]:
+    return {"status": "success", "data": {"activeTargets": [{"labels": labels, "health": health}]}}
+
+
+UP = target({"job": "etcd", "node": "m-1"}, "up")
 DOWN = {"job": "kubelet", "node": "w-1"}
 QUIET = vector()
 
@@ -109,7 +113,7 @@ def test_the_status_has_parts_targets_and_addresses(make: Callable[..., Cluster]
 
 
 def test_a_missing_pod_a_target_that_is_down_and_an_alert_are_reported(make: Callable[..., Cluster]) -> None:
-    down = vector(DOWN, value="0")
+    down = target(DOWN, "down")
     firing = vector({"alertname": "KubeletDown", "severity": "critical", "node": "w-1", "job": "kubelet"})
     state = state_of(make(), answered(available=1), (down, firing, QUIET))
     assert not state.is_well

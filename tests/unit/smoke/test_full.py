@@ -140,12 +140,16 @@ def test_checks_of_disabled_components_name_the_setting() -> None:
     assert "timed out" in lost.details
 
 
+def targets(*healths: str) -> dict[str, Any]:
+    active = [{"labels": {"job": "etcd", "instance": f"m{n}:2381"}, "health": h} for n, h in enumerate(healths)]
+    return {"status": "success", "data": {"activeTargets": active}}
+
+
 def test_monitoring_checks_pass() -> None:
     told = parse_output(
         said("top", "m1 100m 5%\nw1 80m 4%")
         + said("scraped", query(({}, "12")))
-        + said("down", query())
-        + said("up", query(({}, "31")))
+        + said("targets", targets("unknown", *["up"] * 31))
         + said("alerts", [{"labels": {"alertname": "Watchdog"}}])
     )
     checks = [check_top(told), check_scraped(told, is_served=True), check_targets(told), check_alerts(told)]
@@ -157,10 +161,9 @@ def test_monitoring_checks_pass() -> None:
     ("text", "check", "word"),
     [
         (said("top", "error: metrics not available yet", 1), check_top, "not available"),
-        (said("down", query(({"job": "etcd", "instance": "m1:2381"}, "0"))) + said("up", query(({}, "3"))),
-         check_targets, "etcd m1:2381"),
-        (said("down", "connection refused", 1), check_targets, "refused"),
-        (said("down", query()) + said("up", query()), check_targets, ""),
+        (said("targets", targets("up", "down")), check_targets, "etcd m1:2381"),
+        (said("targets", "connection refused", 1), check_targets, "refused"),
+        (said("targets", targets()), check_targets, ""),
         (said("alerts", []), check_alerts, ""),
         (said("alerts", "not json"), check_alerts, "not json"),
         (said("scraped", query()), lambda told: check_scraped(told, is_served=True), ""),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import threading
 
 from mlops_infra.core import Event, EventKind, Outcome, Phase, Step, StepId
 from mlops_infra.ui.console import Style
@@ -66,3 +67,21 @@ def test_a_secret_in_an_event_is_masked() -> None:
         progress(Event(0, EventKind.NOTE, "m1", text="token abcdef.0123456789abcdef"))
     assert "0123456789abcdef" not in out.getvalue()
     assert "********" in out.getvalue()
+
+
+def test_without_a_terminal_what_takes_long_is_reported_with_what_it_waits_for(monkeypatch) -> None:
+    monkeypatch.setattr("mlops_infra.ui.progress._REMINDER", 0.01)
+    written = threading.Event()
+
+    class Stream(io.StringIO):
+        def flush(self) -> None:
+            written.set()
+
+    stream = Stream()
+    progress = Progress([phase("runtime", 1)], stream, clock=lambda: 61.0)
+    progress(started("runtime", "h0"))
+    progress(started("masters", "h0"))
+    progress(Event(5.0, EventKind.ACTION, "h0", StepId("runtime", "h0"), "install containerd"))
+    with progress:
+        assert written.wait(30)
+    assert {line[9:] for line in stream.getvalue().splitlines()} == {"runtime h0: 61 s so far: install containerd"}

@@ -40,6 +40,7 @@ from mlops_infra.app.smoke.from_workstation import can_reach, fetch, repeat
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.hosts import Host
 from mlops_infra.render import render
+from mlops_infra.resources.api_wait import LONGEST_WAIT, TRANSIENT, WAITING
 from mlops_infra.transport import Session, Transport
 from mlops_infra.transport.errors import explain
 
@@ -48,8 +49,10 @@ __all__ = ["SmokeResult", "run_smoke"]
 LABEL = "app.kubernetes.io/managed-by=mlops-infra-smoke"
 PATIENCE = 30
 """Seconds for which one probe is repeated."""
-START = 45
-"""Seconds for pods to start and for a Service to get its address."""
+START = 60
+"""Seconds without progress while pods start and a Service gets its address."""
+REMINDER = 30.0
+"""Seconds between two reports of what is waited for."""
 MOST_NODES = 10
 """At most this many nodes take part, spread evenly over cluster.yaml: every pair of them is probed."""
 COMMAND = "exec bash -s"
@@ -83,6 +86,7 @@ class _SmokeRun:
     token: str
     nodes: tuple[Host, ...]
     started: int
+    report: Callable[[str], None]
     sessions: dict[str, Session] = field(default_factory=dict)
     lock_guard: threading.Lock = field(default_factory=threading.Lock)
 
@@ -118,6 +122,22 @@ class _SmokeRun:
         with self.lock_guard:
             return self.sessions.setdefault(name, session)
 
+    def run_at_api(
+        self, master: str, script: str, deadline: float, on_line: Callable[[str], None] | None = None
+    ) -> str:
+        """Like `run_script`, for a script that includes `smoke/api.sh.j2`. Reports what it waits for."""
+        told = time.monotonic()
+
+        def follow(line: str) -> None:
+            nonlocal told
+            if line.startswith("W ") and time.monotonic() - told >= REMINDER:
+                told = time.monotonic()
+                self.report(line[2:])
+            if on_line:
+                on_line(line)
+
+        return self.run_script(master, TRANSIENT + WAITING + script, deadline, follow)
+
     def run_script(self, name: str, script: str, deadline: float, on_line: Callable[[str], None] | None = None) -> str:
         """Runs a script on a host and returns its output. `on_line` gets each line at once. Raises InfraError."""
         reply = self.session(name).exchange(COMMAND, script.encode(), deadline=deadline, on_line=on_line)
@@ -145,7 +165,7 @@ def run_smoke(
     candidates = [n for n in cluster.pod_nodes or cluster.hosts.masters if n.name not in context.maintenance]
     chosen = [n for n in candidates if not limit or n.name in limit] or list(candidates)
     nodes = _spread(chosen, len(chosen) if full else MOST_NODES)
-    run = _SmokeRun(context, transport, secrets.token_hex(4), nodes, int(time.time()))
+    run = _SmokeRun(context, transport, secrets.token_hex(4), nodes, int(time.time()), report)
     more = None
     if full:
         from mlops_infra.app.smoke.full import FullTest  # only for --full
@@ -247,7 +267,7 @@ def _deploy(
         try:
             run.session(name)
             deployed_on.append(name)
-            deployed = parse_deployed(run.run_script(name, script, START + 60.0, partial(follow, name, [])))
+            deployed = parse_deployed(run.run_at_api(name, script, LONGEST_WAIT + 300.0, partial(follow, name, [])))
         except InfraError as error:
             failures.append(f"{name}: {error.brief} {error.details}")
             continue
@@ -388,7 +408,7 @@ def _clean(run: _SmokeRun, masters: Iterable[str]) -> str:
     for name in masters:
         script = render("smoke/clean.sh.j2", server=run.server(name), lock=run.lock, namespace=run.namespace)
         try:
-            run.run_script(name, script, 45.0)
+            run.run_at_api(name, script, 120.0)
             return ""
         except InfraError as error:
             failures.append(f"{name}: {error.brief}")

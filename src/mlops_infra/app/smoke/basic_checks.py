@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from mlops_infra.core import IF_SLOW
+
 __all__ = [
     "Deployed",
     "ProbeResult",
@@ -75,6 +77,8 @@ class Deployed:
     ingress_class: str | None = None
     events: tuple[str, ...] = ()
     problem: str = ""
+    verdict: str = ""
+    """Why the wait for the pods and the address has ended without them."""
 
 
 _INGRESS = "Ingress Refused"
@@ -114,6 +118,7 @@ def parse_deployed(text: str) -> Deployed:
         None if one.get("class", "none") == "none" else one["class"],
         tuple(events),
         one.get("problem", ""),
+        one.get("verdict", ""),
     )
 
 
@@ -181,7 +186,8 @@ def check_running(deployed: Deployed, wanted: Sequence[str], seconds: float) -> 
     title = f"a pod starts on {'each of ' if len(wanted) > 1 else ''}{len(wanted)} node{'s' if len(wanted) > 1 else ''}"
     if not missing:
         return SmokeCheck("pods-start", title, Result.OK, "the API", seconds=seconds)
-    events = "\n".join(dict.fromkeys(e for e in deployed.events if not e.startswith(("smoke-lb", _INGRESS))))
+    told = (deployed.verdict, *(e for e in deployed.events if not e.startswith(("smoke-lb", _INGRESS))))
+    events = "\n".join(filter(None, dict.fromkeys(told)))
     text = " ".join(deployed.events)
     cause = "The kubelet or containerd fails there, or the node is not Ready."
     if "pull" in text.lower():
@@ -190,6 +196,8 @@ def check_running(deployed: Deployed, wanted: Sequence[str], seconds: float) -> 
         cause = "Flannel does not run there, so pods have no network."
     elif "FailedScheduling" in text:
         cause = "The node has too few free resources, or is not in the cluster."
+    elif deployed.verdict.startswith("timed out"):
+        cause = f"{cause} {IF_SLOW}"
     return SmokeCheck(
         "pods-start", title, Result.FAILED, "the API", f"not on {', '.join(missing)}\n{events}".strip(), cause,
         f"mlops-infra hosts exec --limit {missing[0]} -- journalctl -u kubelet -n 30", seconds,

@@ -16,6 +16,7 @@ from urllib.parse import quote as url_quote
 
 from mlops_infra.app.log_queries import LogQuery
 from mlops_infra.app.logs import Source
+from mlops_infra.app.prometheus import ACTIVE_TARGETS
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.smoke.basic_checks import Deployed, ProbeResult, Result, SmokeCheck, parse_probes
 from mlops_infra.app.smoke.from_workstation import families_at, prediction_at, repeat
@@ -38,13 +39,14 @@ from mlops_infra.app.stored_logs import ask_store
 from mlops_infra.errors import InfraError
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
+from mlops_infra.resources.api_wait import LONGEST_WAIT
 from mlops_infra.transport import Transport
 
 __all__ = ["FullTest", "SmokeRun", "ml_documents"]
 
 EXAMPLE = "ml-service"
 START = 180
-"""Seconds for the image to be pulled and the pods to start."""
+"""Seconds without progress while the image is pulled and the pods start."""
 VOLUME = 90
 SCRAPED = 130
 """Seconds until a new platform has all metrics and its Watchdog alert. If Prometheus starts before Alertmanager, the
@@ -69,6 +71,7 @@ class SmokeRun(Protocol):
 
     def here(self, seconds: float) -> float: ...
     def server(self, master: str) -> str: ...
+    def run_at_api(self, master: str, script: str, deadline: float) -> str: ...
     def run_script(self, name: str, script: str, deadline: float) -> str: ...
 
 
@@ -178,12 +181,14 @@ def _deploy(run: SmokeRun, deployed: Deployed, master: str) -> str:
         run.namespace, _host(run), ingress_class=deployed.ingress_class, has_pools=has_pools,
         asked_for=run.context.cluster.metallb.asked_for(),
     )  # fmt: skip
+    labels = next(d["spec"]["selector"]["matchLabels"] for d in documents if d["kind"] == "Deployment")
     script = render(
         "smoke/full-deploy.sh.j2",
+        selector=",".join(f"{key}={value}" for key, value in labels.items()),
         server=run.server(master), namespace=run.namespace, patience=START, replicas=REPLICAS,
         balancer="yes" if has_pools else "no", documents="---\n".join(map(to_yaml, documents)).rstrip(),
     )  # fmt: skip
-    return run.run_script(master, script, START + 60.0)
+    return run.run_at_api(master, script, LONGEST_WAIT + 300.0)
 
 
 def _volume(run: SmokeRun, master: str) -> str:
@@ -204,7 +209,7 @@ def _volume(run: SmokeRun, master: str) -> str:
         writer=json.dumps(_pod("volume-writer", image, write)),
         reader=json.dumps(_pod("volume-reader", image, "print(open('/data/word').read())", away="@NODE@")),
     )  # fmt: skip
-    return run.run_script(master, script, 2 * VOLUME + 60.0)
+    return run.run_at_api(master, script, 2 * LONGEST_WAIT + 300.0)
 
 
 def _pod(name: str, image: str, program: str, away: str = "") -> dict[str, Any]:
@@ -222,7 +227,7 @@ def _pod(name: str, image: str, program: str, away: str = "") -> dict[str, Any]:
     return {
         "apiVersion": "v1",
         "kind": "Pod",
-        "metadata": {"name": name},
+        "metadata": {"name": name, "labels": {"app": name}},
         "spec": {
             "restartPolicy": "Never",
             "automountServiceAccountToken": False,
@@ -298,8 +303,7 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
     scraped = f'sum(http_requests_total{{namespace="{run.namespace}"}})'
     queries = [
         ("scraped", "prometheus-server:9090", f"/api/v1/query?query={url_quote(scraped)}"),
-        ("down", "prometheus-server:9090", f"/api/v1/query?query={url_quote('up == 0')}"),
-        ("up", "prometheus-server:9090", f"/api/v1/query?query={url_quote('count(up)')}"),
+        ("targets", "prometheus-server:9090", ACTIVE_TARGETS),
         ("alerts", "alertmanager:9093", f"/api/v2/alerts?filter={url_quote('alertname=Watchdog')}"),
     ]
     script = render("smoke/full-platform.sh.j2", server=run.server(master), queries=queries)

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from mlops_infra.app.prometheus import active_targets
 from mlops_infra.app.smoke.basic_checks import ProbeResult, Result, SmokeCheck
 
 __all__ = [
@@ -162,17 +163,16 @@ def check_scraped(metrics: Output, *, is_served: bool) -> SmokeCheck:
 
 def check_targets(metrics: Output) -> SmokeCheck:
     title = "every target of Prometheus is up"
-    down, up = _answer(metrics, "down"), _answer(metrics, "up")
-    if down is None:
+    answer = _answer(metrics, "targets")
+    if answer is None:
         return SmokeCheck(
             "targets", title, Result.SKIPPED, details=_why(metrics, "there is no Prometheus (`monitoring.enabled`)")
         )
-    series = _series(down)
-    total = _value(up) if up is not None else None
-    if series is not None and not series and total:
-        return SmokeCheck("targets", title, Result.OK, "Prometheus", f"{total:.0f} targets")
-    lost = [f"{s['metric'].get('job', '')} {s['metric'].get('instance', '')}" for s in series or ()]
-    details = "\n".join(sorted(lost)) or _shown(down if series is None else up or down)
+    targets = active_targets(_json(answer[1], None)) or ()
+    down = [f"{one.labels.get('job', '')} {one.labels.get('instance', '')}" for one in targets if not one.value]
+    if targets and not down:
+        return SmokeCheck("targets", title, Result.OK, "Prometheus", f"{len(targets)} targets")
+    details = "\n".join(sorted(down)) or _shown(answer)
     return _failed(
         "targets",
         title,

@@ -81,7 +81,7 @@ def parse_batch(reply: Reply, batch: Batch) -> BatchResult:
         reading.truncated("it has no first line", reply.stderr)
     if lines[-1] != b"":
         reading.truncated("its last line is cut off", reply.stderr)
-    count = _read_lines(lines[1:-2], reading, reply)
+    count = _read_lines([line for line in lines[1:-2] if not line.startswith(b"W ")], reading, reply)
     if lines[-2].decode("utf-8", "replace").split(" ") != ["BATCH-END", batch.nonce, str(count)]:
         reading.truncated("its last line is missing or has another line count", reply.stderr)
     return _judged(reading, reply)
@@ -205,7 +205,7 @@ def _judged(reading: _Reading, reply: Reply) -> BatchResult:
 def progress(line: str, batch: Batch) -> str | None:
     """The text to print for a line of stdout while the batch runs; None for lines that users do not need."""
     word, _, rest = line.partition(" ")
-    if word == "L":
+    if word in {"L", "W"}:
         return _clean(rest).rstrip()
     words = rest.split(" ")
     if word in {"A", "H"} and len(words) == 2 and words[1] == "start" and words[0].isdigit():

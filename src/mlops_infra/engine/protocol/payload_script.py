@@ -3,7 +3,7 @@
 Lines on stdout: `BATCH nonce id`, then for action or handler number n `A n start`, `A n ok|fail rc [base64 tail]`,
 `A n skip` (`H` for handlers), `L text` for each line of an operation, `O done rc`, `O lost` or `O late`, between
 `V start` and `V end` the answers to the probes, and last `BATCH-END nonce count` with the number of lines (without
-BATCH, the lines between V start and V end, and BATCH-END itself).
+BATCH, the lines between V start and V end, the lines `W text` that say what an action waits for, and BATCH-END).
 """
 
 from __future__ import annotations
@@ -200,7 +200,7 @@ def _step(piece: Piece, pieces: tuple[Piece, ...]) -> str:
     if piece.kind == "handler" and isinstance(action, Shell):
         done = f"handle {number} {quote(piece.pending)} {action.deadline}"
     elif isinstance(action, Shell):
-        done = f"run A {number} {action.deadline}"
+        done = f"run A {number} {action.deadline}" + (" 7>&1" if action.reports else "")
     else:
         directory, name = posixpath.split(action.path)
         # `{}` is the staged file. Only the script knows its name, and passes it to the check as the first argument.
