@@ -29,8 +29,8 @@ class Site:
     url: str = ""
     tunnel_to: int = 0
 
-    def publish(self, path, key, packages):
-        """A signed flat repository. `packages`: `name=version`, or a pair of that and the content of its file."""
+    def publish(self, path, key, packages, index_at="Packages"):
+        """A signed repository. `packages`: `name=version`, or a pair of that and the content of its file."""
         index = ""
         for one in packages:
             text, content = (one, b"x") if isinstance(one, str) else one
@@ -41,8 +41,8 @@ class Site:
                 f"Size: {len(content)}\nFilename: ./{name}_{version}.deb\n"
                 f"SHA256: {hashlib.sha256(content).hexdigest()}\n\n"
             )
-        sums = f"{hashlib.sha256(index.encode()).hexdigest()} {len(index)} Packages"
-        self.files[f"{path}/Packages"] = index.encode()
+        sums = f"{hashlib.sha256(index.encode()).hexdigest()} {len(index)} {index_at}"
+        self.files[f"{path}/{index_at}"] = index.encode()
         self.files[f"{path}/InRelease"] = key.clearsign(
             f"Date: Thu, 01 Jan 2026 00:00:00 UTC\nSHA256:\n {sums}\n".encode()
         )
@@ -68,7 +68,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             return self.answer(200, json.dumps({"token": TOKEN}).encode())
         repository, _, reference = path.replace("/v2/", "/").lstrip("/").partition("/manifests/")
         if reference in site.images.get(repository, ()):
-            return self.answer(200, b"{}", **{"Docker-Content-Digest": site.images[repository][-1]})
+            return self.answer(200, b"{}")
         tags = [tag for tag in site.images.get(repository.removesuffix("/tags/list"), ()) if ":" not in tag]
         if tags and repository.endswith("/tags/list"):
             if "last=" in self.path:

@@ -1,10 +1,10 @@
-"""Proposes the next state of model/release_data.toml, from the versions that the proxy of Go modules offers.
+"""Proposes the next state of model/release_data.toml, from the public apt repositories and the proxy of Go modules.
 
 python -m mlops_infra.testing.releases | git apply     # or `make -s releases | git apply`
 
-The diff has the latest patch release of each minor of Kubernetes and containerd. What a person decides is printed
-beside it, on stderr: new minors, whose end of life no proxy knows, and newer add-ons. Their defaults in
-model/versions.py change after a test.
+The diff has the latest packaged patch release of each minor of Kubernetes and containerd: a tag is no evidence of a
+package. What a person decides is printed beside it, on stderr: new minors, whose end of life no proxy knows, and newer
+add-ons. Their defaults in model/versions.py change after a test.
 """
 
 from __future__ import annotations
@@ -16,9 +16,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from difflib import unified_diff
 from importlib.resources import files
 
+from mlops_infra.errors import InfraError
+from mlops_infra.lab.mirror.homes import Homes
+from mlops_infra.model.addon_releases import addons
 from mlops_infra.model.releases import minor_of, parse_version, releases
 from mlops_infra.model.upgrade_path import is_older
 from mlops_infra.model.versions import Versions
+from mlops_infra.testing.upstream import packaged
 from mlops_infra.ui.console import write
 
 __all__ = ["main", "proposal", "remarks"]
@@ -62,7 +66,8 @@ def remarks(offered: Mapping[str, Iterable[str]]) -> Iterator[str]:
             new = (v for minor, v in latest.items() if minor not in known and is_older([*known.values()][-1].last, v))
             yield from (f"{component} {version} is a new minor release: add it with its end of life" for version in new)
             continue
-        tested, newest = Versions.model_fields[component].default, max(latest.values(), key=_key, default="")
+        tested = addons()[component].supported if component in addons() else Versions.model_fields[component].default
+        newest = max(latest.values(), key=_key, default="")
         if newest and is_older(tested, newest):
             yield f"{component} {newest} is newer than the tested {tested}"
 
@@ -96,7 +101,12 @@ def _of_prometheus(version: str) -> str:
 def main() -> None:
     text = (files("mlops_infra.model") / "release_data.toml").read_text("utf-8")
     offered = {component: _offered(component) for component in MODULES}
-    now, then = (some.splitlines(keepends=True) for some in (text, proposal(text, offered)))
+    try:
+        proposed = proposal(text, packaged(Homes()))
+    except InfraError as error:
+        proposed = text
+        write(sys.stderr, f"no patch release is proposed, because its package cannot be checked: {error.brief}\n")
+    now, then = (some.splitlines(keepends=True) for some in (text, proposed))
     write(sys.stdout, "".join(unified_diff(now, then, f"a/{DATA}", f"b/{DATA}")))
     write(sys.stderr, "".join(f"{remark}\n" for remark in remarks(offered)))
 

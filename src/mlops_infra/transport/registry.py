@@ -118,7 +118,14 @@ class Resolved:
     state: Literal["found", "missing", "rejected", "unreachable", "unknown"]
     detail: str = ""
     tags: tuple[str, ...] | None = None
-    digest: str = ""
+
+    def instead(self, image: ImageName) -> str:
+        """What it has instead of a missing image, as a clause; empty if it does not say."""
+        if self.tags is None:
+            return ""
+        if image.digest and image.tag in self.tags:
+            return f"its tag {image.tag} has another digest"
+        return f"it has {', '.join(nearest_tags(image.tag, self.tags)) or 'no tag of this image'}"
 
 
 def origin_of(registry: str) -> str:
@@ -195,7 +202,7 @@ class _Client:
         answer = yield from self._ask("HEAD", self._url(f"manifests/{self._image.digest or self._image.tag}"))
         # A proxy or a login page responds with 200 to everything.
         if answer.status == 200 and not answer.headers.get("content-type", "").startswith("text/html"):
-            return Resolved(self._endpoint, "found", digest=answer.headers.get("docker-content-digest", ""))
+            return Resolved(self._endpoint, "found")
         if answer.status == 404:
             return Resolved(self._endpoint, "missing", "not found")
         if self._is_rejected:

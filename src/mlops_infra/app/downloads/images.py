@@ -17,9 +17,11 @@ from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import ImageNeed
 from mlops_infra.phases.preflight.sources import mirror_of
 from mlops_infra.render import render
-from mlops_infra.transport.registry import Endpoint, ImageName, Resolved, complete, look_up, nearest_tags, origin_of
+from mlops_infra.transport.registry import Endpoint, ImageName, Resolved, complete, look_up, origin_of
 
 __all__ = ["image_findings"]
+
+_TRUST = "on every node, put its CA into /usr/local/share/ca-certificates/ and run update-ca-certificates"
 
 
 def image_findings(
@@ -54,7 +56,8 @@ def image_findings(
         yield from (_missing(name, image, said[image], has_other_sources=name in others) for name in lacking)
     for why, some in unchecked.items():
         named = f"{next(iter(some))}{f' and {len(some) - 1} more images' if len(some) > 1 else ''}"
-        yield PreflightFinding(asker, "warn", f"not known whether {named} can be pulled: {why}")
+        remedy = _TRUST if "certificate" in why else ""
+        yield PreflightFinding(asker, "warn", f"not known whether {named} can be pulled: {why}", remedy=remedy)
 
 
 def _endpoints(cluster: Cluster, registry: str, logins: Mapping[str, Secret]) -> tuple[Endpoint, ...]:
@@ -96,7 +99,9 @@ def _nodes(names: Iterable[str], run: Callable[[str, str], str]) -> dict[str, fr
 
 def _missing(host: str, image: ImageName, said: Sequence[Resolved], *, has_other_sources: bool) -> PreflightFinding:
     first = said[0]
-    cause = "; ".join(f"{one.endpoint.server}: {one.detail}{_instead(image, one.tags)}" for one in said)
+    cause = "; ".join(
+        f"{one.endpoint.server}: {', '.join(filter(None, (one.detail, one.instead(image))))}" for one in said
+    )
     if has_other_sources:
         brief = f"the image {image} was not found ({cause}); the node may have other registries"
         return PreflightFinding(host, "warn", brief, remedy=f"on the node: crictl pull {image}")
@@ -108,11 +113,3 @@ def _missing(host: str, image: ImageName, said: Sequence[Resolved], *, has_other
             f"add it to the mirror (mlops-infra mirror build; for an upgrade --kubernetes or --addons), or {remedy}"
         )
     return PreflightFinding(host, "refuse", f"the image {image} cannot be pulled", cause, remedy)
-
-
-def _instead(image: ImageName, tags: Sequence[str] | None) -> str:
-    if tags is None:
-        return ""
-    if image.digest and image.tag in tags:
-        return f", its tag {image.tag} has another digest"
-    return f", it has {', '.join(nearest_tags(image.tag, tags)) or 'no tag of this image'}"
