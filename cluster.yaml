@@ -172,7 +172,7 @@ logging:
 # Settings of all hosts.
 host:
   swap: "off"                     # off | keep
-  time_sync: auto                 # auto: chrony where it is installed, else timesyncd | timesyncd | chrony | none
+  time_sync: auto                 # auto: the time daemon that is installed, else timesyncd | timesyncd | chrony | none
   time_servers: []
   modules: []                     # additional kernel modules
   sysctls: {}                     # additional kernel settings; they override the defaults

@@ -6,14 +6,12 @@ import json
 import os
 import shutil
 import subprocess
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from mlops_infra.core import Facts, Shell
-from mlops_infra.resources.api_apply import apply_actions
 from mlops_infra.resources.api_inventory import Inventory, Owned
 from mlops_infra.resources.api_namespaces import Namespaces
 from mlops_infra.resources.api_ready import ApiReady
@@ -136,16 +134,3 @@ def test_a_namespace_is_held_to_the_level_only_where_it_is_ours_when_it_comes_to
 
 def _lines(path: Path) -> list[str]:
     return path.read_text().splitlines()
-
-
-@pytest.mark.parametrize(("error", "tries", "rc"), [("etcdserver: leader changed", 4, 0), ("field is immutable", 2, 1)])
-def test_an_apply_is_repeated_while_the_api_is_only_busy(tmp_path: Path, error: str, tries: int, rc: int) -> None:
-    (action,) = apply_actions("them", (WORKLOAD,), "/admin.conf", 60)
-    stand_ins = f"""sleep() {{ :; }}
-kubectl() {{
-  case $* in *readyz) return ;; esac
-  cat >>{tmp_path}/tries; [ "$(wc -l <{tmp_path}/tries)" -eq 4 ] || {{ echo {error} >&2; return 1; }}
-}}
-"""
-    assert run(tmp_path, "sh", replace(action, script=stand_ins + action.script)).returncode == rc
-    assert len(_lines(tmp_path / "tries")) == tries

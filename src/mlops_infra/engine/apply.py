@@ -26,6 +26,7 @@ from mlops_infra.engine.protocol.payload import Batch, BatchBusy, BatchResult, F
 from mlops_infra.engine.protocol.wire import new_nonce
 from mlops_infra.engine.quorum import Quorum
 from mlops_infra.errors import InfraError
+from mlops_infra.resources.api_wait import BUSY
 from mlops_infra.transport.errors import LinkLost, TimedOut, TransportError, TruncatedAnswer
 
 __all__ = ["Group", "GroupRun", "RunContext"]
@@ -35,6 +36,10 @@ PASSES = 3
 last, e.g. a pod that fails its probe once."""
 PAUSES = (1, 2, 4, 8, 15, 30, 30)
 """Seconds between the reads of an API that does not answer, e.g. because etcd elects a leader while a master joins."""
+WRITE_PAUSES = (5, 15, 30)
+"""The same for writes."""
+_PASSING = (*BUSY, "was refused", "connection refused", "accessor error")
+"""Also an API server that restarts, and a type that `kubectl wait` sees before it has a status."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,7 +202,16 @@ class GroupRun:
             )
         names = ", ".join(step.phase for step in group.steps if step.id in wanted)
         written = {p for step in group.steps for r in step.resources if r.id in changed for p in r.probes()}
-        return self.send(self.batch(names, tuple(changes)), group.steps[0].id, written)
+        result = self.send(self.batch(names, tuple(changes)), group.steps[0].id, written)
+        for pause in WRITE_PAUSES if group.scope == API else ():
+            failed = result.failure
+            is_write = failed and any(c.resource == failed.resource and not c.is_wait for c in changes)
+            if not (failed and is_write and any(word in failed.output for word in _PASSING)):
+                break
+            # All of it again: the facts do not show which actions of a change are left.
+            time.sleep(pause * self.exchanges.connections.time_scale)
+            result = self.send(self.batch(names, tuple(changes)), group.steps[0].id, written)
+        return result
 
     def send(self, batch: Batch, step: StepId, written: Iterable[Probe[Any]]) -> BatchResult:
         """Send a batch, and store its answers. `written`: the probes whose answers it changes."""

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.core import Shell, scaled
-from mlops_infra.resources.api_wait import TRANSIENT
 from mlops_infra.resources.text import quote
 
 __all__ = ["APPLY", "FIELD_MANAGER", "KUBECTL", "LONGEST", "OWN_SERVER", "apply_actions", "remove_entries", "serves"]
@@ -38,16 +37,10 @@ done
 
 # An API server that is ready can still fail requests for seconds: etcd elects a leader, a webhook restarts, a disk is
 # slow. The manifests may contain Secrets, so they stay in memory.
-_AGAIN = """\
+_TWICE = """\
 manifests=$(cat)
 apply() {{ printf '%s\\n' "$manifests" | {apply} -f -; }}
-tries=1
-until {{ said=$(apply 2>&1 >&3); }} 3>&1; do
-  printf '%s\\n' "$said" >&2
-  [ "$tries" -lt 2 ] || {{ transient "$said" && [ "$tries" -lt {tries} ]; }} || exit 1
-  tries=$((tries + 1))
-  sleep 10
-done
+apply || {{ sleep 10; apply; }}
 """
 
 
@@ -66,12 +59,11 @@ def apply_actions(
     first = tuple(m for m in manifests if m["kind"] in {"Namespace", "CustomResourceDefinition"})
     rest = tuple(sorted((m for m in manifests if m not in first), key=lambda m: not _has_node_port(m)))
     kubectl = KUBECTL.format(quote(kubeconfig))
-    apply = OWN_SERVER + serves(kubectl) + TRANSIENT + _AGAIN.format(apply=f"{kubectl} {APPLY}", tries=scaled(6))
+    apply = OWN_SERVER + serves(kubectl) + _TWICE.format(apply=f"{kubectl} {APPLY}")
     actions, longest = [], deadline + LONGEST
     if first:
         crds = " ".join(quote(f"crd/{m['metadata']['name']}") for m in first if m["kind"] != "Namespace")
-        once = f"{kubectl} wait --for=condition=Established --timeout={scaled(deadline)}s {crds}"
-        wait = f"{once} || {{ sleep 10; {once}; }}\n" if crds else ""
+        wait = f"{kubectl} wait --for=condition=Established --timeout={scaled(deadline)}s {crds}\n" if crds else ""
         actions.append(Shell(f"apply namespaces and types of {title}", apply + wait, longest, _listed(first)))
     if rest:
         actions.append(Shell(f"apply {title}", apply, longest, _listed(rest)))

@@ -2,22 +2,23 @@
 
 from __future__ import annotations
 
+from shlex import quote
+
 from mlops_infra.core import SCALE
 
-__all__ = ["LONGEST_WAIT", "TRANSIENT", "WAITING"]
+__all__ = ["BUSY", "LONGEST_WAIT", "TRANSIENT", "WAITING"]
 
 LONGEST_WAIT = 1800
 """Seconds after which a wait ends although there is progress."""
 
-TRANSIENT = r"""
-transient() { # an error of kubectl: whether it is that of a busy API server or etcd
-  case $1 in
-  *imeout* | *'timed out'* | *'deadline exceeded'* | *etcdserver:* | *'connection reset'* | *'connection lost'* | \
-    *'unexpected EOF'* | *ServiceUnavailable* | *TooManyRequests* | *'an error on the server'*) ;;
-  *) return 1 ;;
-  esac
-}
-"""
+BUSY = (
+    "etcdserver:", "Client.Timeout", "Timeout:", "(Timeout)", "i/o timeout", "handshake timeout", "deadline exceeded",
+    "connection reset", "connection lost", "unexpected EOF", "ServiceUnavailable", "TooManyRequests",
+    "an error on the server",
+)  # fmt: skip
+"""Words in the errors of kubectl when the API server or etcd is only busy."""
+TRANSIENT = f"transient() {{ case $1 in {' | '.join(f'*{quote(w)}*' for w in BUSY)}) ;; *) return 1 ;; esac; }}\n"
+"""A shell function that tells whether an error has one of them."""
 
 _PODS = (
     '{{define "state"}}{{.name}} {{if .ready}}Ready{{else if .state.waiting}}{{or .state.waiting.reason "Waiting"}}'

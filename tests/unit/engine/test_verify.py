@@ -15,7 +15,7 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.phases.ready import NODES, NodesReady
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_objects import probe_of
-from mlops_infra.testing.platform import FakePlatform, FakeWire
+from mlops_infra.testing.platform import FakePlatform, FakeWire, ScriptFailed
 
 MAPS = tuple({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": n, "namespace": "shop"}} for n in "abc")
 OBJECTS = ApiObjects("Shop", MAPS)
@@ -48,8 +48,15 @@ class Answers(FakeWire):
 def run(tmp_path, monkeypatch):
     monkeypatch.setattr(apply.time, "sleep", lambda seconds: None)
 
-    def applied(resource, *answers):
+    def applied(resource, *answers, errors=()):
+        left = list(errors)
+
+        def write(host):
+            if left:
+                raise ScriptFailed(1, left.pop(0))
+
         platform = FakePlatform("m")
+        platform.scripts[resource.diff(Facts()).actions[0].script] = write
         platform.serving.add("m")
         platform.hosts["m"].files["/etc/kubernetes/admin.conf"] = b""
         phases = (Phase("shop", "Shop", (Step("shop", API, (resource,)),)),)
@@ -111,3 +118,16 @@ def test_of_two_writes_at_the_same_time_neither_knows_the_result():
     world.learn(API, {probe: ("second",)}, asked=second, written={probe})
     world.learn(API, {probe: ("first",)}, asked=first, written={probe})
     assert isinstance(world.of(API)[probe], Unknown)
+
+
+@pytest.mark.parametrize(
+    ("errors", "outcome", "batches"),
+    [
+        (["Error from server: etcdserver: leader changed", "net/http: TLS handshake timeout"], Outcome.CHANGED, 3),
+        (["The connection to the server 10.0.0.1:6443 was refused"] * 9, Outcome.FAILED, 4),
+        (["spec.timeoutSeconds: Invalid value"], Outcome.FAILED, 1),
+    ],
+)
+def test_a_write_is_repeated_while_the_api_is_only_busy(run, errors, outcome, batches):
+    result, sent = run(OBJECTS, THERE, errors=errors)
+    assert (result.outcome, sent) == (outcome, batches)

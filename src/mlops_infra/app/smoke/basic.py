@@ -13,12 +13,11 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.app.smoke.basic_checks import (
     Deployed,
     ProbeResult,
@@ -37,25 +36,20 @@ from mlops_infra.app.smoke.basic_checks import (
     query,
 )
 from mlops_infra.app.smoke.from_workstation import can_reach, fetch, repeat
+from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.hosts import Host
 from mlops_infra.render import render
-from mlops_infra.resources.api_wait import LONGEST_WAIT, TRANSIENT, WAITING
-from mlops_infra.transport import Session, Transport
-from mlops_infra.transport.errors import explain
+from mlops_infra.resources.api_wait import LONGEST_WAIT
+from mlops_infra.transport import Transport
 
 __all__ = ["SmokeResult", "run_smoke"]
 
 LABEL = "app.kubernetes.io/managed-by=mlops-infra-smoke"
-PATIENCE = 30
-"""Seconds for which one probe is repeated."""
 START = 60
 """Seconds without progress while pods start and a Service gets its address."""
-REMINDER = 30.0
-"""Seconds between two reports of what is waited for."""
 MOST_NODES = 10
 """At most this many nodes take part, spread evenly over cluster.yaml: every pair of them is probed."""
-COMMAND = "exec bash -s"
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,77 +71,6 @@ class SmokeResult:
         return ExitCode.DONE if self.ok else ExitCode.CHANGES
 
 
-@dataclass(slots=True)
-class _SmokeRun:
-    """The hosts of one smoke test, and the names of its objects."""
-
-    context: SiteContext
-    transport: Transport
-    token: str
-    nodes: tuple[Host, ...]
-    started: int
-    report: Callable[[str], None]
-    sessions: dict[str, Session] = field(default_factory=dict)
-    lock_guard: threading.Lock = field(default_factory=threading.Lock)
-
-    @property
-    def namespace(self) -> str:
-        return f"mlops-infra-smoke-{self.token}"
-
-    @property
-    def patience(self) -> int:
-        return PATIENCE
-
-    @property
-    def host(self) -> str:
-        return f"{self.token}.smoke.mlops-infra.invalid"
-
-    @property
-    def lock(self) -> str:
-        return f"/run/mlops-infra/smoke-{self.token}.lock"
-
-    def here(self, seconds: float) -> float:
-        """The time limit of a wait on this machine. Scripts and their deadlines are scaled by the session."""
-        return seconds * self.context.cluster.timeouts.scale
-
-    def server(self, master: str) -> str:
-        """The URL of this master's own API server."""
-        return self.context.cluster.host_named(master).own_api_server
-
-    def session(self, name: str) -> Session:
-        with self.lock_guard:
-            if name in self.sessions:
-                return self.sessions[name]
-        session = self.transport.connect(targets(self.context.cluster, self.context.site.config.parent)[name])
-        with self.lock_guard:
-            return self.sessions.setdefault(name, session)
-
-    def run_at_api(
-        self, master: str, script: str, deadline: float, on_line: Callable[[str], None] | None = None
-    ) -> str:
-        """Like `run_script`, for a script that includes `smoke/api.sh.j2`. Reports what it waits for."""
-        told = time.monotonic()
-
-        def follow(line: str) -> None:
-            nonlocal told
-            if line.startswith("W ") and time.monotonic() - told >= REMINDER:
-                told = time.monotonic()
-                self.report(line[2:])
-            if on_line:
-                on_line(line)
-
-        return self.run_script(master, TRANSIENT + WAITING + script, deadline, follow)
-
-    def run_script(self, name: str, script: str, deadline: float, on_line: Callable[[str], None] | None = None) -> str:
-        """Runs a script on a host and returns its output. `on_line` gets each line at once. Raises InfraError."""
-        reply = self.session(name).exchange(COMMAND, script.encode(), deadline=deadline, on_line=on_line)
-        if reply.rc != 0:
-            raise explain(reply, name) or InfraError(
-                "the smoke test's script failed there", host=name, details=reply.stderr[-600:]
-            )
-        return reply.stdout.decode("utf-8", "replace")
-
-
 def run_smoke(
     context: SiteContext,
     transport: Transport,
@@ -165,7 +88,7 @@ def run_smoke(
     candidates = [n for n in cluster.pod_nodes or cluster.hosts.masters if n.name not in context.maintenance]
     chosen = [n for n in candidates if not limit or n.name in limit] or list(candidates)
     nodes = _spread(chosen, len(chosen) if full else MOST_NODES)
-    run = _SmokeRun(context, transport, secrets.token_hex(4), nodes, int(time.time()), report)
+    run = SmokeRun(context, transport, secrets.token_hex(4), nodes, int(time.time()), report)
     more = None
     if full:
         from mlops_infra.app.smoke.full import FullTest  # only for --full
@@ -197,12 +120,12 @@ def run_smoke(
     return SmokeResult(run.namespace, checks, round(time.monotonic() - started, 2), notes, left)
 
 
-def _from_this_machine(run: _SmokeRun) -> bool:
+def _from_this_machine(run: SmokeRun) -> bool:
     cluster = run.context.cluster
     return cluster.ssh.bastion is None and can_reach(cluster.endpoint_address, cluster.endpoint_port)
 
 
-def _preconnect(run: _SmokeRun, name: str) -> None:
+def _preconnect(run: SmokeRun, name: str) -> None:
     try:
         run.session(name)
     except InfraError:
@@ -215,7 +138,7 @@ def _spread(nodes: Sequence[Host], most: int) -> tuple[Host, ...]:
     return tuple(nodes[i * len(nodes) // most] for i in range(most))
 
 
-def _masters(run: _SmokeRun) -> list[str]:
+def _masters(run: SmokeRun) -> list[str]:
     """The masters, the first that could be reached first; does not wait for the others."""
     names = [h.name for h in run.context.cluster.hosts.masters]
     answers: queue.Queue[tuple[str, InfraError | None]] = queue.Queue()
@@ -239,7 +162,7 @@ def _masters(run: _SmokeRun) -> list[str]:
 
 
 def _deploy(
-    run: _SmokeRun, masters: Sequence[str], deployed_on: list[str], created: Callable[[str, Deployed], None] | None
+    run: SmokeRun, masters: Sequence[str], deployed_on: list[str], created: Callable[[str, Deployed], None] | None
 ) -> tuple[Deployed, float]:
     """Creates the objects through the first master whose API server is ready; adds its name to `deployed_on` before.
 
@@ -289,11 +212,11 @@ def _deploy(
 # --- probes -----------------------------------------------------------------------------------------------------------
 
 
-def _service_name(run: _SmokeRun) -> str:
+def _service_name(run: SmokeRun) -> str:
     return f"smoke.{run.namespace}.svc.{run.context.cluster.network.dns_domain}"
 
 
-def _probe_all(run: _SmokeRun, deployed: Deployed, master: str) -> tuple[list[ProbeResult], tuple[str, ...]]:
+def _probe_all(run: SmokeRun, deployed: Deployed, master: str) -> tuple[list[ProbeResult], tuple[str, ...]]:
     """Runs all probes in parallel: from the pod of each worker, a host on the node network, and this machine."""
     cluster = run.context.cluster
     probes: list[ProbeResult] = []
@@ -345,7 +268,7 @@ def _one(probe: Callable[[], ProbeResult]) -> list[ProbeResult]:
     return [probe()]
 
 
-def _entrance(run: _SmokeRun) -> str:
+def _entrance(run: SmokeRun) -> str:
     """The address of HAProxy or an external load balancer; empty where there is none for web traffic: it may have the
     API at port 443."""
     cluster, lb = run.context.cluster, run.context.cluster.lb
@@ -353,7 +276,7 @@ def _entrance(run: _SmokeRun) -> str:
     return cluster.endpoint_address if cluster.hosts.lb or (lb.external and has_web) else ""
 
 
-def _http_probes(run: _SmokeRun, deployed: Deployed) -> Iterable[tuple[str, str, int, str, bool]]:
+def _http_probes(run: SmokeRun, deployed: Deployed) -> Iterable[tuple[str, str, int, str, bool]]:
     """Yields ID, address, port, HTTP host, TLS."""
     cluster = run.context.cluster
     if deployed.node_port:
@@ -366,14 +289,14 @@ def _http_probes(run: _SmokeRun, deployed: Deployed) -> Iterable[tuple[str, str,
         yield "ingress-https", entrance, cluster.lb.ingress.https_port, run.host, True
 
 
-def _from_here(run: _SmokeRun, deployed: Deployed) -> list[Callable[[], ProbeResult]]:
+def _from_here(run: SmokeRun, deployed: Deployed) -> list[Callable[[], ProbeResult]]:
     return [
         partial(repeat, id, fetch(address, port, host, "/metrics", run.token, tls=tls), run.here(PATIENCE))
         for id, address, port, host, tls in _http_probes(run, deployed)
     ]
 
 
-def _outside(run: _SmokeRun, deployed: Deployed, host: str, *, with_http: bool) -> list[tuple[str, list[str]]]:
+def _outside(run: SmokeRun, deployed: Deployed, host: str, *, with_http: bool) -> list[tuple[str, list[str]]]:
     """Probes for a host on the node network: HTTP only where this machine cannot send it, ARP unless the host may
     announce the address itself, since it would not hear its own reply."""
     cluster, commands = run.context.cluster, []
@@ -387,7 +310,7 @@ def _outside(run: _SmokeRun, deployed: Deployed, host: str, *, with_http: bool) 
     return commands
 
 
-def _evaluate(run: _SmokeRun, deployed: Deployed, probes: list[ProbeResult], seconds: float) -> tuple[SmokeCheck, ...]:
+def _evaluate(run: SmokeRun, deployed: Deployed, probes: list[ProbeResult], seconds: float) -> tuple[SmokeCheck, ...]:
     return (
         check_running(deployed, [n.name for n in run.nodes], round(seconds, 2)),
         check_dns(probes, _service_name(run), deployed.service),
@@ -402,7 +325,7 @@ def _evaluate(run: _SmokeRun, deployed: Deployed, probes: list[ProbeResult], sec
 # --- clean-up ---------------------------------------------------------------------------------------------------------
 
 
-def _clean(run: _SmokeRun, masters: Iterable[str]) -> str:
+def _clean(run: SmokeRun, masters: Iterable[str]) -> str:
     """Deletes the namespace. Returns what to do where it failed, else an empty text. A second Ctrl-C stops it."""
     failures = []
     for name in masters:

@@ -11,13 +11,12 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 from urllib.parse import quote as url_quote
 
 from mlops_infra.app.log_queries import LogQuery
 from mlops_infra.app.logs import Source
 from mlops_infra.app.prometheus import ACTIVE_TARGETS
-from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.smoke.basic_checks import Deployed, ProbeResult, Result, SmokeCheck, parse_probes
 from mlops_infra.app.smoke.from_workstation import families_at, prediction_at, repeat
 from mlops_infra.app.smoke.full_checks import (
@@ -35,14 +34,14 @@ from mlops_infra.app.smoke.full_checks import (
     parse_golden,
     parse_output,
 )
+from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
 from mlops_infra.app.stored_logs import ask_store
 from mlops_infra.errors import InfraError
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
 from mlops_infra.resources.api_wait import LONGEST_WAIT
-from mlops_infra.transport import Transport
 
-__all__ = ["FullTest", "SmokeRun", "ml_documents"]
+__all__ = ["FullTest", "ml_documents"]
 
 EXAMPLE = "ml-service"
 START = 180
@@ -53,26 +52,6 @@ SCRAPED = 130
 first alert is lost, and it is sent again at the first evaluation after a minute."""
 REPLICAS = 2
 _Result = TypeVar("_Result")
-
-
-class SmokeRun(Protocol):
-    """The basic test, which this one extends."""
-
-    @property
-    def context(self) -> SiteContext: ...
-    @property
-    def transport(self) -> Transport: ...
-    @property
-    def namespace(self) -> str: ...
-    @property
-    def token(self) -> str: ...
-    @property
-    def patience(self) -> int: ...
-
-    def here(self, seconds: float) -> float: ...
-    def server(self, master: str) -> str: ...
-    def run_at_api(self, master: str, script: str, deadline: float) -> str: ...
-    def run_script(self, name: str, script: str, deadline: float) -> str: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -307,16 +286,19 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
         ("alerts", "alertmanager:9093", f"/api/v2/alerts?filter={url_quote('alertname=Watchdog')}"),
     ]
     script = render("smoke/full-platform.sh.j2", server=run.server(master), queries=queries)
-    began = time.monotonic()
+    began = told = time.monotonic()
     while True:
         try:
             metrics = parse_output(run.run_script(master, script, 90.0))
         except InfraError as error:
             return {"lost": [error.brief]}
         checks = (check_top, check_targets, check_alerts, partial(check_scraped, is_served=is_served))
-        is_late = time.monotonic() - began > run.here(SCRAPED)
-        if is_late or all(check(metrics).result is not Result.FAILED for check in checks):
+        missing = [found.title for check in checks if (found := check(metrics)).result is Result.FAILED]
+        if not missing or time.monotonic() - began > run.here(SCRAPED):
             return metrics
+        if time.monotonic() - told >= REMINDER:
+            told = time.monotonic()
+            run.report(f"waiting until {'; '.join(missing)}")
         time.sleep(3)
 
 
