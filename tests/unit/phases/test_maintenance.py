@@ -15,7 +15,7 @@ from threading import Thread
 
 import pytest
 
-from mlops_infra.app.platform import _without
+from mlops_infra.app.scope import without_hosts
 from mlops_infra.core import ABSENT, ApiObject, CommandFact, Facts, OperationState, StepId
 from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.selection import Selection
@@ -184,8 +184,8 @@ def test_up_goes_on_without_a_machine_that_is_switched_off(cluster: Cluster, con
     phases = install_phases(cluster, replace(context, seed="master-2"))
     everyone = {step.host for phase in phases for step in phase.steps}
     for name in ("master-1", "worker-1"):
-        assert _without(frozenset({name}), phases, Selection()).hosts == everyone - {name}
-    assert _without(frozenset({"master-2"}), phases, Selection()) == Selection(), "the others need its steps"
+        assert without_hosts(frozenset({name}), phases, Selection()).hosts == everyone - {name}
+    assert without_hosts(frozenset({"master-2"}), phases, Selection()) == Selection(), "the others need its steps"
 
 
 def test_up_does_not_wait_for_a_node_in_maintenance() -> None:
