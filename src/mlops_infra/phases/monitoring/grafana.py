@@ -175,10 +175,11 @@ def _pinned_plugin(cluster: Cluster, *, has_login: bool) -> dict[str, Any]:
     if not mirror and (proxy := proxy_of(cluster, url)):
         env.append({"name": "https_proxy", "value": proxy})
     arguments = ("-c", plain_templates("monitoring", ".py")["log_plugin"], url, LOG_PLUGIN.sha256, _PLUGINS)
-    return container(
+    made = container(
         "log-plugin", f"docker.io/{PYTHON}", arguments, command=["python3"], ports={}, cpu="10m", memory="64Mi",
-        mounts=_WRITABLE, **({"env": env} if env else {}),
+        mounts=_WRITABLE,
     )  # fmt: skip
+    return {**made, "env": env} if env else made
 
 
 def _latest_plugin(cluster: Cluster) -> dict[str, Any]:
