@@ -17,7 +17,7 @@ from mlops_infra.ui.backup import size_text
 from mlops_infra.ui.console import Style, joined
 from mlops_infra.ui.errors import error_shape
 from mlops_infra.ui.output import Output
-from mlops_infra.ui.plan import overview_text, plan_text
+from mlops_infra.ui.plan import hosts_text, overview_text, plan_text
 from mlops_infra.ui.report import results_text
 from mlops_infra.ui.smoke import smoke_shape, smoke_text
 from mlops_infra.ui.terminal import View, as_note, as_text
@@ -80,9 +80,13 @@ def upgrade_plan_text(plan: UpgradePlan, style: Style) -> str:
         ]
     lines += [f"  check      up, smoke{', after each release' if len(plan.path) > 1 else ''}", ""]
     for mark, found in ((style.bad("fix first:"), plan.refusals), (style.warn("warning:"), plan.warnings)):
+        hosts: dict[tuple[str, str, str], list[str]] = {}
         for one in found:
-            lines.append(f"{mark} {style.strong(f'{one.host}: {one.brief}' if one.host else one.brief)}")
-            lines += [f"  {style.dim('do:')} {one.remedy}"] if one.remedy else []
+            hosts.setdefault((one.brief, one.cause, one.remedy), []).extend([one.host] if one.host else [])
+        for (brief, cause, remedy), names in hosts.items():
+            lines.append(f"{mark} {style.strong(f'{hosts_text(names)}: {brief}' if names else brief)}")
+            lines += [f"  {style.dim('do:')} {remedy}"] if remedy else []
+            lines += [f"  {style.dim('why:')} {cause}"] if cause else []
     for obstacle in plan.obstacles:
         finding, where = obstacle.finding, f"{obstacle.host}: " if obstacle.host else ""
         lines.append(f"{style.bad('fix first:')} {style.strong(where + finding.brief)}  {style.dim(obstacle.check)}")
@@ -117,7 +121,11 @@ def plan_shape(plan: UpgradePlan) -> dict[str, Any]:
         "components": {name: {"from": old, "to": new} for name, (old, new) in plan.parts.items()},
         "unfinished": plan.state.unfinished or None,
         "obstacles": [
-            *({"check": "preflight", "host": f.host, "brief": f.brief, "remedy": f.remedy} for f in plan.refusals),
+            *(
+                {"check": "preflight", "host": f.host, "brief": f.brief, "remedy": f.remedy}
+                | ({"evidence": f.cause} if f.cause else {})
+                for f in plan.refusals
+            ),
             *(
                 {"check": one.check, "host": one.host, "brief": one.finding.brief, "remedy": one.finding.remedy}
                 | ({"evidence": one.finding.evidence} if one.finding.evidence else {})

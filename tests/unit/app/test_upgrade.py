@@ -297,3 +297,9 @@ def test_each_release_is_tested_and_written_into_cluster_yaml(
     assert (done.exit_code, smokes) == (code, [])
     assert words in _upgraded_text(done, PLAIN)
     assert f'kubernetes: "{version}" # until the holidays' in config.read_text()
+
+
+def test_a_refusal_is_shown_once_for_all_its_hosts_and_with_its_cause() -> None:
+    found = tuple(PreflightFinding(host, "refuse", "no kubelet 1.32.1", "it has 1.32.3") for host in ("m1", "w1"))
+    plan = UpgradePlan(UpgradeState("1.31.4", "1.31.4", {"m1": "1.31.4"}), ("1.32.1",), refusals=found)
+    assert "fix first: m1 w1: no kubelet 1.32.1\n  why: it has 1.32.3" in upgrade_plan_text(plan, PLAIN)
