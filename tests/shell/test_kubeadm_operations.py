@@ -497,3 +497,18 @@ def minted(host: Host, patience: int = 60) -> dict[str, str]:
 def test_the_health_checks_of_kubeadm_are_part_of_its_error() -> None:
     checks = "[kubelet-check] The kubelet is healthy after 4s\n[api-check] The API server is not healthy after 4m0s\n"
     assert telling(f"[certs] Generating\n{checks}{WAITED}").startswith(f"{checks}error execution phase")
+
+
+@pytest.mark.parametrize(
+    ("member", "removed"),
+    [
+        ("a1, unstarted, , https://10.0.0.12:2380, , true", ["removed a1"]),
+        ("a1, started, n, https://10.0.0.12:2380, https://10.0.0.12:2379, false", []),
+        ("b2, started, o, https://10.0.0.13:2380, , true", []),
+    ],
+)
+def test_after_a_failed_join_only_its_own_learner_is_removed(host: Host, member: str, removed: list[str]) -> None:
+    host.touch("/etc/kubernetes/manifests/etcd.yaml", "members", text=f"{FIRST}{member}\n")
+    joiner = Joiner("n", "10.0.0.12", "master", "https://api:6443", {})
+    done = host.run(kubeadm_join(joiner, seed="m", kubernetes="1.31.4").after_failure.script)
+    assert (done.returncode, host.calls) == (0, removed), done.stderr

@@ -79,3 +79,7 @@ class Operation:
     """Selects the lines of the script's output that tell why it failed. Default: all."""
     deadline: int = 600
     disruptive: bool = False
+    is_transient: Callable[[str], bool] | None = None
+    """Whether another attempt may help, by the telling lines. Only for a script that cleans up after an earlier one."""
+    after_failure: Input | None = None
+    """Runs on another host when the last attempt has failed: removes what would hinder other operations."""

@@ -7,11 +7,16 @@ from dataclasses import replace
 
 from mlops_infra.core import Event, EventKind, Operation, OperationState, OperationStatus, Outcome, Secret, Step
 from mlops_infra.engine.apply import GroupRun
-from mlops_infra.engine.errors import OperationUnclear, VerifyFailed, action_failed
+from mlops_infra.engine.errors import ActionFailed, OperationUnclear, VerifyFailed, action_failed
 from mlops_infra.engine.protocol.payload import BatchBusy, BatchResult
 from mlops_infra.errors import InfraError
 
 __all__ = ["OperationsRun"]
+
+PAUSES = (10, 30)
+"""Seconds before the second and the third attempt of an operation whose failure was transient."""
+LAST_ATTEMPT = 600
+"""Seconds after the first attempt began from which no other one is made."""
 
 
 class OperationsRun:
@@ -28,7 +33,7 @@ class OperationsRun:
             try:
                 if not self._due(operation):
                     continue
-                ran = self._run(operation)
+                ran = self._attempts(operation)
             except InfraError as error:
                 self._emit(EventKind.OPERATION_ENDED, f"{operation.title}: {error.brief}", Outcome.FAILED)
                 self.run.group.fail(self.step, error)
@@ -69,6 +74,32 @@ class OperationsRun:
     def _observe(self, operation: Operation) -> None:
         self.run.observe_again()
         self.run.refresh_api(operation.probes)
+
+    def _attempts(self, operation: Operation) -> bool:
+        """Like `_run`; after a transient failure it does what the next run would do."""
+        started, scale, pauses = time.monotonic(), self.exchanges.connections.time_scale, list(PAUSES)
+        while True:
+            try:
+                return self._run(operation)
+            except ActionFailed as error:
+                may_help = operation.is_transient is not None and operation.is_transient(error.details)
+                if not may_help or not pauses or time.monotonic() - started > LAST_ATTEMPT * scale:
+                    self._clean_up(operation)
+                    raise
+                self._emit(EventKind.NOTE, f"{operation.title} failed, and is tried again: {error.details}")
+            time.sleep(pauses.pop(0) * scale)
+            self._observe(operation)
+            if not self._due(operation):
+                return True
+
+    def _clean_up(self, operation: Operation) -> None:
+        if operation.after_failure is not None:
+            try:
+                self.exchanges.mint(operation.after_failure)
+            except InfraError as error:  # the failure of the operation is the one to report
+                self._emit(
+                    EventKind.NOTE, f"the clean-up after {operation.title} failed: {error.details or error.brief}"
+                )
 
     def _run(self, operation: Operation) -> bool:
         """True when this run has done it; False when an earlier batch did it in the meantime."""

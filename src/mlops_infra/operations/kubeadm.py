@@ -11,6 +11,7 @@ from mlops_infra.core import Facts, Input, Inputs, Operation, OperationStatus, P
 from mlops_infra.errors import InfraError
 from mlops_infra.operations.evidence import evidence, evidence_probes, init_status, join_status, marker
 from mlops_infra.render import render
+from mlops_infra.resources.api_wait import BUSY
 
 __all__ = ["JOINED_NODES", "Joiner", "kubeadm_init", "kubeadm_join", "telling"]
 
@@ -28,6 +29,8 @@ _LONGEST = 3600
 _ADVICE = ("[preflight] If you know what you are doing", "To see the stack trace of this error")
 _ERRORS = ("error execution phase", "error: error execution phase")
 _CHECKS = ("[kubelet-check]", "[api-check]", "[control-plane-check]")
+_PASSING = (*BUSY, "etcd cluster is not healthy", 'and status "Ready" already exists')
+"""The last one: the node of the attempt before counts as Ready for 40 s more."""
 _LAST_LINES = 3
 _MEMBER_WORDS = frozenset({"none", "voter", "learner", "unknown"})
 
@@ -75,6 +78,7 @@ def kubeadm_init(
         status=partial(_init_status, node),
         script=lambda _: script,
         telling=telling,
+        is_transient=_is_transient,
         deadline=_LONGEST,
     )
 
@@ -90,6 +94,7 @@ def kubeadm_join(joiner: Joiner, *, seed: str, kubernetes: str) -> Operation:
         peer_url=https_url(joiner.address, 2380),
         address=ipaddress.ip_address(joiner.address).exploded, joined=JOINED_NODES,
     )  # fmt: skip
+    drop = render("operations/drop-learner.sh.j2", peer_url=https_url(joiner.address, 2380), patience=_PATIENCE)
     return Operation(
         id=JOIN,
         title=f"kubeadm join of {joiner.node} as a {joiner.role}",
@@ -97,7 +102,9 @@ def kubeadm_join(joiner: Joiner, *, seed: str, kubernetes: str) -> Operation:
         status=partial(_join_status, joiner.node, joiner.role),
         script=partial(_join_script, joiner),
         inputs=(Input(seed, mint, deadline=5 * _PATIENCE),),
+        after_failure=Input(seed, drop, deadline=2 * _PATIENCE) if joiner.role == "master" else None,
         telling=telling,
+        is_transient=_is_transient,
         deadline=_LONGEST,
     )
 
@@ -108,6 +115,11 @@ def telling(output: str) -> str:
     failed = [number for number, line in enumerate(lines) if line.startswith(_ERRORS)]
     first = failed[0] if failed else -_LAST_LINES
     return "\n".join([*(line for line in lines[:first] if line.startswith(_CHECKS)), *lines[first:]])
+
+
+def _is_transient(told: str) -> bool:
+    """kubeadm gives some requests to etcd one try of two seconds. A health check that failed has had its minutes."""
+    return "is not healthy after" not in told and any(word in told for word in _PASSING)
 
 
 def _init_status(node: str, facts: Facts) -> OperationStatus:
