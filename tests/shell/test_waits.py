@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 
 import pytest
 from api_server import SERVER, needs_binaries, start_api_server
 from sandbox import Sandbox
 
-from mlops_infra.app.smoke.basic_checks import parse_deployed
-from mlops_infra.core import SCALE_VARIABLE, Change, Kind
+from mlops_infra.app.smoke import full
+from mlops_infra.app.smoke.basic_checks import Deployed, parse_deployed
+from mlops_infra.core import SCALE_VARIABLE, Change, Facts, Kind
 from mlops_infra.engine.protocol.payload import BATCH_COMMAND, compile_batch, parse_batch, progress
+from mlops_infra.model.metallb import MetalLB
+from mlops_infra.phases.ready import NodesReady
 from mlops_infra.render import render
 from mlops_infra.resources.api_ready import wait_action
 from mlops_infra.resources.api_wait import TRANSIENT, WAITING
@@ -137,3 +141,38 @@ kubectl() {
     deployed = parse_deployed(reply.stdout.decode())
     assert (reply.rc, deployed.problem) == (0, ""), reply.stderr
     assert deployed.service and deployed.verdict == "timed out after 20 s without progress: 1 of 1 pods are not ready"
+
+
+HURRY = """date() { echo 123456789012345678901234567890123456789 >>/tmp/clock; wc -c </tmp/clock; }
+sleep() { :; }
+"""
+"""Each look at the clock takes 40 s."""
+
+
+def test_the_wait_for_nodes_names_those_that_are_late(master):
+    status = {"conditions": [{"type": "Ready", "status": "False", "message": "cni plugin not initialized"}]}
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "w"}, "status": status}
+    assert master.exchange(f"{master.kubectl} create -f -", json.dumps(node).encode()).rc == 0
+    reply = master.exchange("sh -eus", (HURRY + NodesReady().diff(Facts()).actions[0].script).encode())
+    assert reply.rc == 124, reply.stderr
+    assert reply.stdout == b"timed out after 180 s without progress: not ready: w\nw: cni plugin not initialized\n"
+
+
+def test_the_full_smoke_test_creates_its_objects_and_reports_while_it_waits(master):
+    default = {"name": "disk", "annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}
+    made = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": default, "provisioner": "a/b"}
+    assert master.exchange(f"{master.kubectl} create -f -", json.dumps(made).encode()).rc == 0
+    no_watch = 'kubectl() { case $* in *" wait "* | *" rollout "*) ;; *) command kubectl "$@" ;; esac; }\n'
+
+    def run_at_api(name, script, deadline):
+        reply = master.exchange("bash -s", (HURRY + no_watch + TRANSIENT + WAITING + script).encode())
+        assert reply.rc == 0, reply.stderr
+        return reply.stdout.decode()
+
+    context = SimpleNamespace(cluster=SimpleNamespace(metallb=MetalLB()))
+    run = SimpleNamespace(namespace="default", token="t", server=lambda _: SERVER, context=context)
+    run.run_at_api = run_at_api
+    service = full._deploy(run, Deployed(), "m")
+    assert "W waiting: 0 of 2 pods of the ML service are ready\n" in service
+    assert "= event timed out after 180 s without progress" in service
+    assert "= event timed out after 90 s without progress: volume-writer has not ended" in full._volume(run, "m")
