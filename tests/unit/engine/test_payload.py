@@ -148,3 +148,9 @@ def test_the_whole_exchange_has_a_deadline_that_its_parts_fit_in() -> None:
     slow = Change("r", "r", Kind.RUN, "", (Shell("a", ":", deadline=1000), Shell("b", ":", deadline=500)))
     assert Batch("b", NONCE, (slow,)).total_deadline > 1500
     assert Batch("b", NONCE, script=Script(":"), deadline=900).total_deadline > 900 + 90
+
+
+def test_the_log_of_kubeadms_etcd_client_is_no_progress() -> None:
+    batch = Batch("b", "abcd")
+    assert progress('L {"level":"warn","logger":"etcd-client"}', batch) is None
+    assert progress("L [etcd] Announced", batch) == "[etcd] Announced"

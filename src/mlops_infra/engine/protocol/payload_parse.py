@@ -206,7 +206,8 @@ def progress(line: str, batch: Batch) -> str | None:
     """The text to print for a line of stdout while the batch runs; None for lines that users do not need."""
     word, _, rest = line.partition(" ")
     if word in {"L", "W"}:
-        return _clean(rest).rstrip()
+        # kubeadm's client of etcd logs each retry as JSON. output.log has these lines.
+        return None if rest.startswith('{"level":') else _clean(rest).rstrip()
     words = rest.split(" ")
     if word in {"A", "H"} and len(words) == 2 and words[1] == "start" and words[0].isdigit():
         works = batch_works(batch)
