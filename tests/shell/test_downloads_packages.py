@@ -115,3 +115,10 @@ def test_kubeadm_names_its_images(world, key, tmp_path):
     Deb("kubeadm", "1.37.3-1.1", "stand-in", (DebFile("/usr/bin/kubeadm", program, 0o755),)).write(tmp_path)
     world.site.publish("/apt", key, [("kubeadm=1.37.3-1.1", next(tmp_path.glob("*.deb")).read_bytes())])
     assert world.offer({"kubeadm": "1.37.3-*"}, kubeadm="1.37.3").images == ("registry.k8s.io/etcd:for-v1.37.3",)
+
+
+def test_an_error_from_which_apt_recovers_is_no_doubt(world, tmp_path):
+    """Without a Release file apt tries each kind of compression, and reports those that fail."""
+    (tmp_path / "Packages").touch()
+    world.own.write_text(f"deb [trusted=yes] copy:{tmp_path} ./\n")
+    assert [found.severity for found in world.findings({"mistyped": None})] == ["refuse"]

@@ -81,8 +81,9 @@ def read_offer(
             return (error.brief,), ()
         for name, version in re.findall(r"(?m)^(?:version|provided) (\S+) ?(\S*)$", said):
             versions[name] = versions.get(name, frozenset()) | {version}
-        # apt reports each failure several times; its lines `Err:` have both the address and the cause.
-        problems = re.findall(r"(?m)^problem Err:\d+ (.*)", said) or re.findall(r"(?m)^problem [EW]: (.*)", said)
+        # apt also prints `Err:` for attempts from which it recovers, but these lines have both address and cause.
+        failures = re.findall(r"(?m)^problem [EW]: (.*)", said)
+        problems = failures and (re.findall(r"(?m)^problem Err:\d+ (.*)", said) or failures)
         problems += [] if said.endswith("end\n") else ["apt could not be run"]
         return tuple(" ".join(one.split()) for one in problems), tuple(re.findall(r"(?m)^image (\S+)$", said))
 
@@ -116,7 +117,8 @@ def package_findings(cluster: Cluster, offer: Offer) -> Iterator[PreflightFindin
             key = "containerd" if CONTAINERD.name in names else "kubernetes"
             remedy = f"set `versions.{key}` in cluster.yaml to a version that exists"
         if cluster.mirrors.apt:
-            remedy = f"add it to the mirror (mlops-infra mirror build), or {remedy}"
+            release = f" --kubernetes {version}" if "kubeadm" in names else ""
+            remedy = f"add it to the mirror (mlops-infra mirror build{release}), or {remedy}"
         if any("401 " in one for one in offer.problems):
             remedy = "correct the login in `mirrors.credentials`"
         yield from (PreflightFinding(host, "refuse", brief, cause, remedy) for host in need.hosts)
