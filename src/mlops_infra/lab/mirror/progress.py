@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Callable
 
@@ -33,22 +32,20 @@ class Say:
 class Compiling:
     """Says twice a minute how many packages are compiled, and how long the others will take.
 
-    `total` is an estimate, like the result: packages differ in size. Several threads may count.
+    `total` is an estimate, like the result: packages differ in size.
     """
 
     def __init__(self, say: Say, total: int, *, clock: Callable[[], float] = time.monotonic) -> None:
         self._say, self._total, self._clock = say, total, clock
         self._done, self._began, self._said = 0, clock(), clock()
-        self._lock = threading.Lock()
 
     def one_more(self) -> None:
-        with self._lock:
-            self._done += 1
-            now = self._clock()
-            if now - self._said < _SAY_EVERY:
-                return
-            self._said = now
-            done, total = self._done, self._total
+        self._done += 1
+        now = self._clock()
+        if now - self._said < _SAY_EVERY:
+            return
+        self._said = now
+        done, total = self._done, self._total
         left = (now - self._began) / done * (total - done)
         much = f"{left / 60:.0f} min" if left > 90 else "a minute"
         if done > total:

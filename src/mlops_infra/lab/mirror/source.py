@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -90,7 +89,7 @@ class _Source:
         """The directory with the binaries of each program.
 
         Kubernetes is first: it names the versions of etcd and CoreDNS, and brings the libraries of the others. These
-        are built two at a time, so that one compiles while the other is linked.
+        are built one at a time: two builds at once would both compile the libraries that they share.
         """
         plan, built = self.plan, dict[str, Path]()
         libraries = libraries_of(plan.versions.kubernetes, self.cache, self.toolchain)
@@ -114,8 +113,7 @@ class _Source:
             built["kubernetes"] = made(programs.kubernetes(plan.versions.kubernetes))
             plan = with_images_of(built["kubernetes"] / "kubeadm", plan)
         others = [one for one in replace(self, plan=plan)._programs() if one.name not in built]
-        with ThreadPoolExecutor(2) as pool:
-            built |= zip((one.name for one in others), pool.map(made, others), strict=True)
+        built |= {one.name: made(one) for one in others}
         if "traefik" in plan.components:
             built["traefik"] = build_traefik(plan.versions.traefik, self.cache, self.toolchain, self.say)
         return built
