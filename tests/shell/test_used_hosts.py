@@ -85,6 +85,8 @@ def test_containerd_does_not_leave_its_disk_unasked(host: Sandbox) -> None:
     assert found(host, containerd={"config": {"root": "/srv/data"}}) == []
     host.run(one.remedy.rpartition(": ")[2])
     assert found(host) == []
+    host.run("umount /var/lib/containerd; rmdir /var/lib/containerd; ln -s /srv/data /var/lib/containerd")
+    assert found(host) == []
     host.run("rmdir /srv/data")
     assert "/var/lib/containerd is a link to a directory that does not exist" in [one.brief for one in found(host)]
     host.run(IN_SERVICE)

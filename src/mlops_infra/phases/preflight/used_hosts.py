@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from shlex import quote
+from shlex import join, quote
 
 from mlops_infra.core import Facts
 from mlops_infra.model.cluster import Cluster
@@ -78,14 +78,16 @@ def used_findings(cluster: Cluster, host: Host, report: HostReport, facts: Facts
         brief = f"{daemon} keeps its own time servers: `host.time_servers` does not apply"
         yield PreflightFinding(host.name, "warn", brief, remedy="to replace it, set `host.time_sync: chrony`")
     if old := report.containerd_root:
-        root = quote(containerd_root(cluster))
+        root = containerd_root(cluster)
+        # Unlike a link, a mount also works where the directory exists, or is a mount point.
+        both, entry = join((old, root)), " ".join(path.replace(" ", "\\040") for path in (old, root))
         yield PreflightFinding(
             host.name,
             severity,
-            f"containerd keeps its data in {old}, and would move to {containerd_root(cluster)}",
+            f"containerd keeps its data in {old}, and would move to {root}",
             "/etc/containerd/config.toml is replaced by the settings of cluster.yaml",
             f"for all nodes, set `containerd.config: {{root: {old}}}`; for this host only: "
-            f"{{ [ ! -e {root} ] || mv -T {root} {root}.old; }} && mkdir -p {quote(old)} && ln -s {quote(old)} {root}",
+            f"mkdir -p {both} && mount --bind {both} && printf '%s none bind\\n' {quote(entry)} >>/etc/fstab",
         )
     for path in report.dangling:
         brief = f"{path} is a link to a directory that does not exist"
