@@ -26,7 +26,7 @@ PULLING = ("Normal", "Pulling", 'Pulling image "x:1"', 1)
 # Each turn takes ten minutes. A log needs a kubelet.
 LOOP = """
 clock=0
-date() { echo "$clock"; }
+date() { if [ "$1" = -u ]; then command date "$@"; else echo "$clock"; fi; }
 k() { case $* in *' logs '*) cat /tmp/log ;; *) kubectl "$@" ;; esac; }
 wait_begins 240
 while clock=$((clock + 600)); goes_on 'c: 0 of 1 available' "default case=$case"; do :; done
@@ -54,7 +54,7 @@ def pod(master, case, reason, *events, revision="a"):
     made = [{"kind": "Pod", "metadata": meta, "spec": {"containers": [{"name": "c", "image": "x:1"}]}}]
     for n, event in enumerate(events):
         about = {"kind": "Pod", "name": name, "namespace": "default"}
-        fields = dict(zip(("type", "reason", "message", "count"), event, strict=True))
+        fields = dict(zip(("type", "reason", "message", "count", "lastTimestamp"), event, strict=False))
         made.append({"kind": "Event", "metadata": {"name": f"{name}.{n}"}, "involvedObject": about, **fields})
     state = {"name": "c", "image": "x:1", "imageID": "", "ready": False, "state": {"waiting": {"reason": reason}}}
     reply = master.exchange(
@@ -86,6 +86,7 @@ def test_a_wait_goes_on_while_an_image_is_pulled_and_says_so(master):
         ("crashes", "CrashLoopBackOff", ("Warning", "BackOff", "Back-off restarting failed container", 9)),
         ("refused", "ImagePullBackOff", ("Warning", "Failed", REFUSED, 9)),
         ("absent-once", "ErrImagePull", ("Warning", "Failed", ABSENT, 1)),
+        ("absent-earlier", "ImagePullBackOff", ("Warning", "Failed", ABSENT, 9, "2026-01-01T00:00:00Z")),
         ("no-network", "ContainerCreating", ("Warning", "FailedCreatePodSandBox", "no subnet.env", 9)),
     ],
 )

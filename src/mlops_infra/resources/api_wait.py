@@ -32,18 +32,20 @@ _PODS = (
 """A line `pod NAME REVISION CONTAINER STATE` for each container."""
 _EVENTS = (
     "{{range .items}}event {{.involvedObject.name}} {{or .count 1}} {{.type}} {{.reason}} "
-    '{{printf "%q" (or .message "")}}{{"\\n"}}{{end}}'
+    '{{or .lastTimestamp "9999"}} {{printf "%q" (or .message "")}}{{"\\n"}}{{end}}'
 )
 
 # Pods come oldest first. Only those of the newest revision are hopeless: the others are about to be replaced. A
-# registry that is starting, or a mirror that is being filled, may say "not found" once.
+# registry that is starting, or a mirror that is being filled, may say "not found" once. A failure from before the wait
+# does not count: the image may have been added since, and the kubelet tries again only after up to five minutes.
 _JUDGE = r"""
 $1 == "pod" { n++; pod[n] = $2; revision[n] = $3; name[n] = $4; state[n] = $5 }
 $1 == "event" {
   text = $0; sub(/^[^"]*"/, "", text); sub(/"$/, "", text); gsub(/\\"/, "\"", text)
   if ($4 == "Warning" && $5 != "FailedScheduling") warned[$2] = 1
-  if ($5 == "Pulling") { pulls[$2] += $3; image[$2] = $8; gsub(/[\\"]/, "", image[$2]) }
+  if ($5 == "Pulling") { pulls[$2] += $3; image[$2] = $9; gsub(/[\\"]/, "", image[$2]) }
   if (text ~ /^(Successfully pulled|Failed to pull) image/) pulls[$2] -= $3
+  if ($6 < since) next
   if (text ~ /^Failed to pull image.*(code = NotFound|: not found$)/) { absent[$2] += $3; why[$2] = text }
 }
 END {
@@ -64,7 +66,7 @@ look_at() { # namespace, selector
   listed=$(k -n "$1" get pods -l "$2" --sort-by=.metadata.creationTimestamp -o go-template='@PODS@' 2>/dev/null) &&
     events=$(k -n "$1" get events --field-selector involvedObject.kind=Pod -o go-template='@EVENTS@' 2>/dev/null) ||
     return 0
-  printf '%s\n' "$listed" "$events" | awk '@JUDGE@' | while read -r word first more; do
+  printf '%s\n' "$listed" "$events" | awk -v since="$since" '@JUDGE@' | while read -r word first more; do
     if [ "$word" != crashed ]; then printf '%s\n' "$word $first $more"; continue; fi
     # The only line of a container whose program the kernel refuses, e.g. one for another architecture.
     k -n "$1" logs --tail=1 "$first" -c "$more" 2>/dev/null </dev/null |
@@ -73,7 +75,7 @@ look_at() { # namespace, selector
 }
 wait_begins() { # seconds without progress
   quiet=$(($1 * @SCALE@)) began=$(date +%s) seen='' verdict='' status=0
-  moved=$began looked=$began
+  moved=$began looked=$began since=$(date -u +%FT%TZ)
 }
 goes_on() { # what is missing; lines `NAMESPACE SELECTOR` of the pods that it depends on
   now=$(date +%s)
