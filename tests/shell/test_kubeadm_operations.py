@@ -48,7 +48,7 @@ case "$*" in
 *'get node '*) grep -qx "node/${*##* }" "$ROOT/nodes" || { echo 'Error from server (NotFound)' >&2; exit 1; } ;;
 *kubeadm-config*)
   echo configmap/kubeadm-config
-  [ ! -e "$ROOT/complete" ] || printf '%s\n' configmap/kubelet-config daemonset.apps/kube-proxy deployment.apps/dns ;;
+  [ ! -e "$ROOT/complete" ] || printf '%s\n' configmap/kubelet-config daemonset/p rolebinding/p deployment/dns ;;
 *label* | *taint*) echo "kubectl $*" >>"$ROOT/calls" ;;
 esac
 """,
