@@ -42,11 +42,12 @@ env:  ## Install the program, and print the line that puts it on PATH: eval "$(m
 	@echo 'export PATH="$(BIN):$$PATH"'
 
 test: lint  ## Style, types, and the tests that need neither root nor apt: at most five minutes.
-	$(PARALLEL) -q -m "not long and not downloads" $(UNIT)
-	@echo 'Not run: tests that need root or download programs (tests/shell, tests/ssh, tests/lab). `make test-lab` runs them.'
+	$(PARALLEL) -q -m "not long and not tools" $(UNIT)
+	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need Debian packages or downloads.'
+	@echo '`make test-lab` runs them.'
 
 test-lab: root packages setup $(VENV)/.go  ## The other tests, with one life of a lab platform: about an hour. Needs root.
-	$(PARALLEL) -m "downloads and not long" $(UNIT)
+	$(PARALLEL) -m "tools and not long" $(UNIT)
 	$(PARALLEL) -m "not long" tests/shell tests/ssh
 	MLOPS_INFRA_TEST_COREUTILS=0.8.0 $(PARALLEL) -m "not long" tests/shell
 	pytest -m "not long" --durations=10 tests/lab

@@ -14,6 +14,7 @@ import pytest
 
 from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.cli.main import run
+from mlops_infra.model.addon_releases import supported_addons
 from mlops_infra.model.releases import releases
 
 KUBESPRAY = """\
@@ -485,6 +486,7 @@ def test_an_inventory_becomes_a_valid_cluster(
     lines = (site / "cluster.yaml").read_text().splitlines()
     always = {"versions:", f'  kubernetes: "{releases().newest_platform}"', "ingress:", "  controller: traefik"}
     always |= {"logging:", "  store: victorialogs"}
+    always |= {f'  {name}: "{version}"' for name, version in supported_addons(releases().newest_platform).items()}
     written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line not in always]
     assert written == dedent(case.written).splitlines()
     said = capsys.readouterr().err

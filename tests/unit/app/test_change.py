@@ -58,7 +58,8 @@ WRITERS = {
 """Functions that change a platform by scripts of their own."""
 RUN_SCRIPTS = {
     "mlops_infra.app.alert_delivery": "a temporary object",
-    "mlops_infra.app.smoke.basic": "temporary objects",
+    "mlops_infra.app.smoke.hosts": "temporary objects",
+    "mlops_infra.app.downloads.check": "temporary lists of apt",
     "mlops_infra.app.backup.drill": "temporary files and containers",
     "mlops_infra.app.rehearse": "objects of a copy in a lab",
     "mlops_infra.app.backup.upload": "the snapshot for a drill or a restore",

@@ -107,7 +107,7 @@ def test_workloads_are_awaited_until_nothing_changes(monkeypatch: pytest.MonkeyP
     def platform() -> Any:
         left = iter(looks)
         seen = lambda _: SimpleNamespace(api=SimpleNamespace(value=lambda _: next(left, looks[-1])))  # noqa: E731
-        return SimpleNamespace(observe=seen)
+        return SimpleNamespace(observe=seen, cluster=SimpleNamespace(timeouts=SimpleNamespace(scale=1)))
 
     assert settled(platform(), sleep=sleep) == {"StatefulSet shop/db"}
     assert 90 < now[0] < 150

@@ -48,6 +48,7 @@ class FakePlatform:
         self.asked: list[Request] = []
         self.agreed: list[Plan | None] = []
         self.context = None
+        self.other_containerd = ""
         self.smoke: SmokeResult | InfraError = SmokeResult("ns", (SmokeCheck("dns", "DNS", Result.OK),), 1.0)
         self.smoked = 0
 

@@ -144,6 +144,7 @@ def test_the_program_has_no_apostrophe_and_the_scripts_are_valid_sh(tmp_path: Pa
         assert subprocess.run(["sh", "-n", file], capture_output=True, check=False).stderr == b""
 
 
+@pytest.mark.tools
 def test_only_targets_that_were_down_for_ten_minutes_are_reported(tmp_path: Path) -> None:
     """Judged by promtool, twenty minutes after the start: `_` is no sample, for a target that did not exist yet."""
     series = {"new": "_x17 0x3", "down a moment": "1x17 0x3", "down": "1x5 0x15", "gone": "0x12 stale", "up": "1x20"}

@@ -136,6 +136,7 @@ def test_remedies_are_command_lines_that_a_shell_accepts() -> None:
     assert wrong == []
 
 
+@pytest.mark.tools
 def test_scripts_for_hosts_are_valid_sh(tmp_path: Path) -> None:
     for number, script in enumerate(sorted(scripts())):
         (tmp_path / f"{number}.sh").write_text(f"{script}\n")
@@ -157,6 +158,7 @@ def test_programs_for_hosts_are_installed_there() -> None:
 
 
 @pytest.mark.parametrize("program", PARSES_FIRST)
+@pytest.mark.tools
 def test_options_for_hosts_exist(program: str) -> None:
     path = BUILT.get(program) or shutil.which(program)
     if path is None:

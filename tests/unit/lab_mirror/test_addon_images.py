@@ -111,6 +111,7 @@ def names_in(image: Image) -> set[str]:
     return found
 
 
+@pytest.mark.tools
 def test_debian_programs_get_upstream_names_and_a_c_library(maker: AddonImages, tmp_path: Path) -> None:
     image = made(maker, tmp_path)["quay.io/prometheus/alertmanager"]
     programs = {"bin/alertmanager", "bin/amtool", "usr/share/prometheus/alertmanager/default.tmpl"}
@@ -118,6 +119,7 @@ def test_debian_programs_get_upstream_names_and_a_c_library(maker: AddonImages, 
     assert names_in(image) == programs | library
 
 
+@pytest.mark.tools
 def test_all_images_of_the_plan_are_built(maker: AddonImages, tmp_path: Path) -> None:
     none = {"storage": {"class": "none"}, "metrics": {"enabled": False}, "monitoring": {"enabled": False}}
     wanted = set(MirrorPlan.of(cluster(**ALL)).images) - set(MirrorPlan.of(cluster(**none)).images)

@@ -29,6 +29,7 @@ def deb(directory: Path, name: str, version: str = "1") -> Path:
     return Deb(name, version, f"about {name}", (DebFile(f"/usr/share/{name}", name.encode()),)).write(directory)
 
 
+@pytest.mark.tools
 def test_the_index_has_the_size_and_digest_of_packages(tmp_path: Path) -> None:
     path = deb(tmp_path, "one")
     deb(tmp_path, "two", "1:2-3")

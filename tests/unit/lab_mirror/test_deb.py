@@ -11,6 +11,8 @@ import pytest
 from mlops_infra.lab.mirror.deb import Deb, DebFile, read_control
 from mlops_infra.lab.mirror.packages import PackageVersions, containerd_package, kubernetes_packages
 
+pytestmark = pytest.mark.tools
+
 needs_dpkg = pytest.mark.skipif(shutil.which("dpkg-deb") is None, reason="dpkg-deb is not installed")
 
 

@@ -19,6 +19,8 @@ from mlops_infra.lab.mirror.cache import Cache
 from mlops_infra.lab.mirror.oci import MANIFEST_TYPE, Image, LayerFile, RegistryStore, layer_of_files, split_reference
 from mlops_infra.lab.mirror.server import MirrorServer
 
+pytestmark = pytest.mark.tools
+
 
 def image(tmp_path: Path, reference: str = "registry.k8s.io/coredns/coredns:v1.11.3") -> Image:
     program = tmp_path / "program"

@@ -14,6 +14,8 @@ from mlops_infra.lab.mirror.official import like_official, official
 from mlops_infra.lab.mirror.progress import MirrorError
 from mlops_infra.lab.mirror.versions import MirrorPlan
 
+pytestmark = pytest.mark.tools
+
 COREDNS = "registry.k8s.io/coredns/coredns:v1.11.3"
 
 

@@ -55,6 +55,7 @@ def answers(tmp_path: Path, series: list[dict[str, str]], expected: dict[str, fl
 
 
 @pytest.mark.parametrize(("failed", "share"), [(6, 0.1), (0, 0)])
+@pytest.mark.tools
 def test_the_examples_service_is_shown_without_what_kubelets_and_prometheus_ask(
     tmp_path: Path, failed: int, share: float
 ) -> None:
@@ -62,6 +63,7 @@ def test_the_examples_service_is_shown_without_what_kubelets_and_prometheus_ask(
     answers(tmp_path, told(failed=failed), {**values, "Pods scraped": 1})
 
 
+@pytest.mark.tools
 def test_a_pod_without_request_metrics_has_no_line(tmp_path: Path) -> None:
     series = [{"series": f"up{{{POD}}}", "values": "1x10"}]
     answers(tmp_path, series, {**dict.fromkeys(FROM_THE_SERVICE), "Pods scraped": 1})

@@ -187,6 +187,7 @@ def test_the_requests_fit_on_small_workers(cluster: Cluster, context: PhaseConte
     assert sum(int(r["cpu"].removesuffix("m")) * n for r, n in asked) < 500
 
 
+@pytest.mark.tools
 def test_prometheus_accepts_the_configuration(tmp_path: Path, cluster: Cluster) -> None:
     (config,) = parse_documents(prometheus_config(cluster))
     jobs = [job["job_name"] for job in config["scrape_configs"]]
@@ -255,6 +256,7 @@ def test_masters_write_metrics_where_node_exporter_reads(cluster: Cluster, conte
     assert all(r.id.startswith("missing:") for r in (*master_exporter(off), *balancer_exporter(off)))
 
 
+@pytest.mark.tools
 def test_alerts_are_routed_to_their_receivers(tmp_path: Path, make: Make) -> None:
     file = tmp_path / "alertmanager.yml"
     file.write_text(alertmanager_config(make(monitoring={"receivers": RECEIVERS}), SECRETS))

@@ -75,6 +75,7 @@ def as_test(case: Case, series: dict[str, str], expected: int) -> dict[str, Any]
     }
 
 
+@pytest.mark.tools
 def test_prometheus_accepts_every_file_of_rules(rule_files: list[Path]) -> None:
     said = promtool("check", "rules", *rule_files)
     assert said.returncode == 0, said.stdout + said.stderr
@@ -83,6 +84,7 @@ def test_prometheus_accepts_every_file_of_rules(rule_files: list[Path]) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(SHIPPED))
+@pytest.mark.tools
 def test_every_alert_fires_when_it_should_and_not_when_it_should_not(tmp_path: Path, name: str) -> None:
     here = {rule["alert"] for rule in alerts(name)}
     cases = [case for case in CASES if case.alert in here]
@@ -108,6 +110,7 @@ def test_no_rule_is_without_a_case(name: str) -> None:
         assert len(ours) == 1 or (len(set(ours)) == len(ours) and set(ours) == tried), alert
 
 
+@pytest.mark.tools
 def test_every_recording_rule_records_what_it_should(tmp_path: Path, rule_files: list[Path]) -> None:
     texts = [path.read_text() for path in rule_files]
     rules = [rule for text in texts for d in parse_documents(text) for g in d["groups"] for rule in g["rules"]]
@@ -184,6 +187,7 @@ def test_the_maximum_age_of_backups_is_a_time_series(cluster: Cluster) -> None:
     assert "vector(129600)" in alert_rules(cluster, {})["settings.yaml"]
 
 
+@pytest.mark.tools
 def test_prometheus_accepts_every_query_of_every_dashboard(tmp_path: Path) -> None:
     boards = (*DASHBOARDS, logs_board(with_lines=False))
     queries = [query for board in boards for graph in board.graphs for query, _ in graph.lines]

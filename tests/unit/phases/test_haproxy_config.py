@@ -32,6 +32,7 @@ CONFIG = "/etc/haproxy/haproxy.cfg"
     ],
     ids=["plain", "other settings", "no workers"],
 )
+@pytest.mark.tools
 def test_haproxy_accepts_the_configuration(
     make: Callable[..., Cluster], context: PhaseContext, tmp_path: Path, parts: dict[str, Any]
 ) -> None:
@@ -104,6 +105,7 @@ def listening(text: str, port: int, at: Path) -> subprocess.Popen[bytes]:
     return subprocess.Popen(["haproxy", "-db", "-f", str(path)], stderr=subprocess.DEVNULL)
 
 
+@pytest.mark.tools
 def test_api_servers_that_are_not_ready_still_get_requests(
     cluster: Cluster, context: PhaseContext, tmp_path: Path
 ) -> None:
@@ -155,6 +157,7 @@ def wait_for(true: Callable[[], bool]) -> None:
 
 
 @pytest.mark.parametrize("password", PASSWORDS)
+@pytest.mark.tools
 def test_haproxy_takes_the_whole_password_and_nothing_of_it_is_shown(
     cluster: Cluster, context: PhaseContext, tmp_path: Path, password: str
 ) -> None:

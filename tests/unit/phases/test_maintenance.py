@@ -70,6 +70,7 @@ def three_masters() -> Iterator[int]:
             server.server_close()
 
 
+@pytest.mark.tools
 def test_haproxy_does_not_use_the_node_after_a_reload_or_a_restart(
     cluster: Cluster, context: PhaseContext, tmp_path: Path
 ) -> None:

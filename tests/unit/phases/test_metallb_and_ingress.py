@@ -233,6 +233,7 @@ def test_the_controller_has_two_replicas_on_two_nodes_and_a_disruption_budget(
     assert of(made, "PodDisruptionBudget", "ingress-nginx-controller")["spec"]["minAvailable"] == 1
 
 
+@pytest.mark.tools
 def test_the_image_is_pinned_by_digest_unless_the_site_has_its_own(
     make: Callable[..., Cluster], context: PhaseContext
 ) -> None:

@@ -23,6 +23,8 @@ from mlops_infra.phases.preflight.ports import guarded_ports, needed_ports
 from mlops_infra.phases.running_versions import WORKLOADS, running_versions
 from mlops_infra.render.catalogue import ARTIFACTS, Artifact
 
+pytestmark = pytest.mark.tools
+
 Objects = tuple[dict[str, Any], ...]
 WEBHOOK = "ValidatingWebhookConfiguration", "metallb-webhook-configuration"
 

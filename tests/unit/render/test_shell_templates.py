@@ -52,6 +52,7 @@ def test_this_lint_finds_a_value_that_is_no_word(source: str) -> None:
 
 
 @pytest.mark.parametrize("shell", SHELLS, ids=lambda words: words[0])
+@pytest.mark.tools
 def test_hostile_values_arrive_as_they_are(shell: list[str]) -> None:
     words = shell_words(list(HOSTILE))
     script = f"for word in {words}; do printf '%s\\0' \"$word\"; done"
