@@ -35,7 +35,7 @@ def build_monitoring(name: str, version: str, cache: Cache, toolchain: Toolchain
         probe.mkdir()
         module = toolchain.module(f"github.com/prometheus/{name}", _module_version(name, version), probe)
         # Files in Go's cache are read-only.
-        shutil.copytree(module, work, ignore=shutil.ignore_patterns("testdata"), copy_function=shutil.copyfile)
+        shutil.copytree(module, work, copy_function=shutil.copyfile)
         for folder in (work, *(path for path in work.rglob("*") if path.is_dir())):
             folder.chmod(0o755)
         if page := _EMBEDDED.get(name):
