@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+from base64 import b64encode
 from types import SimpleNamespace
 from urllib.parse import urlsplit
 
@@ -156,3 +157,17 @@ def test_a_node_that_may_have_other_registries_is_not_refused(world):
     world.nodes["w1"] = "settings docker.io\n"
     assert severities(world.findings()) == [("m1", "refuse"), ("w1", "warn")]
     assert severities(world.findings(adopted=True)) == [("m1", "warn"), ("w1", "warn")]
+
+
+def test_the_time_limit_follows_the_scale_and_a_refusal_after_it_names_the_setting():
+    hosts = {"masters": [{"name": "m1", "address": "10.0.0.11"}]}
+    settings = {"timeouts": {"scale": 3}, "mirrors": {"registries": {"docker.io": "http://mirror.test"}}}
+    cluster = Cluster.model_validate({"name": "c", "ssh": {"user": "ops"}, "hosts": hosts, **settings})
+
+    def run(_, script):
+        """A prepared answer: the mirror says 404, and the registry nothing."""
+        assert "crictl" in script or "timeout 45 " in script
+        return "0 124  \n" if " tls -connect" in script else f"0 0 {b64encode(b'HTTP/1.1 404 No').decode()} \n"
+
+    (found,) = image_findings(cluster, [ImageNeed(IMAGE, ("m1",))], {}, run)
+    assert "no response within 45 s" in found.cause and "timeouts.scale" in found.remedy

@@ -33,6 +33,8 @@ hosts:
 network: {cni: none}
 metallb: {enabled: false}
 ingress: {controller: none}
+timeouts:
+  scale: 2
 mirrors:
   apt: [{url: "http://mirror.test/apt", key_file: key.asc}]
   registries: {_default: "http://mirror.test:5000"}

@@ -15,6 +15,7 @@ from mlops_infra.core import Secret
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.edit import edited_text, set_value
 from mlops_infra.model.releases import minor_of, parse_version, releases
+from mlops_infra.model.timeouts import without_timeouts
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -71,4 +72,4 @@ def as_pinned(inputs: PhaseContext, context: SiteContext, version: str) -> Phase
     if context.site.lab:
         return inputs
     text = edited_text(context.site.config, partial(set_value, keys=_KEYS, value=version))
-    return replace(inputs, copies={**inputs.copies, "cluster.yaml": Secret(text)})
+    return replace(inputs, copies={**inputs.copies, "cluster.yaml": Secret(without_timeouts(text))})

@@ -27,7 +27,7 @@ _UNREACHABLE = re.compile(
 
 def send_from_host(cluster: Cluster, run: Callable[[str], str], requests: Sequence[HttpRequest]) -> list[HttpResponse]:
     """A `Web` in one exchange. `run` runs a script on the host and returns its output, or raises InfraError."""
-    commands, answers = [], {}
+    commands, answers, seconds = [], {}, _SECONDS * cluster.timeouts.scale
     for number, request in enumerate(requests):
         try:
             commands.append((number, *_command(request, containerd_proxy(cluster, request.url))))
@@ -35,12 +35,12 @@ def send_from_host(cluster: Cluster, run: Callable[[str], str], requests: Sequen
             answers[number] = HttpResponse(0, error=str(error))
     silence = HttpResponse(0, error="the host did not send the request")
     try:
-        said = run(render("downloads/http.sh.j2", requests=commands, seconds=_SECONDS)) if commands else ""
+        said = run(render("downloads/http.sh.j2", requests=commands, seconds=seconds)) if commands else ""
     except InfraError as error:
         said, silence = "", HttpResponse(0, error=error.brief)
     for at, rc, response, errors in re.findall(r"(?m)^(\d+) (\d+) (\S*) (\S*)$", said):
         text = b64decode(errors).decode(errors="replace")
-        answers[int(at)] = _parsed(requests[int(at)].method, b64decode(response)) or _failure(int(rc), text)
+        answers[int(at)] = _parsed(requests[int(at)].method, b64decode(response)) or _failure(int(rc), text, seconds)
     return [answers.get(number, silence) for number in range(len(requests))]
 
 
@@ -83,12 +83,12 @@ def _parsed(method: str, raw: bytes) -> HttpResponse | None:
         return None
 
 
-def _failure(rc: int, errors: str) -> HttpResponse:
+def _failure(rc: int, errors: str, seconds: int) -> HttpResponse:
     if found := _UNREACHABLE.search(errors):
         why = "the proxy does not connect to it" if "CONNECT" in found[0] else found[0].lower()
         return HttpResponse(0, error=why, is_unreachable=True)
     if rc == 124:
-        return HttpResponse(0, error=f"no response within {_SECONDS} s", is_unreachable=True)
+        return HttpResponse(0, error=f"no response within {seconds} s", is_unreachable=True)
     if found := re.search(r"verify error:num=\d+:(.*)", errors):
         return HttpResponse(0, error=f"the host does not trust its certificate: {found[1]}")
     return HttpResponse(0, error="bash or openssl is not installed" if rc == 127 else "no HTTP response")

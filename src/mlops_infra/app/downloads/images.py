@@ -112,4 +112,6 @@ def _missing(host: str, image: ImageName, said: Sequence[Resolved], *, has_other
         remedy = (
             f"add it to the mirror (mlops-infra mirror build; for an upgrade --kubernetes or --addons), or {remedy}"
         )
+    if any(one.detail.startswith("no response within") for one in said):
+        remedy += "; if the registry is only slow, raise `timeouts.scale`"
     return PreflightFinding(host, "refuse", f"the image {image} cannot be pulled", cause, remedy)

@@ -72,7 +72,8 @@ def read_offer(
     def read(*, own: bool) -> tuple[tuple[str, ...], tuple[str, ...]]:
         script = render(
             "downloads/apt.sh.j2",
-            own=own, repositories=need.repositories, names=[*need.packages], kubeadm="" if own else kubeadm,
+            seconds=10 * cluster.timeouts.scale, own=own, repositories=need.repositories,
+            names=[*need.packages], kubeadm="" if own else kubeadm,
             logins=text_of(apt_logins(cluster.mirrors.apt, logins)), proxy=text_of(*apt_proxy(cluster)),
         )  # fmt: skip
         try:
@@ -117,8 +118,10 @@ def package_findings(cluster: Cluster, offer: Offer) -> Iterator[PreflightFindin
             key = "containerd" if CONTAINERD.name in names else "kubernetes"
             remedy = f"set `versions.{key}` in cluster.yaml to a version that exists"
         if cluster.mirrors.apt:
-            release = f" --kubernetes {version}" if "kubeadm" in names else ""
-            remedy = f"add it to the mirror (mlops-infra mirror build{release}), or {remedy}"
+            build = (
+                f"mlops-infra mirror build --kubernetes {version}" if "kubeadm" in names else "mlops-infra mirror build"
+            )
+            remedy = f"add it to the mirror ({build}), or {remedy}"
         if any("401 " in one for one in offer.problems):
             remedy = "correct the login in `mirrors.credentials`"
         yield from (PreflightFinding(host, "refuse", brief, cause, remedy) for host in need.hosts)
