@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from sandbox import Sandbox, needs_root
-from test_apply_packages import SITE, installed
+from test_apply_packages import INDEX, SITE, installed
 
 from mlops_infra.core import CommandFact, Facts, OperationState, Resource
 from mlops_infra.operations import patch
@@ -16,7 +16,7 @@ from mlops_infra.operations.patch import Update, Updates, boot_probe, boot_state
 from mlops_infra.resources import Packages
 
 NEW, OLD = "6.1.0-30-amd64", "6.1.0-28-amd64"
-MORE = """
+MORE = f"""
 apt-get -qq update
 apt-get -qq install -y tkubelet=1.31.4-1.1 tcri >/dev/null 2>&1
 make tcri 1.31.2-1.1
@@ -24,19 +24,14 @@ make thaproxy 3.0.1-1
 apt-get -qq install -y /srv/repo/thaproxy_3.0.1-1_all.deb >/dev/null 2>&1
 make thaproxy 3.0.2-1
 apt-mark hold tkubelet thaproxy >/dev/null
-cd /srv/repo
-: >Packages
-for f in *.deb; do
-  dpkg-deb -f $f >>Packages
-  printf 'Filename: ./%s\\nSize: %s\\nSHA256: %s\\n\\n' $f $(stat -c %s $f) $(sha256sum $f | cut -d' ' -f1) >>Packages
-done
+{INDEX}
 printf '#!/bin/sh\\necho "$*" >>/tmp/systemctl.log\\n' >/usr/bin/systemctl; chmod 755 /usr/bin/systemctl
 """
 
 
 @needs_root
 def test_updates_are_installed_and_kubernetes_stays(sandbox: Sandbox) -> None:
-    sandbox.run(SITE + MORE)
+    sandbox.run(SITE + INDEX + MORE)
     node = Updates()
     latest = sandbox.observe({node.latest()}).value(node.latest())
     assert latest is not None and latest.rc == 0
@@ -60,7 +55,7 @@ def test_updates_are_installed_and_kubernetes_stays(sandbox: Sandbox) -> None:
 @needs_root
 @pytest.mark.parametrize("resource", [Updates(), Packages("tools", {"tcri": None})], ids=["patch", "up"])
 def test_what_a_power_cut_has_left_of_dpkg_is_finished(sandbox: Sandbox, resource: Resource) -> None:
-    sandbox.run(SITE + MORE + "apt-get -qq update; dpkg --unpack tcri_1.31.2*; : >/var/lib/dpkg/updates/0001")
+    sandbox.run(SITE + INDEX + MORE + "apt-get -qq update; dpkg --unpack tcri_1.31.2*; : >/var/lib/dpkg/updates/0001")
     change = resource.diff(sandbox.observe(resource.probes()))
     assert change is not None
     result = sandbox.send(sandbox.batch(change, verify=resource.probes()))
