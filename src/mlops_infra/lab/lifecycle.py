@@ -15,6 +15,7 @@ from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, keys, machine, mirroring, network, state
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
+from mlops_infra.lab.mirror import default_directory
 from mlops_infra.lab.mirror.build import usable_source
 from mlops_infra.lab.overlay import make_overlay
 from mlops_infra.lab.paths import HOSTS, STATE
@@ -56,7 +57,8 @@ def up(
     """
     need_root()
     if install:
-        compiles = mirror and missing_packages(needed=COMPILER) and usable_source() == "source"
+        builds = mirror and not default_directory().is_dir()
+        compiles = builds and missing_packages(needed=COMPILER) and usable_source() == "source"
         install_missing(lambda text: _note(emit, text), PROGRAMS | (COMPILER if compiles else {}))
     need_programs()
     config = config.resolve()
