@@ -208,6 +208,15 @@ def plan() -> MirrorPlan:
 IMAGES = tuple(image.replace("/pause:3.10", "/pause:3.10.1") for image in plan().images)
 
 
+def test_an_etcd_without_etcdutl_comes_with_one_that_has_it(request, tmp_path, monkeypatch):
+    monkeypatch.setitem(globals(), "KUBEADM", KUBEADM.replace("3.5.24-0", "3.6.4-0"))
+    world = request.getfixturevalue("world")
+    for tag in ("3.6.4-0", "3.6.5-0"):
+        world.image("registry.k8s.io", "etcd", tag)
+    facts = build_mirror(tmp_path / "mirror", None, "upstream", plan().with_components("etcd"), world.homes)
+    assert {"registry.k8s.io/etcd:3.6.4-0", "registry.k8s.io/etcd:3.6.5-0"} <= set(facts.images)
+
+
 def test_a_mirror_is_built_from_public_sites(world: Upstream, tmp_path: Path) -> None:
     facts = build_mirror(tmp_path / "lab" / "mirror", None, "upstream", plan(), world.homes)
     assert facts.source == "upstream"

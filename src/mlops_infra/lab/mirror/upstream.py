@@ -7,6 +7,7 @@ whose fingerprint is pinned, and images with the digests in their manifests. loc
 from __future__ import annotations
 
 import json
+import re
 import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -138,7 +139,10 @@ class _Upstream:
         *_, package = sorted(repository.directory.glob(f"kubeadm_{self.plan.versions.kubernetes}-*.deb"))
         with tempfile.TemporaryDirectory() as root:
             run(["dpkg-deb", "-x", package, root], what=f"unpack {package.name}")
-            return with_images_of(Path(root, "usr/bin/kubeadm"), self.plan).images
+            images = with_images_of(Path(root, "usr/bin/kubeadm"), self.plan).images
+        # These lack etcdutl, so backups and restores pull a later one (templates/backup/etcdutl.sh.j2).
+        lacks_etcdutl = any(re.search(r"/etcd:3\.6\.[0-4]-", image) for image in images)
+        return (*images, "registry.k8s.io/etcd:3.6.5-0") if lacks_etcdutl else images
 
     def fill_registry(self, images: tuple[str, ...]) -> None:
         client, digests = RegistryClient(self.homes, self.downloads), self.layout.image_digests()
