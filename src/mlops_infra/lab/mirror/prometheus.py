@@ -1,7 +1,7 @@
 """Builds Prometheus, Alertmanager and node-exporter for the lab, in releases that Debian does not have.
 
 Their Go modules lack the compiled web pages, so only their APIs work. Of Prometheus's service discoveries only those
-for Kubernetes, files and HTTP are built in: the others bring the SDKs of a dozen clouds.
+for Kubernetes, DNS, files and HTTP are built in: the others bring the SDKs of a dozen clouds.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from mlops_infra.lab.mirror.progress import Say
 __all__ = ["COMMANDS", "build_monitoring"]
 
 COMMANDS = {
-    "prometheus": ("./cmd/prometheus", "./cmd/promtool"),
+    "prometheus": ("-tags=remove_all_sd,enable_kubernetes_sd,enable_dns_sd", "./cmd/prometheus", "./cmd/promtool"),
     "alertmanager": ("./cmd/alertmanager", "./cmd/amtool"),
     "node_exporter": (".",),
 }
-"""The main packages of each project, by its name in `versions`."""
+"""The build tags and main packages of each project, by its name in `versions`."""
 _EMBEDDED = {"alertmanager": "ui/app/dist/index.html"}
 """A web page without which the program does not compile."""
 
@@ -43,7 +43,7 @@ def build_monitoring(name: str, version: str, cache: Cache, toolchain: Toolchain
             (work / page).write_text("The lab has no web pages of this program.\n")
         flags = f"-s -w -X github.com/prometheus/common/version.Version={version}"
         toolchain.compile(
-            "-mod=mod", "-buildvcs=false", "-tags", "remove_all_sd", "-ldflags", flags, "-o", f"{into}/",
+            "-mod=mod", "-buildvcs=false", "-ldflags", flags, "-o", f"{into}/",
             *COMMANDS[name], cwd=work, what=f"build {name}",
         )  # fmt: skip
         shutil.rmtree(work)
