@@ -49,7 +49,6 @@ test: lint  ## Style, types, and the tests that need neither root nor apt: at mo
 test-lab: root packages setup $(VENV)/.go  ## The other tests, with one life of a lab platform: about an hour. Needs root.
 	$(PARALLEL) -m "tools and not long" $(UNIT)
 	$(PARALLEL) -m "not long" tests/shell tests/ssh
-	MLOPS_INFRA_TEST_COREUTILS=0.8.0 $(PARALLEL) -m "not long" tests/shell
 	pytest -m "not long" --durations=10 tests/lab
 
 test-vm: root setup  ## The lab and `up` on a Debian guest with its own kernel, in QEMU. Needs root.
