@@ -12,12 +12,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-import pytest
-
 from vm.guest_disk import ADDRESS, GATEWAY, PREFIX, USER, cache, new_root, pack
 
 QEMU = "qemu-system-x86_64"
-NOT_REACHED = pytest.mark.xfail(reason="no run has got through this test; `--runxfail` shows why it fails")
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from vm.guest import NOT_REACHED, Guest, ended, running
+from vm.guest import Guest, ended, running
 from vm.guest_disk import ADDRESS, GATEWAY, USER, run
 
 pytestmark = [pytest.mark.vm, pytest.mark.timeout(2 * 3600)]
@@ -95,7 +95,6 @@ def test_the_first_plan_sees_the_real_kernel(mlops: Workstation) -> None:
     assert "br_netfilter" in changes
 
 
-@NOT_REACHED
 def test_up_ends_with_a_passed_smoke_test(installed: dict, guest: Guest) -> None:
     assert passed(installed["smoke"]) >= {"pods-start", "dns", "service"}
     assert guest("swapon --show") == ""
@@ -103,7 +102,6 @@ def test_up_ends_with_a_passed_smoke_test(installed: dict, guest: Guest) -> None
     assert confined.startswith("cri-containerd.apparmor.d (enforce)\n0::/kubepods.slice/")
 
 
-@NOT_REACHED
 @pytest.mark.usefixtures("installed")
 def test_after_a_reboot_the_pods_return_and_the_plan_is_empty(mlops: Workstation, guest: Guest) -> None:
     guest.reboot()

@@ -12,7 +12,7 @@ import pytest
 
 import mlops_infra
 from mlops_infra.lab.rootfs import DEBIAN_13, ensure_rootfs
-from vm.guest import NOT_REACHED, Guest, running
+from vm.guest import Guest, running
 from vm.guest_disk import PYTHON, link_tree, run
 
 pytestmark = [pytest.mark.vm, pytest.mark.timeout(2 * 3600)]
@@ -114,7 +114,6 @@ def test_lab_down_leaves_nothing_and_lab_up_works_again(guest: Guest, before: st
     assert host(guest)["system"] == "running"
 
 
-@NOT_REACHED
 def test_up_passes_the_preflight_of_kubeadm_and_spares_the_machine(guest: Guest, before: str) -> None:
     """kubeadm starts the kubelet after its preflight. The control plane is left to test_guest_as_server.py."""
     guest("""
