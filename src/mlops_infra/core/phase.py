@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from mlops_infra.aliases import with_former_names
 from mlops_infra.core.change import Resource
 from mlops_infra.core.operation import Operation
 
@@ -19,6 +20,7 @@ class StepId(NamedTuple):
     host: str
 
 
+@with_former_names
 @dataclass(frozen=True, slots=True)
 class Step:
     """What one phase declares on one host: first its resources in order, then its operations in order.

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from mlops_infra.aliases import with_former_names
 from mlops_infra.core import (
     ABSENT,
     UNKNOWN,
@@ -178,6 +179,7 @@ class _FakeHeld:
         self.open = False
 
 
+@with_former_names
 class FakeWire:
     """Implements the engine's `Wire` on a FakePlatform."""
 
