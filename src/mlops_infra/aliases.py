@@ -15,6 +15,8 @@ __all__ = ["FormerModules", "former_name", "with_former_names"]
 Class = TypeVar("Class", bound=type)
 
 MODULES: Mapping[str, str] = {
+    "mlops_infra.model.explain": "mlops_infra.model.loading.explain",
+    "mlops_infra.model.tree": "mlops_infra.model.loading.tree",
     "mlops_infra.phases.catalogue": "mlops_infra.phases.programs",
     "mlops_infra.phases.toml": "mlops_infra.phases.host.toml",
 }

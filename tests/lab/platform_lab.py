@@ -15,8 +15,8 @@ from typing import Any
 
 from instances import free_instance
 
-from mlops_infra.model.releases import releases
-from mlops_infra.model.upgrade_path import upgrade_path
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.releases.upgrade_path import upgrade_path
 
 __all__ = ["HOSTS", "INSTANCE", "STOPS", "UPGRADES", "WEBSITE", "PlatformLab", "verbose_sshd", "wait_for", "website"]
 

@@ -7,7 +7,7 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
-from mlops_infra.model.checks_addon import enabled_addons
+from mlops_infra.model.checks.addon_versions import enabled_addons
 from mlops_infra.model.load import load_cluster
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(4000)]

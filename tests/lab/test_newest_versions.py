@@ -13,8 +13,8 @@ import pytest
 from platform_lab import PlatformLab, wait_for
 
 from mlops_infra.lab.mirror.build import usable_source
-from mlops_infra.model.releases import releases
-from mlops_infra.model.versions import Versions
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.sections.versions import Versions
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(6000)]
 

@@ -16,7 +16,7 @@ import pytest
 from platform_lab import INSTANCE, STOPS, UPGRADES, WEBSITE, PlatformLab, wait_for, website
 
 from mlops_infra.lab.poll import READABLE
-from mlops_infra.model.upgrade_path import upgrade_path
+from mlops_infra.model.releases.upgrade_path import upgrade_path
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(12000)]
 

@@ -13,7 +13,7 @@ from mlops_infra.app.smoke import full
 from mlops_infra.app.smoke.basic_checks import Deployed, parse_deployed
 from mlops_infra.core import SCALE_VARIABLE, Change, Facts, Kind
 from mlops_infra.engine.protocol.payload import BATCH_COMMAND, compile_batch, parse_batch, progress
-from mlops_infra.model.metallb import MetalLB
+from mlops_infra.model.sections.metallb import MetalLB
 from mlops_infra.phases.ready import NodesReady
 from mlops_infra.render import render
 from mlops_infra.resources.api_ready import wait_action

@@ -7,11 +7,11 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import phase_context
-from mlops_infra.model.addon_releases import addons
-from mlops_infra.model.checks_addon import enabled_addons
+from mlops_infra.model.checks.addon_versions import enabled_addons
 from mlops_infra.model.edit import set_value
-from mlops_infra.model.upgrade_path import is_older
-from mlops_infra.model.versions import tested_with
+from mlops_infra.model.releases.addons import addons
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.versions import tested_with
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
 __all__ = ["prometheus_findings", "unsupported_parts", "write_addon_versions"]

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from mlops_infra.app.metallb_state import BalancedService, MetallbState, ranges_of, state_of
 from mlops_infra.core import Facts, Plan
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.ranges import Range
+from mlops_infra.model.sections.ranges import Range
 from mlops_infra.phases.metallb import NAMESPACE, POOLS
 from mlops_infra.phases.preflight.finding import PreflightFinding
 

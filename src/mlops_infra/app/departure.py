@@ -18,7 +18,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import MEMBERS, NodeRemoval, members_of, peer_url
 from mlops_infra.phases.programs import removal_phases
 from mlops_infra.phases.ready import NODES

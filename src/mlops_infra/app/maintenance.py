@@ -21,7 +21,7 @@ from mlops_infra.engine.quorum import check_quorum
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import MEMBERS, members_of
 from mlops_infra.phases.maintenance import maintained
 from mlops_infra.phases.programs import leave_phases, return_phases

@@ -19,12 +19,12 @@ from mlops_infra.engine.run import Engine
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value, set_value
-from mlops_infra.model.hosts import Host
 from mlops_infra.model.load import load_text
-from mlops_infra.model.metallb import DEFAULT_POOL, keys_of_ranges
-from mlops_infra.model.pool_ranges import addresses_in, completed, count, written
-from mlops_infra.model.problem import ConfigProblems
-from mlops_infra.model.ranges import Range
+from mlops_infra.model.loading.problem import ConfigProblems
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.metallb import DEFAULT_POOL, keys_of_ranges
+from mlops_infra.model.sections.pool_ranges import addresses_in, completed, count, written
+from mlops_infra.model.sections.ranges import Range
 
 __all__ = ["PoolChange", "PoolRequest", "prepare", "read_state", "refuse", "wait_until_answered"]
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from mlops_infra.core import API, ApiList, ApiObject, Facts, Probe
-from mlops_infra.model.pool_ranges import count
-from mlops_infra.model.ranges import Range
+from mlops_infra.model.sections.pool_ranges import count
+from mlops_infra.model.sections.ranges import Range
 from mlops_infra.phases.metallb import POOLS_INVENTORY
 from mlops_infra.resources.api_inventory import Inventory
 

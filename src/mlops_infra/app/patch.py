@@ -19,7 +19,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.patch import BootState, boot_state
 from mlops_infra.operations.service import REBOOT, UPGRADE, ServingNode
 from mlops_infra.phases.maintenance import maintained

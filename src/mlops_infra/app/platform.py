@@ -25,7 +25,7 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import ExitCode, UsageError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.upgrade_path import is_older
+from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.adopted import left_alone, managed_components
 from mlops_infra.phases.kubeadm.first_master import choose_seed
 from mlops_infra.phases.logging.store import log_loss_findings

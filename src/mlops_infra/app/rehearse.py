@@ -40,8 +40,8 @@ from mlops_infra.lab.status import need_free_machine
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value, set_value
 from mlops_infra.model.load import load_cluster
+from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
 from mlops_infra.model.site import Site
-from mlops_infra.model.upgrade_path import is_older, upgrade_path
 from mlops_infra.resources import kubectl_prelude
 
 __all__ = ["Rehearsal", "Rehearsed", "path_from", "rehearse"]

@@ -23,8 +23,8 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import edited_text, remove_value
-from mlops_infra.model.hosts import Host
 from mlops_infra.model.load import load_text
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.nodes import group_of
 
 __all__ = ["RemoveNode"]

@@ -19,7 +19,7 @@ from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import MEMBERS, leftovers, members_of
 from mlops_infra.phases.programs import reset_phases
 from mlops_infra.phases.ready import NODES

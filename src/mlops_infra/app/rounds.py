@@ -13,7 +13,7 @@ from mlops_infra.doctor.evidence.objects import Item, Pod, is_selected, name_of,
 from mlops_infra.doctor.probes import NODES, OBJECTS
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.patch import leader_probe
 from mlops_infra.phases.serving import moved
 

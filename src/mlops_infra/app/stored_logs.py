@@ -18,7 +18,7 @@ from mlops_infra.app.site.secrets import resolve_existing
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.logging.journals import addresses_of, curl_config
 from mlops_infra.transport import Transport
 

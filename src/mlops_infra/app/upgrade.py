@@ -26,9 +26,9 @@ from mlops_infra.core import API
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.edit import set_value
-from mlops_infra.model.hosts import Host
-from mlops_infra.model.upgrade_path import is_older
-from mlops_infra.model.versions import following
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.versions import following
 from mlops_infra.operations.service import UPGRADE
 from mlops_infra.phases.programs import upgrade_phases
 from mlops_infra.phases.ready import NODES

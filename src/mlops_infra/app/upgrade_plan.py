@@ -21,9 +21,9 @@ from mlops_infra.doctor.check import Severity
 from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.errors import ExitCode, InfraError, UsageError
-from mlops_infra.model.releases import minor_of, parse_version, releases
-from mlops_infra.model.upgrade_path import is_older, upgrade_path
-from mlops_infra.model.versions import Versions, following
+from mlops_infra.model.releases.data import minor_of, parse_version, releases
+from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
+from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.operations.service import UPGRADE
 from mlops_infra.phases.adopted import managed_components, not_yet_managed
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version

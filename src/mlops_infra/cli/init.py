@@ -13,7 +13,7 @@ from mlops_infra.app.existing.login import Login
 from mlops_infra.app.site.new_config import Answers, NewHost, parse_host, refuse_existing, write_cluster_file
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
-from mlops_infra.model.problem import Problem
+from mlops_infra.model.loading.problem import Problem
 from mlops_infra.ui.config import show_json, show_warnings, show_written
 
 __all__ = ["init"]

@@ -12,7 +12,7 @@ from shlex import quote
 
 from mlops_infra.doctor import scripts
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 
 __all__ = ["api_script", "host_script", "sections"]
 

@@ -24,7 +24,7 @@ from mlops_infra.core import (
 )
 from mlops_infra.doctor import scripts
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.lb.phase import BACKENDS
 from mlops_infra.phases.ready import NODES
 from mlops_infra.phases.running_versions import WORKLOADS

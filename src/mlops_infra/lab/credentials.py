@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 
 __all__ = ["with_lab_credentials"]
 

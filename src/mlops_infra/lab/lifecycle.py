@@ -24,9 +24,9 @@ from mlops_infra.lab.rootfs import ensure_rootfs
 from mlops_infra.lab.state import LabState
 from mlops_infra.lab.status import current, other_lab
 from mlops_infra.lab.twin import Twin, TwinHost, make_twin
-from mlops_infra.model.addon_releases import addons
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value
+from mlops_infra.model.releases.addons import addons
 from mlops_infra.model.site import Site
 from mlops_infra.phases.host.phase import MODULES
 

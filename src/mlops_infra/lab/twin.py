@@ -11,7 +11,7 @@ from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import namespace_of, veth_of
 from mlops_infra.lab.rootfs import DEBIAN_12, DEBIAN_13
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 
 __all__ = ["Twin", "TwinHost", "make_twin"]
 

@@ -4,25 +4,25 @@ from __future__ import annotations
 
 from pathlib import PurePosixPath
 
-from mlops_infra.model.access import Access
-from mlops_infra.model.backup import BackupSettings
-from mlops_infra.model.base import Section
-from mlops_infra.model.host_settings import Containerd, ExtraVolume, HostSettings, Kubeadm, Kubelet
-from mlops_infra.model.hosts import CONTROL_PLANE_TAINT, MASTER_PORT, Host, Hosts, Role, Taint
-from mlops_infra.model.ingress import IngressController
-from mlops_infra.model.lb import LoadBalancer
-from mlops_infra.model.logging import Logging
-from mlops_infra.model.metallb import MetalLB
-from mlops_infra.model.metrics import Metrics
-from mlops_infra.model.mirrors import Mirrors
-from mlops_infra.model.monitoring import Monitoring
-from mlops_infra.model.network import Network
-from mlops_infra.model.ranges import is_address
-from mlops_infra.model.ssh import Ssh
-from mlops_infra.model.storage import Storage
-from mlops_infra.model.timeouts import Timeouts
-from mlops_infra.model.values import Cidr, ClusterName, HostOrAddress
-from mlops_infra.model.versions import Versions
+from mlops_infra.model.sections.access import Access
+from mlops_infra.model.sections.backup import BackupSettings
+from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.host_settings import Containerd, ExtraVolume, HostSettings, Kubeadm, Kubelet
+from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, MASTER_PORT, Host, Hosts, Role, Taint
+from mlops_infra.model.sections.ingress import IngressController
+from mlops_infra.model.sections.lb import LoadBalancer
+from mlops_infra.model.sections.logging import Logging
+from mlops_infra.model.sections.metallb import MetalLB
+from mlops_infra.model.sections.metrics import Metrics
+from mlops_infra.model.sections.mirrors import Mirrors
+from mlops_infra.model.sections.monitoring import Monitoring
+from mlops_infra.model.sections.network import Network
+from mlops_infra.model.sections.ranges import is_address
+from mlops_infra.model.sections.ssh import Ssh
+from mlops_infra.model.sections.storage import Storage
+from mlops_infra.model.sections.timeouts import Timeouts
+from mlops_infra.model.sections.values import Cidr, ClusterName, HostOrAddress
+from mlops_infra.model.sections.versions import Versions
 
 __all__ = ["AUDIT_LOG", "AUDIT_POLICY", "Cluster", "MetalLB", "Security"]
 

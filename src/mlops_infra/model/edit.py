@@ -17,7 +17,7 @@ from ruamel.yaml.nodes import MappingNode, SequenceNode
 from ruamel.yaml.scalarstring import DoubleQuotedScalarString, ScalarString
 
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.tree import read_tree, spell
+from mlops_infra.model.loading.tree import read_tree, spell
 
 __all__ = ["edited_text", "remove_value", "replace_file", "set_value"]
 

@@ -11,15 +11,15 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from mlops_infra.model.checks import check
-from mlops_infra.model.clear_text import secret_places
+from mlops_infra.model.checks.clear_text import secret_places
+from mlops_infra.model.checks.cluster import check
+from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.explain import explain
-from mlops_infra.model.finding import ConfigFinding
-from mlops_infra.model.problem import ConfigProblems, Mark, Problem
-from mlops_infra.model.secret import MASK
-from mlops_infra.model.suggest import suggest_key
-from mlops_infra.model.tree import Keys, Location, Tree, parse_tree, read_tree, spell
+from mlops_infra.model.loading.explain import explain
+from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
+from mlops_infra.model.loading.suggest import suggest_key
+from mlops_infra.model.loading.tree import Keys, Location, Tree, parse_tree, read_tree, spell
+from mlops_infra.model.sections.secret import MASK
 
 __all__ = ["ConfigCheck", "Loaded", "load_cluster", "load_text"]
 

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, get_args
 
-from mlops_infra.model.base import LOGIN, FileName, Section, VariableName
-from mlops_infra.model.tree import Keys
+from mlops_infra.model.loading.tree import Keys
+from mlops_infra.model.sections.base import LOGIN, FileName, Section, VariableName
 
 __all__ = ["Reference", "reference_type", "referenced_path", "references_in"]
 

@@ -13,10 +13,10 @@ from typing import Annotated, Any, Union, get_args, get_origin
 
 from pydantic_core import PydanticUndefined
 
-from mlops_infra.model.base import Section
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.suggest import allowed_values, section_at
-from mlops_infra.model.tree import Keys
+from mlops_infra.model.loading.suggest import allowed_values, section_at
+from mlops_infra.model.loading.tree import Keys
+from mlops_infra.model.sections.base import Section
 
 __all__ = ["cluster_schema", "reference_page", "schema_text"]
 

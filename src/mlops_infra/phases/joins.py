@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mlops_infra.core import StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 
 __all__ = ["join_of"]
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from mlops_infra.core import Facts, Phase, Step
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import MAINTENANCE
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import DISABLED, haproxy_file

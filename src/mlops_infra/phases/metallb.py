@@ -7,7 +7,7 @@ from typing import Any
 
 from mlops_infra.core import Phase, Resource
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases import metallb_metrics
+from mlops_infra.model.releases.data import metallb_metrics
 from mlops_infra.phases.addons import addon_phase, addon_resources, evict_early, find_object, unknown_manifest
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.nodes import EXCLUDED

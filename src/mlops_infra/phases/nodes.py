@@ -12,7 +12,7 @@ from typing import Any, Literal
 
 from mlops_infra.core import API, Absent, ApiObject, Change, Facts, Kind, Phase, Probe, Shell, Step
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import CONTROL_PLANE_TAINT, Host
+from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, Host
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from mlops_infra.core import Command, FailurePolicy, Phase, Step
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.patch import Updates, boot_probe, reboot, start_kubelet
 from mlops_infra.operations.service import REBOOT, ServingNode
 from mlops_infra.phases.host.phase import MODULES

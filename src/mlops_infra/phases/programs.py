@@ -13,7 +13,7 @@ from datetime import datetime
 
 from mlops_infra.core import Phase, Resource, Step
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.restore import Restore
 from mlops_infra.phases import restore as restoring
 from mlops_infra.phases.access import access_phase

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from mlops_infra.core import FailurePolicy, Operation, Phase, Step, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.storage import LOCAL_PATH
+from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.operations.restore import Master, Restore, rejoined
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.workers import workers_phase

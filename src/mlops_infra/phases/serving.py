@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import ServingNode
 from mlops_infra.phases.ingress.entry_points import CONTROLLER_LABELS, NAMESPACE
 from mlops_infra.phases.ingress.nginx import CONTROLLER

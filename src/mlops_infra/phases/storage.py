@@ -7,7 +7,7 @@ from typing import Any
 
 from mlops_infra.core import API, Phase, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.storage import LOCAL_PATH
+from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.phases.addons import addon_phase, addon_resources, evict_early
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.objects import (

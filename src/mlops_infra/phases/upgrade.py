@@ -13,8 +13,8 @@ from itertools import pairwise
 
 from mlops_infra.core import FailurePolicy, Phase, Step, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
-from mlops_infra.model.releases import etcd_image
+from mlops_infra.model.releases.data import etcd_image
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.upgrade import NodeUpgrade
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.distribution import DistributionRepository

@@ -1,10 +1,10 @@
-"""Proposes the next state of model/release_data.toml, from the public apt repositories and the proxy of Go modules.
+"""Proposes the next state of model/releases/release_data.toml, from the public apt repositories and the proxy of Go modules.
 
 python -m mlops_infra.testing.releases | git apply     # or `make -s releases | git apply`
 
 The diff has the latest packaged patch release of each minor of Kubernetes and containerd: a tag is no evidence of a
 package. What a person decides is printed beside it, on stderr: new minors, whose end of life no proxy knows, and newer
-add-ons. Their defaults in model/versions.py change after a test.
+add-ons. Their defaults in model/sections/versions.py change after a test.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from importlib.resources import files
 
 from mlops_infra.errors import InfraError
 from mlops_infra.lab.mirror.homes import Homes
-from mlops_infra.model.addon_releases import addons
-from mlops_infra.model.releases import minor_of, parse_version, releases
-from mlops_infra.model.upgrade_path import is_older
-from mlops_infra.model.versions import Versions
+from mlops_infra.model.releases.addons import addons
+from mlops_infra.model.releases.data import minor_of, parse_version, releases
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.versions import Versions
 from mlops_infra.testing.upstream import packaged
 from mlops_infra.ui.console import write
 
@@ -42,7 +42,7 @@ MODULES: Mapping[str, tuple[str, ...]] = {
     "victorialogs": ("github.com/VictoriaMetrics/VictoriaLogs",),
 }
 """By name in `versions`. Grafana and ingress-nginx publish no versions as Go modules."""
-DATA = "src/mlops_infra/model/release_data.toml"
+DATA = "src/mlops_infra/model/releases/release_data.toml"
 
 
 def proposal(text: str, offered: Mapping[str, Iterable[str]]) -> str:
@@ -99,7 +99,7 @@ def _of_prometheus(version: str) -> str:
 
 
 def main() -> None:
-    text = (files("mlops_infra.model") / "release_data.toml").read_text("utf-8")
+    text = (files("mlops_infra.model.releases") / "release_data.toml").read_text("utf-8")
     offered = {component: _offered(component) for component in MODULES}
     try:
         proposed = proposal(text, packaged(Homes()))

@@ -27,9 +27,9 @@ from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.upstream import docker_repository, kubernetes_repository
 from mlops_infra.lab.mirror.upstream_apt import SignedRepository, pick
 from mlops_infra.lab.mirror.versions import MirrorPlan
-from mlops_infra.model.releases import releases
-from mlops_infra.model.upgrade_path import is_older, upgrade_path
-from mlops_infra.model.versions import Versions, tested_with
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
+from mlops_infra.model.sections.versions import Versions, tested_with
 from mlops_infra.phases.host.distribution import SUPPORTED, oldest_containerd
 from mlops_infra.phases.kubeadm.releases import pause_image
 from mlops_infra.render.catalogue import ARTIFACTS, IMAGES, Artifact

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from typing import Any, TextIO
 
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.model.problem import Problem
+from mlops_infra.model.loading.problem import Problem
 from mlops_infra.ui.console import style_for, write, write_json
 
 __all__ = ["show_json", "show_text", "show_valid", "show_warnings", "show_written"]

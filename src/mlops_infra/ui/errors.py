@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, TextIO
 
 from mlops_infra.errors import InfraError
-from mlops_infra.model.problem import ConfigProblems
+from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.ui.console import Style, joined, lines_of, style_for, write, write_json
 from mlops_infra.ui.redact import redact
 

@@ -11,7 +11,7 @@ from mlops_infra.app.metallb_state import ASSIGNMENTS, OWNED, POOLS, SERVICES, s
 from mlops_infra.core import API, Change, Facts, Kind, Plan, PlannedStep, StepId
 from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.metallb import ADDRESS_POOL
+from mlops_infra.model.sections.metallb import ADDRESS_POOL
 
 CHANGE = Change("api:MetalLB's pools", "MetalLB's pools in the API", Kind.UPDATE, "differs", ())
 PLAN = Plan("site", (PlannedStep(StepId("metallb", API), (CHANGE,)),))

@@ -14,8 +14,8 @@ import pytest
 
 from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.cli.main import run
-from mlops_infra.model.addon_releases import supported_addons
-from mlops_infra.model.releases import releases
+from mlops_infra.model.releases.addons import supported_addons
+from mlops_infra.model.releases.data import releases
 
 KUBESPRAY = """\
     all:

@@ -13,8 +13,8 @@ from mlops_infra.app.site.secrets import resolve
 from mlops_infra.core.secret import MASK, Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.load import load_cluster
-from mlops_infra.model.secret import MASK as MODEL_MASK
-from mlops_infra.model.secret import SecretSource
+from mlops_infra.model.sections.secret import MASK as MODEL_MASK
+from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
 
 EXAMPLE = Path(__file__).parents[3] / "cluster.yaml"

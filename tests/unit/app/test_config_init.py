@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from mlops_infra.app.site.new_config import Answers, NewHost, compose, parse_host, write_cluster_file
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.load import load_cluster, load_text
-from mlops_infra.model.problem import ConfigProblems
-from mlops_infra.model.releases import releases
+from mlops_infra.model.loading.problem import ConfigProblems
+from mlops_infra.model.releases.data import releases
 
 
 def answers(**more: object) -> Answers:

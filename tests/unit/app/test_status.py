@@ -19,7 +19,7 @@ from mlops_infra.core import ABSENT, API, CommandFact, Facts, HostProblem, StatF
 from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.monitoring import Monitoring
+from mlops_infra.model.sections.monitoring import Monitoring
 from mlops_infra.model.site import Site
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.report import status_text

@@ -11,7 +11,7 @@ import pytest
 
 from mlops_infra.app.backup.retention import Expired, RetentionRule
 from mlops_infra.app.backup.store import Stored, new_name, stored_of
-from mlops_infra.model.backup import BackupSettings
+from mlops_infra.model.sections.backup import BackupSettings
 from mlops_infra.render import render
 
 CA, LOST = "a1" * 32, "b2" * 32

@@ -13,7 +13,7 @@ from s3_store import ACCESS, SECRET, Store, store
 from mlops_infra.app.backup.s3 import S3CopyStore
 from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
-from mlops_infra.model.backup import S3Destination
+from mlops_infra.model.sections.backup import S3Destination
 from mlops_infra.phases.backup import _s3
 from mlops_infra.render import render
 from mlops_infra.resources import File

@@ -5,13 +5,13 @@ from datetime import date
 from importlib.resources import files
 
 from mlops_infra.app.site.new_config import Answers, NewHost, compose
-from mlops_infra.model import versions
-from mlops_infra.model.addon_releases import addons
-from mlops_infra.model.checks_version import check_versions
+from mlops_infra.model.checks.versions import check_versions
 from mlops_infra.model.load import load_text
-from mlops_infra.model.releases import releases
+from mlops_infra.model.releases.addons import addons
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.sections import versions
 
-EVIDENCE = tomllib.loads((files("mlops_infra.model") / "release_evidence.toml").read_text())
+EVIDENCE = tomllib.loads((files("mlops_infra.model.releases") / "release_evidence.toml").read_text())
 
 
 def new_cluster(tmp_path, **more):

@@ -15,12 +15,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mlops_infra.model import checks_version
-from mlops_infra.model.addon_releases import supported_addons
+from mlops_infra.model.checks import versions as checks_version
 from mlops_infra.model.load import Loaded, load_text
-from mlops_infra.model.problem import ConfigProblems, Problem
-from mlops_infra.model.ranges import Range
-from mlops_infra.model.releases import minor_of, parse_version, releases
+from mlops_infra.model.loading.problem import ConfigProblems, Problem
+from mlops_infra.model.releases.addons import supported_addons
+from mlops_infra.model.releases.data import minor_of, parse_version, releases
+from mlops_infra.model.sections.ranges import Range
 
 TODAY = date(2026, 11, 23)
 

@@ -13,7 +13,7 @@ from ruamel.yaml import YAML
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.edit import edited_text, remove_value, replace_file, set_value
 from mlops_infra.model.load import load_cluster
-from mlops_infra.model.problem import ConfigProblems
+from mlops_infra.model.loading.problem import ConfigProblems
 
 EXAMPLE = Path(__file__).parents[3] / "cluster.yaml"
 

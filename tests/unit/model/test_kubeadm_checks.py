@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.model.checks_flags import check_flags
-from mlops_infra.model.checks_gates import check_gates
+from mlops_infra.model.checks.flags import check_flags
+from mlops_infra.model.checks.gates import check_gates
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_text
-from mlops_infra.model.problem import ConfigProblems
-from mlops_infra.model.releases import releases
+from mlops_infra.model.loading.problem import ConfigProblems
+from mlops_infra.model.releases.data import releases
 from mlops_infra.phases.kubeadm.defaults import default_flags
 
 HOSTS = {"masters": [{"name": "m1", "address": "10.0.0.1"}]}
@@ -186,7 +186,7 @@ def test_fields_of_the_components_are_accepted() -> None:
 def test_every_supported_release_has_its_lists_of_gates() -> None:
     supported = [minor for minor in releases().kubernetes if minor >= releases().oldest_kubernetes]
     assert list(releases().kubeadm_gates) == supported
-    of_kubernetes = tomllib.loads((files("mlops_infra.model") / "feature_gates.toml").read_text())
+    of_kubernetes = tomllib.loads((files("mlops_infra.model.checks") / "feature_gates.toml").read_text())
     assert list(of_kubernetes["locked"]) == supported
 
 

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from mlops_infra.errors import ConfigError, ExitCode
 from mlops_infra.model.load import Loaded, load_cluster, load_text
-from mlops_infra.model.problem import ConfigProblems, Problem
+from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.phases.host.toml import to_toml
 
 ROOT = Path(__file__).parents[3]

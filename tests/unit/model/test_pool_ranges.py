@@ -2,7 +2,7 @@
 
 import pytest
 
-from mlops_infra.model.pool_ranges import addresses_in, completed, count, written
+from mlops_infra.model.sections.pool_ranges import addresses_in, completed, count, written
 
 NETWORK = "10.110.190.0/24"
 

@@ -6,11 +6,11 @@ import re
 from pathlib import Path
 
 import mlops_infra.app
-from mlops_infra.model.base import FileName, Section, VariableName
 from mlops_infra.model.load import load_text
+from mlops_infra.model.loading.tree import spell
 from mlops_infra.model.references import reference_type, references_in
 from mlops_infra.model.schema import _all_sections, _attribute_docs
-from mlops_infra.model.tree import spell
+from mlops_infra.model.sections.base import FileName, Section, VariableName
 
 FILE = """
 name: demo

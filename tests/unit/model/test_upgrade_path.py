@@ -3,8 +3,8 @@
 import pytest
 
 from mlops_infra.errors import UsageError
-from mlops_infra.model.releases import releases
-from mlops_infra.model.upgrade_path import upgrade_path
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.releases.upgrade_path import upgrade_path
 
 LAST = {name: minor.last for name, minor in releases().kubernetes.items()}
 

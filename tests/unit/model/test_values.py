@@ -11,11 +11,11 @@ import pytest
 from pydantic import AfterValidator, TypeAdapter, ValidationError
 from pydantic.fields import FieldInfo
 
-from mlops_infra.model.base import Section
 from mlops_infra.model.load import load_text
-from mlops_infra.model.problem import ConfigProblems, Problem
+from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.model.schema import _all_sections
-from mlops_infra.model.values import AnyText
+from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.values import AnyText
 
 BASE = {"name": "demo", "ssh": {"user": "a"}, "hosts": {"masters": [{"name": "m1", "address": "10.0.0.1"}]}}
 HOSTILE = ("$(id)", "`id`", ";id", '"', "|id", "<a", "\n", "\nid", "\x1b[2J", "\x85", " $(id)")
@@ -59,7 +59,7 @@ def test_every_text_field_has_a_type_or_a_reason_to_accept_any_text() -> None:
         if not any(isinstance(m, AfterValidator) or (isinstance(m, AnyText) and m.reason) for m in metadata)
     ]  # fmt: skip
     assert len(FIELDS) > 80
-    assert free == [], "give it a type of model/values.py, or Annotated[str, AnyText(reason)]"
+    assert free == [], "give it a type of model/sections/values.py, or Annotated[str, AnyText(reason)]"
 
 
 def test_each_type_accepts_its_example_and_refuses_text_of_another_language() -> None:

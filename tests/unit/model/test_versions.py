@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mlops_infra.model.releases import releases
-from mlops_infra.model.versions import Versions, following
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.sections.versions import Versions, following
 
 NEWEST = releases().newest_platform
 

@@ -4,7 +4,7 @@ from typing import Any
 import pytest
 
 from mlops_infra.core import ABSENT, API, ApiObject, Facts, Probe, StepId
-from mlops_infra.model.checks import check_access
+from mlops_infra.model.checks.cluster import check_access
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import access_phase
 from mlops_infra.phases.context import PhaseContext

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from mlops_infra.core import Secret
-from mlops_infra.model.checks import check
+from mlops_infra.model.checks.cluster import check
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_join
 from mlops_infra.phases.kubeadm.config import (

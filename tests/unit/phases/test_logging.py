@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from mlops_infra.core import API, Facts, Phase, Plan, PlannedStep, Secret
-from mlops_infra.model.checks_addons import check_addons
+from mlops_infra.model.checks.addons import check_addons
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.host.phase import hosts_phase

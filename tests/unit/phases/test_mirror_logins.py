@@ -9,7 +9,7 @@ import pytest
 
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.mirrors import AptMirror
+from mlops_infra.model.sections.mirrors import AptMirror
 from mlops_infra.phases.host.mirror_logins import apt_logins
 from mlops_infra.phases.host.runtime import hosts_toml, registry_file
 from mlops_infra.resources import File, Missing

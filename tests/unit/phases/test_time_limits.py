@@ -8,7 +8,7 @@ import pytest
 from pydantic import ValidationError
 
 from mlops_infra.core import SCALE_VARIABLE, Facts, PutFile
-from mlops_infra.model.timeouts import without_timeouts
+from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.phases.kubeadm.config import init_yaml, join_document
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.render import parse_documents

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from importlib.resources import files
 
-from mlops_infra.model.releases import releases
-from mlops_infra.model.versions import Versions
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.sections.versions import Versions
 from mlops_infra.testing.releases import _of_prometheus, proposal, remarks
 
 OFFERED = {
@@ -17,7 +17,7 @@ OFFERED = {
 
 
 def test_only_later_patch_releases_of_known_minors_are_proposed() -> None:
-    text = (files("mlops_infra.model") / "release_data.toml").read_text("utf-8")
+    text = (files("mlops_infra.model.releases") / "release_data.toml").read_text("utf-8")
     changed = [
         (old, new)
         for old, new in zip(text.splitlines(), proposal(text, OFFERED).splitlines(), strict=True)

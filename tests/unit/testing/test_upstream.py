@@ -10,8 +10,8 @@ from mlops_infra.lab.mirror import upstream as sources
 from mlops_infra.lab.mirror.apt_repository import SigningKey
 from mlops_infra.lab.mirror.deb import Deb, DebFile
 from mlops_infra.lab.mirror.homes import Homes
-from mlops_infra.model import versions
-from mlops_infra.model.releases import etcd_image, releases
+from mlops_infra.model.releases.data import etcd_image, releases
+from mlops_infra.model.sections import versions
 from mlops_infra.render.catalogue import IMAGES, Artifact
 from mlops_infra.testing import upstream
 from mlops_infra.transport.registry import ImageName, origin_of

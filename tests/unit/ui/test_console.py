@@ -39,7 +39,7 @@ from mlops_infra.core import (
 from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
 from mlops_infra.errors import InfraError
-from mlops_infra.model.problem import Mark, Problem
+from mlops_infra.model.loading.problem import Mark, Problem
 from mlops_infra.ui import config, lab
 from mlops_infra.ui.backup_resources import differences_text
 from mlops_infra.ui.console import Style, printable, width, write

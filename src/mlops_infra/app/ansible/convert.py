@@ -14,9 +14,9 @@ from mlops_infra.app.ansible.roles import Roles, find_roles
 from mlops_infra.app.ansible.ssh_options import Jump
 from mlops_infra.app.ansible.variables import HostVariables, Notes
 from mlops_infra.app.site.new_config import Answers, NewHost, address_of, tidy_name
-from mlops_infra.model.hosts import CONTROL_PLANE_TAINT, MASTER_PORT
-from mlops_infra.model.problem import Problem
-from mlops_infra.model.values import DNS_LABEL, is_dns_name
+from mlops_infra.model.loading.problem import Problem
+from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, MASTER_PORT
+from mlops_infra.model.sections.values import DNS_LABEL, is_dns_name
 
 __all__ = ["Converted", "convert"]
 

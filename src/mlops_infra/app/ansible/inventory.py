@@ -16,8 +16,8 @@ from mlops_infra.app.ansible.document import parse_document
 from mlops_infra.app.ansible.groups import Groups
 from mlops_infra.app.ansible.ini import parse_ini
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.problem import ConfigProblems, Mark, Problem
-from mlops_infra.model.tree import parse_tree
+from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
+from mlops_infra.model.loading.tree import parse_tree
 
 __all__ = ["VAULT", "Inventory", "read_inventory"]
 

@@ -10,7 +10,7 @@ from typing import Any
 
 from mlops_infra.app.ansible.inventory import VAULT, Inventory
 from mlops_infra.app.ansible.ssh_options import Jump, jump_host, ssh_options
-from mlops_infra.model.problem import Mark, Problem
+from mlops_infra.model.loading.problem import Mark, Problem
 from mlops_infra.render.foreign import evaluate
 
 __all__ = ["HostVariables", "Notes"]

@@ -16,8 +16,8 @@ from mlops_infra.app.backup.store import Stored, directory_of, newest_first, sta
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.errors import ExitCode, InfraError, UsageError
-from mlops_infra.model.backup import CopyDestination, SshDestination
 from mlops_infra.model.references import referenced_path
+from mlops_infra.model.sections.backup import CopyDestination, SshDestination
 from mlops_infra.operations.copy_commands import COMMIT, GET, LIST, PIECE, PUT, REMOVE
 from mlops_infra.transport import Session, Target, Transport
 from mlops_infra.transport.errors import LinkLost, TimedOut, explain

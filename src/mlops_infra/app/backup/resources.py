@@ -20,7 +20,7 @@ from mlops_infra.app.backup.store import OBJECTS, directory_of, staged
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.operations.packed import tar_of, unpacked
 from mlops_infra.render import render

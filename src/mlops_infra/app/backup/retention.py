@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from mlops_infra.app.backup.store import CA_DIGITS, Stored, newest_first
-from mlops_infra.model.backup import BackupSettings
+from mlops_infra.model.sections.backup import BackupSettings
 
 __all__ = ["CLOCK_TOLERANCE", "Expired", "RetentionRule", "clocks_differ"]
 

@@ -10,8 +10,8 @@ from typing import Any
 from mlops_infra.app.backup.store import SUFFIX
 from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
-from mlops_infra.model.backup import S3Destination
 from mlops_infra.model.references import referenced_path
+from mlops_infra.model.sections.backup import S3Destination
 
 __all__ = ["S3CopyStore"]
 

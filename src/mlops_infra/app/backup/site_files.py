@@ -14,10 +14,10 @@ from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import bastion_target, targets
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.base import FileName
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.loading.tree import spell
 from mlops_infra.model.references import Reference, referenced_path, references_in
-from mlops_infra.model.tree import spell
+from mlops_infra.model.sections.base import FileName
 from mlops_infra.operations.packed import tar_of
 from mlops_infra.transport.known_hosts import HostKey, read_known_hosts
 

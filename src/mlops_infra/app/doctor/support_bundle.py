@@ -33,7 +33,7 @@ from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.doctor.scrub import Scrubber
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.secret import SecretSource
+from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.transport import Target, Transport
 
 __all__ = [

@@ -14,8 +14,8 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import Secret
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.edit import edited_text, set_value
-from mlops_infra.model.releases import minor_of, parse_version, releases
-from mlops_infra.model.timeouts import without_timeouts
+from mlops_infra.model.releases.data import minor_of, parse_version, releases
+from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.preflight.finding import PreflightFinding

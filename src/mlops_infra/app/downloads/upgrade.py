@@ -12,7 +12,7 @@ from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.core import Package
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import InfraError
-from mlops_infra.model.versions import following
+from mlops_infra.model.sections.versions import following
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import needs_of_upgrade
 from mlops_infra.phases.programs import install_phases

@@ -13,9 +13,9 @@ from mlops_infra.app.existing.read import CLASSES, INGRESS, METRICS, SERVICE, WO
 from mlops_infra.app.metallb_state import POOLS
 from mlops_infra.app.site.new_config import Answers, NewHost, Part
 from mlops_infra.errors import InfraError
-from mlops_infra.model.hosts import CONTROL_PLANE_TAINT, MASTER_PORT
-from mlops_infra.model.problem import Mark, Problem
-from mlops_infra.model.storage import LOCAL_PATH
+from mlops_infra.model.loading.problem import Mark, Problem
+from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, MASTER_PORT
+from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.phases.kubeadm.drift import cluster_version, read_configuration
 from mlops_infra.phases.nodes import group_of
 from mlops_infra.phases.ready import NODES

@@ -22,8 +22,8 @@ from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation, ProbeS
 from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.errors import Declined, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import MASTER_PORT, Host
 from mlops_infra.model.load import Loaded
+from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.model.site import Site
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, read_configuration
 from mlops_infra.phases.ready import NODES

@@ -11,13 +11,13 @@ from mlops_infra.app.site.package_sources import check_package_sources
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.errors import ConfigError
 from mlops_infra.lab.credentials import with_lab_credentials
+from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.finding import ConfigFinding
 from mlops_infra.model.load import Loaded, load_cluster
-from mlops_infra.model.problem import Problem
-from mlops_infra.model.releases import releases
+from mlops_infra.model.loading.problem import Problem
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.model.site import Site
-from mlops_infra.model.versions import Versions, following
 
 __all__ = ["SiteContext", "open_site"]
 

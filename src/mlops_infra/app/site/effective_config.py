@@ -7,12 +7,12 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.app.site.context import SiteContext, open_site
-from mlops_infra.model.addon_releases import supported_addons
-from mlops_infra.model.base import Section
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
-from mlops_infra.model.secret import MASK, SecretSource
-from mlops_infra.model.versions import tested_with
+from mlops_infra.model.releases.addons import supported_addons
+from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.secret import MASK, SecretSource
+from mlops_infra.model.sections.versions import tested_with
 
 __all__ = ["effective", "effective_yaml", "schema_text", "valid_shape"]
 

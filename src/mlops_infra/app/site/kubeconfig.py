@@ -14,7 +14,7 @@ from pathlib import Path
 from mlops_infra.core import Facts, ReadText, Sha256, https_url
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.ranges import is_address
+from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.kubeadm.renewal import BEFORE_END
 from mlops_infra.phases.x509 import expiry_of
 

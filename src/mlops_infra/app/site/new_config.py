@@ -11,15 +11,15 @@ from textwrap import wrap
 from typing import Any
 
 from mlops_infra.errors import ConfigError, UsageError
-from mlops_infra.model.addon_releases import supported_addons
 from mlops_infra.model.edit import replace_file
 from mlops_infra.model.load import load_text
-from mlops_infra.model.network import Network
-from mlops_infra.model.problem import ConfigProblems, Problem
-from mlops_infra.model.ranges import IP
-from mlops_infra.model.releases import releases
+from mlops_infra.model.loading.problem import ConfigProblems, Problem
+from mlops_infra.model.releases.addons import supported_addons
+from mlops_infra.model.releases.data import releases
 from mlops_infra.model.schema import schema_text
-from mlops_infra.model.values import is_dns_name
+from mlops_infra.model.sections.network import Network
+from mlops_infra.model.sections.ranges import IP
+from mlops_infra.model.sections.values import is_dns_name
 
 __all__ = [
     "Answers",

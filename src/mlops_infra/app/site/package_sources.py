@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from mlops_infra.app.site.signing_keys import stored_key
+from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.finding import ConfigFinding
-from mlops_infra.model.releases import minor_of, parse_version, releases
-from mlops_infra.model.tree import Keys
+from mlops_infra.model.loading.tree import Keys
+from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.phases.context import AptKey
 from mlops_infra.phases.host.distribution import DOCKER_KEY, kubernetes_key
 from mlops_infra.phases.host.openpgp import public_keys

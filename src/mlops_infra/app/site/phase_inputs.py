@@ -15,11 +15,11 @@ from mlops_infra.app.site.signing_keys import signing_key
 from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.base import FileName
 from mlops_infra.model.references import referenced_path
-from mlops_infra.model.secret import SecretSource
+from mlops_infra.model.sections.base import FileName
+from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
-from mlops_infra.model.timeouts import without_timeouts
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
 from mlops_infra.phases.monitoring.alertmanager import secret_name
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.finding import ConfigFinding
-from mlops_infra.model.releases import parse_version
-from mlops_infra.model.suggest import nearest
+from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.releases.data import parse_version
 from mlops_infra.render.catalogue import ARTIFACTS
 
 __all__ = ["check_pinned"]

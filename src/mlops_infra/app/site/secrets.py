@@ -8,9 +8,9 @@ from pathlib import Path
 
 from mlops_infra.core.secret import Secret
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.checks_text import control_character
+from mlops_infra.model.checks.text import control_character
 from mlops_infra.model.references import referenced_path
-from mlops_infra.model.secret import SecretSource
+from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
 
 __all__ = ["resolve", "resolve_existing"]

@@ -12,8 +12,8 @@ from pathlib import Path
 
 from mlops_infra.cache import cache_directory
 from mlops_infra.errors import ConfigError, InfraError
-from mlops_infra.model.base import FileName
 from mlops_infra.model.references import referenced_path
+from mlops_infra.model.sections.base import FileName
 from mlops_infra.phases.context import AptKey
 from mlops_infra.phases.host.openpgp import check_key, public_keys
 

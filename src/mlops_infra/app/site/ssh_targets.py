@@ -10,11 +10,11 @@ from pathlib import Path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.core import Secret
-from mlops_infra.model.base import FileName
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
 from mlops_infra.model.references import referenced_path
-from mlops_infra.model.ssh import Bastion, Ssh
+from mlops_infra.model.sections.base import FileName
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.ssh import Bastion, Ssh
 from mlops_infra.transport import Target
 from mlops_infra.transport.ssh import USER_SSH_CONFIG, SshTransport
 

@@ -38,7 +38,7 @@ from mlops_infra.app.smoke.basic_checks import (
 from mlops_infra.app.smoke.from_workstation import can_reach, fetch, repeat
 from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.render import render
 from mlops_infra.resources.api_wait import LONGEST_WAIT
 from mlops_infra.transport import Transport

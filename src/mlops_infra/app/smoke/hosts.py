@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.errors import InfraError
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.resources.api_wait import TRANSIENT, WAITING
 from mlops_infra.transport import Session, Transport
 from mlops_infra.transport.errors import explain

@@ -33,7 +33,7 @@ from mlops_infra.doctor.probes import (
     parse_containers,
 )
 from mlops_infra.doctor.view import View
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.kubeadm.config import master_json
 
 __all__ = ["CONTROLLERS", "FLAGS", "LEADER", "MANIFEST"]

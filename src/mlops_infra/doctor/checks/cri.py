@@ -12,7 +12,7 @@ from mlops_infra.doctor.evidence.units import unit_finding
 from mlops_infra.doctor.probes import CONTAINERD, kubelet, output_of, parse_json
 from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.view import View
-from mlops_infra.model.releases import releases
+from mlops_infra.model.releases.data import releases
 from mlops_infra.phases.kubeadm.releases import pause_image
 
 __all__ = ["CONFIG", "UP", "VERSION"]

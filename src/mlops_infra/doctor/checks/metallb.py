@@ -28,8 +28,8 @@ from mlops_infra.doctor.probes import (
     OBJECTS,
 )
 from mlops_infra.doctor.view import View
-from mlops_infra.model.pool_ranges import count
-from mlops_infra.model.ranges import Range
+from mlops_infra.model.sections.pool_ranges import count
+from mlops_infra.model.sections.ranges import Range
 from mlops_infra.phases.nodes import EXCLUDED
 
 __all__ = ["CONTROLLER", "POOL", "SPEAKER", "WAITING", "WEBHOOK"]

@@ -24,7 +24,7 @@ from mlops_infra.doctor.probes import (
     kubelet,
 )
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 
 __all__ = [
     "balancer_needs",

@@ -14,7 +14,7 @@ from mlops_infra.doctor.evidence.plan_changes import changes_of
 from mlops_infra.doctor.probes import BACKENDS, Backend, parse_backends
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import MASTER_PORT
+from mlops_infra.model.sections.hosts import MASTER_PORT
 
 __all__ = ["HAPROXY_FILES", "Unused", "is_used", "servers_of", "state_of", "why_unused"]
 

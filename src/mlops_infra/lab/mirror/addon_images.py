@@ -19,7 +19,7 @@ from mlops_infra.lab.mirror.progress import MirrorError, Say
 from mlops_infra.lab.mirror.prometheus import build_monitoring
 from mlops_infra.lab.mirror.python_image import python_image
 from mlops_infra.lab.mirror.versions import Versions, from_debian
-from mlops_infra.model.logging import LOG_PARTS, log_images
+from mlops_infra.model.sections.logging import LOG_PARTS, log_images
 
 __all__ = ["AddonImages"]
 

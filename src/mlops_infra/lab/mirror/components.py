@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from mlops_infra.lab.mirror.golang import GoProgram
-from mlops_infra.model.logging import LOG_PARTS
-from mlops_infra.model.releases import flannel_parts
+from mlops_infra.model.releases.data import flannel_parts
+from mlops_infra.model.sections.logging import LOG_PARTS
 
 __all__ = [
     "ASKED_COMPONENTS",

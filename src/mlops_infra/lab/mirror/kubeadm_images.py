@@ -9,7 +9,7 @@ from pathlib import Path
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import MirrorError
 from mlops_infra.lab.mirror.versions import MirrorPlan
-from mlops_infra.model.releases import etcd_image
+from mlops_infra.model.releases.data import etcd_image
 
 __all__ = ["with_images_of"]
 

@@ -20,7 +20,7 @@ from mlops_infra.lab.mirror.programs import missing_programs
 from mlops_infra.lab.mirror.progress import Compiling, MirrorError, Say
 from mlops_infra.lab.mirror.traefik import build_traefik
 from mlops_infra.lab.mirror.versions import MirrorPlan
-from mlops_infra.model.logging import VMAUTH
+from mlops_infra.model.sections.logging import VMAUTH
 from mlops_infra.render.catalogue import Artifact, artifact
 
 __all__ = ["fill_from_source"]

@@ -10,12 +10,12 @@ from mlops_infra.lab.mirror.components import ASKED_COMPONENTS, DEFAULT_COMPONEN
 from mlops_infra.lab.mirror.debian import CODENAMES
 from mlops_infra.lab.mirror.progress import MirrorError
 from mlops_infra.lab.mirror.prometheus import COMMANDS
-from mlops_infra.model.addon_releases import addons, supported_addons
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.logging import LOG_PARTS, log_images
-from mlops_infra.model.releases import etcd_image, flannel_parts, minor_of, parse_version
-from mlops_infra.model.upgrade_path import is_older
-from mlops_infra.model.versions import following, tested_with
+from mlops_infra.model.releases.addons import addons, supported_addons
+from mlops_infra.model.releases.data import etcd_image, flannel_parts, minor_of, parse_version
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.logging import LOG_PARTS, log_images
+from mlops_infra.model.sections.versions import following, tested_with
 
 __all__ = ["MirrorPlan", "Versions", "from_debian"]
 

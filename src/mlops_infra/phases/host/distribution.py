@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from mlops_infra.core import Change, Command, Facts, Kind, Package, Probe, System, SystemFact
-from mlops_infra.model.releases import releases
+from mlops_infra.model.releases.data import releases
 from mlops_infra.phases.context import AptKey
 from mlops_infra.resources import AptRepository, File
 

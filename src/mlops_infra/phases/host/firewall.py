@@ -29,8 +29,8 @@ from mlops_infra.core import (
     StepId,
 )
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
-from mlops_infra.model.ranges import is_address
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of
 from mlops_infra.phases.preflight.ports import guarded_ports

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from mlops_infra.core import Resource, Secret
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.mirrors import AptMirror
+from mlops_infra.model.sections.mirrors import AptMirror
 from mlops_infra.resources import File, Missing
 
 __all__ = ["apt_logins"]

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from mlops_infra.core import FailurePolicy, Phase, Resource, Secret, Step
 from mlops_infra.model.cluster import AUDIT_POLICY, Cluster
-from mlops_infra.model.hosts import Host
-from mlops_infra.model.ranges import is_address
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import AptKey, PhaseContext
 from mlops_infra.phases.host.distribution import (

@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.core import Change, Facts, Handler, Kind, Probe, Rollout, Shell, Stat
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.render import render
 from mlops_infra.resources import Wrapper, restart_unit
 

@@ -22,7 +22,7 @@ from mlops_infra.core import (
     StepId,
 )
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.declared import declared_file

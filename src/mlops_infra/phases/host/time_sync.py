@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mlops_infra.core import Change, Facts, Package, Probe, Resource
-from mlops_infra.model.host_settings import HostSettings
+from mlops_infra.model.sections.host_settings import HostSettings
 from mlops_infra.phases.host.distribution import TIME_SERVICES, time_service
 from mlops_infra.resources import File, Packages, UnitState, Wrapper, restart_unit
 

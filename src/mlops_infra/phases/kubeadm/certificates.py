@@ -6,7 +6,7 @@ import ipaddress
 
 from mlops_infra.core import Phase, Step, StepId, bracketed
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import MASTER_PORT, Host
+from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.config import certificate_yaml, cluster_configuration

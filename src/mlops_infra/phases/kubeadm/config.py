@@ -9,9 +9,9 @@ from typing import Any
 
 from mlops_infra.core import bracketed, https_url
 from mlops_infra.model.cluster import AUDIT_LOG, AUDIT_POLICY, Cluster
-from mlops_infra.model.host_settings import ExtraVolume
-from mlops_infra.model.hosts import MASTER_PORT, Host
-from mlops_infra.model.releases import etcd_image
+from mlops_infra.model.releases.data import etcd_image
+from mlops_infra.model.sections.host_settings import ExtraVolume
+from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.phases.host.kubelet_flags import kubelet_flags
 from mlops_infra.phases.host.toml import deep_merged
 from mlops_infra.phases.kubeadm.releases import NO_CGROUP_V1, creation_feature_gates, minor_of

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Stat, Step, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import MASTER_PORT, Host
+from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext

@@ -11,8 +11,8 @@ from typing import Any
 
 from mlops_infra.core import ApiObject, Facts, bracketed
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import MASTER_PORT
-from mlops_infra.model.releases import parse_version
+from mlops_infra.model.releases.data import parse_version
+from mlops_infra.model.sections.hosts import MASTER_PORT
 from mlops_infra.phases.kubeadm.comparison import differences, document_in, text_of
 from mlops_infra.phases.kubeadm.config import cluster_configuration
 from mlops_infra.phases.preflight.finding import PreflightFinding, Severity

@@ -10,7 +10,7 @@ from typing import Any
 
 from mlops_infra.core import Change, Facts, Kind, Probe, PutFile, ReadText
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.host.declared import DECLARED, declared_before
 from mlops_infra.phases.host.running_node import JOINED, restart_kubelet
 from mlops_infra.phases.kubeadm.comparison import described, document_in, revised

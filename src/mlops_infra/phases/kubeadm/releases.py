@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.model.releases import releases
+from mlops_infra.model.releases.data import releases
 
 __all__ = ["NO_CGROUP_V1", "creation_feature_gates", "minor_of", "pause_image", "removed_feature_gates"]
 

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from mlops_infra.core import Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import MASTER_PORT, Host
+from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.certificates import Renewal, kubelet_certificate, renewal_script
 from mlops_infra.render import render
 from mlops_infra.resources import File, UnitState, daemon_reload, restart_unit

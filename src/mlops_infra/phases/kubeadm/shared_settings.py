@@ -12,7 +12,7 @@ from typing import Any
 
 from mlops_infra.core import API, ApiObject, Change, Facts, Kind, Phase, Probe, Resource, Shell, Step, StepId, scaled
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.host_settings import Kubeadm, Kubelet
+from mlops_infra.model.sections.host_settings import Kubeadm, Kubelet
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.declared import settings_in
 from mlops_infra.phases.kubeadm.comparison import described, document_in, revised, without

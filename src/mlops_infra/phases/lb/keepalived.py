@@ -7,7 +7,7 @@ from typing import Any
 
 from mlops_infra.core import Change, Facts, Kind, Probe, ReadText, Resource, Shell
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.render import render
 from mlops_infra.resources import File, Packages, UnitState, reload_unit
 

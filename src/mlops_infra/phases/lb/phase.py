@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mlops_infra.core import Command, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import MASTER_PORT
+from mlops_infra.model.sections.hosts import MASTER_PORT
 from mlops_infra.operations.service import RestartingServer
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.keepalived import vip_resources

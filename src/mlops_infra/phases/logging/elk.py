@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.model.cluster import AUDIT_LOG, Cluster
-from mlops_infra.model.monitoring import size_of
+from mlops_infra.model.sections.monitoring import size_of
 from mlops_infra.phases.addons import data_volume, evict_early, volume_claim
 from mlops_infra.phases.context import LoggingInputs
 from mlops_infra.phases.logging.shared import (

@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId, bracketed
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.logging.shared import WRITER, has_store
 from mlops_infra.render import render

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.logging import log_images
+from mlops_infra.model.sections.logging import log_images
 from mlops_infra.phases.objects import account, cluster_role, cluster_role_binding, daemon_set, rule
 
 __all__ = [

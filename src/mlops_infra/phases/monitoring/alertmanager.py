@@ -7,7 +7,7 @@ from typing import Any
 
 from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.receivers import Receiver
+from mlops_infra.model.sections.receivers import Receiver
 from mlops_infra.phases.addons import evict_early, restricted_service
 from mlops_infra.phases.monitoring.prometheus import NAMESPACE, anti_affinity
 from mlops_infra.phases.objects import (

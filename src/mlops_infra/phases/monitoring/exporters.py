@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.logging import PYTHON
-from mlops_infra.model.upgrade_path import is_older
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.logging import PYTHON
 from mlops_infra.phases.addons import evict_early
 from mlops_infra.phases.monitoring.host_exporters import TEXTFILES
 from mlops_infra.phases.monitoring.prometheus import NAMESPACE

@@ -7,8 +7,8 @@ from typing import Any
 
 from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.logging import PYTHON
-from mlops_infra.model.upgrade_path import is_older
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.logging import PYTHON
 from mlops_infra.phases.addons import evict_early, restricted_service
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.phases.logging.shared import PORT, READER, store_host

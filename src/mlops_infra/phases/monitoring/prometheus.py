@@ -7,9 +7,9 @@ from typing import Any
 
 from mlops_infra.core import bracketed
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.monitoring import seconds_of, size_of
-from mlops_infra.model.releases import metallb_metrics
-from mlops_infra.model.upgrade_path import is_older
+from mlops_infra.model.releases.data import metallb_metrics
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.monitoring import seconds_of, size_of
 from mlops_infra.phases.addons import data_volume, evict_early, restricted_service, volume_claim
 from mlops_infra.phases.logging.shared import NAMESPACE as LOGS
 from mlops_infra.phases.logging.shared import has_store

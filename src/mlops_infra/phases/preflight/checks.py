@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.host.distribution import ARCHITECTURES, SUPPORTED, is_supported
 from mlops_infra.phases.kubeadm.config import accepts_cgroup_v1
 from mlops_infra.phases.kubeadm.drift import drift, read_configuration

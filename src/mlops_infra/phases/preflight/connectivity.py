@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import MASTER_PORT
+from mlops_infra.model.sections.hosts import MASTER_PORT
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.report import HostReport
 

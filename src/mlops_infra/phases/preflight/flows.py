@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.preflight.ports import services
 
 __all__ = ["Flow", "flows"]

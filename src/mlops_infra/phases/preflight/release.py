@@ -7,11 +7,11 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from mlops_infra.core import Command, Facts, System
-from mlops_infra.model.checks_fields import check_fields
-from mlops_infra.model.checks_kubeadm import check_kubeadm
+from mlops_infra.model.checks.fields import check_fields
+from mlops_infra.model.checks.kubeadm import check_kubeadm
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
-from mlops_infra.model.releases import releases
+from mlops_infra.model.releases.data import releases
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.kubeadm.releases import minor_of
 from mlops_infra.phases.preflight.checks import judge_cgroup
 from mlops_infra.phases.preflight.finding import PreflightFinding

@@ -7,8 +7,8 @@ from datetime import datetime
 
 from mlops_infra.core import Facts, Package, Phase, Plan, PlannedStep, PutFile, Stat, System, SystemFact
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases import parse_version, releases
-from mlops_infra.model.versions import tested_with
+from mlops_infra.model.releases.data import parse_version, releases
+from mlops_infra.model.sections.versions import tested_with
 from mlops_infra.phases.host.distribution import DistributionRepository, oldest_containerd
 from mlops_infra.phases.host.openpgp import PublicKey, public_keys, signature_versions
 from mlops_infra.phases.preflight.finding import PreflightFinding

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.hosts import Host
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.phases.ingress.traefik import traefik_images
 from mlops_infra.phases.logging.shared import has_store, images_of

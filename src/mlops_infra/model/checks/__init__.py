@@ -1,0 +1,1 @@
+"""Checks of cluster.yaml beyond the types of single values."""

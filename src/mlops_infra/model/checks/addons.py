@@ -1,0 +1,91 @@
+"""Checks of storage, metrics, monitoring and logging: components that would not work."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.loading.tree import Keys
+from mlops_infra.model.sections.monitoring import size_of
+
+__all__ = ["check_addons", "node_ports"]
+
+
+def check_addons(cluster: Cluster) -> Iterator[ConfigFinding]:
+    """Checks of the add-ons that involve more than one key; disabled add-ons are skipped."""
+    if cluster.metrics.enabled:
+        yield from _check_metrics(cluster)
+    if cluster.monitoring.enabled:
+        yield from _check_monitoring(cluster)
+        yield from _check_receivers(cluster)
+    if cluster.logging.enabled:
+        yield from _check_logging(cluster)
+
+
+def node_ports(cluster: Cluster) -> tuple[tuple[Keys, int], ...]:
+    """The node ports of all enabled components, with their keys."""
+    ingress, monitoring = cluster.lb.ingress, cluster.monitoring
+    ports: list[tuple[Keys, int]] = [
+        (("lb", "ingress", "http_node_port"), ingress.http_node_port),
+        (("lb", "ingress", "https_node_port"), ingress.https_node_port),
+    ]
+    if monitoring.enabled:
+        ports.append((("monitoring", "prometheus", "node_port"), monitoring.prometheus.node_port))
+        ports.append((("monitoring", "grafana", "node_port"), monitoring.grafana.node_port))
+    if cluster.logging.enabled:
+        ports.append((("logging", "node_port"), cluster.logging.node_port))
+    return tuple(ports)
+
+
+def _check_metrics(cluster: Cluster) -> Iterator[ConfigFinding]:
+    if not cluster.security.approve_kubelet_certificates:
+        message = "the serving certificates of kubelets are not approved, and metrics-server trusts no others"
+        hint = "set it to true, or approve them yourself (`kubectl certificate approve`)"
+        yield ConfigFinding(("security", "approve_kubelet_certificates"), message, hint, warning=True)
+
+
+def _check_monitoring(cluster: Cluster) -> Iterator[ConfigFinding]:
+    if not cluster.storage.claimed:
+        yield _without_volume("Prometheus loses all samples")
+    if not cluster.security.expose_metrics:
+        message = "etcd, the scheduler, the controller manager and kube-proxy have no metrics and no alerts"
+        yield ConfigFinding(("security", "expose_metrics"), message, "", warning=True)
+
+
+def _check_logging(cluster: Cluster) -> Iterator[ConfigFinding]:
+    settings = cluster.logging
+    if not cluster.storage.claimed:
+        yield _without_volume("the log store loses all lines")
+    if settings.logstash and not settings.is_elk:
+        hint = "remove it, or set `store` to `opensearch` or `elasticsearch`"
+        yield ConfigFinding(("logging", "logstash"), "Logstash is not used with VictoriaLogs", hint)
+    if settings.pipelines and not settings.logstash:
+        yield ConfigFinding(("logging", "pipelines"), "pipelines need Logstash", "set `logstash: true`")
+    if settings.is_elk and size_of(settings.memory) < size_of("1Gi"):
+        yield ConfigFinding(("logging", "memory"), f"too little memory for {settings.store}", "write 1Gi or more")
+
+
+def _without_volume(loss: str) -> ConfigFinding:
+    message = f"without a storage class {loss} when its pod moves"
+    return ConfigFinding(
+        ("storage", "class"), message, "set it to `local-path`, or to an existing storage class", warning=True
+    )
+
+
+def _check_receivers(cluster: Cluster) -> Iterator[ConfigFinding]:
+    receivers = cluster.monitoring.receivers
+    if not any(not r.watchdog for r in receivers):
+        message = "nobody is notified of alerts: there is no receiver"
+        yield ConfigFinding(("monitoring", "receivers"), message, "add e-mail, Slack, PagerDuty or a webhook",
+                      warning=True, at_key=True)  # fmt: skip
+    seen: set[str] = set()
+    for index, receiver in enumerate(receivers):
+        if receiver.name in seen:
+            yield ConfigFinding(
+                ("monitoring", "receivers", index, "name"), f"two receivers have the name `{receiver.name}`"
+            )
+        seen.add(receiver.name)
+        if receiver.email and bool(receiver.email.user) != bool(receiver.email.password):
+            message = "`user` and `password` must be set together"
+            yield ConfigFinding(("monitoring", "receivers", index, "email"), message, at_key=True)

@@ -1,0 +1,1 @@
+"""The sections of cluster.yaml, and the types of their values."""

@@ -1,0 +1,170 @@
+"""Backups: where they are stored, who can decrypt them, and how long they are kept."""
+
+from __future__ import annotations
+
+import base64
+import re
+from typing import Annotated, Self
+
+from pydantic import AfterValidator, Field, model_validator
+
+from mlops_infra.model.sections.base import FileName, Port, Section
+from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.model.sections.values import (
+    Bucket,
+    Calendar,
+    Delay,
+    DestinationName,
+    HostOrAddress,
+    ObjectPrefix,
+    PlainText,
+    Region,
+    RemotePath,
+    Url,
+    UserName,
+    example,
+)
+
+__all__ = [
+    "BackupSettings",
+    "CopyDestination",
+    "Recipient",
+    "S3Destination",
+    "Schedule",
+    "SshDestination",
+    "is_age_recipient",
+]
+
+_CHARSET = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
+_GENERATOR = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
+
+
+def is_age_recipient(text: str) -> bool:
+    """Whether this is a complete X25519 public key of age (`age1…`). Its Bech32 checksum (BIP 173) detects typing
+    errors."""
+    if not text.startswith("age1") or len(text) != 62 or any(c not in _CHARSET for c in text[4:]):
+        return False
+    prefix = [ord(c) >> 5 for c in "age"] + [0] + [ord(c) & 31 for c in "age"]
+    check = 1
+    for value in [*prefix, *(_CHARSET.index(c) for c in text[4:])]:
+        top = check >> 25
+        check = (check & 0x1FFFFFF) << 5 ^ value
+        for bit, word in enumerate(_GENERATOR):
+            check ^= word if top >> bit & 1 else 0
+    return check == 1
+
+
+def _recipient(value: str) -> str:
+    if value.upper().startswith("AGE-SECRET-KEY-"):
+        raise ValueError(
+            "this is a private key, and it is no longer secret: write the public key (age1…), and create a new pair"
+        )
+    if not is_age_recipient(value):
+        raise ValueError(f"`{value}` is not a public key of age (`age1…`, 62 characters), or it has a typing error")
+    return value
+
+
+Recipient = Annotated[
+    str,
+    AfterValidator(_recipient),
+    example("age12rv93cyctmx87czp32hse3dttpl59sjhp2yyp9dfarx2e58k23wqhtk995"),
+]
+
+
+def _public_key(value: str) -> str:
+    kind, blob, *_ = [*value.split(), "", ""]
+    try:
+        content = base64.b64decode(blob, validate=True)
+    except ValueError:
+        content = b""
+    # The decoded key begins with the length and the name of its type (RFC 4253, section 6.6).
+    if not re.fullmatch(r"[a-z0-9@.-]+", kind) or not content.startswith(len(kind).to_bytes(4) + kind.encode()):
+        raise ValueError("not a public host key (`ssh-ed25519 AAAA…`, as `ssh-keyscan` and ssh_host_*_key.pub have it)")
+    return f"{kind} {blob}"
+
+
+PublicKey = Annotated[
+    str,
+    AfterValidator(_public_key),
+    example("ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFDYWOCYXsx/YEGKrwzFq1h/QsJXCohAlanozKzQ9lRc"),
+]
+
+
+def _without_slash(value: str) -> str:
+    return value.rstrip("/") or "/"
+
+
+class SshDestination(Section):
+    """A directory on another host, written by SSH."""
+
+    address: HostOrAddress
+    user: UserName
+    port: Port = 22
+    directory: Annotated[RemotePath, AfterValidator(_without_slash)]
+    """An absolute path; it is created if missing."""
+    identity: FileName
+    """A private key file, relative to cluster.yaml. Bundles contain it, and with a schedule the masters get a copy: use
+    a key that can do nothing else."""
+    host_key: PublicKey
+    """The public host key, `ssh-ed25519 AAAA…`; a host with another key is refused."""
+
+
+class S3Destination(Section):
+    """A bucket in an S3-compatible object store."""
+
+    endpoint: Url | None = None
+    """Default: Amazon S3."""
+    region: Region = "us-east-1"
+    bucket: Bucket
+    prefix: ObjectPrefix = ""
+    """Added before the names of bundles, such as `platform/`."""
+    access_key: SecretSource
+    secret_key: SecretSource
+    ca_file: FileName | None = None
+    """The CA certificate of the store, relative to cluster.yaml, if the system does not trust it."""
+
+
+class CopyDestination(Section):
+    """A destination for copies of bundles: either `ssh` or `s3`."""
+
+    name: DestinationName
+    """Its name in commands and messages."""
+    ssh: SshDestination | None = None
+    s3: S3Destination | None = None
+
+    @model_validator(mode="after")
+    def _has_one_kind(self) -> Self:
+        if (self.ssh is None) == (self.s3 is None):
+            raise ValueError("a copy destination needs either `ssh` or `s3`")
+        return self
+
+
+class Schedule(Section):
+    """Backups by a systemd timer on the masters, without the workstation. One healthy master makes each backup."""
+
+    enabled: bool = False
+    calendar: Calendar = "*-*-* 02:00:00"
+    """The time in the format of OnCalendar (systemd.time(7)). A missed backup is made later."""
+    delay: Delay = "15min"
+    """The maximum random delay: several sites that share a store then do not write at the same time."""
+
+
+class BackupSettings(Section):
+    directory: PlainText | None = None
+    """The directory for bundles, relative to cluster.yaml. Default: `.mlops-infra/site/backups`."""
+    recipients: tuple[Recipient, ...] = ()
+    """Public keys of age (`age1…`) that can decrypt bundles, in addition to the key generated at first use."""
+    keep: int = Field(default=14, ge=1)
+    """The newest bundles of this cluster that stay, whatever their age; older ones are removed."""
+    keep_days: int = Field(default=90, ge=1)
+    """Where the newest earlier bundle is older than this many days, the clock may be wrong: nothing is removed."""
+    copies: tuple[CopyDestination, ...] = ()
+    """Copy destinations for each new bundle."""
+    schedule: Schedule = Schedule()
+
+    @model_validator(mode="after")
+    def _have_unique_names(self) -> Self:
+        names = [place.name for place in self.copies]
+        if len(set(names)) < len(names):
+            raise ValueError("two copy destinations have the same name")
+        return self

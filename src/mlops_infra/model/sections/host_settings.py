@@ -1,0 +1,102 @@
+"""Settings of the hosts, and additional settings for kubelet, kubeadm and containerd."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pydantic import Field
+
+from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.values import (
+    CertificateName,
+    FeatureGate,
+    FlagName,
+    HostOrAddress,
+    KernelValue,
+    ModuleName,
+    Options,
+    PackageName,
+    PreflightError,
+    ProxyExclusion,
+    RemotePath,
+    Settings,
+    SysctlKey,
+    Text,
+    Url,
+)
+
+__all__ = ["Containerd", "ExtraVolume", "HostSettings", "Kubeadm", "Kubelet"]
+
+
+class HostSettings(Section):
+    swap: Literal["off", "keep"] = "off"
+    """`off`: disabled permanently, also in fstab and systemd units. `keep`: not changed."""
+    sysctls: dict[SysctlKey, KernelValue] = Field(default_factory=dict)
+    """Kernel settings, merged into the default ones; values given here take precedence."""
+    skip_sysctls: tuple[SysctlKey, ...] = ()
+    """Default kernel settings that are not set, for hosts that share one kernel."""
+    modules: tuple[ModuleName, ...] = ()
+    """Additional kernel modules."""
+    time_sync: Literal["auto", "timesyncd", "chrony", "none"] = "auto"
+    """The service that synchronises the clock. `auto`: the one that a host has (chrony, ntpsec, OpenNTPD), or else
+    systemd-timesyncd. `timesyncd` and `chrony` replace any other. `none`: managed by others."""
+    time_servers: tuple[HostOrAddress, ...] = ()
+    """NTP servers. Default: those of the distribution."""
+    chrony_options: Options = ""
+    """Command-line options of chronyd (DAEMON_OPTS in /etc/default/chrony), with `time_sync: chrony`."""
+    extra_packages: tuple[PackageName, ...] = ()
+    """Additional Debian packages."""
+    http_proxy: Url | None = None
+    """The proxy through which apt and containerd reach the internet. Mirrors, hosts, pods and Services are reached
+    without it."""
+    https_proxy: Url | None = None
+    """The proxy for https URLs. Default: `http_proxy`."""
+    no_proxy: tuple[ProxyExclusion, ...] = ()
+    """More names, domains (`.example.com`), addresses and networks that are reached without the proxy."""
+    unattended_upgrades: Literal["exclude", "leave"] = "exclude"
+    """`exclude`: unattended upgrades skip the packages that this program installs. `leave`: not changed."""
+
+
+class Containerd(Section):
+    config: Settings = Field(default_factory=dict)
+    """Merged recursively into the generated config.toml (version 2); values given here take precedence."""
+    max_open_files: int | None = None
+    """`LimitNOFILE` of the systemd unit. Default: the value of the package."""
+
+
+class Kubelet(Section):
+    config: Settings = Field(default_factory=dict)
+    """Fields of KubeletConfiguration, merged recursively into the generated ones."""
+    extra_args: dict[FlagName, Text] = Field(default_factory=dict)
+    """Command-line flags of the kubelet for settings that its configuration file does not support."""
+
+
+class ExtraVolume(Section):
+    """A file or directory of the masters that flags of the control plane name, such as an audit policy."""
+
+    path: RemotePath
+    """The path on the masters and in the pods. You create it on every master before `up`."""
+    writable: bool = False
+    """True: a directory for logs. It is created if it is missing."""
+
+
+class Kubeadm(Section):
+    ignore_preflight_errors: tuple[PreflightError, ...] = ()
+    """Preflight errors of kubeadm that are ignored."""
+    feature_gates: dict[FeatureGate, bool] = Field(default_factory=dict)
+    """Feature gates of kubeadm itself."""
+    cert_sans: tuple[CertificateName, ...] = ()
+    """Additional names and addresses in the certificate of the API server, for instance `*.example.com`."""
+    api_server_args: dict[FlagName, Text] = Field(default_factory=dict)
+    """Command-line flags of the API server, without leading dashes."""
+    controller_manager_args: dict[FlagName, Text] = Field(default_factory=dict)
+    """Command-line flags of the controller manager."""
+    scheduler_args: dict[FlagName, Text] = Field(default_factory=dict)
+    """Command-line flags of the scheduler."""
+    etcd_args: dict[FlagName, Text] = Field(default_factory=dict)
+    """Command-line flags of etcd."""
+    extra_volumes: tuple[ExtraVolume, ...] = ()
+    """Mounted in the pods of the API server, the controller manager and the scheduler. Without it they see only their
+    certificates, not other files of the master."""
+    kube_proxy: Settings = Field(default_factory=dict)
+    """Fields of KubeProxyConfiguration, merged recursively into the generated ones."""
