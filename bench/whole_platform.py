@@ -26,8 +26,8 @@ from results import Part, measured, publish
 from weekly import Command, tried, wait_healthy
 
 from mlops_infra.lab.cgroup import discover
-from mlops_infra.phases.monitoring.alert_rules import with_delay
-from mlops_infra.phases.monitoring.host_exporters import TEXTFILES
+from mlops_infra.phases.addons.monitoring.alert_rules import with_delay
+from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.render import plain_templates
 
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))

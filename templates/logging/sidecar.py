@@ -4,7 +4,7 @@ For every store it serves the same /health and /metrics, and prints the cluster'
 like any log. For OpenSearch and Elasticsearch it also keeps the indices, and passes new lines on as `create` only.
 From VictoriaLogs it deletes the lines that a collector has sent again after a power cut.
 
-Its argument is a JSON file: see `phases/logging/store.py`.
+Its argument is a JSON file: see `phases/addons/logging/store.py`.
 """
 
 from __future__ import annotations

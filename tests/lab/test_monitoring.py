@@ -19,7 +19,7 @@ from ruamel.yaml import YAML
 from webhook import ADDRESS, PORT, Webhook
 
 from mlops_infra.app.smoke.full import ml_documents
-from mlops_infra.phases.monitoring.dashboards import DASHBOARDS
+from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
 from mlops_infra.render import to_yaml
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long]

@@ -8,7 +8,7 @@ import pytest
 from sandbox import Sandbox, needs_root
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.logging.journals import STATE, sender
+from mlops_infra.phases.addons.logging.journals import STATE, sender
 
 pytestmark = needs_root
 

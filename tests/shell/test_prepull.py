@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from sandbox import needs_root
 
-from mlops_infra.phases.prepull import Prepull
+from mlops_infra.phases.passes.prepull import Prepull
 
 pytestmark = [needs_root, pytest.mark.parametrize("sandbox", ["dash"], indirect=True)]
 PULL = Prepull("#!/bin/sh\ntouch /tmp/pulled\n", "/tmp/started")

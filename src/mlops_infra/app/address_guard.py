@@ -10,7 +10,7 @@ from mlops_infra.app.metallb_state import BalancedService, MetallbState, ranges_
 from mlops_infra.core import Facts, Plan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ranges import Range
-from mlops_infra.phases.metallb import NAMESPACE, POOLS
+from mlops_infra.phases.addons.metallb import NAMESPACE, POOLS
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
 __all__ = ["Loss", "address_findings", "losses", "overlaps", "pools_after"]

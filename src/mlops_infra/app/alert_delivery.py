@@ -17,8 +17,8 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.monitoring.alertmanager import TEST_PREFIX
-from mlops_infra.phases.monitoring.prometheus import NAMESPACE
+from mlops_infra.phases.addons.monitoring.alertmanager import TEST_PREFIX
+from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.resources import kubectl_prelude
 from mlops_infra.transport import Session, Transport
 from mlops_infra.transport.errors import explain

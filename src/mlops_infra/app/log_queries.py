@@ -11,8 +11,8 @@ from typing import Any
 from urllib.parse import urlencode
 
 from mlops_infra.app.logs import Line, Source, parse_line, parse_time
-from mlops_infra.phases.logging.elk import INDEX, MOST_LINES
-from mlops_infra.phases.logging.victorialogs import NO_TEXT
+from mlops_infra.phases.addons.logging.elk import INDEX, MOST_LINES
+from mlops_infra.phases.addons.logging.victorialogs import NO_TEXT
 
 __all__ = ["LogQuery", "lines_of", "request_of"]
 

@@ -23,10 +23,10 @@ from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import MEMBERS, members_of
-from mlops_infra.phases.maintenance import maintained
+from mlops_infra.phases.lifecycle.maintenance import maintained
+from mlops_infra.phases.lifecycle.serving import moved
 from mlops_infra.phases.programs import leave_phases, return_phases
 from mlops_infra.phases.ready import NODES
-from mlops_infra.phases.serving import moved
 
 __all__ = [
     "EndMaintenance",

@@ -10,7 +10,7 @@ from typing import Any
 from mlops_infra.core import API, ApiList, ApiObject, Facts, Probe
 from mlops_infra.model.sections.pool_ranges import count
 from mlops_infra.model.sections.ranges import Range
-from mlops_infra.phases.metallb import POOLS_INVENTORY
+from mlops_infra.phases.addons.metallb import POOLS_INVENTORY
 from mlops_infra.resources.api_inventory import Inventory
 
 __all__ = ["ASSIGNMENTS", "BalancedService", "MetallbState", "PoolState", "metallb_probes", "ranges_of", "state_of"]

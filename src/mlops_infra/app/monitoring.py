@@ -23,7 +23,7 @@ from mlops_infra.app.site.secrets import resolve_existing
 from mlops_infra.core import API, ApiList, Facts, Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.monitoring.prometheus import NAMESPACE
+from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 
 __all__ = ["Alert", "Firing", "Job", "MonitoringState", "Part", "grafana_password", "read_state", "state_of"]
 

@@ -21,7 +21,7 @@ from mlops_infra.doctor.view import View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.patch import boot_state
-from mlops_infra.phases.patch import kernel_probe, updates_of
+from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
 
 __all__ = [
     "Addon",

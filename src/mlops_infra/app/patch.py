@@ -22,11 +22,11 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.patch import BootState, boot_state
 from mlops_infra.operations.service import REBOOT, UPGRADE, ServingNode
-from mlops_infra.phases.maintenance import maintained
-from mlops_infra.phases.patch import kernel_probe, updates_of
+from mlops_infra.phases.lifecycle.maintenance import maintained
+from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
+from mlops_infra.phases.lifecycle.serving import only_node
 from mlops_infra.phases.programs import comeback_phases, reboot_phases, update_phases
 from mlops_infra.phases.ready import NODES
-from mlops_infra.phases.serving import only_node
 
 __all__ = ["Patch", "PatchPlan", "Patched"]
 

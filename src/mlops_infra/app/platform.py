@@ -26,16 +26,16 @@ from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import ExitCode, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.phases.addons.logging.store import log_loss_findings
+from mlops_infra.phases.addons.metallb import pending
 from mlops_infra.phases.adopted import left_alone, managed_components
 from mlops_infra.phases.kubeadm.first_master import choose_seed
-from mlops_infra.phases.logging.store import log_loss_findings
-from mlops_infra.phases.maintenance import maintained
-from mlops_infra.phases.metallb import pending
+from mlops_infra.phases.lifecycle.maintenance import maintained
+from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
 from mlops_infra.phases.nodes import group_of
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
 from mlops_infra.phases.programs import install_phases
-from mlops_infra.phases.restarts import restarting_masters, with_detours
 from mlops_infra.phases.running_versions import (
     installed_containerd,
     lost_metrics,

@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote as escaped
 
 from mlops_infra.core import Command, CommandFact, Facts, scaled
-from mlops_infra.phases.monitoring.prometheus import NAMESPACE
+from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.resources import kubectl_prelude
 
 __all__ = [

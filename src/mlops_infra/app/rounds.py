@@ -15,7 +15,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.patch import leader_probe
-from mlops_infra.phases.serving import moved
+from mlops_infra.phases.lifecycle.serving import moved
 
 __all__ = ["leader_last", "leader_probes", "next_workers", "workers_at_once"]
 

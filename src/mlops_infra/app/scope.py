@@ -10,7 +10,7 @@ from mlops_infra.core import API, OperationState, Phase, Step, StepId, closure_o
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.selection import Selection
 from mlops_infra.phases.lb import phase as lb
-from mlops_infra.phases.waits import READY
+from mlops_infra.phases.passes.waits import READY
 
 if TYPE_CHECKING:
     from mlops_infra.app.platform import Request

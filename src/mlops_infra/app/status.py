@@ -24,7 +24,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.phases.lb.phase import BACKENDS, DISABLED
-from mlops_infra.phases.maintenance import maintained, maintained_since
+from mlops_infra.phases.lifecycle.maintenance import maintained, maintained_since
 from mlops_infra.phases.ready import NODES
 
 __all__ = ["Backend", "Balancer", "Member", "Node", "Status", "orphans_of", "status_of", "status_probes"]

@@ -27,11 +27,11 @@ from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.operations.service import UPGRADE
 from mlops_infra.phases.adopted import managed_components, not_yet_managed
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
+from mlops_infra.phases.lifecycle.serving import only_node
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.release import judge_releases, release_probe
 from mlops_infra.phases.ready import NODES
 from mlops_infra.phases.running_versions import running_versions, version_probes
-from mlops_infra.phases.serving import only_node
 
 __all__ = ["UpgradePlan", "UpgradeState", "plan_upgrade", "upgrade_state"]
 

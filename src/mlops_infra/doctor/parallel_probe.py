@@ -9,7 +9,7 @@ from urllib.parse import quote_plus
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.monitoring import seconds_of
-from mlops_infra.phases.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
 
 __all__ = ["PROGRAM", "dns_address", "from_masters", "from_nodes"]

@@ -12,8 +12,8 @@ from mlops_infra.model.sections.backup import CopyDestination, S3Destination, Ss
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.copy_commands import COMMIT, LIST, PUT, REMOVE
 from mlops_infra.operations.etcd_snapshot import snapshot_script
+from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.phases.context import BackupInputs, PhaseContext
-from mlops_infra.phases.monitoring.host_exporters import TEXTFILES
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload
 

@@ -27,7 +27,7 @@ class AptKey:
 class MonitoringInputs:
     """Inputs of monitoring. `rules` and `dashboards`: texts of the user's files by name.
 
-    `secrets`: of receivers, by `phases.monitoring.alertmanager.secret_name`.
+    `secrets`: of receivers, by `phases.addons.monitoring.alertmanager.secret_name`.
     """
 
     grafana_password: Secret = field(default_factory=lambda: Secret(""))

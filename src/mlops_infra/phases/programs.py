@@ -15,38 +15,38 @@ from mlops_infra.core import Phase, Resource, Step
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.restore import Restore
-from mlops_infra.phases import restore as restoring
 from mlops_infra.phases.access import access_phase
+from mlops_infra.phases.addons.ingress.phase import ingress_phase
+from mlops_infra.phases.addons.logging.journals import journals_phase
+from mlops_infra.phases.addons.logging.store import logging_phase
+from mlops_infra.phases.addons.metallb import metallb_phase
+from mlops_infra.phases.addons.metrics import metrics_phase
+from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
+from mlops_infra.phases.addons.network import network_phase
+from mlops_infra.phases.addons.storage import storage_phase
 from mlops_infra.phases.backup import backup_phase
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.firewall import firewall_kept_phase, firewall_phase
 from mlops_infra.phases.host.phase import hosts_phase
 from mlops_infra.phases.host.runtime import runtime_phase
-from mlops_infra.phases.image_digests import with_digests
-from mlops_infra.phases.ingress.phase import ingress_phase
 from mlops_infra.phases.kubeadm.certificates import certificates_phase
 from mlops_infra.phases.kubeadm.control_plane import control_plane_phase, masters_phase
 from mlops_infra.phases.kubeadm.renewal import new_certificates_phase, use_certificates_phase
 from mlops_infra.phases.kubeadm.shared_settings import settings_phase
 from mlops_infra.phases.kubeadm.workers import workers_phase
 from mlops_infra.phases.lb.phase import lb_phase
-from mlops_infra.phases.logging.journals import journals_phase
-from mlops_infra.phases.logging.store import logging_phase
-from mlops_infra.phases.maintenance import leave_phases, return_phases
-from mlops_infra.phases.metallb import metallb_phase
-from mlops_infra.phases.metrics import metrics_phase
-from mlops_infra.phases.monitoring.phase import monitoring_phase
-from mlops_infra.phases.network import network_phase
+from mlops_infra.phases.lifecycle import restore as restoring
+from mlops_infra.phases.lifecycle.maintenance import leave_phases, return_phases
+from mlops_infra.phases.lifecycle.patch import comeback_phases, reboot_phases, update_phases
+from mlops_infra.phases.lifecycle.removal import removal_phases, reset_phases
+from mlops_infra.phases.lifecycle.upgrade import node_phases, prepare_phase
 from mlops_infra.phases.nodes import nodes_phase
-from mlops_infra.phases.patch import comeback_phases, reboot_phases, update_phases
-from mlops_infra.phases.prepull import with_prepull
+from mlops_infra.phases.passes.image_digests import with_digests
+from mlops_infra.phases.passes.prepull import with_prepull
+from mlops_infra.phases.passes.stale_files import with_removals
+from mlops_infra.phases.passes.waits import waits_last
 from mlops_infra.phases.ready import ready_phase
 from mlops_infra.phases.record import record_phase
-from mlops_infra.phases.removal import removal_phases, reset_phases
-from mlops_infra.phases.removals import with_removals
-from mlops_infra.phases.storage import storage_phase
-from mlops_infra.phases.upgrade import node_phases, prepare_phase
-from mlops_infra.phases.waits import waits_last
 
 __all__ = [
     "INSTALL",

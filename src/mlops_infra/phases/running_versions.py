@@ -10,8 +10,8 @@ from mlops_infra.core import ApiObject, Facts, Package, Probe
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.phases.addons.logging import shared as logs
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
-from mlops_infra.phases.logging import shared as logs
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.ready import NODES
 from mlops_infra.render.catalogue import ARTIFACTS

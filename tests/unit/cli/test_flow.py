@@ -23,7 +23,7 @@ from mlops_infra.core import Change, HostProblem, Kind, Outcome, Plan, PlannedSt
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
-from mlops_infra.phases import network
+from mlops_infra.phases.addons import network
 from mlops_infra.phases.host import phase as hosts
 from mlops_infra.phases.host import runtime
 from mlops_infra.phases.kubeadm import certificates, control_plane, workers

@@ -19,10 +19,10 @@ from mlops_infra.lab.mirror.oci import Image
 from mlops_infra.lab.mirror.progress import say_through
 from mlops_infra.lab.mirror.versions import MirrorPlan, Versions
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.logging.shared import images_of
-from mlops_infra.phases.metrics import metrics_images
-from mlops_infra.phases.monitoring.phase import monitoring_images
-from mlops_infra.phases.storage import storage_images
+from mlops_infra.phases.addons.logging.shared import images_of
+from mlops_infra.phases.addons.metrics import metrics_images
+from mlops_infra.phases.addons.monitoring.phase import monitoring_images
+from mlops_infra.phases.addons.storage import storage_images
 
 
 def cluster(**parts: Any) -> Cluster:

@@ -13,7 +13,7 @@ from mlops_infra.lab.mirror.progress import MirrorError, say_through
 from mlops_infra.lab.mirror.traefik import build_traefik
 from mlops_infra.lab.mirror.versions import MirrorPlan
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.ingress.traefik import traefik_images
+from mlops_infra.phases.addons.ingress.traefik import traefik_images
 
 # A module cache of two modules, and a build that lists what it was given.
 GO = """\

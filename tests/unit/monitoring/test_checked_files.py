@@ -11,10 +11,10 @@ import pytest
 
 from mlops_infra.core import Facts, Shell
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.monitoring.alertmanager import alertmanager_config
+from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
+from mlops_infra.phases.addons.monitoring.prometheus import prometheus_config
 from mlops_infra.phases.context import MonitoringInputs, PhaseContext
-from mlops_infra.phases.monitoring.alertmanager import alertmanager_config
-from mlops_infra.phases.monitoring.phase import monitoring_phase
-from mlops_infra.phases.monitoring.prometheus import prometheus_config
 
 KUBECTL = """\
 #!/bin/sh

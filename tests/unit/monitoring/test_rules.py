@@ -12,8 +12,8 @@ import pytest
 from alert_cases import CASES, RECORDED, Case
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.monitoring.alert_rules import alert_rules, with_delay
-from mlops_infra.phases.monitoring.dashboards import DASHBOARDS, logs_board
+from mlops_infra.phases.addons.monitoring.alert_rules import alert_rules, with_delay
+from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS, logs_board
 from mlops_infra.render import parse_documents, plain_templates
 
 SHIPPED = plain_templates("monitoring/rules", ".yaml")

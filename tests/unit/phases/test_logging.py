@@ -14,11 +14,11 @@ import pytest
 from mlops_infra.core import API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.checks.addons import check_addons
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.logging.journals import LOGIN, UNIT, addresses_of, journals_phase
+from mlops_infra.phases.addons.logging.store import log_loss_findings, logging_objects, logging_phase
+from mlops_infra.phases.addons.monitoring.phase import monitoring_objects
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.host.phase import hosts_phase
-from mlops_infra.phases.logging.journals import LOGIN, UNIT, addresses_of, journals_phase
-from mlops_infra.phases.logging.store import log_loss_findings, logging_objects, logging_phase
-from mlops_infra.phases.monitoring.phase import monitoring_objects
 from mlops_infra.resources import ApiObjects, File, Sysctls
 from mlops_infra.resources.api_inventory import Inventory
 

@@ -24,7 +24,7 @@ from mlops_infra.operations import service
 from mlops_infra.operations.service import CORDONED, DRAINED, MAINTENANCE, UPGRADE, ServingNode
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import DISABLED, haproxy_config
-from mlops_infra.phases.maintenance import leave_phases, maintained, return_phases
+from mlops_infra.phases.lifecycle.maintenance import leave_phases, maintained, return_phases
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.phases.ready import NODES, NodesReady
 

@@ -15,12 +15,12 @@ from sick import certificate
 from mlops_infra.core import ABSENT, API, ApiObject, Facts, Shell, StepId, Unknown
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress.certificate import WebhookCertificate
+from mlops_infra.phases.addons.ingress.nginx import objects
+from mlops_infra.phases.addons.ingress.phase import ingress_phase
+from mlops_infra.phases.addons.metallb import metallb_phase, patched, pending, pools
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.phases.ingress.certificate import WebhookCertificate
-from mlops_infra.phases.ingress.nginx import objects
-from mlops_infra.phases.ingress.phase import ingress_phase
 from mlops_infra.phases.lb.phase import haproxy_config
-from mlops_infra.phases.metallb import metallb_phase, patched, pending, pools
 from mlops_infra.resources import ApiObjects, ApiReady
 from mlops_infra.resources.api_inventory import Owned
 from mlops_infra.resources.api_objects import probe_of

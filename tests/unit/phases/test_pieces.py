@@ -14,8 +14,8 @@ from mlops_infra.core import ABSENT, ApiObject, Command, CommandFact, Facts, Sta
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
+from mlops_infra.phases.addons.flannel import patched
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.phases.flannel import patched
 from mlops_infra.phases.host.distribution import (
     DistributionRepository,
     docker_repository,

@@ -12,12 +12,12 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.restore import Master, Restore
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import haproxy_config
+from mlops_infra.phases.lifecycle.restore import nodes_phase as restored_nodes
+from mlops_infra.phases.lifecycle.serving import only_node
+from mlops_infra.phases.lifecycle.upgrade import node_phases
 from mlops_infra.phases.preflight.ports import tcp_targets
 from mlops_infra.phases.preflight.sources import download_servers
 from mlops_infra.phases.programs import install_phases
-from mlops_infra.phases.restore import nodes_phase as restored_nodes
-from mlops_infra.phases.serving import only_node
-from mlops_infra.phases.upgrade import node_phases
 
 Make = Callable[..., Cluster]
 BALANCER = [{"name": "lb-1", "address": "10.0.0.1"}]

@@ -8,7 +8,7 @@ from typing import Any
 from mlops_infra.core import ABSENT, Facts, PutFile, Stat, StatFact
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.phases.prepull import Prepull
+from mlops_infra.phases.passes.prepull import Prepull
 from mlops_infra.phases.programs import install_phases
 
 

@@ -13,7 +13,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations import service
 from mlops_infra.operations.removal import MEMBERS, NodeRemoval
 from mlops_infra.operations.service import ServingNode
-from mlops_infra.phases.removal import removal_phases
+from mlops_infra.phases.lifecycle.removal import removal_phases
 
 DONE, PENDING, UNKNOWN = OperationState.DONE, OperationState.PENDING, OperationState.UNKNOWN
 NODE = ApiObject("v1", "Node", "master-2")

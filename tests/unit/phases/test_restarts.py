@@ -15,7 +15,7 @@ from mlops_infra.operations import service
 from mlops_infra.operations.service import RestartingServer
 from mlops_infra.phases.host.running_node import JOINED, OnRunningNode, node_rollout, restart_kubelet
 from mlops_infra.phases.kubeadm.node_settings import node_settings
-from mlops_infra.phases.restarts import restarting_masters, with_detours
+from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
 from mlops_infra.testing.platform import FakeHost, FakePlatform, FakeWire, ScriptFailed
 
 MASTERS = ("master-1", "master-2")

@@ -8,10 +8,10 @@ from typing import Any
 
 from mlops_infra.core import API, Facts, Kind, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.metrics import metrics_objects, metrics_phase
+from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
+from mlops_infra.phases.addons.storage import storage_objects, storage_phase
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.phases.metrics import metrics_objects, metrics_phase
-from mlops_infra.phases.monitoring.phase import monitoring_phase
-from mlops_infra.phases.storage import storage_objects, storage_phase
 
 Make = Callable[..., Cluster]
 

@@ -12,8 +12,8 @@ from mlops_infra.operations import service, upgrade
 from mlops_infra.operations.service import ServingNode
 from mlops_infra.operations.upgrade import NodeUpgrade
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.lifecycle.upgrade import _successors, node_phases, rounds
 from mlops_infra.phases.programs import upgrade_phases
-from mlops_infra.phases.upgrade import _successors, node_phases, rounds
 from mlops_infra.resources import Packages
 
 DONE, PENDING, UNKNOWN = OperationState.DONE, OperationState.PENDING, OperationState.UNKNOWN

@@ -18,7 +18,7 @@ from mlops_infra.lab.mirror.source import MODULE_FILES
 from mlops_infra.lab.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import metallb_metrics
-from mlops_infra.phases import flannel, metallb
+from mlops_infra.phases.addons import flannel, metallb
 from mlops_infra.phases.preflight.ports import guarded_ports, needed_ports
 from mlops_infra.phases.running_versions import WORKLOADS, running_versions
 from mlops_infra.render.catalogue import ARTIFACTS, Artifact

@@ -1,6 +1,6 @@
 """`backup restore`: a whole cluster from a bundle, to its hosts or to bare hosts with the same names.
 
-`phases.restore` has the order of the steps. Existing data of etcd is moved aside, never deleted. Each step leaves a
+`phases.lifecycle.restore` has the order of the steps. Existing data of etcd is moved aside, never deleted. Each step leaves a
 mark on its host, so an interrupted restore continues where it stopped.
 """
 

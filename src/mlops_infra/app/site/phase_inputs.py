@@ -20,8 +20,8 @@ from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addons.monitoring.alertmanager import secret_name
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
-from mlops_infra.phases.monitoring.alertmanager import secret_name
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch
 from mlops_infra.render.parsed import as_json
 

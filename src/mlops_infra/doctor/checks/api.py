@@ -32,7 +32,7 @@ from mlops_infra.doctor.probes import (
     output_of,
 )
 from mlops_infra.doctor.view import View
-from mlops_infra.phases.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.x509 import names_of
 
 __all__ = ["DEPRECATED", "ENDPOINTS", "LB", "NONE", "SAN", "SERVER"]

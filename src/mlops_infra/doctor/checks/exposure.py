@@ -7,7 +7,7 @@ from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipp
 from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.probes import NO_EXTERNAL_IPS, control_plane_of_masters
 from mlops_infra.doctor.view import View
-from mlops_infra.phases.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 
 __all__ = ["EXTERNALIPS", "METRICS", "MONITORING"]
 

@@ -11,9 +11,9 @@ from mlops_infra.doctor.evidence.needs import machine_needs
 from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
 from mlops_infra.doctor.probes import kubelet_of_masters
 from mlops_infra.doctor.view import View
-from mlops_infra.phases.logging.journals import UNIT
-from mlops_infra.phases.logging.shared import NAMESPACE, has_store
-from mlops_infra.phases.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.logging.journals import UNIT
+from mlops_infra.phases.addons.logging.shared import NAMESPACE, has_store
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.running_versions import WORKLOADS
 
 __all__ = ["BEHIND", "JOURNALS", "REFUSED", "SPACE", "STORE"]

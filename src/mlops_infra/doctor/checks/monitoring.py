@@ -8,7 +8,7 @@ from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
 from mlops_infra.doctor.probes import kubelet_of_masters
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 
 __all__ = ["ALERTMANAGER", "GRAFANA", "PROMETHEUS", "RECEIVERS", "TARGETS", "WATCHDOG"]
 

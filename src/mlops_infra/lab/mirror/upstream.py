@@ -25,8 +25,8 @@ from mlops_infra.lab.mirror.upstream_apt import SignedRepository, pick
 from mlops_infra.lab.mirror.upstream_registry import RegistryClient
 from mlops_infra.lab.mirror.versions import MirrorPlan
 from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.phases.addons.monitoring.grafana import PINNED_PLUGIN_FROM
 from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
-from mlops_infra.phases.monitoring.grafana import PINNED_PLUGIN_FROM
 from mlops_infra.render.catalogue import LOG_PLUGIN, Artifact, artifact, fetch
 
 __all__ = ["docker_repository", "fill_from_upstream", "kubernetes_repository"]

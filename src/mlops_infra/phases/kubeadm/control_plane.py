@@ -6,6 +6,7 @@ from mlops_infra.core import API, FailurePolicy, Phase, Resource, Stat, Step, St
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join
+from mlops_infra.phases.addons.monitoring.host_exporters import master_exporter
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.only_where import OnlyWhere
@@ -13,7 +14,6 @@ from mlops_infra.phases.kubeadm.approver import approver_resources
 from mlops_infra.phases.kubeadm.config import api_server, init_yaml, join_document
 from mlops_infra.phases.kubeadm.first_master import seed_of
 from mlops_infra.phases.kubeadm.renewal import renewal_resources
-from mlops_infra.phases.monitoring.host_exporters import master_exporter
 from mlops_infra.resources import Directory
 
 __all__ = ["control_plane_phase", "masters_phase"]

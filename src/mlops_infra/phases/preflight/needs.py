@@ -11,11 +11,11 @@ from typing import Any
 from mlops_infra.core import ABSENT, Facts, Package, Phase, Plan, System
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import etcd_image, releases
+from mlops_infra.phases.addons.images import images_in
 from mlops_infra.phases.host.distribution import DistributionRepository
 from mlops_infra.phases.host.node_packages import containerd_packages, kubernetes_packages
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.host.runtime import CRI
-from mlops_infra.phases.images import images_in
 from mlops_infra.phases.kubeadm.releases import pause_image
 from mlops_infra.resources import ApiObjects, AptRepository, Packages, parts_of
 from mlops_infra.resources.api_objects import probe_of

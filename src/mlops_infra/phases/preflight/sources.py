@@ -7,13 +7,13 @@ from urllib.parse import urlsplit
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.ingress.traefik import traefik_images
+from mlops_infra.phases.addons.logging.shared import has_store, images_of
+from mlops_infra.phases.addons.monitoring.exporters import exporter_images
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.monitoring.phase import monitoring_images
+from mlops_infra.phases.addons.storage import storage_images
 from mlops_infra.phases.host.proxy import proxy_of
-from mlops_infra.phases.ingress.traefik import traefik_images
-from mlops_infra.phases.logging.shared import has_store, images_of
-from mlops_infra.phases.monitoring.exporters import exporter_images
-from mlops_infra.phases.monitoring.host_exporters import is_wanted
-from mlops_infra.phases.monitoring.phase import monitoring_images
-from mlops_infra.phases.storage import storage_images
 from mlops_infra.transport.registry import ImageName, origin_of
 
 __all__ = ["download_servers", "mirror_of"]

@@ -10,10 +10,10 @@ from mlops_infra.core import Facts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.logging.shared import has_store
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.host.distribution import TIME_SERVICES, base_packages, time_service
 from mlops_infra.phases.host.node_packages import containerd_packages, kubernetes_packages
-from mlops_infra.phases.logging.shared import has_store
-from mlops_infra.phases.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.preflight.finding import PreflightFinding, Severity
 from mlops_infra.phases.preflight.report import HostReport
 from mlops_infra.render import render

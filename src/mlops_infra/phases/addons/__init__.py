@@ -1,0 +1,1 @@
+"""The phases that install objects in the Kubernetes API."""

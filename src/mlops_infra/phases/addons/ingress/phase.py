@@ -1,0 +1,68 @@
+"""The `ingress` phase: the controller for Ingress objects, with fixed node ports and a LoadBalancer address.
+
+`ingress.controller` selects the controller. The rest of the platform only knows its node ports (`lb.ingress`) and the
+path of its health check (`Cluster.ingress.health_path`). Each controller has its own inventory in the cluster, and is
+deleted only when the other one is ready.
+"""
+
+from __future__ import annotations
+
+from mlops_infra.core import Phase, Resource
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress import nginx as ingress_nginx
+from mlops_infra.phases.addons.ingress import traefik as ingress_traefik
+from mlops_infra.phases.addons.ingress.certificate import certificate, no_certificate
+from mlops_infra.phases.addons.ingress.entry_points import entry_objects, node_ports
+from mlops_infra.phases.addons.ingress.traefik import TRAEFIK
+from mlops_infra.phases.addons.shared import addon_phase, addon_resources
+from mlops_infra.phases.context import PhaseContext
+from mlops_infra.resources import ApiObjects, ApiReady
+
+__all__ = ["ingress_phase"]
+
+NAME = "ingress"
+_PARTING = "{} serves by then, at the same node ports and addresses"
+
+
+def ingress_phase(cluster: Cluster, context: PhaseContext) -> Phase:
+    """Where no node runs ordinary pods, or with `controller: none`, an installed controller is deleted."""
+    chosen = cluster.ingress.controller if cluster.pod_nodes else "none"
+    made = {"nginx": _nginx, "traefik": _traefik}[chosen](cluster, context) if chosen != "none" else _none()
+    return addon_phase(cluster, context, name=NAME, title="Ingress controller", resources=made)
+
+
+def _nginx(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+    """Traefik is deleted after ingress-nginx is ready."""
+    made = ingress_nginx.objects(context.manifest("ingress_nginx"), cluster)
+    declared, ready = addon_resources("NGINX ingress controller", made, inventory=NAME)
+    return (
+        declared,
+        certificate(),
+        ready,
+        ApiObjects("Traefik", (), inventory=TRAEFIK, parting=_PARTING.format("ingress-nginx")),
+    )
+
+
+def _traefik(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+    """First Traefik, then the shared objects. Applying the shared ones deletes the pods of ingress-nginx.
+
+    If Traefik does not become ready, the run stops before that, and ingress-nginx continues to serve.
+    """
+    del context
+    made = ingress_traefik.objects(cluster)
+    return (
+        ApiObjects("Node ports of the ingress controller", node_ports(cluster)),
+        ApiObjects("Traefik", made, inventory=TRAEFIK),
+        ApiReady("Traefik ingress controller", tuple(o for o in made if o["kind"] == "Deployment")),
+        ApiObjects(
+            "Entrance of the ingress controller",
+            entry_objects(cluster),
+            inventory=NAME,
+            parting=_PARTING.format("Traefik"),
+        ),
+        no_certificate(),
+    )
+
+
+def _none() -> tuple[Resource, ...]:
+    return ApiObjects("Traefik", (), inventory=TRAEFIK), ApiObjects("Ingress controller", (), inventory=NAME)

@@ -1,0 +1,100 @@
+"""The `monitoring` phase: Prometheus, Alertmanager, Grafana, and the exporters in the cluster.
+
+Exporters on load balancers and masters are part of the phases `lb` and `masters`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from typing import Any
+from urllib.parse import urlsplit
+
+from mlops_infra.core import API, Phase, Shell, StepId
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.monitoring.alertmanager import (
+    alertmanager_config,
+    alertmanager_image,
+    alertmanager_objects,
+)
+from mlops_infra.phases.addons.monitoring.exporters import (
+    exporter_images,
+    kube_state_metrics_objects,
+    node_exporter_objects,
+)
+from mlops_infra.phases.addons.monitoring.grafana import grafana_image, grafana_objects
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.monitoring.prometheus import (
+    NAMESPACE,
+    prometheus_config,
+    prometheus_image,
+    prometheus_objects,
+)
+from mlops_infra.phases.addons.objects import namespace
+from mlops_infra.phases.addons.shared import addon_phase, addon_resources
+from mlops_infra.phases.context import PhaseContext
+from mlops_infra.render import render
+from mlops_infra.resources import kubectl_prelude
+
+__all__ = ["monitoring_images", "monitoring_objects", "monitoring_phase"]
+
+NAME = "monitoring"
+_TITLE = "Monitoring"
+
+
+def monitoring_phase(cluster: Cluster, context: PhaseContext) -> Phase:
+    """Where no node runs ordinary pods, or when disabled, installed monitoring is deleted."""
+    objects = monitoring_objects(cluster, context) if is_wanted(cluster) else ()
+    before = _checked(cluster, context) if objects else ()
+    resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
+    # Prometheus becomes ready only with its volume.
+    needs = frozenset({StepId("storage", API)}) if objects and cluster.storage.is_ours else frozenset()
+    return addon_phase(cluster, context, name=NAME, title=_TITLE, resources=resources, needs=needs)
+
+
+def monitoring_images(cluster: Cluster) -> tuple[str, ...]:
+    return (
+        prometheus_image(cluster), alertmanager_image(cluster), grafana_image(cluster), *exporter_images(cluster)
+    )  # fmt: skip
+
+
+def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, Any], ...]:
+    given = context.monitoring
+    return (
+        namespace(NAMESPACE, privileged=True),
+        *node_exporter_objects(cluster),
+        *kube_state_metrics_objects(cluster),
+        *alertmanager_objects(
+            cluster, given.secrets, mark=_mark(context, alertmanager_config(cluster, given.secrets))
+        ),
+        # After Alertmanager: an alert that does not reach it is sent again only after a minute.
+        *prometheus_objects(cluster, given.rules),
+        *grafana_objects(
+            cluster,
+            given.grafana_password,
+            given.dashboards,
+            mark=_mark(context, f"{cluster.monitoring.grafana.user}:{given.grafana_password.reveal()}"),
+            reader=context.logging.reader,
+            mirror_login=context.mirror_logins.get(urlsplit(cluster.mirrors.files or "").netloc),
+        ),
+    )  # fmt: skip
+
+
+def _checked(cluster: Cluster, context: PhaseContext) -> tuple[Shell, ...]:
+    """Checks configuration and the user's rules before they are applied: a mistake would stop a running program."""
+    given = context.monitoring
+    listed = [("rules", name, text) for name, text in given.rules.items()]
+    listed.append(("prometheus", "prometheus.yml", prometheus_config(cluster)))
+    listed.append(("alertmanager", "alertmanager.yml", alertmanager_config(cluster, given.secrets)))
+    script = kubectl_prelude() + render(
+        "monitoring/check-files.sh.j2", namespace=NAMESPACE, image=prometheus_image(cluster)
+    )
+    files = b"".join(f"{len(text.encode())} {kind} {name}\n".encode() + text.encode() for kind, name, text in listed)
+    return (Shell("check the files of Prometheus and Alertmanager", script, 60, files),)
+
+
+def _mark(context: PhaseContext, secret: str) -> str:
+    """An annotation that changes with the secret. It is an HMAC keyed by another secret: all who can read pods can read
+    it, and could otherwise guess a weak password."""
+    key = context.stats_password.reveal().encode()
+    return hmac.new(key, secret.encode(), hashlib.sha256).hexdigest()[:16]

@@ -1,0 +1,174 @@
+"""Prometheus: configuration, volume and Services."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from mlops_infra.core import bracketed
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.releases.data import metallb_metrics
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.monitoring import seconds_of, size_of
+from mlops_infra.phases.addons.logging.shared import NAMESPACE as LOGS
+from mlops_infra.phases.addons.logging.shared import has_store
+from mlops_infra.phases.addons.monitoring.alert_rules import alert_rules
+from mlops_infra.phases.addons.objects import (
+    NAME_LABEL,
+    NOBODY,
+    account,
+    cluster_role,
+    cluster_role_binding,
+    config_map,
+    container,
+    deployment,
+    digest,
+    pod_security,
+    port,
+    rule,
+    service,
+)
+from mlops_infra.phases.addons.shared import data_volume, evict_early, restricted_service, volume_claim
+from mlops_infra.render import render
+
+__all__ = [
+    "NAMESPACE",
+    "PROMETHEUS",
+    "anti_affinity",
+    "prometheus_config",
+    "prometheus_image",
+    "prometheus_objects",
+]
+
+NAMESPACE = "monitoring"
+PROMETHEUS = "prometheus"
+_CLAIM = "prometheus"
+_USED_SHARE = 0.8
+"""The share of the volume for stored data. The write-ahead log and running compactions need the rest."""
+_SCRAPE_TIMEOUT = 10
+
+
+def prometheus_image(cluster: Cluster) -> str:
+    return f"quay.io/prometheus/prometheus:v{cluster.versions.prometheus}"
+
+
+def prometheus_objects(cluster: Cluster, own_rules: Mapping[str, str]) -> tuple[dict[str, Any], ...]:
+    settings, allowed = cluster.monitoring.prometheus, cluster.monitoring.allow_from
+    config, rules = prometheus_config(cluster), alert_rules(cluster, own_rules)
+    return (
+        account(PROMETHEUS, NAMESPACE),
+        cluster_role(
+            "mlops-infra-prometheus",
+            (
+                rule("core", "nodes nodes/metrics services endpoints pods"),
+                {"nonResourceURLs": ["/metrics", "/metrics/cadvisor"], "verbs": ["get"]},
+            ),
+        ),
+        cluster_role_binding("mlops-infra-prometheus", "mlops-infra-prometheus", NAMESPACE, PROMETHEUS),
+        config_map("prometheus", NAMESPACE, {"prometheus.yml": config}),
+        config_map("prometheus-rules", NAMESPACE, rules),
+        *volume_claim(cluster, _CLAIM, NAMESPACE, settings.volume),
+        _deployment(cluster, digest(config, *rules.keys(), *rules.values())),
+        service(
+            "prometheus-server", NAMESPACE, PROMETHEUS, (port("web", 9090, nodePort=settings.node_port),),
+            type="NodePort",
+        ),
+        restricted_service(cluster, "prometheus-server-lb", PROMETHEUS, 9090, inside=NAMESPACE, allow_from=allowed),
+    )  # fmt: skip
+
+
+def prometheus_config(cluster: Cluster) -> str:
+    """prometheus.yml."""
+    interval = cluster.monitoring.prometheus.scrape_interval
+    return render(
+        "monitoring/prometheus.yml.j2",
+        cluster=cluster.name,
+        namespace=NAMESPACE,
+        interval=interval,
+        timeout=f"{min(seconds_of(interval), _SCRAPE_TIMEOUT)}s",
+        masters=[(_pattern(bracketed(h.node_address)), h.name) for h in cluster.hosts.masters],
+        balancers=[(bracketed(h.node_address), h.name) for h in cluster.hosts.lb],
+        stats_port=cluster.lb.stats.port,
+        exposed=cluster.security.expose_metrics,
+        adopted=cluster.is_adopted,
+        strict=not is_older(cluster.versions.prometheus, "3.13"),
+        ingress=cluster.ingress.controller != "none",
+        logging=LOGS if has_store(cluster) else None,
+        metallb=metallb_metrics(cluster.versions.metallb) if cluster.metallb.enabled else None,
+    )
+
+
+def _pattern(address: str) -> str:
+    """A regular expression that matches the address. `[.]` is readable in YAML, which would need `\\\\.`."""
+    return address.replace("[", "\\[").replace("]", "\\]").replace(".", "[.]")
+
+
+def anti_affinity(name: str, others: Iterable[str]) -> dict[str, Any]:
+    """Prefers a node without another pod of `name`, and with less weight one without pods of `others`."""
+    return {
+        "podAntiAffinity": {
+            "preferredDuringSchedulingIgnoredDuringExecution": [
+                _anti_affinity_term((name,), 100),
+                _anti_affinity_term(others, 50),
+            ]
+        }
+    }
+
+
+def _anti_affinity_term(names: Iterable[str], weight: int) -> dict[str, Any]:
+    chosen = {"matchExpressions": [{"key": NAME_LABEL, "operator": "In", "values": list(names)}]}
+    return {
+        "weight": weight,
+        "podAffinityTerm": {"topologyKey": "kubernetes.io/hostname", "labelSelector": chosen},
+    }
+
+
+def _deployment(cluster: Cluster, config: str) -> dict[str, Any]:
+    settings = cluster.monitoring.prometheus
+    kept = int(size_of(settings.volume) * _USED_SHARE) // 2**20
+    pod: dict[str, Any] = {
+        "serviceAccountName": PROMETHEUS,
+        "securityContext": pod_security(NOBODY, owns_volumes=True),
+        "affinity": anti_affinity(PROMETHEUS, ("alertmanager", "grafana")),
+        # Time to close the write-ahead log. Otherwise the next start reads it for minutes.
+        "terminationGracePeriodSeconds": 300,
+        "containers": [
+            container(
+                PROMETHEUS,
+                prometheus_image(cluster),
+                (
+                    "--config.file=/etc/prometheus/config/prometheus.yml",
+                    "--storage.tsdb.path=/prometheus",
+                    f"--storage.tsdb.retention.time={settings.retention}",
+                    f"--storage.tsdb.retention.size={kept}MB",
+                    f"--web.external-url=http://{cluster.pod_nodes[0].node_address}:{settings.node_port}/",
+                ),
+                ports={"web": 9090},
+                cpu="100m",
+                memory="400Mi",
+                mounts={
+                    "/prometheus": "data",
+                    "/etc/prometheus/config": "config",
+                    "/etc/prometheus/rules": "rules",
+                },
+                ready=("/-/ready", "web"),
+                alive=("/-/healthy", "web"),
+                startupProbe={
+                    "httpGet": {"path": "/-/ready", "port": "web", "scheme": "HTTP"},
+                    "periodSeconds": 2,
+                    # 15 minutes to read a large write-ahead log.
+                    "failureThreshold": 450,
+                    "timeoutSeconds": 3,
+                },
+            )
+        ],
+        "volumes": [
+            data_volume(cluster, _CLAIM, settings.volume),
+            {"name": "config", "configMap": {"name": "prometheus"}},
+            {"name": "rules", "configMap": {"name": "prometheus-rules"}},
+        ],
+    }  # fmt: skip
+    evict_early(pod)
+    # Two pods cannot use the volume at the same time.
+    notes = {"mlops-infra/config": config}
+    return deployment(PROMETHEUS, NAMESPACE, pod, notes=notes, strategy={"type": "Recreate"})

@@ -1,0 +1,1 @@
+"""The phases for a running platform: upgrade, reboot, maintenance, removal, restore."""

@@ -1,0 +1,1 @@
+"""Functions that rewrite the phases of an installation."""
