@@ -10,7 +10,7 @@ from typing import Any
 from mlops_infra.app.certificates import Certificate, certificates_of
 from mlops_infra.app.doctor.diagnose import diagnosis_shape, examine, workstation_state
 from mlops_infra.app.json_shapes import status_shape
-from mlops_infra.app.metallb_state import POOLS, SERVICES, MetallbState, state_of
+from mlops_infra.app.metallb.state import POOLS, SERVICES, MetallbState, state_of
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.status import Status
 from mlops_infra.core import API, Absent, ApiObject, Facts

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.app.address_guard import address_findings
+from mlops_infra.app.metallb.address_guard import address_findings
 from mlops_infra.app.preflight_report import preflight_probes, problems_of, remarks_of
 from mlops_infra.app.scope import scope, selected_phases, without_hosts
 from mlops_infra.app.site.context import SiteContext, open_site

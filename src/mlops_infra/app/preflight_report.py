@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from mlops_infra.app.metallb_state import ASSIGNMENTS
+from mlops_infra.app.metallb.state import ASSIGNMENTS
 from mlops_infra.core import API, HostProblem, Probe
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster

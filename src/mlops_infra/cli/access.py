@@ -34,9 +34,9 @@ def kubeconfig(
 
     The private key is created on this machine and stored only in that file; the cluster signs a certificate for it.
     """
-    from mlops_infra.app.access import Grant, parse_span
-    from mlops_infra.app.access_grant import Granted
-    from mlops_infra.app.access_kubeconfig import GrantAccess
+    from mlops_infra.app.access.grant import Granted
+    from mlops_infra.app.access.kubeconfig import GrantAccess
+    from mlops_infra.app.access.listing import Grant, parse_span
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import Request, open_platform
     from mlops_infra.ui.access import granted_shape, granted_text
@@ -53,7 +53,7 @@ def kubeconfig(
 @app.command("list")
 def list_(ctx: typer.Context) -> int:
     """List who has access, with which role, and until when."""
-    from mlops_infra.app.access import read_register
+    from mlops_infra.app.access.listing import read_register
     from mlops_infra.ui.access import register_shape, register_text
 
     flow.show(options_of(ctx), read_register, register_text, register_shape)
@@ -71,8 +71,8 @@ def revoke(
     The certificate itself stays valid until it expires, but its user has no rights. Exit 2: another binding still
     grants rights to one of these users.
     """
-    from mlops_infra.app.access_grant import Revoked
-    from mlops_infra.app.access_revoke import Revocation, Revoke
+    from mlops_infra.app.access.grant import Revoked
+    from mlops_infra.app.access.revoke import Revocation, Revoke
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.access import revocation_text, revoked_shape, revoked_text

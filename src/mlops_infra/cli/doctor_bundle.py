@@ -30,7 +30,7 @@ def bundle(
     Example:  mlops-infra doctor bundle --since 1d
     """
     from mlops_infra.app.doctor.support_bundle import Bounds, create_bundle
-    from mlops_infra.app.logs import parse_since
+    from mlops_infra.app.logs.from_hosts import parse_since
     from mlops_infra.ui.doctor_bundle import bundle_pages, bundle_shape, bundle_text
 
     options = options_of(ctx)

@@ -21,8 +21,8 @@ app = group("Central logs: the store and its collectors", PART, has_status=False
 @app.command(epilog="Example:  mlops-infra logging password")
 def password(ctx: typer.Context) -> int:
     """Print user and password of the log store."""
+    from mlops_infra.app.logs.stored import log_password
     from mlops_infra.app.site.context import open_site
-    from mlops_infra.app.stored_logs import log_password
 
     options = options_of(ctx)
     out = flow.output_of(options)

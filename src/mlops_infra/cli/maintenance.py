@@ -11,7 +11,7 @@ from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.cli.remove import POD_LOSS, check_limit
 
 if TYPE_CHECKING:
-    from mlops_infra.app.maintenance import EndMaintenance, StartMaintenance
+    from mlops_infra.app.nodes.maintenance import EndMaintenance, StartMaintenance
 
 __all__ = ["app"]
 
@@ -32,7 +32,7 @@ def on(ctx: typer.Context, host: str = _NODE, allow_pod_loss: bool = POD_LOSS) -
 
     Exit codes: 0 in maintenance, 1 refused or failed.
     """
-    from mlops_infra.app.maintenance import StartMaintenance
+    from mlops_infra.app.nodes.maintenance import StartMaintenance
 
     return _change(ctx, StartMaintenance(host, allow_pod_loss))
 
@@ -45,7 +45,7 @@ def off(ctx: typer.Context, host: str = _NODE) -> int:
 
     Exit codes: 0 in service, 1 it is not healthy and stays in maintenance.
     """
-    from mlops_infra.app.maintenance import EndMaintenance
+    from mlops_infra.app.nodes.maintenance import EndMaintenance
 
     return _change(ctx, EndMaintenance(host))
 

@@ -60,9 +60,9 @@ def replace(
     Exit codes: as `up`.
     """
     from mlops_infra.app.change import change
-    from mlops_infra.app.departure import Allowed
+    from mlops_infra.app.nodes.departure import Allowed
+    from mlops_infra.app.nodes.replace import ReplaceMaster
     from mlops_infra.app.platform import open_platform
-    from mlops_infra.app.replace_master import ReplaceMaster
     from mlops_infra.app.trust import HostKeys, trust
     from mlops_infra.ui.departure import departed_shape, departure_views
     from mlops_infra.ui.hosts import keys_text

@@ -32,8 +32,8 @@ def reset(
     from dataclasses import replace
 
     from mlops_infra.app.change import change
+    from mlops_infra.app.nodes.reset import Reset
     from mlops_infra.app.platform import open_platform
-    from mlops_infra.app.reset import Reset
     from mlops_infra.ui.backup import steps_of
     from mlops_infra.ui.reset import reset_shape, reset_views
 

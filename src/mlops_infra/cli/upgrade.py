@@ -33,7 +33,7 @@ def plan(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO)
 
     Changes nothing. Exit codes: 0 nothing to upgrade, 2 an upgrade is possible, 4 no host was reachable.
     """
-    from mlops_infra.app.upgrade_plan import plan_upgrade
+    from mlops_infra.app.upgrade.plan import plan_upgrade
     from mlops_infra.ui.upgrade import plan_shape, upgrade_plan_text
 
     found = flow.show(
@@ -60,8 +60,8 @@ def rehearse(
 
     Exit codes: 0 all came back and no request failed, 1 failed, 2 something to look at.
     """
-    from mlops_infra.app.rehearse import Rehearsal
-    from mlops_infra.app.rehearse import rehearse as run
+    from mlops_infra.app.upgrade.rehearse import Rehearsal
+    from mlops_infra.app.upgrade.rehearse import rehearse as run
     from mlops_infra.ui.backup import steps_of
     from mlops_infra.ui.lab import progress
     from mlops_infra.ui.rehearse import rehearsal_views, rehearsed_shape
@@ -92,7 +92,7 @@ def apply(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO
     """
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import open_platform
-    from mlops_infra.app.upgrade import Upgrade
+    from mlops_infra.app.upgrade.apply import Upgrade
     from mlops_infra.ui.backup import steps_of
     from mlops_infra.ui.upgrade import upgrade_views, upgraded_shape
 
@@ -112,7 +112,7 @@ def status(ctx: typer.Context) -> int:
 
     Changes nothing. Exit 2: an upgrade was interrupted.
     """
-    from mlops_infra.app.upgrade_plan import upgrade_state
+    from mlops_infra.app.upgrade.plan import upgrade_state
     from mlops_infra.ui.upgrade import state_shape, state_text
 
     found = flow.show(options_of(ctx), upgrade_state, state_text, state_shape)

@@ -21,8 +21,9 @@ from pathlib import Path
 from typing import Any
 
 import mlops_infra
-from mlops_infra.app import alert_delivery, logs
 from mlops_infra.app.backup.age_metric import metric_script
+from mlops_infra.app.logs import from_hosts as logs
+from mlops_infra.app.monitoring import alert_delivery
 from mlops_infra.core import Change, Command, Facts, Probe, Secret
 from mlops_infra.doctor import probes
 from mlops_infra.doctor.collect import api_script, host_script

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
-from mlops_infra.app.access import Grant, Register
-from mlops_infra.app.access_grant import Granted, Revoked
-from mlops_infra.app.access_revoke import Revocation
+from mlops_infra.app.access.grant import Granted, Revoked
+from mlops_infra.app.access.listing import Grant, Register
+from mlops_infra.app.access.revoke import Revocation
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.report import table
 

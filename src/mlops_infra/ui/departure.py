@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.app.departure import Departed, Departure
 from mlops_infra.app.json_shapes import results_shape
+from mlops_infra.app.nodes.departure import Departed, Departure
 from mlops_infra.app.platform import Proposal
 from mlops_infra.app.up import UpResult
 from mlops_infra.engine.plan_json import plan_to_dict

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.app.json_shapes import results_shape
-from mlops_infra.app.maintenance import Maintained, MaintenancePlan
+from mlops_infra.app.nodes.maintenance import Maintained, MaintenancePlan
 from mlops_infra.engine.plan_json import plan_to_dict
 from mlops_infra.errors import ExitCode
 from mlops_infra.ui.console import Style

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from mlops_infra.app.metallb import PoolChange
-from mlops_infra.app.metallb_state import BalancedService, MetallbState, PoolState
-from mlops_infra.app.set_pool import PoolSet
+from mlops_infra.app.metallb.addresses import PoolChange
+from mlops_infra.app.metallb.set_pool import PoolSet
+from mlops_infra.app.metallb.state import BalancedService, MetallbState, PoolState
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.report import table
 

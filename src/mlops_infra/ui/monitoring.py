@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.app.alert_delivery import AlertTest
-from mlops_infra.app.monitoring import MonitoringState
+from mlops_infra.app.monitoring.alert_delivery import AlertTest
+from mlops_infra.app.monitoring.state import MonitoringState
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.report import table
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.app.json_shapes import results_shape
-from mlops_infra.app.patch import Patched, PatchPlan
+from mlops_infra.app.nodes.patch import Patched, PatchPlan
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.errors import compose, error_shape
 from mlops_infra.ui.output import Output

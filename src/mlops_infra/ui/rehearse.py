@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.app.backup.restore import RestorePlan
-from mlops_infra.app.rehearse import Rehearsed
+from mlops_infra.app.upgrade.rehearse import Rehearsed
 from mlops_infra.errors import ExitCode
 from mlops_infra.ui.backup_restore import restore_views
 from mlops_infra.ui.console import Style

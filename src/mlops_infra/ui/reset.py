@@ -6,7 +6,7 @@ from typing import Any
 
 from mlops_infra.app.backup.create import NewBundle
 from mlops_infra.app.json_shapes import results_shape
-from mlops_infra.app.reset import ResetDone, ResetPlan
+from mlops_infra.app.nodes.reset import ResetDone, ResetPlan
 from mlops_infra.errors import ExitCode
 from mlops_infra.ui.backup import size_text
 from mlops_infra.ui.console import Style, joined

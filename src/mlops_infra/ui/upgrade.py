@@ -9,8 +9,8 @@ from mlops_infra.app.json_shapes import results_shape
 from mlops_infra.app.platform import Proposal
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.up import Converged
-from mlops_infra.app.upgrade import Upgraded
-from mlops_infra.app.upgrade_plan import UpgradePlan, UpgradeState
+from mlops_infra.app.upgrade.apply import Upgraded
+from mlops_infra.app.upgrade.plan import UpgradePlan, UpgradeState
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.backup import size_text

@@ -17,9 +17,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from mlops_infra.app.access import CLUSTER_WIDE, IN_NAMESPACES, bindings, parse_span, register_of, select_grants
-from mlops_infra.app.access_grant import Granted, revoke
-from mlops_infra.app.access_kubeconfig import GrantAccess
+from mlops_infra.app.access.grant import Granted, revoke
+from mlops_infra.app.access.kubeconfig import GrantAccess
+from mlops_infra.app.access.listing import CLUSTER_WIDE, IN_NAMESPACES, bindings, parse_span, register_of, select_grants
 from mlops_infra.app.change import change
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.cli import main as cli

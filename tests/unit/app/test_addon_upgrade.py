@@ -2,11 +2,11 @@
 
 import pytest
 
-from mlops_infra.app import upgrade_plan
-from mlops_infra.app.addon_upgrade import write_addon_versions
 from mlops_infra.app.doctor.diagnose import Examination
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
+from mlops_infra.app.upgrade import plan as upgrade_plan
+from mlops_infra.app.upgrade.addons import write_addon_versions
 from mlops_infra.core import Facts
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.observation import Observation

@@ -28,48 +28,48 @@ STEPS = {"plan", "is_needed", "refuse", "apply"}
 
 WRITES = {
     "mlops_infra.app.up.Converge": ["up"],
-    "mlops_infra.app.set_pool.SetPool": ["metallb", "set-pool", "10.0.0.100-110"],
-    "mlops_infra.app.access_kubeconfig.GrantAccess": ["access", "kubeconfig", "--for", "ada"],
-    "mlops_infra.app.access_revoke.Revoke": ["access", "revoke", "ada"],
+    "mlops_infra.app.metallb.set_pool.SetPool": ["metallb", "set-pool", "10.0.0.100-110"],
+    "mlops_infra.app.access.kubeconfig.GrantAccess": ["access", "kubeconfig", "--for", "ada"],
+    "mlops_infra.app.access.revoke.Revoke": ["access", "revoke", "ada"],
     "mlops_infra.app.backup.put_back.PutBack": ["backup", "put-back", "--all"],
     "mlops_infra.app.backup.prune.Prune": ["backup", "prune"],
     "mlops_infra.app.backup.run_restore.RestoreCluster": ["backup", "restore"],
     "mlops_infra.app.doctor.fix.Fix": ["doctor", "--fix"],
-    "mlops_infra.app.upgrade.Upgrade": ["upgrade", "apply"],
+    "mlops_infra.app.upgrade.apply.Upgrade": ["upgrade", "apply"],
     "mlops_infra.app.certificates.Renew": ["certs", "renew"],
-    "mlops_infra.app.remove_node.RemoveNode": ["workers", "remove", "w1"],
-    "mlops_infra.app.replace_master.ReplaceMaster": ["masters", "replace", "m1"],
-    "mlops_infra.app.reset.Reset": ["reset"],
-    "mlops_infra.app.patch.Patch": ["hosts", "patch"],
-    "mlops_infra.app.maintenance.StartMaintenance": ["hosts", "maintenance", "on", "w1"],
-    "mlops_infra.app.maintenance.EndMaintenance": ["hosts", "maintenance", "off", "w1"],
+    "mlops_infra.app.nodes.remove.RemoveNode": ["workers", "remove", "w1"],
+    "mlops_infra.app.nodes.replace.ReplaceMaster": ["masters", "replace", "m1"],
+    "mlops_infra.app.nodes.reset.Reset": ["reset"],
+    "mlops_infra.app.nodes.patch.Patch": ["hosts", "patch"],
+    "mlops_infra.app.nodes.maintenance.StartMaintenance": ["hosts", "maintenance", "on", "w1"],
+    "mlops_infra.app.nodes.maintenance.EndMaintenance": ["hosts", "maintenance", "off", "w1"],
 }
 """Each kind of change, and a command that makes it."""
-PARTS = {"mlops_infra.app.upgrade.Release"}
+PARTS = {"mlops_infra.app.upgrade.apply.Release"}
 """Kinds without a command: parts of a larger change, to which the person has agreed."""
-NOT_ASKED = {"mlops_infra.app.access_kubeconfig.GrantAccess"}
+NOT_ASKED = {"mlops_infra.app.access.kubeconfig.GrantAccess"}
 """The command line names all that they do."""
 WRITERS = {
-    "mlops_infra.app.access_grant.grant",
-    "mlops_infra.app.access_grant.revoke",
+    "mlops_infra.app.access.grant.grant",
+    "mlops_infra.app.access.grant.revoke",
     "mlops_infra.app.backup.resources.put_back",
     "mlops_infra.app.backup.restore.apply_restore",
 }
 """Functions that change a platform by scripts of their own."""
 RUN_SCRIPTS = {
-    "mlops_infra.app.alert_delivery": "a temporary object",
+    "mlops_infra.app.monitoring.alert_delivery": "a temporary object",
     "mlops_infra.app.smoke.hosts": "temporary objects",
     "mlops_infra.app.downloads.check": "temporary lists of apt",
     "mlops_infra.app.backup.drill": "temporary files and containers",
-    "mlops_infra.app.rehearse": "objects of a copy in a lab",
+    "mlops_infra.app.upgrade.rehearse": "objects of a copy in a lab",
     "mlops_infra.app.backup.upload": "the snapshot for a drill or a restore",
     "mlops_infra.app.backup.create": "temporary files",
     "mlops_infra.app.backup.age_metric": "the time of the last backup, for monitoring",
     "mlops_infra.app.backup.copies": "bundles on hosts that are not of the platform",
     "mlops_infra.app.backup.restore_preflight": "nothing",
     "mlops_infra.app.doctor.support_bundle": "nothing",
-    "mlops_infra.app.logs": "nothing",
-    "mlops_infra.app.stored_logs": "nothing",
+    "mlops_infra.app.logs.from_hosts": "nothing",
+    "mlops_infra.app.logs.stored": "nothing",
     "mlops_infra.app.hosts": "what the user's own command writes",
 }
 """The other modules that run scripts on hosts, and what these write."""

@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import departure
-from mlops_infra.app.departure import Allowed, Departure
+from mlops_infra.app.nodes import departure
+from mlops_infra.app.nodes.departure import Allowed, Departure
+from mlops_infra.app.nodes.remove import RemoveNode
+from mlops_infra.app.nodes.replace import ReplaceMaster
 from mlops_infra.app.platform import Platform, Request
-from mlops_infra.app.remove_node import RemoveNode
-from mlops_infra.app.replace_master import ReplaceMaster
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.storage import CLAIMS, CLASSES, VOLUMES
 from mlops_infra.core import ABSENT, API, Change, CommandFact, Facts, Kind, Plan, PlannedStep, Stat, StatFact, StepId

@@ -14,7 +14,7 @@ from mlops_infra.app.existing.convert import convert
 from mlops_infra.app.existing.haproxy import Entrance, entrances
 from mlops_infra.app.existing.login import Login
 from mlops_infra.app.existing.read import CLASSES, INGRESS, METRICS, SERVICE, WORKLOADS, Existing, read_cluster
-from mlops_infra.app.metallb_state import POOLS
+from mlops_infra.app.metallb.state import POOLS
 from mlops_infra.app.site.new_config import compose
 from mlops_infra.core import ABSENT, Command, CommandFact, Facts
 from mlops_infra.engine.connect import Master

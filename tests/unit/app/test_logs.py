@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from mlops_infra.app.logs import (
+from mlops_infra.app.logs.from_hosts import (
     SOURCES,
     Line,
     follow,

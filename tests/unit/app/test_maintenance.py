@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import maintenance
-from mlops_infra.app.maintenance import EndMaintenance, MaintenancePlan, StartMaintenance
+from mlops_infra.app.nodes import maintenance
+from mlops_infra.app.nodes.maintenance import EndMaintenance, MaintenancePlan, StartMaintenance
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
 from mlops_infra.core import CommandFact, Facts, HostProblem, Outcome, Plan, PlannedStep, StepId, StepResult

@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import metallb
-from mlops_infra.app.arp import ArpReplies, arp_probe, parse_replies
-from mlops_infra.app.metallb import PoolRequest, prepare, refuse, wait_until_answered
-from mlops_infra.app.metallb_state import (
+from mlops_infra.app.metallb import addresses as metallb
+from mlops_infra.app.metallb.addresses import PoolRequest, prepare, refuse, wait_until_answered
+from mlops_infra.app.metallb.arp import ArpReplies, arp_probe, parse_replies
+from mlops_infra.app.metallb.set_pool import ApplyPool
+from mlops_infra.app.metallb.state import (
     ADVERTISEMENTS,
     ANNOUNCED,
     PODS,
@@ -22,7 +23,6 @@ from mlops_infra.app.metallb_state import (
     WEBHOOK_PODS,
     state_of,
 )
-from mlops_infra.app.set_pool import ApplyPool
 from mlops_infra.core import ABSENT, API, Change, CommandFact, Facts, Kind, Plan, PlannedStep, StepId, Unknown
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.load import load_cluster

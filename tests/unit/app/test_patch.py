@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import patch, upgrade
-from mlops_infra.app.patch import Patch, Patched, PatchPlan
+from mlops_infra.app.nodes import patch
+from mlops_infra.app.nodes.patch import Patch, Patched, PatchPlan
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.status import HAPROXY
+from mlops_infra.app.upgrade import apply as upgrade
 from mlops_infra.core import CommandFact, Facts, Outcome, Plan, PlannedStep, StepResult, UnitFact
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.engine.observation import Observation

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 from backup_site import CLUSTER, bundle_tar, open_demo, snapshot
 
-from mlops_infra.app import rehearse
-from mlops_infra.app.availability import Polled, settled, unready, urls_of
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.encrypt import Encryptor
 from mlops_infra.app.backup.keys import ensure_key, key_path, recipients
-from mlops_infra.app.rehearse import Rehearsed, path_from
-from mlops_infra.app.upgrade import Upgraded
+from mlops_infra.app.upgrade import rehearse
+from mlops_infra.app.upgrade.apply import Upgraded
+from mlops_infra.app.upgrade.availability import Polled, settled, unready, urls_of
+from mlops_infra.app.upgrade.rehearse import Rehearsed, path_from
 from mlops_infra.cli import main as cli
 from mlops_infra.errors import ExitCode, UsageError
 from mlops_infra.model.load import load_cluster
@@ -99,7 +99,7 @@ def test_workloads_are_awaited_until_nothing_changes(monkeypatch: pytest.MonkeyP
         ],
     ]
     now = [0.0]
-    monkeypatch.setattr("mlops_infra.app.availability.time.monotonic", lambda: now[0])
+    monkeypatch.setattr("mlops_infra.app.upgrade.availability.time.monotonic", lambda: now[0])
 
     def sleep(seconds: float) -> None:
         now[0] += seconds

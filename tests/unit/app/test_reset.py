@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import reset
 from mlops_infra.app.change import change
+from mlops_infra.app.nodes import reset
+from mlops_infra.app.nodes.reset import Reset, ResetPlan
 from mlops_infra.app.platform import Platform, Request
-from mlops_infra.app.reset import Reset, ResetPlan
 from mlops_infra.app.site.context import open_site
 from mlops_infra.core import CommandFact, Facts, HostProblem, Plan, PlannedStep, StatFact
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation

@@ -12,13 +12,14 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import upgrade, upgrade_plan
 from mlops_infra.app.doctor.diagnose import Examination
+from mlops_infra.app.nodes.pods import bare_pods, single_pod_workloads
 from mlops_infra.app.platform import Platform, Request
-from mlops_infra.app.pods import bare_pods, single_pod_workloads
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.upgrade import Upgrade
-from mlops_infra.app.upgrade_plan import UpgradePlan, UpgradeState
+from mlops_infra.app.upgrade import apply as upgrade
+from mlops_infra.app.upgrade import plan as upgrade_plan
+from mlops_infra.app.upgrade.apply import Upgrade
+from mlops_infra.app.upgrade.plan import UpgradePlan, UpgradeState
 from mlops_infra.core import ApiObject, Facts
 from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis

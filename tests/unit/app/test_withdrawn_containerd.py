@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from mlops_infra.app import upgrade
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
+from mlops_infra.app.upgrade import apply as upgrade
 from mlops_infra.core import Facts, PackageFact
 from mlops_infra.engine.observation import Observation
 from mlops_infra.phases.running_versions import CONTAINERD

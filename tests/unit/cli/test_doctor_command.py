@@ -18,7 +18,7 @@ from mlops_infra.app.doctor import diagnose as use
 from mlops_infra.app.doctor import fix as fix_module
 from mlops_infra.app.doctor.diagnose import Examination
 from mlops_infra.app.doctor.fix import FixPlan, Repairs
-from mlops_infra.app.metallb_state import MetallbState
+from mlops_infra.app.metallb.state import MetallbState
 from mlops_infra.app.overview import Overview
 from mlops_infra.app.platform import Proposal
 from mlops_infra.app.status import Status

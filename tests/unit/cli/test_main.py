@@ -13,7 +13,7 @@ from types import ModuleType
 import pytest
 import typer
 
-from mlops_infra.app.logs import SOURCES
+from mlops_infra.app.logs.from_hosts import SOURCES
 from mlops_infra.cli import main as cli
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
@@ -154,7 +154,7 @@ def test_ctrl_c_exits_130(probe: Probe, capsys: pytest.CaptureFixture[str]) -> N
 
 WAITING = """
 import threading, time
-from mlops_infra.app.logs import SOURCES
+from mlops_infra.app.logs.from_hosts import SOURCES
 from mlops_infra.cli import main as cli
 
 def interrupted(arguments):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from sick import ABSENT, NOW, STOPPED, Platform
 
-from mlops_infra.app.metallb_state import POOLS, SERVICES, state_of
+from mlops_infra.app.metallb.state import POOLS, SERVICES, state_of
 from mlops_infra.app.overview import Overview, addons_of, first_to_expire, overview_shape, pending_updates
 from mlops_infra.app.status import status_of
 from mlops_infra.core import CommandFact, Facts

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import alert_delivery as alert_test
-from mlops_infra.app.alert_delivery import counted, run_alert_test
-from mlops_infra.app.monitoring import CLAIMS, DAEMON_SETS, DEPLOYMENTS, SERVICES, grafana_password, state_of
-from mlops_infra.app.prometheus import parse_responses, prometheus_path, query_script, samples
+from mlops_infra.app.monitoring import alert_delivery as alert_test
+from mlops_infra.app.monitoring.alert_delivery import counted, run_alert_test
+from mlops_infra.app.monitoring.prometheus import parse_responses, prometheus_path, query_script, samples
+from mlops_infra.app.monitoring.state import CLAIMS, DAEMON_SETS, DEPLOYMENTS, SERVICES, grafana_password, state_of
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.storage import CLAIMS as ALL_CLAIMS

@@ -12,7 +12,7 @@ from pydantic import ValidationError
 
 from mlops_infra.app.change import Person
 from mlops_infra.app.existing.login import Login
-from mlops_infra.app.metallb_state import POOLS
+from mlops_infra.app.metallb.state import POOLS
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.trust import trust

@@ -14,9 +14,10 @@ from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote as url_quote
 
-from mlops_infra.app.log_queries import LogQuery
-from mlops_infra.app.logs import Source
-from mlops_infra.app.prometheus import ACTIVE_TARGETS
+from mlops_infra.app.logs.from_hosts import Source
+from mlops_infra.app.logs.queries import LogQuery
+from mlops_infra.app.logs.stored import ask_store
+from mlops_infra.app.monitoring.prometheus import ACTIVE_TARGETS
 from mlops_infra.app.smoke.basic_checks import Deployed, ProbeResult, Result, SmokeCheck, parse_probes
 from mlops_infra.app.smoke.from_workstation import families_at, prediction_at, repeat
 from mlops_infra.app.smoke.full_checks import (
@@ -35,7 +36,6 @@ from mlops_infra.app.smoke.full_checks import (
     parse_output,
 )
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
-from mlops_infra.app.stored_logs import ask_store
 from mlops_infra.errors import InfraError
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.app.prometheus import active_targets
+from mlops_infra.app.monitoring.prometheus import active_targets
 from mlops_infra.app.smoke.basic_checks import ProbeResult, Result, SmokeCheck
 
 __all__ = [

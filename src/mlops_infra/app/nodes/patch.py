@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
 from mlops_infra.app.change import Person, apply_proposal
-from mlops_infra.app.departure import nodes_of
-from mlops_infra.app.maintenance import look_at_nodes, lost_majority, other_master
+from mlops_infra.app.nodes.departure import nodes_of
+from mlops_infra.app.nodes.maintenance import look_at_nodes, lost_majority, other_master
+from mlops_infra.app.nodes.rounds import leader_last, leader_probes, next_workers
 from mlops_infra.app.platform import Platform, Proposal, check_names, merged
 from mlops_infra.app.preflight_report import refuse_problems
-from mlops_infra.app.rounds import leader_last, leader_probes, next_workers
 from mlops_infra.app.status import HAPROXY
 from mlops_infra.core import API, Facts, Outcome, Phase, UnitFact
 from mlops_infra.doctor.probes import OBJECTS

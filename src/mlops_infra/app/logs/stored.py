@@ -10,8 +10,8 @@ from shlex import quote
 from typing import NoReturn
 
 from mlops_infra.app.hosts import chosen
-from mlops_infra.app.log_queries import LogQuery, lines_of, request_of
-from mlops_infra.app.logs import Line, LogResult, read_logs
+from mlops_infra.app.logs.from_hosts import Line, LogResult, read_logs
+from mlops_infra.app.logs.queries import LogQuery, lines_of, request_of
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import LOG_PASSWORD
 from mlops_infra.app.site.secrets import resolve_existing

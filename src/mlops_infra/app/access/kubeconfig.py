@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from datetime import timedelta
 from pathlib import Path
 
-from mlops_infra.app.access import Grant, Role
-from mlops_infra.app.access_grant import Granted, grant, new_grant
+from mlops_infra.app.access.grant import Granted, grant, new_grant
+from mlops_infra.app.access.listing import Grant, Role
 from mlops_infra.app.change import Person
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError

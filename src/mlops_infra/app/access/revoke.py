@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from datetime import datetime
 
-from mlops_infra.app.access import Grant, read_register, select_grants
-from mlops_infra.app.access_grant import Revoked, revoke
+from mlops_infra.app.access.grant import Revoked, revoke
+from mlops_infra.app.access.listing import Grant, read_register, select_grants
 from mlops_infra.app.change import Person
 from mlops_infra.app.platform import Platform
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from mlops_infra.app.change import Person, change
-from mlops_infra.app.metallb import PoolChange, PoolRequest, prepare, refuse, wait_until_answered
-from mlops_infra.app.metallb_state import MetallbState
+from mlops_infra.app.metallb.addresses import PoolChange, PoolRequest, prepare, refuse, wait_until_answered
+from mlops_infra.app.metallb.state import MetallbState
 from mlops_infra.app.platform import Platform, Proposal, open_platform
 from mlops_infra.app.up import Converge, Converged
 from mlops_infra.core import API

@@ -7,10 +7,10 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from mlops_infra.app.change import Person, apply_proposal
-from mlops_infra.app.departure import is_ready, nodes_of
 from mlops_infra.app.no_api import no_api
+from mlops_infra.app.nodes.departure import is_ready, nodes_of
+from mlops_infra.app.nodes.pods import bare_pods
 from mlops_infra.app.platform import Platform, Proposal
-from mlops_infra.app.pods import bare_pods
 from mlops_infra.app.preflight_report import refuse_problems
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.core import API, Probe

@@ -10,7 +10,7 @@ from datetime import timedelta
 from typing import Any
 from urllib.parse import urlencode
 
-from mlops_infra.app.logs import Line, Source, parse_line, parse_time
+from mlops_infra.app.logs.from_hosts import Line, Source, parse_line, parse_time
 from mlops_infra.phases.addons.logging.elk import INDEX, MOST_LINES
 from mlops_infra.phases.addons.logging.victorialogs import NO_TEXT
 

@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from mlops_infra.app.address_guard import losses, overlaps, pools_after
-from mlops_infra.app.arp import ArpReplies, arp_probe, parse_replies
-from mlops_infra.app.metallb_state import BalancedService, MetallbState, metallb_probes, ranges_of, state_of
+from mlops_infra.app.metallb.address_guard import losses, overlaps, pools_after
+from mlops_infra.app.metallb.arp import ArpReplies, arp_probe, parse_replies
+from mlops_infra.app.metallb.state import BalancedService, MetallbState, metallb_probes, ranges_of, state_of
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
 from mlops_infra.core import Command

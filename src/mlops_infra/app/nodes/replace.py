@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra.app.change import Person
-from mlops_infra.app.departure import (
+from mlops_infra.app.nodes.departure import (
     Allowed,
     Departed,
     Departure,

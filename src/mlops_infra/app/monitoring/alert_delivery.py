@@ -11,7 +11,13 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from mlops_infra.app.prometheus import alertmanager_path, parse_responses, prometheus_path, query_script, samples
+from mlops_infra.app.monitoring.prometheus import (
+    alertmanager_path,
+    parse_responses,
+    prometheus_path,
+    query_script,
+    samples,
+)
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets

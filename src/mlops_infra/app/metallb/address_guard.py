@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from mlops_infra.app.metallb_state import BalancedService, MetallbState, ranges_of, state_of
+from mlops_infra.app.metallb.state import BalancedService, MetallbState, ranges_of, state_of
 from mlops_infra.core import Facts, Plan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ranges import Range

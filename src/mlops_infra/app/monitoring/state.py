@@ -6,9 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.app.no_api import api_unreachable
-from mlops_infra.app.platform import Platform
-from mlops_infra.app.prometheus import (
+from mlops_infra.app.monitoring.prometheus import (
     TARGETS_PATH,
     Sample,
     active_targets,
@@ -17,6 +15,8 @@ from mlops_infra.app.prometheus import (
     responses_of,
     samples,
 )
+from mlops_infra.app.no_api import api_unreachable
+from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import GRAFANA_PASSWORD
 from mlops_infra.app.site.secrets import resolve_existing

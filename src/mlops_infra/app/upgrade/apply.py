@@ -9,19 +9,19 @@ import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from mlops_infra.app.addon_upgrade import write_addon_versions
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.change import Person, apply_proposal, change
-from mlops_infra.app.departure import nodes_of
+from mlops_infra.app.nodes.departure import nodes_of
+from mlops_infra.app.nodes.rounds import leader_last, leader_probes
 from mlops_infra.app.platform import Platform, Proposal, Request, open_platform
 from mlops_infra.app.preflight_report import refuse, refuse_problems
-from mlops_infra.app.rounds import leader_last, leader_probes
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
 from mlops_infra.app.up import Converge, Converged, smoke_after
-from mlops_infra.app.upgrade_plan import UpgradePlan, plan_upgrade
+from mlops_infra.app.upgrade.addons import write_addon_versions
+from mlops_infra.app.upgrade.plan import UpgradePlan, plan_upgrade
 from mlops_infra.core import API
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError

@@ -10,8 +10,8 @@ from pathlib import PurePosixPath
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.change import Person, apply_proposal
-from mlops_infra.app.departure import nodes_of
 from mlops_infra.app.no_api import no_api
+from mlops_infra.app.nodes.departure import nodes_of
 from mlops_infra.app.platform import Platform, Proposal, check_names
 from mlops_infra.core import API, HostProblem
 from mlops_infra.engine.manifest import read_manifest

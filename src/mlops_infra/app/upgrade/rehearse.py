@@ -14,7 +14,6 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
-from mlops_infra.app.availability import INGRESSES, PATIENCE, Polled, Targets, polling, settled, urls_of
 from mlops_infra.app.backup.bundle import read_manifest
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
@@ -27,7 +26,8 @@ from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.app.site.ssh_targets import targets
-from mlops_infra.app.upgrade import Upgrade, Upgraded
+from mlops_infra.app.upgrade.apply import Upgrade, Upgraded
+from mlops_infra.app.upgrade.availability import INGRESSES, PATIENCE, Polled, Targets, polling, settled, urls_of
 from mlops_infra.core import API, ApiList, Emit
 from mlops_infra.doctor.evidence.objects import name_of
 from mlops_infra.engine.interrupt import interruptible

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from mlops_infra.app.change import Person
-from mlops_infra.app.departure import (
+from mlops_infra.app.nodes.departure import (
     Allowed,
     Departed,
     Departure,

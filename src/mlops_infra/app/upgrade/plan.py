@@ -7,15 +7,15 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 from typing import Any
 
-from mlops_infra.app.addon_upgrade import prometheus_findings, unsupported_parts
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.downloads.upgrade import download_findings
+from mlops_infra.app.nodes.pods import bare_pods, single_pod_workloads
+from mlops_infra.app.nodes.rounds import workers_at_once
 from mlops_infra.app.platform import Platform
-from mlops_infra.app.pods import bare_pods, single_pod_workloads
-from mlops_infra.app.rounds import workers_at_once
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.upgrade_times import seconds_away
+from mlops_infra.app.upgrade.addons import prometheus_findings, unsupported_parts
+from mlops_infra.app.upgrade.times import seconds_away
 from mlops_infra.core import API, Facts
 from mlops_infra.doctor.check import Severity
 from mlops_infra.doctor.diagnosis import Diagnosed

@@ -9,8 +9,8 @@ from typing import Any
 
 from mlops_infra.app.change import Person, apply_proposal, change
 from mlops_infra.app.no_api import no_api
+from mlops_infra.app.nodes.pods import bare_pods
 from mlops_infra.app.platform import Platform, Proposal, open_platform
-from mlops_infra.app.pods import bare_pods
 from mlops_infra.app.storage import CLAIMS, CLASSES, VOLUMES, state_of
 from mlops_infra.app.up import Converge, Converged
 from mlops_infra.core import API, ApiList, Plan

@@ -1,0 +1,1 @@
+"""Commands that take hosts out of service: patch, maintenance, remove, replace, reset."""
