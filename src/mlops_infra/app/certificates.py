@@ -6,8 +6,9 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
-from mlops_infra.app.change import Person, apply_proposal
+from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.kubeconfig import Fetched, fetch_kubeconfig
+from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.site.kubeconfig import end_of
 from mlops_infra.core import HostProblem
@@ -96,8 +97,7 @@ def read_certificates(platform: Platform) -> CertificateState:
     """Of the nodes, and the administrator's on this workstation. Works without the API."""
     limit, kubeconfig = platform.request.limit, platform.context.site.kubeconfig
     nodes = [host.name for host in platform.cluster.nodes if not limit or host.name in limit]
-    with platform.engine_over(nodes) as engine:
-        seen = engine.observe({name: frozenset({CERTIFICATES}) for name in nodes})
+    seen = platform.look({name: frozenset({CERTIFICATES}) for name in nodes})
     found = certificates_of(seen)
     if kubeconfig.is_file() and not limit:
         found = _by_end((*found, Certificate(WORKSTATION, str(kubeconfig), end_of(kubeconfig.read_text("utf-8")))))
@@ -118,8 +118,11 @@ class Renewed:
 
 
 @dataclass(frozen=True, slots=True)
-class Renew:
-    """The change of `certs renew`. `everything`: also certificates that do not end soon."""
+class Renew(PlatformChange[Proposal, Renewed]):
+    """The change of `certs renew`. `everything`: also certificates that do not end soon.
+
+    A host that does not respond does not keep the others from new certificates.
+    """
 
     everything: bool = False
     question: str = "Renew?"
@@ -130,16 +133,13 @@ class Renew:
             ends = [one.end for one in read_certificates(platform).certificates if one.is_renewed and one.end]
             limit = max((limit, *ends)) + timedelta(seconds=1)
         hosts = [host for host in platform.cluster.nodes if not chosen or host.name in chosen]
-        return platform.plan_only(renewal_phases(platform.cluster, hosts, limit), ())
+        return platform.plan_only(renewal_phases(platform.cluster, hosts, limit))
 
     def is_needed(self, planned: Proposal) -> bool:
         return not planned.plan.is_empty
 
-    def refuse(self, planned: Proposal) -> None:
-        """Nothing: a host that does not respond must not keep the others from new certificates."""
-
     def apply(self, platform: Platform, person: Person, planned: Proposal) -> Renewed:
-        run = apply_proposal(platform, person, planned, exactly=not person.agreed_before)
+        run = apply_with_restarts(person, planned, exactly=not person.agreed_before)
         is_done = run.exit_code is ExitCode.DONE
         kubeconfig = fetch_kubeconfig(platform, renewed=run.changed) if is_done else None
         return Renewed(run, read_certificates(platform), kubeconfig)

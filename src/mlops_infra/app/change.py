@@ -58,9 +58,11 @@ class PlatformChange(Protocol[Planned, Result_co]):
 
     def is_needed(self, planned: Planned) -> bool:
         """Whether anything would change."""
+        return True
 
     def refuse(self, planned: Planned) -> None:
         """Raises InfraError where the change would do harm, or could not work."""
+        return
 
     def apply(self, platform: Platform, person: Person, planned: Planned) -> Result_co:
         """Writes. Where nothing would change it only gives the result that says so."""
@@ -93,4 +95,4 @@ def apply_proposal(platform: Platform, person: Person, proposal: Proposal, *, ex
     engine, plan = proposal.engine, proposal.plan
     progress = nullcontext(None) if plan.is_empty else person.progress(proposal.phases)
     with progress as emit, platform.events_to(emit), interruptible(engine.interrupt):
-        return engine.apply(expected=plan.digest() if exactly else None)
+        return engine.apply(expected=plan.digest() if exactly else None, lock=platform.lock)

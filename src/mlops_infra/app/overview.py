@@ -78,7 +78,7 @@ def overview_of(platform: Platform) -> Overview:
     cluster = platform.cluster
     updates = {h.name: updates_of(cluster, h).probes() | {kernel_probe(cluster, h)} for h in cluster.all_hosts}
     examined = examine(platform, more={API: frozenset({SERVICES, POOLS}), **updates})
-    seen, cluster = examined.observation, platform.cluster
+    seen, platform, cluster = examined.observation, examined.platform, examined.platform.cluster
     now = datetime.now(UTC)
     last = newest_backup(View(cluster, seen, now, local=workstation_state(platform)))
     return Overview(

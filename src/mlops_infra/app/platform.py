@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from copy import copy
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
 from mlops_infra.app.metallb.address_guard import address_findings
 from mlops_infra.app.preflight_report import preflight_probes, problems_of, remarks_of
+from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import scope, selected_phases, without_hosts
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.phase_inputs import phase_context
@@ -19,29 +21,24 @@ from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.status import Status, orphans_of, status_of, status_probes
 from mlops_infra.core import API, Emit, Event, Phase, Plan, Probe, Secret, Step
 from mlops_infra.engine.connect import Master
+from mlops_infra.engine.lock import RunLock
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import ExitCode, UsageError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addons.logging.store import log_loss_findings
 from mlops_infra.phases.addons.metallb import pending
-from mlops_infra.phases.adopted import left_alone, managed_components
+from mlops_infra.phases.adopted import left_alone
+from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.first_master import choose_seed
-from mlops_infra.phases.lifecycle.maintenance import maintained
 from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
-from mlops_infra.phases.nodes import group_of
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.phases.running_versions import (
-    installed_containerd,
     lost_metrics,
-    pending_upgrade,
-    running_versions,
-    withdrawn_containerd,
 )
 from mlops_infra.transport.ssh import SshTransport
 
@@ -97,6 +94,10 @@ class Proposal:
     observation: Observation
     hosts: int
     engine: Engine
+    platform: Platform
+    """As it was planned for: with the versions that run."""
+    containerd: str = ""
+    """The version that replaces the default, which is not packaged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,19 +107,30 @@ class Survey:
     observation: Observation
     plan: Plan
     phases: tuple[Phase, ...]
+    platform: Platform
+
+
+@dataclass(slots=True)
+class _Shared:
+    """What a platform shares with its copies."""
+
+    engines: list[Engine] = field(default_factory=list)
+    listener: Emit | None = None
+    lock: RunLock | None = None
 
 
 class Platform:
     """Use with `open_platform`. Every observation and plan is a value of its own; the platform keeps none of them."""
 
     def __init__(self, context: SiteContext, request: Request, transport: SshTransport) -> None:
-        self.context = context
+        self._context = context
         self.request = request
         self.transport = transport
-        self.other_containerd = ""
-        """The version that `plan` chose because the default is not packaged."""
-        self._engines: list[Engine] = []
-        self._listener: Emit | None = None
+        self._shared = _Shared()
+
+    @property
+    def context(self) -> SiteContext:
+        return self._context
 
     @property
     def cluster(self) -> Cluster:
@@ -127,7 +139,50 @@ class Platform:
     @property
     def channels(self) -> int:
         """SSH channels opened so far."""
-        return sum(engine.channels for engine in self._engines)
+        return sum(engine.channels for engine in self._shared.engines)
+
+    @property
+    def lock(self) -> RunLock | None:
+        """The run lock, inside of `locked`."""
+        return self._shared.lock
+
+    def with_context(self, context: SiteContext, **request: Any) -> Platform:
+        """A copy that shares connections and lock. `request`: the fields of the request that differ."""
+        other = copy(self)
+        other._context, other.request = context, replace(self.request, **request)
+        return other
+
+    def with_cluster(self, cluster: Cluster) -> Platform:
+        return self.with_context(replace(self.context, cluster=cluster))
+
+    def reread(self, **request: Any) -> Platform:
+        """A copy with cluster.yaml as it is now."""
+        return self.with_context(open_site(self.request.config, self.request.lab), **request)
+
+    @contextmanager
+    def locked(self, hosts: Sequence[str]) -> Iterator[None]:
+        """Holds the run lock for all runs in the block. `hosts`: the masters that respond; without masters any hosts.
+
+        Raises LockBusy or NoMajority.
+        """
+        if self.lock is not None:
+            yield
+            return
+        with self.engine_over(hosts) as engine:
+            lock = self._shared.lock = engine.lock(hosts, of=len(self.cluster.hosts.masters or hosts))
+            try:
+                yield
+            finally:
+                self._shared.lock = None
+                lock.release()
+
+    def phase_inputs(self, seed: str | None = None) -> PhaseContext:
+        return phase_context(self.context, seed)
+
+    def look(self, probes: ProbesByHost) -> Observation:
+        """Queries these hosts and nothing else. The API is asked on the masters among them."""
+        with self.engine_over(name for name in probes if name != API) as engine:
+            return engine.observe(probes)
 
     def observe(self, more: ProbesByHost | None = None) -> Observation:
         """Queries what the status needs, and `more`; on the hosts of `--limit` where there is one."""
@@ -146,30 +201,38 @@ class Platform:
         phases, engine = self._phases(None)
         plan, seen = _planned(engine, queries)
         seed = choose_seed(self.cluster, seen.facts)
-        selection = scope(phases, self.request, seen)
-        kept, away = self._keep_versions(seen), self._keep_maintenance(seen)
-        restarts = self.request.phases is None and restarting_masters(self.cluster, plan)
-        if (
-            kept
-            or away
-            or restarts
-            or seed != self.cluster.hosts.masters[0].name
-            or selection != engine.settings.selection
-        ):
-            # The cluster lives on another master than the file's first: steps that join through it look different.
-            # Or it is still to be made, and the load balancers have to be observed too. Or it waits for an upgrade.
-            # Or a node is in maintenance. Or API servers restart, and leave HAProxy before.
+        context, kept, away = as_running(self.context, seen, self.request.upgrade)
+        running, containerd = self.with_context(context), ""
+        restarts = plan if self.request.phases is None and restarting_masters(self.cluster, plan) else None
+        # The cluster lives on another master than the file's first: steps that join through it look different. Or it is
+        # still to be made, and the load balancers have to be observed too. Or API servers leave HAProxy for a restart.
+        differs = (
+            seed != self.cluster.hosts.masters[0].name or scope(phases, self.request, seen) != engine.settings.selection
+        )
+        if differs or restarts or context != self.context:
             engine.close()
-            phases, engine = self._phases(seed, seen, plan if restarts else None)
+            phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
-        while isinstance(downloads := self._downloads(phases, plan, seen), str):
-            from mlops_infra.app.downloads.containerd import replaced_containerd
+        downloads: tuple[PreflightFinding, ...] = ()
+        while not plan.is_empty:
+            from mlops_infra.app.downloads.check import check_plan  # a run without changes does not pay for the import
+            from mlops_infra.app.downloads.containerd import as_pinned, replaced_containerd
 
+            is_fixed = bool(containerd or self.request.upgrade)
+            downloads, other = check_plan(running.context, self.transport, phases, plan, seen, is_fixed=is_fixed)
+            if not other:
+                break
             engine.close()
-            kept += (replaced_containerd(self.cluster.versions.containerd, downloads),)
-            self.context, self.other_containerd = self.context.with_version("containerd", downloads), downloads
-            phases, engine = self._phases(seed, seen, plan if restarts else None)
+            kept += (replaced_containerd(running.cluster.versions.containerd, other),)
+            running, containerd = self.with_context(as_pinned(running.context, other)), other
+            phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
+        proposal = running._proposal(plan, (*kept, *downloads), phases, seen, engine)
+        return running._judged(replace(proposal, containerd=containerd), phases, away)
+
+    def _judged(self, proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]) -> Proposal:
+        """With the findings of preflight."""
+        plan, seen, engine = proposal.plan, proposal.observation, proposal.engine
         if (chosen := engine.settings.selection.hosts) is not None:
             # The engine also connects to masters that are switched off for maintenance.
             expected = self.context.maintenance - chosen
@@ -177,21 +240,15 @@ class Platform:
                 plan, problems=tuple(p for p in plan.problems if p.host not in expected or not p.unreachable)
             )
         findings = (
-            *judge(
-                self.cluster,
-                {**seen.facts, API: seen.api},
-                adopt=self.request.adopt,
-                replace=self.request.replace,
-            ),
-            *kept,
+            *judge(self.cluster, {**seen.facts, API: seen.api}, adopt=self.request.adopt, replace=self.request.replace),
+            *proposal.findings,
             *lost_metrics(self.cluster, seen.api),
             *address_findings(self.cluster, plan, seen.api, allow_readdress=self.request.allow_readdress),
             *(() if self.request.allow_log_loss else log_loss_findings(self.cluster, plan, seen.api)),
             *repository_findings(self.cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
-            *downloads,
         )
         orphans = (
-            f"{name} is a node, but not in cluster.yaml. To remove it: mlops-infra {group_of(node)} remove {name}"
+            f"{name} is a node, but not in cluster.yaml. To remove it: mlops-infra {node.group} remove {name}"
             for name, node in orphans_of(self.cluster, seen.api).items()
         )
         stay: tuple[str, ...] = ()
@@ -201,11 +258,11 @@ class Platform:
         plan = replace(
             plan,
             problems=(*plan.problems, *problems_of(findings)),
-            notes=(*plan.notes, *remarks_of(findings), *away, *stay, *orphans),
+            notes=(*plan.notes, *remarks_of(findings), *notes, *stay, *orphans),
         )
-        return self._proposal(plan, findings, phases, seen, engine)
+        return replace(proposal, plan=plan, findings=findings)
 
-    def plan_only(self, phases: Iterable[Phase], findings: tuple[PreflightFinding, ...]) -> Proposal:
+    def plan_only(self, phases: Iterable[Phase], findings: tuple[PreflightFinding, ...] = ()) -> Proposal:
         """What these phases alone would change, on whatever hosts they name. `findings`: preflight's, made before."""
         made = tuple(phases)
         engine = self._engine(made, Selection())
@@ -222,12 +279,12 @@ class Platform:
         phases, engine = self._phases(None)
         seen = engine.observe(queries)
         seed = choose_seed(self.cluster, seen.facts)
-        kept, away = self._keep_versions(seen), self._keep_maintenance(seen)
-        if kept or away or seed != self.cluster.hosts.masters[0].name:
-            phases = tuple(install_phases(self.cluster, phase_context(self.context, seed)))
+        running = self.with_context(as_running(self.context, seen, self.request.upgrade)[0])
+        if running.context != self.context or seed != self.cluster.hosts.masters[0].name:
+            phases = tuple(install_phases(running.cluster, running.phase_inputs(seed)))
         taken = engine.settings.selection.takes
         chosen = frozenset(s.id for p in phases for s in p.steps if taken(s.id))
-        return Survey(seen, plan_steps(phases, seen, cluster=self.cluster.name, chosen=chosen), phases)
+        return Survey(seen, plan_steps(phases, seen, cluster=self.cluster.name, chosen=chosen), phases, running)
 
     def engine_over(self, hosts: Iterable[str]) -> Engine:
         """An engine that only observes, on these hosts; close it after use."""
@@ -237,14 +294,14 @@ class Platform:
     def events_to(self, listener: Emit | None) -> Iterator[None]:
         """Events of a run go to `listener` meanwhile. While hosts are only observed there is no listener: the plan
         names the hosts that did not respond."""
-        self._listener = listener
+        self._shared.listener = listener
         try:
             yield
         finally:
-            self._listener = None
+            self._shared.listener = None
 
     def close(self) -> None:
-        for engine in self._engines:
+        for engine in self._shared.engines:
             engine.close()
         self.transport.close()
 
@@ -256,54 +313,11 @@ class Platform:
         reached = targets(self.cluster, self.context.site.config.parent)
         self.transport.preconnect(target for name, target in reached.items() if not limit or name in limit)
 
-    def _keep_versions(self, seen: Observation) -> tuple[PreflightFinding, ...]:
-        """Only an upgrade changes the versions of what runs. Where cluster.yaml names newer ones, everything else is
-        planned for those. Returns a finding for each."""
-        found = []
-        # Kubernetes is the first: others follow it.
-        managed = managed_components(self.cluster)
-        for name, version in running_versions(seen.api).items():
-            wanted = getattr(self.cluster.versions, name)
-            if name in managed and name not in self.request.upgrade and is_older(version, wanted):
-                found.append(pending_upgrade(name, wanted, version))
-                self.context = self.context.with_version(name, version)
-        kept = self.context.with_installed_containerd(installed_containerd(seen.facts.values()))
-        if kept is not self.context:
-            found.append(withdrawn_containerd(kept.cluster.versions.containerd))
-            self.context = kept
-        return tuple(found)
-
-    def _downloads(
-        self, phases: tuple[Phase, ...], plan: Plan, seen: Observation
-    ) -> tuple[PreflightFinding, ...] | str:
-        """As `check_plan`. A plan without changes downloads nothing."""
-        if plan.is_empty:
-            return ()
-        from mlops_infra.app.downloads.check import check_plan  # a run without changes does not pay for the import
-
-        is_fixed = bool(self.other_containerd or self.request.upgrade)
-        return check_plan(self.context, self.transport, phases, plan, seen, is_fixed=is_fixed)
-
-    def _keep_maintenance(self, seen: Observation) -> tuple[str, ...]:
-        """HAProxy goes on without the nodes in maintenance. Returns a note for each."""
-        away = maintained(self.cluster, seen.facts, seen.api)
-        self.context = replace(self.context, maintenance=frozenset(away))
-        return tuple(
-            f"{name} is in maintenance{f' since {since}' if since else ''} and stays out of service. "
-            f"To use it again: mlops-infra hosts maintenance off {name}"
-            for name, since in away.items()
-        )
-
     def _phases(
         self, seed: str | None, before: Observation | None = None, restarts: Plan | None = None
     ) -> tuple[tuple[Phase, ...], Engine]:
         """`restarts`: a plan that restarts API servers."""
-        inputs = phase_context(self.context, seed)
-        if self.other_containerd:
-            from mlops_infra.app.downloads.containerd import as_pinned
-
-            inputs = as_pinned(inputs, self.context, self.other_containerd)
-        phases = tuple(install_phases(self.cluster, inputs))
+        phases = tuple(install_phases(self.cluster, self.phase_inputs(seed)))
         if restarts is not None and before is not None:
             phases = with_detours(phases, self.cluster, restarts, before.facts)
         selection = scope(phases, self.request, before)
@@ -316,7 +330,7 @@ class Platform:
     def _engine(self, phases: tuple[Phase, ...], selection: Selection | None = None) -> Engine:
         """Closed with the platform."""
         engine = self._new_engine(phases, selection)
-        self._engines.append(engine)
+        self._shared.engines.append(engine)
         return engine
 
     def _new_engine(self, phases: tuple[Phase, ...], selection: Selection | None) -> Engine:
@@ -331,8 +345,8 @@ class Platform:
         return Engine(self.transport, targets(cluster, site.config.parent), phases, settings, emit=self._emit)
 
     def _emit(self, event: Event) -> None:
-        if self._listener is not None:
-            self._listener(event)
+        if self._shared.listener is not None:
+            self._shared.listener(event)
 
     def _proposal(
         self,
@@ -344,7 +358,7 @@ class Platform:
     ) -> Proposal:
         selection = engine.settings.selection
         hosts = sum(1 for h in self.cluster.all_hosts if selection.hosts is None or h.name in selection.hosts)
-        return Proposal(plan, findings, selected_phases(phases, selection), observation, hosts, engine)
+        return Proposal(plan, findings, selected_phases(phases, selection), observation, hosts, engine, self)
 
     def _warnings(self) -> tuple[str, ...]:
         """What is true whatever the hosts answer: versions past their end, and what is pending."""
@@ -369,7 +383,7 @@ def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None =
 
 
 def exit_code_of_plan(plan: Plan, hosts: int) -> ExitCode:
-    """4 beats 3 beats 2: no host responds, some hosts cannot be judged, there is something to do."""
+    """4 if no host responds, else 3 if some cannot be judged, else 2 if there is something to do."""
     silent = {p.host for p in plan.problems if p.unreachable}
     if hosts and len(silent) >= hosts:
         return ExitCode.UNREACHABLE

@@ -21,11 +21,11 @@ from mlops_infra.core import (
 from mlops_infra.core.facts import Absent
 from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.observation import Observation
+from mlops_infra.kube import node as kube
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.phases.lb.phase import BACKENDS, DISABLED
-from mlops_infra.phases.lifecycle.maintenance import maintained, maintained_since
-from mlops_infra.phases.ready import NODES
+from mlops_infra.phases.lifecycle.outage import maintained
 
 __all__ = ["Backend", "Balancer", "Member", "Node", "Status", "orphans_of", "status_of", "status_probes"]
 
@@ -102,13 +102,12 @@ def status_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
         h.name: frozenset({HAPROXY, BACKENDS, DISABLED}) for h in cluster.hosts.lb
     }
     probes |= {h.name: frozenset({ETCD_MANIFEST, CLUSTER_CA}) for h in cluster.hosts.masters}
-    return {**probes, API: frozenset({NODES})}
+    return {**probes, API: frozenset({kube.NODES})}
 
 
 def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tuple[str, ...] = ()) -> Status:
     """The state from an observation. Also checks whether the kubeconfig file exists."""
-    listed = observation.api.value(NODES)
-    by_name = {n["metadata"]["name"]: n for n in listed} if listed is not None else None
+    by_name = None if observation.api.value(kube.NODES) is None else kube.nodes_in(observation.api)
     versions = cluster.versions
     away = maintained(cluster, observation.facts, observation.api)
     return Status(
@@ -140,11 +139,10 @@ def _logs_page(cluster: Cluster) -> str:
     return _page(cluster, cluster.logging.node_port) + path if cluster.logging.enabled else ""
 
 
-def orphans_of(cluster: Cluster, api: Facts) -> dict[str, Mapping[str, Any]]:
+def orphans_of(cluster: Cluster, api: Facts) -> dict[str, kube.Node]:
     """The Nodes that cluster.yaml does not have, by name."""
     declared = {host.name for host in cluster.nodes}
-    nodes = {node["metadata"]["name"]: node for node in api.value(NODES) or ()}
-    return {name: nodes[name] for name in sorted(set(nodes) - declared)}
+    return {name: node for name, node in sorted(kube.nodes_in(api).items()) if name not in declared}
 
 
 def _firewall_note(cluster: Cluster) -> tuple[str, ...]:
@@ -156,24 +154,22 @@ def _firewall_note(cluster: Cluster) -> tuple[str, ...]:
     )
 
 
-def _node(name: str, role: str, address: str, nodes: Mapping[str, Any] | None) -> Node:
+def _node(name: str, role: str, address: str, nodes: Mapping[str, kube.Node] | None) -> Node:
     if nodes is None:
         return Node(name, role, address)
     found = nodes.get(name)
     if found is None:
         return Node(name, role, address, there=False, ready=False)
-    conditions = found.get("status", {}).get("conditions", [])
-    info = found.get("status", {}).get("nodeInfo", {})
     return Node(
         name,
         role,
         address,
         there=True,
-        ready=any(c.get("type") == "Ready" and c.get("status") == "True" for c in conditions),
-        kubelet=info.get("kubeletVersion", ""),
-        runtime=info.get("containerRuntimeVersion", ""),
-        os=info.get("osImage", ""),
-        maintenance=maintained_since(found),
+        ready=found.is_ready,
+        kubelet=found.info.get("kubeletVersion", ""),
+        runtime=found.info.get("containerRuntimeVersion", ""),
+        os=found.info.get("osImage", ""),
+        maintenance=found.maintenance,
     )
 
 

@@ -6,10 +6,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from mlops_infra.app.change import Person, apply_proposal, change
+from mlops_infra.app.change import Person, change
 from mlops_infra.app.kubeconfig import fetch_after
+from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal, Request, exit_code_of_plan, open_platform
 from mlops_infra.app.preflight_report import refuse
+from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.status import Status
 from mlops_infra.core import Plan
@@ -29,6 +31,7 @@ class Converged:
     status: Status
     planned: Plan
     hosts: int
+    context: SiteContext
 
     @property
     def exit_code(self) -> ExitCode:
@@ -63,15 +66,16 @@ class Converge:
 
     def apply(self, platform: Platform, person: Person, planned: Proposal) -> Converged:
         was_asked = bool(self.question) and not person.agreed_before
-        if (containerd := platform.other_containerd) and self.is_needed(planned):
+        platform = planned.platform
+        if planned.containerd and self.is_needed(planned):
             from mlops_infra.app.downloads.containerd import pin
 
             # Before the run: an interrupted one, new workers and a restore must get the same version.
-            pin(platform.context, containerd)
-            person.note(f"cluster.yaml: versions.containerd is {containerd}")
-        run = apply_proposal(platform, person, planned, exactly=was_asked or self.saved is not None)
+            pin(platform.context, planned.containerd)
+            person.note(f"cluster.yaml: versions.containerd is {planned.containerd}")
+        run = apply_with_restarts(person, planned, exactly=was_asked or self.saved is not None)
         seen = fetch_after(platform, planned.engine, run)
-        return Converged(run, platform.status(seen), planned.plan, planned.hosts)
+        return Converged(run, platform.status(seen), planned.plan, planned.hosts, platform.context)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +100,7 @@ def up(request: Request, person: Person, *, saved: Path | None = None, smoke: bo
             return UpResult(done)
         from mlops_infra.app.smoke.run import smoke_test
 
-        return UpResult(done, smoke_after(person, lambda: smoke_test(platform.context, person, limit=request.limit)))
+        return UpResult(done, smoke_after(person, lambda: smoke_test(done.context, person, limit=request.limit)))
 
 
 def smoke_after(person: Person, smoke: Callable[[], SmokeResult]) -> SmokeResult | InfraError:

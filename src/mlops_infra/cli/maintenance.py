@@ -32,9 +32,10 @@ def on(ctx: typer.Context, host: str = _NODE, allow_pod_loss: bool = POD_LOSS) -
 
     Exit codes: 0 in maintenance, 1 refused or failed.
     """
+    from mlops_infra.app.nodes.guards import Allowed
     from mlops_infra.app.nodes.maintenance import StartMaintenance
 
-    return _change(ctx, StartMaintenance(host, allow_pod_loss))
+    return _change(ctx, StartMaintenance(host, Allowed(pods=allow_pod_loss)))
 
 
 @app.command(cls=AllHosts, epilog="Example:  mlops-infra hosts maintenance off worker-2")

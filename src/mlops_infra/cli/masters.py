@@ -60,7 +60,7 @@ def replace(
     Exit codes: as `up`.
     """
     from mlops_infra.app.change import change
-    from mlops_infra.app.nodes.departure import Allowed
+    from mlops_infra.app.nodes.guards import Allowed
     from mlops_infra.app.nodes.replace import ReplaceMaster
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.trust import HostKeys, trust

@@ -21,7 +21,7 @@ POD_LOSS = typer.Option(
 def remove(ctx: typer.Context, name: str, group: Literal["masters", "workers"], *, volumes: bool, pods: bool) -> int:
     """Removes a node and returns the exit code."""
     from mlops_infra.app.change import change
-    from mlops_infra.app.nodes.departure import Allowed
+    from mlops_infra.app.nodes.guards import Allowed
     from mlops_infra.app.nodes.remove import RemoveNode
     from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.departure import departed_shape, departure_views

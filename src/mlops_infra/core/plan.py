@@ -55,6 +55,13 @@ class Plan:
     def is_empty(self) -> bool:
         return not self.steps
 
+    @property
+    def disrupted(self) -> frozenset[str]:
+        """The hosts on which something is restarted."""
+        changed = (step for step in self.steps if any(change.disruptive for change in step.changes))
+        operated = (step for step in self.steps if any(operation.disruptive for operation in step.operations))
+        return frozenset(step.id.host for step in (*changed, *operated))
+
     def digest(self) -> str:
         """Hex sha256 over all changes. A saved plan is refused when the digest of the current plan differs."""
         content = [

@@ -23,10 +23,10 @@ from mlops_infra.core import (
     Unit,
 )
 from mlops_infra.doctor import scripts
+from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.lb.phase import BACKENDS
-from mlops_infra.phases.ready import NODES
 from mlops_infra.phases.running_versions import WORKLOADS
 from mlops_infra.phases.x509 import expiry_of
 

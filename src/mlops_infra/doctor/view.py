@@ -12,7 +12,7 @@ from mlops_infra.core import Absent, Change, Facts, HostProblem, Plan, Probe, Sy
 from mlops_infra.doctor.outside import Reply
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.lifecycle.maintenance import maintained
+from mlops_infra.phases.lifecycle.outage import maintained
 
 __all__ = ["KnownBackup", "Local", "View"]
 

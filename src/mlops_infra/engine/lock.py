@@ -16,6 +16,7 @@ from mlops_infra.engine.connect import Connections, in_threads
 from mlops_infra.engine.errors import LockBusy, NoMajority
 from mlops_infra.engine.protocol.observe import OBSERVE_COMMAND
 from mlops_infra.engine.protocol.wire import LockObservation, Wire, observe_deadline
+from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import InfraError
 from mlops_infra.transport.errors import TimedOut, TransportError, oversized_answer
 from mlops_infra.transport.session import ANSWER_LIMIT, Held
@@ -98,9 +99,12 @@ class RunLock:
         self._wire = wire
         self._heartbeat = heartbeat
         self._holder = holder
-        self._lost = lost
+        self.lost = lost
+        self.since = 0.0
+        """When it was last taken, by `time.monotonic`: another run may have changed what was observed before."""
+        self._wanted: Sequence[str] = ()
+        self._of = 0
         self._held: dict[str, Held] = {}
-        self._needed = 0
         self._stop = threading.Event()
         self._thread: threading.Thread | None = None
 
@@ -117,7 +121,7 @@ class RunLock:
         Raises LockBusy if another run holds a lock, and NoMajority if too few hosts can be locked; all locks are
         released then.
         """
-        self._needed = of // 2 + 1
+        self._wanted, self._of = hosts, of
         failed: dict[str, TransportError] = {}
         facts: dict[str, Facts] = {}
 
@@ -139,15 +143,30 @@ class RunLock:
             while not self._held and (first := next(rest, None)) is not None:
                 take(first)
             in_threads(take, rest)
-            self._check_majority(of, failed)
+            self.check_majority(failed)
             in_threads(observe, [h for h in hosts if h in self._held and h in observations])
-            self._check_majority(of, failed)
+            self.check_majority(failed)
         except BaseException:
             self.release()
             raise
+        self.since = time.monotonic()
         self._thread = threading.Thread(target=self._beat, name="heartbeat", daemon=True)
         self._thread.start()
         return facts
+
+    def renew(self) -> None:
+        """Locks the hosts again that have lost the lock in a reboot. Raises NoMajority."""
+        failed: dict[str, InfraError] = {}
+        for host in self._wanted:
+            if host not in self._held or not self._held[host].alive():
+                self._held.pop(host, None)
+                try:
+                    self._connections.reconnect(host, attempts=2)
+                    self._take(host, None)
+                    self.since = time.monotonic()
+                except (TransportError, LockBusy) as error:
+                    failed[host] = error
+        self.check_majority(failed)
 
     def release(self) -> None:
         self._stop.set()
@@ -186,11 +205,12 @@ class RunLock:
             remedy=f"Wait for it and run again. The lock of a run that was killed expires after {silence} s.",
         )
 
-    def _check_majority(self, of: int, failed: Mapping[str, InfraError]) -> None:
-        if len(self._held) < self._needed:
+    def check_majority(self, failed: Mapping[str, InfraError]) -> None:
+        """Raises NoMajority. `failed`: why hosts are not locked."""
+        if len(self._held) < majority(self._of):
             errors = "; ".join(f"{host}: {error.brief}" for host, error in failed.items())
             raise NoMajority(
-                f"Only {len(self._held)} of {of} hosts could be locked, {self._needed} are needed",
+                f"Only {len(self._held)} of {self._of} hosts could be locked, {majority(self._of)} are needed",
                 details=errors,
                 cause="Without a majority, another run could change the platform at the same time.",
                 remedy="Repair the missing masters (`mlops-infra hosts ping`), then run again.",
@@ -223,8 +243,8 @@ class RunLock:
                 except TransportError:
                     alive = False
                 if not alive:
-                    self._held.pop(host)
+                    if self._held.get(host) is held:  # `renew` may have replaced it
+                        del self._held[host]
                     held.close()
-            if len(self._held) < self._needed:
-                self._lost(f"the run lock is held on only {len(self._held)} hosts, {self._needed} are needed")
-                return
+            if len(self._held) < majority(self._of):
+                self.lost(f"the run lock is held on only {len(self._held)} hosts, {majority(self._of)} are needed")

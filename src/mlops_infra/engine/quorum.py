@@ -11,7 +11,7 @@ from mlops_infra.engine.errors import QuorumAtRisk
 from mlops_infra.engine.exchange import Exchanges
 from mlops_infra.errors import InfraError
 
-__all__ = ["Quorum", "check_quorum", "member_health"]
+__all__ = ["Quorum", "check_quorum", "majority", "member_health"]
 
 PATIENCE = 30
 """Seconds. A member that was interrupted a moment ago may still be starting."""
@@ -29,11 +29,15 @@ def member_health(master: Master) -> Command:
     )
 
 
+def majority(members: int) -> int:
+    return members // 2 + 1
+
+
 def check_quorum(members: frozenset[str], healthy: frozenset[str], disturbed: str) -> bool:
     """Whether a majority of `members` is left while `disturbed` is away. A single member has no majority to lose."""
     if len(members) <= 1:
         return True
-    return len((healthy & members) - {disturbed}) >= len(members) // 2 + 1
+    return len((healthy & members) - {disturbed}) >= majority(len(members))
 
 
 @dataclass(frozen=True, slots=True)

@@ -85,6 +85,7 @@ class Engine:
         self._steps = all_steps(self.phases)
         self._queries = self._needed_probes(targets)
         self._planned: tuple[Observation, Plan] | None = None
+        self._observed = 0.0
         self._interrupts = 0
         self._stop_reason = ""
         self._wake = threading.Event()
@@ -100,6 +101,7 @@ class Engine:
         if more:
             hosts = {h: queries.hosts.get(h, frozenset()) | more.get(h, frozenset()) for h in queries.hosts}
             queries = ProbeSet(hosts, queries.api | more.get(API, frozenset()))
+        self._observed = time.monotonic()
         self.observation = observe_all(self._connections, self._wire, queries, self.settings.masters, self._emit)
         return self.observation
 
@@ -121,14 +123,15 @@ class Engine:
 
     # ---- writing -----------------------------------------------------------------------------------------------
 
-    def apply(self, *, expected: str | None = None) -> RunResult:
+    def apply(self, *, expected: str | None = None, lock: RunLock | None = None) -> RunResult:
         """Make the platform as declared. `expected` is the digest of the plan that the user has confirmed.
 
         Takes the run lock, observes again, and applies the changes that are needed then. If there is nothing to do, it
         takes no lock and opens no channel. Raises LockBusy, NoMajority or PlanMoved before any write; later failures
-        are in the result.
+        are in the result. `lock`: the run lock, if the caller holds it for several runs.
         """
-        observation = self.observation or self.observe()
+        is_fresh = lock is None or self._observed > lock.since
+        observation = self.observation if self.observation and is_fresh else self.observe()
         check_required(self._steps, self._selected, observation)
         plan = self._plan(observation)
         _check_expected(plan, expected)
@@ -138,6 +141,11 @@ class Engine:
         try:
             if plan.is_empty:
                 results = self._nothing_to_do(observation)
+            elif lock is not None:
+                lock.lost = self.stop
+                lock.check_majority({})
+                journal.record("locked", hosts=lock.hosts, plan=plan.digest())
+                results = self._run_steps(plan, observation, journal)
             else:
                 plan, results = self._locked_run(plan, observation, journal, expected)
             journal.save("plan.json", plan_to_json(plan))
@@ -158,6 +166,12 @@ class Engine:
         finally:
             journal.close()
             prune(self.settings.runs)
+
+    def lock(self, hosts: Sequence[str], *, of: int) -> RunLock:
+        """Takes the run lock on these hosts, a majority of `of`, for runs of other engines. It ends with this one."""
+        lock = RunLock(self._connections, self._wire, this_holder(new_run_id()), self.stop)
+        lock.acquire(hosts, of=of, observations={})
+        return lock
 
     def interrupt(self) -> None:
         """Handle Ctrl-C or SIGTERM. The first starts no further steps; the second closes the connections."""

@@ -11,7 +11,7 @@ from typing import Literal
 from mlops_infra.core import Absent, ApiObject, Facts, Operation, OperationStatus, ReadText, Stat
 from mlops_infra.operations.kubeadm import telling
 from mlops_infra.operations.scripted import done, operation, pending, unknown
-from mlops_infra.operations.service import SETTLING, ServingNode
+from mlops_infra.operations.service import SETTLING
 
 __all__ = ["NodeUpgrade"]
 
@@ -22,9 +22,11 @@ _CONFIGURATION = ApiObject("v1", "ConfigMap", "kubeadm-config", "kube-system")
 
 @dataclass(frozen=True, slots=True)
 class NodeUpgrade:
-    """One node on its way to `node.version`. `node.server`: for a master its own API server."""
+    """One node on its way to `version`. `server`: for a master the URL of its own API server."""
 
-    node: ServingNode
+    name: str
+    version: str
+    server: str
     role: Literal["master", "worker"]
     master: str = ""
     """For a master: the InitConfiguration with which kubeadm writes its manifests, as JSON."""
@@ -39,7 +41,7 @@ class NodeUpgrade:
     """Replaces the image of etcd that kubeadm of this version would use."""
 
     def images(self) -> Operation:
-        name, version = self.node.name, self.node.version
+        name, version = self.name, self.version
         pulled = f"/run/mlops-infra/images-{version}"
 
         def status(facts: Facts) -> OperationStatus:
@@ -57,7 +59,7 @@ class NodeUpgrade:
     def kubeadm(self) -> Operation:
         """`kubeadm upgrade`: everywhere the kubelet's configuration; on a master also etcd, API server, controllers and
         scheduler, which start once, with the new kubelet: its package must be there."""
-        record, name, version = ReadText(_RECORD), self.node.name, self.node.version
+        record, name, version = ReadText(_RECORD), self.name, self.version
 
         def status(facts: Facts) -> OperationStatus:
             answer, configured = facts.answer(record), facts.value(_CONFIGURATION)
@@ -72,7 +74,7 @@ class NodeUpgrade:
         upgrade = operation(
             f"upgrade-kubeadm-{name}", title, frozenset({record, _CONFIGURATION}), status, "upgrade/kubeadm",
             deadline=1500, disruptive=self.role == "master", role=self.role, version=version, record=_RECORD,
-            node=name, server=self.node.server, master=self.master, successors=self.successors,
+            node=name, server=self.server, master=self.master, successors=self.successors,
             ignored=",".join(self.ignored), patience=SETTLING, removed_gates=self.removed_gates,
             accepts_cgroup_v1=self.accepts_cgroup_v1, etcd_image=self.etcd_image,
         )  # fmt: skip

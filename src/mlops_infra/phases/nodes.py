@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from shlex import quote
-from typing import Any, Literal
+from typing import Any
 
 from mlops_infra.core import API, Absent, ApiObject, Change, Facts, Kind, Phase, Probe, Shell, Step
 from mlops_infra.model.cluster import Cluster
@@ -16,7 +16,7 @@ from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, Host
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of
 
-__all__ = ["EXCLUDED", "NodeMarks", "group_of", "nodes_phase"]
+__all__ = ["EXCLUDED", "NodeMarks", "nodes_phase"]
 
 NAME = "nodes"
 EXCLUDED = "node.kubernetes.io/exclude-from-external-load-balancers"
@@ -95,11 +95,6 @@ def nodes_phase(cluster: Cluster, _: PhaseContext) -> Phase:
         return Phase(NAME, "Labels and taints", ())
     needs = frozenset(join_of(cluster, host) for host, _ in marked)
     return Phase(NAME, "Labels and taints", (Step(NAME, API, tuple(m for _, m in marked), needs=needs),))
-
-
-def group_of(node: Mapping[str, Any]) -> Literal["masters", "workers"]:
-    """Where cluster.yaml has, or had, the host of this Node."""
-    return "masters" if CONTROL_PLANE_TAINT.key in (node["metadata"].get("labels") or {}) else "workers"
 
 
 def _marks(cluster: Cluster, host: Host) -> NodeMarks:

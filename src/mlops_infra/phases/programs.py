@@ -1,5 +1,6 @@
-"""All programs on one page: the phases that install a platform, restore or upgrade a cluster, remove a node or take it
-out of service, make bare machines again, or repair what doctor found.
+"""The programs that install a platform, restore a cluster, renew its certificates, or repair what doctor found.
+
+Those that take hosts out of service are in `lifecycle`.
 
 Every phase is a pure function of cluster.yaml and its other arguments. `needs` and `after` of their steps, not
 this order, decide what waits for what: images are pulled while packages install elsewhere, workers join while masters
@@ -36,10 +37,6 @@ from mlops_infra.phases.kubeadm.shared_settings import settings_phase
 from mlops_infra.phases.kubeadm.workers import workers_phase
 from mlops_infra.phases.lb.phase import lb_phase
 from mlops_infra.phases.lifecycle import restore as restoring
-from mlops_infra.phases.lifecycle.maintenance import leave_phases, return_phases
-from mlops_infra.phases.lifecycle.patch import comeback_phases, reboot_phases, update_phases
-from mlops_infra.phases.lifecycle.removal import removal_phases, reset_phases
-from mlops_infra.phases.lifecycle.upgrade import node_phases, prepare_phase
 from mlops_infra.phases.nodes import nodes_phase
 from mlops_infra.phases.passes.image_digests import with_digests
 from mlops_infra.phases.passes.prepull import with_prepull
@@ -48,21 +45,7 @@ from mlops_infra.phases.passes.waits import waits_last
 from mlops_infra.phases.ready import ready_phase
 from mlops_infra.phases.record import record_phase
 
-__all__ = [
-    "INSTALL",
-    "comeback_phases",
-    "install_phases",
-    "leave_phases",
-    "reboot_phases",
-    "removal_phases",
-    "renewal_phases",
-    "repair_phases",
-    "reset_phases",
-    "restore_phases",
-    "return_phases",
-    "update_phases",
-    "upgrade_phases",
-]
+__all__ = ["INSTALL", "install_phases", "renewal_phases", "repair_phases", "restore_phases"]
 
 INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     hosts_phase,  # swap, modules, sysctls, names, time, repositories
@@ -113,16 +96,6 @@ def restore_phases(
         restoring.nodes_phase(cluster, context, restore, rejoining),
         restoring.finish_phase(cluster, restore),
     )
-
-
-def upgrade_phases(
-    cluster: Cluster, context: PhaseContext, at_once: int = 1, masters: Sequence[Host] = ()
-) -> tuple[Phase, ...]:
-    """What `upgrade apply` runs for each minor release. `cluster`: cluster.yaml with the next version.
-
-    For the others see `node_phases`.
-    """
-    return (prepare_phase(cluster, context), *node_phases(cluster, context, at_once, masters))
 
 
 def renewal_phases(cluster: Cluster, hosts: Sequence[Host], limit: datetime) -> tuple[Phase, ...]:

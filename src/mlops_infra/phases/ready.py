@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.core import API, ApiList, Change, Facts, FailurePolicy, Kind, Phase, Probe, Step, StepId
+from mlops_infra.core import API, Change, Facts, FailurePolicy, Kind, Phase, Probe, Step, StepId
+from mlops_infra.kube.node import NODES, Node
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.operations.service import MAINTENANCE
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of
 from mlops_infra.phases.kubeadm.first_master import seed_of
 from mlops_infra.resources.api_ready import wait_action
 
-__all__ = ["NODES", "NodesReady", "ready_phase"]
+__all__ = ["NodesReady", "ready_phase"]
 
 NAME = "ready"
-NODES = ApiList("nodes", api_version="v1")
 SECONDS = 180
 """Without progress of the pods that a node needs. Six nodes took 30 s in the lab."""
 
@@ -65,7 +63,7 @@ class NodesReady:
         nodes = facts.value(NODES)
         if nodes is None:
             return self._wait("known after they have joined")
-        waiting = sorted(n["metadata"]["name"] for n in nodes if _ready(n) == "False" and not _is_maintained(n))
+        waiting = sorted(node.name for node in map(Node, nodes) if node.readiness == "False" and not node.maintenance)
         return self._wait(f"not ready: {', '.join(waiting)}") if waiting else None
 
     def _wait(self, reason: str) -> Change:
@@ -81,12 +79,3 @@ def ready_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     first = StepId("control-plane", seed_of(cluster, context))
     step = Step(NAME, API, (NodesReady(),), needs=frozenset({first}), after=frozenset(joins | {StepId("network", API)}))
     return Phase(NAME, "Nodes ready", (step,), FailurePolicy(1.0))
-
-
-def _is_maintained(node: Mapping[str, Any]) -> bool:
-    return MAINTENANCE in (node["metadata"].get("annotations") or {})
-
-
-def _ready(node: Mapping[str, Any]) -> str:
-    conditions = node.get("status", {}).get("conditions") or ()
-    return next((c["status"] for c in conditions if c["type"] == "Ready"), "False")

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from mlops_infra.core import ApiObject, Facts, Package, Probe
+from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addons.logging import shared as logs
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.phases.ready import NODES
 from mlops_infra.render.catalogue import ARTIFACTS
 
 __all__ = [
@@ -57,8 +57,7 @@ def running_versions(api: Facts) -> dict[str, str]:
     While nodes differ, their newest version counts: `up` finishes an upgrade of containerd. Versions whose manifest
     this program does not know are left out: it cannot keep them.
     """
-    nodes = api.value(NODES) or ()
-    runtimes = {_version(node["status"]["nodeInfo"]["containerRuntimeVersion"]) for node in nodes}
+    runtimes = {_version(node.info.get("containerRuntimeVersion", "")) for node in nodes_in(api).values()}
     newest = max(runtimes, key=lambda version: parse_version(version) or (), default="")
     found = {"kubernetes": cluster_version(api), "containerd": newest}
     for name, workload in WORKLOADS.items():

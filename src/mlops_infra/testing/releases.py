@@ -1,4 +1,4 @@
-"""Proposes the next state of model/releases/release_data.toml, from the public apt repositories and the proxy of Go modules.
+"""Proposes the next state of release_data.toml, from the public apt repositories and the proxy of Go modules.
 
 python -m mlops_infra.testing.releases | git apply     # or `make -s releases | git apply`
 

@@ -26,7 +26,7 @@ def departure_views(after: str) -> dict[type, View]:
 
     def planned(out: Output, departure: Departure) -> None:
         out.text(plan_text(departure.plan, out.style, all_lines=out.verbose > 0))
-        if departure.proposal is not None:
+        if departure.leaving is not None:
             out.text(f"Afterwards: {after}")
 
     def departed(done: Departed, style: Style) -> str:
@@ -52,6 +52,6 @@ def departed_shape(done: Departed) -> dict[str, Any]:
         "exit_code": int(done.exit_code),
         "node": done.departure.name,
         "plan": plan_to_dict(done.departure.plan),
-        "results": results_shape(done.removal.results) if done.removal else [],
+        "results": results_shape(result for run in done.removal for result in run.results),
         "up": up_shape(UpResult(done.converged)) if done.converged else None,
     }

@@ -92,10 +92,6 @@ def upgrade_plan_text(plan: UpgradePlan, style: Style) -> str:
         lines.append(f"{style.bad('fix first:')} {style.strong(where + finding.brief)}  {style.dim(obstacle.check)}")
         lines += [f"  {line}" for line in finding.evidence.splitlines()]
         lines += [f"  {style.dim('do:')} {finding.remedy}"] if finding.remedy else []
-    lines += [
-        f"{style.bad('fix first:')} pod {name} belongs to no controller: a drain would delete it"
-        for name in plan.bare_pods
-    ]
     if plan.only_node:
         lines.append(f"No other node can run the pods of {plan.only_node}: they are down while it is upgraded.")
     elif plan.single_pod_workloads:
@@ -136,7 +132,7 @@ def plan_shape(plan: UpgradePlan) -> dict[str, Any]:
         "newest_backup": plan.newest_backup.isoformat() if plan.newest_backup else None,
         "bare_pods": list(plan.bare_pods),
         "single_pod_workloads": list(plan.single_pod_workloads),
-        "workers_at_once": plan.at_once[0],
+        "workers_at_once": plan.at_once.workers,
         "seconds_away": {role: round(seconds, 1) for role, seconds in plan.seconds_away.items()},
     }
 

@@ -18,9 +18,9 @@ from mlops_infra.app.storage import CLAIMS, CLASSES, VOLUMES
 from mlops_infra.core import ABSENT, API, Change, CommandFact, Facts, Kind, Plan, PlannedStep, Stat, StatFact, StepId
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.kube.node import NODES
 from mlops_infra.operations.evidence import evidence_probes
 from mlops_infra.operations.removal import MEMBERS
-from mlops_infra.phases.ready import NODES
 
 CONFIG = """\
 name: site

@@ -19,11 +19,11 @@ from mlops_infra.app.site.new_config import compose
 from mlops_infra.core import ABSENT, Command, CommandFact, Facts
 from mlops_infra.engine.connect import Master
 from mlops_infra.errors import InfraError
+from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_text
 from mlops_infra.model.site import Site
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, drift
-from mlops_infra.phases.ready import NODES
 from mlops_infra.render import render, to_yaml
 from mlops_infra.testing.platform import FakePlatform, FakeWire
 

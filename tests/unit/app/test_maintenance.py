@@ -18,9 +18,9 @@ from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.kube.node import NODES
 from mlops_infra.operations.removal import MEMBERS
 from mlops_infra.operations.service import MAINTENANCE
-from mlops_infra.phases.ready import NODES
 
 CONFIG = """\
 name: site

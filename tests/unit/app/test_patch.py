@@ -20,11 +20,11 @@ from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.kube.node import NODES
 from mlops_infra.operations.patch import leader_probe
 from mlops_infra.operations.removal import MEMBERS
 from mlops_infra.operations.service import MAINTENANCE, REBOOT, UPGRADE, ServingNode
 from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
-from mlops_infra.phases.ready import NODES
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.patch import _patched_text
 

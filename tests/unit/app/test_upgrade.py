@@ -11,9 +11,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from mlops_infra.app.nodes.pods import bare_pods, single_pod_workloads
 
 from mlops_infra.app.doctor.diagnose import Examination
-from mlops_infra.app.nodes.pods import bare_pods, single_pod_workloads
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.upgrade import apply as upgrade
@@ -26,9 +26,9 @@ from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.kube.node import NODES
 from mlops_infra.operations.service import UPGRADE
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.phases.ready import NODES
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.upgrade import _upgraded_text, state_text, upgrade_plan_text
 

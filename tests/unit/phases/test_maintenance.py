@@ -14,19 +14,20 @@ from pathlib import Path
 from threading import Thread
 
 import pytest
+from mlops_infra.phases.lifecycle.maintenance import leave_phases, maintained, return_phases
 
 from mlops_infra.app.scope import without_hosts
 from mlops_infra.core import ABSENT, ApiObject, CommandFact, Facts, OperationState, StepId
 from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.selection import Selection
+from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations import service
 from mlops_infra.operations.service import CORDONED, DRAINED, MAINTENANCE, UPGRADE, ServingNode
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import DISABLED, haproxy_config
-from mlops_infra.phases.lifecycle.maintenance import leave_phases, maintained, return_phases
 from mlops_infra.phases.programs import install_phases
-from mlops_infra.phases.ready import NODES, NodesReady
+from mlops_infra.phases.ready import NodesReady
 
 DONE, PENDING = OperationState.DONE, OperationState.PENDING
 NODE = ApiObject("v1", "Node", "worker-1")

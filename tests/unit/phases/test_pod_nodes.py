@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from mlops_infra.phases.lifecycle.serving import only_node
 
 from mlops_infra.core import API, Facts, StepId
 from mlops_infra.model.cluster import Cluster
@@ -13,7 +14,6 @@ from mlops_infra.operations.restore import Master, Restore
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import haproxy_config
 from mlops_infra.phases.lifecycle.restore import nodes_phase as restored_nodes
-from mlops_infra.phases.lifecycle.serving import only_node
 from mlops_infra.phases.lifecycle.upgrade import node_phases
 from mlops_infra.phases.preflight.ports import tcp_targets
 from mlops_infra.phases.preflight.sources import download_servers

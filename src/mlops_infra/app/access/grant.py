@@ -8,20 +8,23 @@ import json
 import secrets
 import socket
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from mlops_infra.app.access.listing import LABEL, Grant, Role, bindings, valid_name
+from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kubeconfig import certified_name, server_url, store
-from mlops_infra.app.site.ssh_targets import targets
+from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.access import OPERATOR, VIEWER
 from mlops_infra.render import render, to_yaml
 from mlops_infra.resources import ENFORCE
-from mlops_infra.transport import Transport
+from mlops_infra.transport import Session, Transport
 from mlops_infra.transport.errors import TruncatedAnswer, explain
 
 __all__ = ["Granted", "Revoked", "grant", "new_grant", "revoke"]
@@ -84,7 +87,10 @@ def grant(context: SiteContext, transport: Transport, requested: Grant, *, out: 
     try:
         documents = "\n".join(json.dumps(one) for one in bindings(granted, VIEWER, OPERATOR))
         server = context.cluster.host_named(master).own_api_server
-        _run(context, transport, master, render("access/bind.sh.j2", server=server, document=documents))
+        _run(
+            transport.connect(targets_of(context)[master]),
+            render("access/bind.sh.j2", server=server, document=documents),
+        )
     except BaseException:
         path.unlink(missing_ok=True)
         raise
@@ -200,32 +206,25 @@ def _on_a_master(
 
     Raises UnreachableError if no API server is ready, InfraError for an error that the script reports.
     """
-    problems: list[str] = []
-    for host in context.cluster.hosts.masters:
-        try:
-            output = _run(context, transport, host.name, script(host.own_api_server))
-        except InfraError as error:
-            if not isinstance(error, UnreachableError) and error.exit_code != UnreachableError.exit_code:
-                raise
-            problems.append(f"{host.name}: {error.brief}")
-            continue
+
+    def ask(host: Host, session: Session) -> tuple[str, str]:
+        output = _run(session, script(host.own_api_server))
         kind, _, text = next((ln[2:] for ln in output.splitlines() if ln.startswith("! ")), "").partition(" ")
-        if not kind:
-            words = [ln[2:].partition(" ") for ln in output.splitlines() if ln.startswith("= ")]
-            if not output.endswith("= end\n"):
-                # What is missing may be the certificate, or a warning that a user still has rights.
-                raise TruncatedAnswer(
-                    "the answer is incomplete",
-                    host=host.name,
-                    remedy="Run the same command again, and revoke what is left.",
-                )
-            if collect is not None:
-                collect += [(key, value) for key, _, value in words]
-            return host.name, {key: value for key, _, value in words}
-        if kind not in _OTHER_MASTER:
-            raise _refused(kind, text, host.name)
-        problems.append(f"{host.name}: {text}")
-    raise UnreachableError("No API server is ready", details="\n".join(problems), remedy="mlops-infra status")
+        if kind:
+            raise UnreachableError(text) if kind in _OTHER_MASTER else _refused(kind, text, host.name)
+        return host.name, output
+
+    failure = UnreachableError("No API server is ready", remedy="mlops-infra status")
+    master, output = on_first_master(context, transport, ask, failure)
+    if not output.endswith("= end\n"):
+        # What is missing may be the certificate, or a warning that a user still has rights.
+        raise TruncatedAnswer(
+            "the answer is incomplete", host=master, remedy="Run the same command again, and revoke what is left."
+        )
+    words = [ln[2:].partition(" ") for ln in output.splitlines() if ln.startswith("= ")]
+    if collect is not None:
+        collect += [(key, value) for key, _, value in words]
+    return master, {key: value for key, _, value in words}
 
 
 def _refused(kind: str, text: str, host: str) -> InfraError:
@@ -245,12 +244,10 @@ def _refused(kind: str, text: str, host: str) -> InfraError:
     )
 
 
-def _run(context: SiteContext, transport: Transport, host: str, script: str) -> str:
-    session = transport.connect(targets(context.cluster, context.site.config.parent)[host])
-    try:
+def _run(session: Session, script: str) -> str:
+    host = session.name
+    with closing(session):
         reply = session.exchange(COMMAND, script.encode(), deadline=_SECONDS)
-    finally:
-        session.close()
     if reply.rc != 0:
         raise explain(reply, host) or InfraError(
             "the API refused the change", host=host, details=reply.stderr.strip()[-600:], remedy="mlops-infra status"

@@ -7,7 +7,7 @@ from datetime import datetime
 
 from mlops_infra.app.access.grant import Revoked, revoke
 from mlops_infra.app.access.listing import Grant, read_register, select_grants
-from mlops_infra.app.change import Person
+from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 
 __all__ = ["Revocation", "Revoke"]
@@ -22,7 +22,7 @@ class Revocation:
 
 
 @dataclass(frozen=True, slots=True)
-class Revoke:
+class Revoke(PlatformChange[Revocation, Revoked]):
     """`names`: names of people, or ids of grants. `expired`: also the grants whose certificates have ended."""
 
     names: tuple[str, ...] = ()
@@ -35,9 +35,6 @@ class Revoke:
 
     def is_needed(self, planned: Revocation) -> bool:
         return bool(planned.grants)
-
-    def refuse(self, planned: Revocation) -> None:
-        """Access may always be revoked."""
 
     def apply(self, platform: Platform, person: Person, planned: Revocation) -> Revoked:
         del person

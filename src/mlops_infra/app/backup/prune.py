@@ -13,7 +13,7 @@ from mlops_infra.app.backup.chosen import identities_of
 from mlops_infra.app.backup.copies import CopyStore, open_copy_store
 from mlops_infra.app.backup.retention import Expired, RetentionRule
 from mlops_infra.app.backup.store import OBJECTS, Stored, bundles, directory_of, remove, stored_of
-from mlops_infra.app.change import Person
+from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import ExitCode, InfraError
@@ -134,7 +134,7 @@ class Pruned:
 
 
 @dataclass(frozen=True, slots=True)
-class Prune:
+class Prune(PlatformChange[Retention, Pruned]):
     """The change of `backup prune`. `keys`: private keys that open bundles."""
 
     keys: Sequence[Path] = ()
@@ -147,9 +147,6 @@ class Prune:
 
     def is_needed(self, planned: Retention) -> bool:
         return planned.removes
-
-    def refuse(self, planned: Retention) -> None:
-        """`plan` has refused already."""
 
     def apply(self, platform: Platform, person: Person, planned: Retention) -> Pruned:
         del person

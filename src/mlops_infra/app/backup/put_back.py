@@ -8,7 +8,7 @@ from pathlib import Path
 
 from mlops_infra.app.backup.chosen import identities_of, objects_named
 from mlops_infra.app.backup.resources import Difference, Selection, differences, fetch, put_back, read_objects
-from mlops_infra.app.change import Person
+from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import ExitCode, UsageError
 
@@ -36,7 +36,7 @@ class PutBackResult:
 
 
 @dataclass(frozen=True, slots=True)
-class PutBack:
+class PutBack(PlatformChange[ObjectChanges, PutBackResult]):
     """`file`: a file of `backup resources`, or `last`. `any_cluster`: it may be of another cluster."""
 
     file: str
@@ -59,9 +59,6 @@ class PutBack:
 
     def is_needed(self, planned: ObjectChanges) -> bool:
         return bool(planned.differences)
-
-    def refuse(self, planned: ObjectChanges) -> None:
-        """What differs is shown, object by object: the person decides."""
 
     def apply(self, platform: Platform, person: Person, planned: ObjectChanges) -> PutBackResult:
         if not planned.differences:

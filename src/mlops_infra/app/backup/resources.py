@@ -17,8 +17,8 @@ from mlops_infra.app.backup.encrypt import Encryptor
 from mlops_infra.app.backup.keys import ensure_key, recipients
 from mlops_infra.app.backup.object_files import Dump, ObjectReference, SavedObject, parse_dump, path_of, yaml_of
 from mlops_infra.app.backup.store import OBJECTS, directory_of, staged
+from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
@@ -111,28 +111,23 @@ def save(
 
 def fetch(context: SiteContext, transport: Transport) -> tuple[Host, Session, Dump]:
     """The present objects. Raises UnreachableError when no API server responds."""
-    reached = targets(context.cluster, context.site.config.parent)
-    failures = []
-    for host in context.cluster.hosts.masters:
+
+    def ask(host: Host, session: Session) -> tuple[Host, Session, Dump]:
+        script = render("backup/objects.sh.j2", server=host.own_api_server).encode()
+        reply = session.exchange(SCRIPT_COMMAND, script, deadline=_DEADLINE)
+        if reply.rc != 0:
+            raise UnreachableError("its API server does not respond" if reply.rc == 4 else reply.stderr[-200:])
         try:
-            session = transport.connect(reached[host.name])
-            script = render("backup/objects.sh.j2", server=host.own_api_server).encode()
-            reply = session.exchange(SCRIPT_COMMAND, script, deadline=_DEADLINE)
-            if reply.rc == 0:
-                return host, session, parse_dump(unpacked(reply.stdout).decode("utf-8"))
-            failures.append(
-                f"{host.name}: {'its API server does not respond' if reply.rc == 4 else reply.stderr[-200:]}"
-            )
-        except InfraError as error:
-            failures.append(f"{host.name}: {error.brief}")
-        except (OSError, EOFError):
-            failures.append(f"{host.name}: its output is incomplete")
-    raise UnreachableError(
+            return host, session, parse_dump(unpacked(reply.stdout).decode("utf-8"))
+        except (InfraError, OSError, EOFError) as error:
+            raise UnreachableError(getattr(error, "brief", "its output is incomplete")) from error
+
+    failure = UnreachableError(
         "no API server could list the objects",
-        details="\n".join(failures),
         cause="The control plane is down, or its masters cannot be reached.",
         remedy="mlops-infra status   (`backup etcd` works without the API)",
     )
+    return on_first_master(context, transport, ask, failure)
 
 
 def _packed(dump: Dump, cluster: str, host: str, now: datetime) -> bytes:

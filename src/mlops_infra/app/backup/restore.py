@@ -1,7 +1,7 @@
 """`backup restore`: a whole cluster from a bundle, to its hosts or to bare hosts with the same names.
 
-`phases.lifecycle.restore` has the order of the steps. Existing data of etcd is moved aside, never deleted. Each step leaves a
-mark on its host, so an interrupted restore continues where it stopped.
+`phases.lifecycle.restore` has the order of the steps. Existing data of etcd is moved aside, never deleted. Each
+step leaves a mark on its host, so an interrupted restore continues where it stopped.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from mlops_infra.app.backup.site_files import check_named
 from mlops_infra.app.backup.upload import upload
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import phase_context
-from mlops_infra.app.site.ssh_targets import targets
+from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import Emit, Phase
 from mlops_infra.engine.connect import Master as Asked
 from mlops_infra.engine.interrupt import interruptible
@@ -188,7 +188,7 @@ def emptied(context: SiteContext, plan: RestorePlan) -> tuple[str, ...]:
 def _engine(
     context: SiteContext, transport: Transport, phases: tuple[Phase, ...], settings: Settings, emit: Emit
 ) -> Engine:
-    return Engine(transport, targets(context.cluster, context.site.config.parent), phases, settings, emit=emit)
+    return Engine(transport, targets_of(context), phases, settings, emit=emit)
 
 
 def _has_snapshot(plan: RestorePlan, master: str) -> bool:

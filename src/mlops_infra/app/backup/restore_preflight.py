@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import secrets
-import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -13,7 +12,9 @@ from datetime import UTC, datetime
 from mlops_infra.app.backup.bundle import BundleError, Manifest
 from mlops_infra.app.backup.data_loss import DataLoss, compare
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.ssh_targets import targets
+from mlops_infra.app.site.ssh_targets import targets_of
+from mlops_infra.app.wait import attempts
+from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND, EtcdMember, choose, read_member
@@ -124,7 +125,7 @@ def observe_hosts(context: SiteContext, transport: Transport) -> tuple[dict[str,
 
     Raises UnreachableError with the names of those that do not.
     """
-    reached = targets(context.cluster, context.site.config.parent)
+    reached = targets_of(context)
 
     def query(name: str) -> tuple[HostState, Session] | InfraError:
         try:
@@ -166,7 +167,6 @@ def wait_for_leader(
     sessions: Mapping[str, Session],
     *,
     patience: float = PATIENCE,
-    sleep: Callable[[float], None] = time.sleep,
 ) -> dict[str, HostState]:
     """The states after members that hold data had `patience` seconds to elect a leader.
 
@@ -174,17 +174,17 @@ def wait_for_leader(
     a restore would discard its data. Raises what the queries raise.
     """
     found = dict(hosts)
-    end = time.monotonic() + patience
-    while _may_recover(masters, found) and time.monotonic() < end:
-        sleep(PAUSE)
-        found |= {name: _query(name, sessions[name]) for name in masters if _may_start(found[name])}
+    for waited in attempts(patience, PAUSE):
+        found |= {name: _query(name, sessions[name]) for name in masters if waited and _may_start(found[name])}
+        if not _may_recover(masters, found):
+            break
     return found
 
 
 def _may_recover(masters: Sequence[str], hosts: Mapping[str, HostState]) -> bool:
     """There is no healthy majority, and members that do not respond yet could make it one."""
     healthy = len(_healthy_members(masters, hosts))
-    return healthy <= len(masters) // 2 < healthy + sum(_may_start(hosts[n]) for n in masters)
+    return healthy < majority(len(masters)) <= healthy + sum(_may_start(hosts[n]) for n in masters)
 
 
 def _is_healthy(state: HostState) -> bool:
@@ -237,7 +237,7 @@ def check_allowed(
         )
     masters = [h.name for h in cluster.hosts.masters]
     healthy = _healthy_members(masters, hosts)
-    if roll_back or len(healthy) <= len(masters) // 2 or all(_has_data_of(hosts[n], token) for n in healthy):
+    if roll_back or len(healthy) < majority(len(masters)) or all(_has_data_of(hosts[n], token) for n in healthy):
         return
     missing = [n for n in masters if n not in healthy]
     lost = ", ".join(missing)

@@ -12,7 +12,7 @@ from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.keys import identities
 from mlops_infra.app.backup.recover_site import recover_site
 from mlops_infra.app.backup.restore import BARE_PHASES, RestorePlan, apply_restore, emptied, plan_restore
-from mlops_infra.app.change import Person, change
+from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.platform import Platform, open_platform
 from mlops_infra.app.smoke.basic import SmokeResult
@@ -73,7 +73,7 @@ class Restored:
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreCluster:
+class RestoreCluster(PlatformChange[RestorePlan, Restored]):
     """The change of `backup restore`. `bundle`: a path, a name, or `last`. `steps` reports each step as it starts."""
 
     bundle: str
@@ -87,13 +87,6 @@ class RestoreCluster:
         context = platform.context
         path, keys = bundle_named(context, self.bundle), identities_of(context, self.keys)
         return plan_restore(context, platform.transport, path, keys, self.steps, roll_back=self.roll_back)
-
-    def is_needed(self, planned: RestorePlan) -> bool:
-        del planned
-        return True
-
-    def refuse(self, planned: RestorePlan) -> None:
-        """`plan` has refused already."""
 
     def apply(self, platform: Platform, person: Person, planned: RestorePlan) -> Restored:
         started, context = time.monotonic(), platform.context

@@ -35,6 +35,8 @@ class Examination:
 
     diagnosis: Diagnosis
     observation: Observation
+    platform: Platform
+    """With the versions that run."""
     phases: tuple[Phase, ...] = ()
 
 
@@ -109,8 +111,9 @@ def examine(
         outside = pool.submit(query_all, targets(cluster) if any(c.outside for c in chosen) else ())
         survey = _survey(platform, probes, plan=any(c.plan for c in chosen))
         observation = survey.observation if isinstance(survey, Survey) else platform.observe(probes)
+    running = survey.platform if isinstance(survey, Survey) else platform
     view = View(
-        platform.cluster,
+        running.cluster,
         observation,
         datetime.now(UTC),
         survey.plan if isinstance(survey, Survey) else None,
@@ -121,7 +124,7 @@ def examine(
     )
     found = diagnose(CHECKS, view, wanted)
     found = replace(found, channels=platform.channels, seconds=time.monotonic() - started)
-    return Examination(found, observation, survey.phases if isinstance(survey, Survey) else ())
+    return Examination(found, observation, running, survey.phases if isinstance(survey, Survey) else ())
 
 
 def examine_and_compare(platform: Platform, wanted: frozenset[str] | None = None) -> ComparedDiagnosis:

@@ -14,7 +14,7 @@ from typing import Any
 
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.doctor.diagnose import examine
-from mlops_infra.app.platform import Platform, Proposal, open_platform
+from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.core import API, Change, Command, Facts, Kind, Phase, Probe, Shell
 from mlops_infra.doctor.checks.net import RESTART_FLANNEL
@@ -224,7 +224,7 @@ class Fix:
 
     def plan(self, platform: Platform) -> FixPlan:
         examined = examine(platform, self.checks)
-        observation, found = examined.observation, examined.diagnosis
+        observation, found, platform = examined.observation, examined.diagnosis, examined.platform
         repairs = repairs_of(platform.cluster, examined.phases, observation, found)
         if not repairs.phases:
             return FixPlan(found, repairs, None)
@@ -244,5 +244,4 @@ class Fix:
             return Fixed(None, planned.diagnosis)
         run = apply_proposal(platform, person, planned.proposal, exactly=not person.agreed_before)
         person.show(run)
-        with open_platform(platform.request, person.ask_secret) as again:
-            return Fixed(run, examine(again, self.checks).diagnosis)
+        return Fixed(run, examine(platform, self.checks).diagnosis)

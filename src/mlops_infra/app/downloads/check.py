@@ -12,7 +12,7 @@ from mlops_infra.app.downloads.images import image_findings
 from mlops_infra.app.downloads.packages import Offer, package_findings, read_offer
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import phase_context
-from mlops_infra.app.site.ssh_targets import targets
+from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import Facts, Phase, Plan, Secret
 from mlops_infra.engine.connect import Connections, in_threads
 from mlops_infra.engine.observation import Observation
@@ -34,14 +34,14 @@ def check_plan(
     seen: Observation,
     *,
     is_fixed: bool,
-) -> tuple[PreflightFinding, ...] | str:
-    """The findings about what a plan downloads; or, unless its versions are fixed, another version of containerd, for
-    which the plan has to be made again."""
+) -> tuple[tuple[PreflightFinding, ...], str]:
+    """The findings about what a plan downloads. Or none and, unless its versions are fixed, another version of
+    containerd, for which the plan has to be made again."""
     needs = needs_of_plan(context.cluster, phases, plan, seen.facts, seen.api)
     with closing(Downloads(context, transport, seen.facts)) as downloads:
         offers = downloads.offers(needs)
         containerd = "" if is_fixed else other_containerd(context, offers, seen)
-        return containerd or downloads.findings([(needs, offers)])
+        return (() if containerd else downloads.findings([(needs, offers)])), containerd
 
 
 class Downloads:
@@ -49,7 +49,7 @@ class Downloads:
 
     def __init__(self, context: SiteContext, transport: Transport, facts: Mapping[str, Facts]) -> None:
         self._context, self._facts = context, facts
-        self._connections = Connections(transport, targets(context.cluster, context.site.config.parent), lambda _: None)
+        self._connections = Connections(transport, targets_of(context), lambda _: None)
 
     def offers(self, needs: Needs) -> tuple[Offer, ...]:
         """What the repositories have; the first host of each need asks."""

@@ -11,12 +11,9 @@ from functools import partial
 
 from mlops_infra.app.downloads.packages import Offer
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.core import Secret
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.edit import edited_text, set_value
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
-from mlops_infra.model.sections.timeouts import without_timeouts
-from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.running_versions import CONTAINERD, installed_containerd, running_versions
@@ -67,9 +64,8 @@ def pin(context: SiteContext, version: str) -> None:
     set_value(context.site.overlay if context.site.lab else context.site.config, _KEYS, version)
 
 
-def as_pinned(inputs: PhaseContext, context: SiteContext, version: str) -> PhaseContext:
-    """The inputs of phases as they are after `pin`: masters keep a copy of cluster.yaml."""
-    if context.site.lab:
-        return inputs
-    text = edited_text(context.site.config, partial(set_value, keys=_KEYS, value=version))
-    return replace(inputs, copies={**inputs.copies, "cluster.yaml": Secret(without_timeouts(text))})
+def as_pinned(context: SiteContext, version: str) -> SiteContext:
+    """The platform as it is after `pin`: masters keep a copy of cluster.yaml."""
+    edit = partial(set_value, keys=_KEYS, value=version)
+    text = None if context.site.lab else edited_text(context.site.config, edit)
+    return replace(context.with_version("containerd", version), edited=text)

@@ -13,12 +13,11 @@ from mlops_infra.app.existing.read import CLASSES, INGRESS, METRICS, SERVICE, WO
 from mlops_infra.app.metallb.state import POOLS
 from mlops_infra.app.site.new_config import Answers, NewHost, Part
 from mlops_infra.errors import InfraError
+from mlops_infra.kube.node import NODES, Node
 from mlops_infra.model.loading.problem import Mark, Problem
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, MASTER_PORT
 from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.phases.kubeadm.drift import cluster_version, read_configuration
-from mlops_infra.phases.nodes import group_of
-from mlops_infra.phases.ready import NODES
 
 __all__ = ["convert"]
 
@@ -40,8 +39,8 @@ def convert(found: Existing, login: Login) -> tuple[Answers, list[Problem]]:
     """
     there, nodes = read_configuration(found.api) or {}, found.api.value(NODES) or ()
     _refuse(found, there, nodes)
-    masters = [node for node in nodes if group_of(node) == "masters"]
-    workers = [node for node in nodes if group_of(node) == "workers"]
+    masters = [node for node in nodes if Node(node).group == "masters"]
+    workers = [node for node in nodes if Node(node).group == "workers"]
     notes: list[tuple[str, str]] = []
     endpoint, port = _split(str(there.get("controlPlaneEndpoint") or found.endpoint))
     balancer = _balancer(found, port, notes)

@@ -14,19 +14,19 @@ from mlops_infra.app.change import Person
 from mlops_infra.app.existing.login import Login
 from mlops_infra.app.metallb.state import POOLS
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.ssh_targets import targets, transport_of
+from mlops_infra.app.site.ssh_targets import targets_of, transport_of
 from mlops_infra.app.trust import trust
 from mlops_infra.core import ApiList, ApiObject, Command, Event, Facts, Probe, ReadText
 from mlops_infra.engine.connect import Connections, Master, observe_all
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation, ProbeSet
 from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.errors import Declined, InfraError, UsageError
+from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import Loaded
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.model.site import Site
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, read_configuration
-from mlops_infra.phases.ready import NODES
 from mlops_infra.render import render
 
 __all__ = ["CLASSES", "INGRESS", "METRICS", "SERVICE", "WORKLOADS", "Existing", "read_cluster"]
@@ -116,7 +116,7 @@ def _connected(context: SiteContext, login: Login, person: Person) -> Iterator[C
     """To the only host of `context`, once its key is trusted."""
     trust(context, person, (), login.fingerprints, replace=False)
     with closing(transport_of(context, person.ask_secret)) as transport:
-        yield Connections(transport, targets(context.cluster, context.site.config.parent), _quietly)
+        yield Connections(transport, targets_of(context), _quietly)
 
 
 def _context(site: Site, login: Login) -> SiteContext:

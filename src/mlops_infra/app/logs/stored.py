@@ -4,23 +4,24 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
 from shlex import quote
 from typing import NoReturn
 
-from mlops_infra.app.hosts import chosen
 from mlops_infra.app.logs.from_hosts import Line, LogResult, read_logs
 from mlops_infra.app.logs.queries import LogQuery, lines_of, request_of
+from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import LOG_PASSWORD
 from mlops_infra.app.site.secrets import resolve_existing
 from mlops_infra.core import Secret
-from mlops_infra.errors import ConfigError, InfraError
+from mlops_infra.errors import ConfigError, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addons.logging.journals import addresses_of, curl_config
-from mlops_infra.transport import Transport
+from mlops_infra.transport import Session, Transport
 
 __all__ = ["ask_store", "find_logs", "log_password"]
 
@@ -68,34 +69,33 @@ def ask_store(context: SiteContext, transport: Transport, query: LogQuery) -> li
 
     Raises InfraError if it responds to none, ConfigError like `log_password`.
     """
-    settings, masters, said = context.cluster.logging, context.cluster.hosts.masters, ""
+    settings = context.cluster.logging
     path, kind, body = request_of(query, is_elk=settings.is_elk)
     # The query too is no argument: sudo would write it to the journal, where the next search would find it.
     login = f"{settings.user}:{log_password(context).reveal()}"
     config = curl_config(user=login, header=f"Content-Type: {kind}", data=body).encode()
-    targets = chosen(context, [master.name for master in masters])
-    for master in masters:
-        try:
-            script = _script(context.cluster, master, path)
-            reply = transport.connect(targets[master.name]).exchange(script, config, deadline=DEADLINE)
+
+    def ask(master: Host, session: Session) -> list[Line]:
+        reply = session.exchange(_script(context.cluster, master, path), config, deadline=DEADLINE)
+        said = reply.stderr.strip().rpartition("\n")[2][-300:] if reply.rc else "the answer is incomplete"
+        with suppress(ValueError, KeyError):
             if reply.rc == 0:
                 return lines_of(reply.stdout.decode("utf-8", "replace"), is_elk=settings.is_elk)
-            said = f"{master.name}: " + reply.stderr.strip().rpartition("\n")[2][-300:]
-        except InfraError as error:
-            said = error.brief
-        except (ValueError, KeyError):
-            said = f"{master.name}: the answer is incomplete"
         if "error: 401" in said:
             raise InfraError(
-                "the log store refuses the password", details=said, cause="it was changed after the last `up`",
-                remedy="mlops-infra logging apply",
+                "the log store refuses the password", details=f"{master.name}: {said}",
+                cause="it was changed after the last `up`", remedy="mlops-infra logging apply",
             )  # fmt: skip
         if "error: 40" in said:
-            raise InfraError("the log store refuses the query", details=said, remedy="mlops-infra plan")
-    raise InfraError(
-        "the log store does not respond", details=said, cause="its pod does not run, or `up` has not installed it yet",
-        remedy="mlops-infra doctor",
-    )  # fmt: skip
+            raise InfraError(
+                "the log store refuses the query", details=f"{master.name}: {said}", remedy="mlops-infra plan"
+            )
+        raise UnreachableError(said)
+
+    cause = "its pod does not run, or `up` has not installed it yet"
+    return on_first_master(
+        context, transport, ask, InfraError("the log store does not respond", cause=cause, remedy="mlops-infra doctor")
+    )
 
 
 def _follow(ask: Callable[[LogQuery], list[Line]], query: LogQuery, report: Callable[[Line], None]) -> NoReturn:

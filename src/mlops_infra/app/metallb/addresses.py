@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ipaddress
 import tempfile
-import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -14,6 +13,7 @@ from mlops_infra.app.metallb.arp import ArpReplies, arp_probe, parse_replies
 from mlops_infra.app.metallb.state import BalancedService, MetallbState, metallb_probes, ranges_of, state_of
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.wait import attempts
 from mlops_infra.core import Command
 from mlops_infra.engine.run import Engine
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
@@ -125,9 +125,9 @@ def wait_until_answered(
     Raises InfraError with the Services that do not after `seconds`.
     """
     seconds *= platform.cluster.timeouts.scale
-    cluster, end, reported = platform.cluster, time.monotonic() + seconds, ""
+    cluster, reported = platform.cluster, ""
     with _engine_of(platform) as engine:
-        while True:
+        for _ in attempts(seconds, 1):
             state = _state(engine)
             ports = [(a, s.ports[0]) for s in state.services for a in s.addresses if s.ports]
             replies = _arp_replies(engine, cluster, _announcement_probe(cluster, state, ports))
@@ -135,17 +135,15 @@ def wait_until_answered(
             problems = [p for s in state.services if (p := _problem(s, state, replies, hears_all=hears_all))]
             if not problems:
                 return _with_nodes(cluster, state, replies)
-            if time.monotonic() > end:
-                raise InfraError(
-                    f"Not all Services respond at their address after {seconds:.0f} s",
-                    details="\n".join(problems),
-                    cause="The Service has no ready pod, the pool is full, or no speaker announces the address.",
-                    remedy="mlops-infra metallb status",
-                )
             if "; ".join(problems) != reported:
                 reported = "; ".join(problems)
                 report(f"waiting: {reported}")
-            time.sleep(1)
+    raise InfraError(
+        f"Not all Services respond at their address after {seconds:.0f} s",
+        details="\n".join(problems),
+        cause="The Service has no ready pod, the pool is full, or no speaker announces the address.",
+        remedy="mlops-infra metallb status",
+    )
 
 
 def _engine_of(platform: Platform) -> Engine:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from mlops_infra.app.change import Person, change
+from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.metallb.addresses import PoolChange, PoolRequest, prepare, refuse, wait_until_answered
 from mlops_infra.app.metallb.state import MetallbState
 from mlops_infra.app.platform import Platform, Proposal, open_platform
@@ -48,7 +48,7 @@ class ApplyPool(Converge):
 
 
 @dataclass(frozen=True, slots=True)
-class SetPool:
+class SetPool(PlatformChange[PoolChange, PoolSet]):
     """Writes cluster.yaml, its comments kept, and applies it. The file is restored where the run was refused."""
 
     wanted: PoolRequest
@@ -56,11 +56,6 @@ class SetPool:
 
     def plan(self, platform: Platform) -> PoolChange:
         return prepare(platform, self.wanted)
-
-    def is_needed(self, planned: PoolChange) -> bool:
-        """Also for the same ranges again: the cluster may not have them yet."""
-        del planned
-        return True
 
     def refuse(self, planned: PoolChange) -> None:
         refuse(planned)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mlops_infra.core import API, ApiList, ApiObject, Facts, Probe
+from mlops_infra.kube.pod import Pod
 from mlops_infra.model.sections.pool_ranges import count
 from mlops_infra.model.sections.ranges import Range
 from mlops_infra.phases.addons.metallb import POOLS_INVENTORY
@@ -102,7 +103,7 @@ def state_of(facts: Facts) -> MetallbState:
     if services is None:
         return MetallbState(known=False, speakers={})
     pods = facts.value(PODS) or ()
-    speakers = {p.get("spec", {}).get("nodeName", ""): _ready(p) for p in _of(pods, "speaker")}
+    speakers = {p.node: p.is_ready for p in _of(pods, "speaker")}
     announced = facts.value(ANNOUNCED)
     nodes = _announcing(announced or (), {node for node, ready in speakers.items() if ready})
     balanced = tuple(_balanced_service(s, nodes) for s in services if s.get("spec", {}).get("type") == "LoadBalancer")
@@ -114,7 +115,7 @@ def state_of(facts: Facts) -> MetallbState:
         installed=bool(pods) or facts.value(WEBHOOK) is not None,
         pools=tuple(sorted(pools, key=lambda p: p.name)),
         services=tuple(sorted(balanced, key=lambda s: s.full_name)),
-        controller=any(_ready(p) for p in _of(pods, "controller")),
+        controller=any(p.is_ready for p in _of(pods, "controller")),
         speakers=dict(sorted((n, ready) for n, ready in speakers.items() if n)),
         webhook=_webhook(facts),
     )
@@ -178,13 +179,8 @@ def _announcing(items: Iterable[Item], living: Collection[str]) -> dict[tuple[st
     return found
 
 
-def _of(pods: Iterable[Item], component: str) -> list[Item]:
-    return [p for p in pods if p["metadata"].get("labels", {}).get("component") == component]
-
-
-def _ready(pod: Item) -> bool:
-    conditions = pod.get("status", {}).get("conditions") or ()
-    return any(c["type"] == "Ready" and c["status"] == "True" for c in conditions)
+def _of(pods: Iterable[Item], component: str) -> list[Pod]:
+    return [pod for pod in map(Pod, pods) if pod.labels.get("component") == component]
 
 
 def _webhook(facts: Facts) -> str:

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.monitoring.prometheus import (
     alertmanager_path,
     parse_responses,
@@ -20,9 +21,10 @@ from mlops_infra.app.monitoring.prometheus import (
 )
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.ssh_targets import targets
+from mlops_infra.app.wait import attempts
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addons.monitoring.alertmanager import TEST_PREFIX
 from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.resources import kubectl_prelude
@@ -74,7 +76,7 @@ class AlertTest:
 
 
 Counts = dict[tuple[str, str], tuple[float, float]]
-"""(receiver, integration) → attempts and failures, summed over all Alertmanagers."""
+"""(receiver, integration) → tries and failures, summed over all Alertmanagers."""
 
 
 def run_alert_test(
@@ -109,9 +111,9 @@ def counted(text: str) -> Counts:
     for kind, labels, value in _COUNTER.findall(text):
         named = dict(_LABEL.findall(labels))
         key = named.get("receiver_name", ""), named.get("integration", "")
-        attempts, failures = found.get(key, (0.0, 0.0))
-        found[key] = (attempts, failures + float(value)) if kind == "failed_total" else (
-            attempts + float(value), failures
+        tries, failures = found.get(key, (0.0, 0.0))
+        found[key] = (tries, failures + float(value)) if kind == "failed_total" else (
+            tries + float(value), failures
         )  # fmt: skip
     return found
 
@@ -130,7 +132,7 @@ def _watch(
         prometheus_path(f'ALERTS{{alertname="{ALERT}",alertstate="firing"}}'),
         alertmanager_path(f"/api/v2/alerts?filter=alertname%3D{ALERT}"),
     )
-    while True:
+    for _ in attempts(patience, _PAUSE):
         firing, listed = parse_responses(_run(session, query_script(paths)), 2)
         passed = round(time.monotonic() - start, 1)
         if fired is None and samples(firing):
@@ -141,9 +143,9 @@ def _watch(
             report(f"Alertmanager got the alert after {passed} s")
         if sent is not None:
             deliveries = tuple(_updated(deliveries, before, counted(_run(session, metrics_script())), passed, report))
-        if all(delivery.seconds is not None for delivery in deliveries) or passed > patience:
-            return AlertTest(deliveries, fired, sent, passed)
-        time.sleep(_PAUSE)
+        if all(delivery.seconds is not None for delivery in deliveries):
+            break
+    return AlertTest(deliveries, fired, sent, passed)
 
 
 def _updated(
@@ -151,8 +153,8 @@ def _updated(
 ) -> Iterable[Delivery]:
     for delivery in deliveries:
         key = TEST_PREFIX + delivery.receiver, delivery.integration
-        attempts, failures = (new - old for new, old in zip(now.get(key, (0, 0)), before.get(key, (0, 0)), strict=True))
-        if delivery.seconds is None and attempts > failures:
+        tries, failures = (new - old for new, old in zip(now.get(key, (0, 0)), before.get(key, (0, 0)), strict=True))
+        if delivery.seconds is None and tries > failures:
             report(f"{delivery.receiver} was notified by {delivery.integration} after {passed} s")
             yield Delivery(delivery.receiver, delivery.integration, passed, int(failures))
         else:
@@ -179,16 +181,16 @@ def _deliveries(cluster: Cluster) -> tuple[Delivery, ...]:
 
 def _master(context: SiteContext, transport: Transport) -> Session:
     """A session with the first master whose API server is ready."""
-    ssh_targets, problems = targets(context.cluster, context.site.config.parent), []
-    for host in context.cluster.hosts.masters:
-        try:
-            session = transport.connect(ssh_targets[host.name])
-            _run(session, kubectl_prelude() + "kubectl get --request-timeout=5s --raw /readyz >/dev/null\n")
-        except InfraError as error:
-            problems.append(f"{host.name}: {error.brief}")
-            continue
+
+    def ask(_: Host, session: Session) -> Session:
+        script = kubectl_prelude() + "kubectl get --request-timeout=5s --raw /readyz >/dev/null\n"
+        if session.exchange(COMMAND, script.encode(), deadline=60.0).rc:
+            raise UnreachableError("its API server is not ready")
         return session
-    raise UnreachableError("no API server is ready", details="\n".join(problems), remedy="mlops-infra status")
+
+    return on_first_master(
+        context, transport, ask, UnreachableError("no API server is ready", remedy="mlops-infra status")
+    )
 
 
 def _run(session: Session, script: str) -> str:

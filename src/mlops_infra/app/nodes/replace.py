@@ -3,21 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
-from mlops_infra.app.change import Person
-from mlops_infra.app.nodes.departure import (
-    Allowed,
-    Departed,
-    Departure,
-    concerns,
-    depart,
-    is_ready,
-    look,
-    nodes_of,
-    plan_departure,
-)
+from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.nodes.departure import Departed, Departure, check_dead, concerns, depart, plan_departure, survey
+from mlops_infra.app.nodes.guards import Allowed
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.trust import Trusted
@@ -33,7 +24,7 @@ __all__ = ["ReplaceMaster"]
 
 
 @dataclass(frozen=True, slots=True)
-class ReplaceMaster:
+class ReplaceMaster(PlatformChange[Departure, Departed]):
     """`address`: the new one for cluster.yaml; empty to keep it. `trust`: shows the key of the machine, asks, pins it.
 
     `reset`: a machine that still has the files of a master is cleared first.
@@ -55,55 +46,45 @@ class ReplaceMaster:
         names = [host.name for host in platform.cluster.hosts.masters]
         if self.name not in names:
             raise UsageError(f"There is no master {self.name}", remedy=f"The masters are {', '.join(names)}.")
-        before = platform.context
+        before = platform
         moves = self.address not in ("", platform.cluster.host_named(self.name).address)
         if moves:
             # Raises ConfigProblems for an address that cannot be.
             config = platform.context.site.config
             load_text(edited_text(config, self._edit), config)
-            platform.context = replace(platform.context, cluster=_moved(platform.cluster, self.name, self.address))
+            platform = platform.with_cluster(_moved(platform.cluster, self.name, self.address))
         self._check_key(platform)
-        seen, pending = look(platform, self.name)
+        now, pending = survey(platform)
+        seen = now.seen
         if self.name not in seen.facts:
             raise _silent(self.name, next((p for p in seen.problems if p.host == self.name), None))
         found = evidence(seen.of(self.name), self.name, "kubeadm-join")
         is_bare = found.nothing and not found.interrupted
         if not is_bare and not self.reset:
-            works = is_ready(nodes_of(seen).get(self.name)) and members_of(seen.of(self.name)) is not None
+            works = now.is_ready(self.name) and members_of(seen.of(self.name)) is not None
             # The machine of an earlier run, which has edited the file: `up` finishes its join and what follows.
             if not moves and (found.interrupted or (works and concerns(pending, self.name))):
-                return Departure(self.name, pending)
+                return Departure(self.name, pending, platform)
             raise _in_use(self.name, works=works)
-        if moves and is_bare and (old := self._old_machine(platform, before)):
+        if moves and is_bare and (old := self._old_machine(before)):
             return old
         host = platform.cluster.host_named(self.name)
-        return plan_departure(platform, host, seen, pending, self.allowed, resets=not is_bare)
-
-    def is_needed(self, planned: Departure) -> bool:
-        del planned
-        return True
+        return plan_departure(platform, host, now, pending, self.allowed, resets=not is_bare)
 
     def refuse(self, planned: Departure) -> None:
         planned.refuse()
 
     def apply(self, platform: Platform, person: Person, planned: Departure) -> Departed:
         edit = self._edit if self.address else None
-        return depart(platform, person, planned, edit, f"the address of {self.name} is {self.address}")
+        return depart(person, planned, edit, f"the address of {self.name} is {self.address}")
 
     # ------------------------------------------------------------------------------------------------------------
 
-    def _old_machine(self, platform: Platform, before: SiteContext) -> Departure | None:
+    def _old_machine(self, platform: Platform) -> Departure | None:
         """How the machine at the old address leaves; None if it is dead or bare. Two kubelets must not share a name."""
-        moved, platform.context = platform.context, before
-        seen, pending = look(platform, self.name)
-        if self.name not in seen.facts and is_ready(nodes_of(seen).get(self.name)):
-            raise InfraError(
-                "its old machine does not respond over SSH, but its kubelet did a moment ago",
-                host=self.name,
-                remedy="Switch that machine off, and run this again in a minute.",
-            )
-        if self.name not in seen.facts or evidence(seen.of(self.name), self.name, "kubeadm-join").nothing:
-            platform.context = moved
+        now, pending = survey(platform)
+        check_dead(now, self.name, "Switch the old machine off, and run this again in a minute.")
+        if self.name not in now.seen.facts or evidence(now.seen.of(self.name), self.name, "kubeadm-join").nothing:
             return None
         host = platform.cluster.host_named(self.name)
         if not self.reset:
@@ -112,7 +93,7 @@ class ReplaceMaster:
                 host=self.name,
                 remedy="To drain and reset that machine first, add --allow-reset.",
             )
-        return plan_departure(platform, host, seen, pending, self.allowed, resets=True)
+        return plan_departure(platform, host, now, pending, self.allowed, resets=True)
 
     def _edit(self, config: Path) -> None:
         masters = load_text(config.read_text("utf-8-sig"), config).cluster.hosts.masters
@@ -120,7 +101,7 @@ class ReplaceMaster:
         set_value(config, ("hosts", "masters", place, "address"), self.address)
 
     def _check_key(self, platform: Platform) -> None:
-        """Before the first connection."""
+        """Shows the host key of the new machine, asks, and pins it. Must run before the first connection."""
         done = self.trust(platform.context)
         if done.unreachable:
             raise _silent(self.name, None)

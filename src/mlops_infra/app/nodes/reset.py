@@ -11,18 +11,17 @@ from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.no_api import no_api
-from mlops_infra.app.nodes.departure import nodes_of
+from mlops_infra.app.nodes.guards import foreign_platform
 from mlops_infra.app.platform import Platform, Proposal, check_names
 from mlops_infra.core import API, HostProblem
-from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
+from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import MEMBERS, leftovers, members_of
-from mlops_infra.phases.programs import reset_phases
-from mlops_infra.phases.ready import NODES
+from mlops_infra.phases.lifecycle.removal import reset_phases
 
 __all__ = ["Reset", "ResetDone", "ResetPlan"]
 
@@ -118,7 +117,7 @@ class Reset:
                 )
             # The engine would want to lock a majority of the masters, also of those that are gone.
             masters = tuple(host for host in cluster.hosts.masters if host.name not in away)
-            platform.context = replace(platform.context, cluster=cluster.with_hosts(masters=masters))
+            platform = platform.with_cluster(cluster.with_hosts(masters=masters))
             proposal = platform.plan_only(reset_phases(cluster, hosts), ())
         look, seen = leftovers(cluster.storage.path), proposal.observation
         answers = {host.name: seen.of(host.name).value(look) for host in hosts}
@@ -129,7 +128,7 @@ class Reset:
             silent,
             backup.created if backup else None,
         )
-        return replace(found, reasons=tuple(self._reasons(cluster.name, found, seen)))
+        return replace(found, reasons=tuple(self._reasons(cluster, found, seen)))
 
     def is_needed(self, planned: ResetPlan) -> bool:
         return not planned.proposal.plan.is_empty
@@ -149,12 +148,10 @@ class Reset:
             platform.context.site.kubeconfig.unlink(missing_ok=True)
         return ResetDone(planned, run, backup)
 
-    def _reasons(self, name: str, found: ResetPlan, seen: Observation) -> Iterator[str]:
-        """What forbids it. `name`: of the platform."""
+    def _reasons(self, cluster: Cluster, found: ResetPlan, seen: Observation) -> Iterator[str]:
+        """What forbids it."""
         for host in found.paths:
-            manifest = read_manifest(seen.of(host))
-            if manifest is not None and manifest.cluster != name:
-                yield f"{host} belongs to the platform {manifest.cluster}: correct its address in cluster.yaml"
+            yield from (f"{brief}: {remedy} in cluster.yaml" for brief, remedy in foreign_platform(cluster, seen, host))
         if found.volumes and not self.loses_volumes:
             volumes = ", ".join(found.volumes)
             yield f"no backup has the data of these volumes: {volumes}. Copy it, or add --allow-volume-loss"
@@ -182,8 +179,7 @@ def _check_left(platform: Platform, hosts: Sequence[Host]) -> None:
     """Raises InfraError while the cluster uses one of these hosts, or may use it."""
     cluster = platform.cluster
     masters = {master.name: frozenset({MEMBERS}) for master in cluster.hosts.masters}
-    with platform.engine_over(masters) as engine:
-        seen = engine.observe({API: frozenset({NODES}), **masters})
+    seen = platform.look({API: frozenset({NODES}), **masters})
     if seen.api.value(NODES) is None:
         if any(name not in seen.facts or seen.of(name).value(ADMIN_KUBECONFIG) is not None for name in masters):
             error = no_api(f"whether the cluster uses {', '.join(host.name for host in hosts)}", seen)
@@ -205,6 +201,6 @@ def _way_out(cluster: Cluster, host: Host, hosts: Sequence[Host], seen: Observat
         others = [other for other in cluster.hosts.lb if other not in hosts]
         return "" if cluster.lb.vip and others else "no other load balancer would take its address over"
     members = {one.name for master in cluster.hosts.masters for one in members_of(seen.of(master.name)) or ()}
-    if host.name not in nodes_of(seen).keys() | members:
+    if host.name not in nodes_in(seen.api).keys() | members:
         return ""
     return f"mlops-infra {cluster.role(host.name)}s remove {host.name}"

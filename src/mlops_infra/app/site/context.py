@@ -33,6 +33,8 @@ class SiteContext:
     loaded: Loaded
     maintenance: frozenset[str] = frozenset()
     """Nodes whose machine is in maintenance, as the platform says."""
+    edited: str | None = None
+    """The text of cluster.yaml after an edit that is planned, and not yet written."""
 
     def with_version(self, component: str, version: str) -> SiteContext:
         """The same platform with another version of a component than cluster.yaml names, and of what follows it.

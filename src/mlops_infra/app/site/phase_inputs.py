@@ -69,7 +69,7 @@ def phase_context(context: SiteContext, seed: str | None = None) -> PhaseContext
         kept |= {name: one.reveal() for name, one in found.items()}
         sources |= own
     copies = {
-        "cluster.yaml": Secret(without_timeouts(site.config.read_text("utf-8"))),
+        "cluster.yaml": Secret(without_timeouts(context.edited or site.config.read_text("utf-8"))),
         "secrets.json": Secret(json.dumps(kept) + "\n"),
     }
     generated = [name for name, source in sources.items() if source.generate]

@@ -18,7 +18,7 @@ from mlops_infra.model.sections.ssh import Bastion, Ssh
 from mlops_infra.transport import Target
 from mlops_infra.transport.ssh import USER_SSH_CONFIG, SshTransport
 
-__all__ = ["AskPassword", "bastion_target", "targets", "transport_of"]
+__all__ = ["AskPassword", "bastion_target", "targets", "targets_of", "transport_of"]
 
 AskPassword = Callable[[str], Secret]
 """Asks the user for a password; its argument is the question, which names user and host."""
@@ -33,6 +33,10 @@ def transport_of(context: SiteContext, ask: AskPassword | None = None) -> SshTra
     transport = SshTransport(site.known_hosts, ask, ssh_config=None if site.lab else USER_SSH_CONFIG)
     threading.Thread(target=transport.preload, daemon=True).start()
     return transport
+
+
+def targets_of(context: SiteContext) -> dict[str, Target]:
+    return targets(context.cluster, context.site.config.parent)
 
 
 def targets(cluster: Cluster, base: Path) -> dict[str, Target]:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from mlops_infra.app.smoke.basic_checks import ProbeResult
+from mlops_infra.app.wait import attempts
 
 __all__ = ["HERE", "can_reach", "families_at", "fetch", "prediction_at", "repeat"]
 
@@ -35,15 +36,13 @@ def repeat(id: str, request: Callable[[], str | None], patience: float) -> Probe
     """Repeats a request until it succeeds or `patience` seconds are over: rules and routes take a moment to reach all
     nodes. The text of the result is what the request returns."""
     started = time.monotonic()
-    while True:
+    for _ in attempts(patience, _PAUSE):
         try:
             output = request() or ""
             return ProbeResult(id, HERE, ok=True, seconds=time.monotonic() - started, text=output)
         except (OSError, http.client.HTTPException, _WrongReplyError) as error:
             text = str(error) or type(error).__name__
-        if time.monotonic() - started > patience:
-            return ProbeResult(id, HERE, ok=False, seconds=time.monotonic() - started, text=text)
-        time.sleep(_PAUSE)
+    return ProbeResult(id, HERE, ok=False, seconds=time.monotonic() - started, text=text)
 
 
 def fetch(address: str, port: int, host: str, path: str, token: str, *, tls: bool = False) -> Callable[[], None]:

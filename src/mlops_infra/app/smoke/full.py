@@ -6,7 +6,6 @@ It runs in the namespace of the basic test, which deletes it. Parts that the pla
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
@@ -36,6 +35,7 @@ from mlops_infra.app.smoke.full_checks import (
     parse_output,
 )
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
+from mlops_infra.app.wait import attempts
 from mlops_infra.errors import InfraError
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
@@ -286,20 +286,20 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
         ("alerts", "alertmanager:9093", f"/api/v2/alerts?filter={url_quote('alertname=Watchdog')}"),
     ]
     script = render("smoke/full-platform.sh.j2", server=run.server(master), queries=queries)
-    began = told = time.monotonic()
-    while True:
+    told = 0.0
+    for now in attempts(run.here(SCRAPED), 3):
         try:
             metrics = parse_output(run.run_script(master, script, 90.0))
         except InfraError as error:
             return {"lost": [error.brief]}
         checks = (check_top, check_targets, check_alerts, partial(check_scraped, is_served=is_served))
         missing = [found.title for check in checks if (found := check(metrics)).result is Result.FAILED]
-        if not missing or time.monotonic() - began > run.here(SCRAPED):
-            return metrics
-        if time.monotonic() - told >= REMINDER:
-            told = time.monotonic()
+        if not missing:
+            break
+        if now - told >= REMINDER:
+            told = now
             run.report(f"waiting until {'; '.join(missing)}")
-        time.sleep(3)
+    return metrics
 
 
 def _logs(run: SmokeRun, nodes: set[str]) -> SmokeCheck:
@@ -307,13 +307,12 @@ def _logs(run: SmokeRun, nodes: set[str]) -> SmokeCheck:
     if not run.context.cluster.logging.enabled:
         return check_logs(nodes, None)
     query = LogQuery(Source("pods", (f"{run.namespace}_*/*",), ()), lines=10_000)
-    began = time.monotonic()
-    while True:
+    for _ in attempts(run.here(run.patience), 2):
         hosts, problem = set[str](), ""
         try:
             hosts = {line.host for line in ask_store(run.context, run.transport, query)}
         except InfraError as error:
             problem = f"{error.brief}: {error.details}" if error.details else error.brief
-        if nodes <= hosts or time.monotonic() - began > run.here(run.patience):
-            return check_logs(nodes, hosts, problem)
-        time.sleep(2)
+        if nodes <= hosts:
+            break
+    return check_logs(nodes, hosts, problem)

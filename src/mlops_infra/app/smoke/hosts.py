@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.ssh_targets import targets
+from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.resources.api_wait import TRANSIENT, WAITING
@@ -65,7 +65,7 @@ class SmokeRun:
         with self.lock_guard:
             if name in self.sessions:
                 return self.sessions[name]
-        session = self.transport.connect(targets(self.context.cluster, self.context.site.config.parent)[name])
+        session = self.transport.connect(targets_of(self.context)[name])
         with self.lock_guard:
             return self.sessions.setdefault(name, session)
 

@@ -10,31 +10,31 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
-from mlops_infra.app.change import Person, apply_proposal, change
-from mlops_infra.app.nodes.departure import nodes_of
-from mlops_infra.app.nodes.rounds import leader_last, leader_probes
-from mlops_infra.app.platform import Platform, Proposal, Request, open_platform
+from mlops_infra.app.change import Person, change
+from mlops_infra.app.nodes.guards import Allowed, Leaving
+from mlops_infra.app.nodes.rollout import Rollout
+from mlops_infra.app.nodes.rounds import in_order, leader_probes
+from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.platform import Platform, merged
 from mlops_infra.app.preflight_report import refuse, refuse_problems
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
 from mlops_infra.app.up import Converge, Converged, smoke_after
 from mlops_infra.app.upgrade.addons import write_addon_versions
 from mlops_infra.app.upgrade.plan import UpgradePlan, plan_upgrade
-from mlops_infra.core import API
+from mlops_infra.core import Phase, StepId
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.edit import set_value
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.versions import following
-from mlops_infra.operations.service import UPGRADE
-from mlops_infra.phases.programs import upgrade_phases
-from mlops_infra.phases.ready import NODES
+from mlops_infra.operations.service import Reason
+from mlops_infra.phases.lifecycle.outage import Outage, ids_of
+from mlops_infra.phases.lifecycle.upgrade import node_phases, prepare_phase
 from mlops_infra.phases.running_versions import CONTAINERD, installed_containerd
 
-__all__ = ["Release", "Upgrade", "Upgraded"]
+__all__ = ["Upgrade", "Upgraded"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,35 +65,6 @@ class Upgraded:
 
 
 @dataclass(frozen=True, slots=True)
-class Release:
-    """The change to one version. The person has agreed to the whole upgrade.
-
-    `at_once`: how many workers may be out of service at the same time.
-    """
-
-    version: str
-    at_once: int = 1
-    question: str = ""
-
-    def plan(self, platform: Platform) -> Proposal:
-        context = platform.context.with_version("kubernetes", self.version)
-        seen = platform.observe({host.name: frozenset({CONTAINERD}) for host in platform.cluster.nodes})
-        context = context.with_installed_containerd(installed_containerd(seen.facts.values()))
-        phases = upgrade_phases(context.cluster, phase_context(context), self.at_once, _masters(platform))
-        return platform.plan_only(phases, ())
-
-    def is_needed(self, planned: Proposal) -> bool:
-        return not planned.plan.is_empty
-
-    def refuse(self, planned: Proposal) -> None:
-        """Raises InfraError where a host did not respond: a failure in the middle would leave more to repair."""
-        refuse_problems(planned.plan.problems, "Nothing was upgraded")
-
-    def apply(self, platform: Platform, person: Person, planned: Proposal) -> RunResult:
-        return apply_proposal(platform, person, planned, exactly=False)
-
-
-@dataclass(frozen=True, slots=True)
 class Upgrade:
     """The change of `upgrade apply`. `steps` reports the steps of the backup that precedes it. For the others see
     `plan_upgrade`."""
@@ -101,10 +72,11 @@ class Upgrade:
     wanted: str
     components: tuple[str, ...]
     steps: StepTimer
+    allowed: Allowed = Allowed()
     question: str = "Upgrade?"
 
     def plan(self, platform: Platform) -> UpgradePlan:
-        return plan_upgrade(platform, self.wanted, self.components)
+        return plan_upgrade(platform, self.wanted, self.components, self.allowed)
 
     def is_needed(self, planned: UpgradePlan) -> bool:
         return planned.exit_code is not ExitCode.DONE
@@ -112,9 +84,8 @@ class Upgrade:
     def refuse(self, planned: UpgradePlan) -> None:
         """Raises InfraError while something stands in the way."""
         refuse(planned.refusals)
-        if planned.obstacles or planned.bare_pods:
+        if planned.obstacles:
             found = [f"{f.host + ': ' if f.host else ''}{f.finding.brief} ({f.check})" for f in planned.obstacles]
-            found += [f"pod {name} belongs to no controller: a drain would delete it" for name in planned.bare_pods]
             raise InfraError(
                 "Nothing was upgraded: some things must be fixed first",
                 details="\n".join(found),
@@ -125,52 +96,84 @@ class Upgrade:
     def apply(self, platform: Platform, person: Person, planned: UpgradePlan) -> Upgraded:
         if not self.is_needed(planned):
             return Upgraded(planned, None, {})
-        backup = None
-        if not planned.state.unfinished:
-            backup = take_backup(platform.context, platform.transport, self.steps)
-            person.show(backup)
-        done = Upgraded(planned, backup, {})
+        with platform.locked(planned.masters):
+            backup = None
+            if not planned.state.unfinished:
+                backup = take_backup(platform.context, platform.transport, self.steps)
+                person.show(backup)
+            return self._upgrade(platform, person, Upgraded(planned, backup, {}))
+
+    def _upgrade(self, platform: Platform, person: Person, done: Upgraded) -> Upgraded:
+        planned = done.plan
         for version in planned.path:
-            started = time.monotonic()
-            with open_platform(platform.request, person.ask_secret) as before:
-                run = change(before, person, Release(version, planned.at_once[0]))
-                if run.exit_code is not ExitCode.DONE:
-                    return Upgraded(planned, backup, done.finished, run)
-                _write_versions(before.context, person, version)
+            started, before = time.monotonic(), platform.reread()
+            if stopped := _release(before, person, version, self.allowed):
+                return replace(done, stopped=stopped, converged=None, smoke=None)
+            _write_versions(before.context, person, version)
             # Files on the hosts that name the version, and what depends on it.
-            converged = _converge(platform.request, person, following(before.context.declared, version))
-            done = Upgraded(planned, backup, {**done.finished, version: time.monotonic() - started}, None, converged)
+            converged = _converge(platform, person, following(before.context.declared, version))
+            done = Upgraded(
+                planned, done.backup, {**done.finished, version: time.monotonic() - started}, None, converged
+            )
             # After each release: the next one would hide which has broken something.
             if done.left:
-                done = _tested(platform.request, person, done)
+                done = _tested(platform, person, done)
             if done.exit_code is not ExitCode.DONE:
                 return done
         if planned.parts:
             write_addon_versions(platform.context, planned.parts, person.note)
-            done = replace(done, converged=_converge(platform.request, person, planned.parts))
-        return _tested(platform.request, person, done)
+            done = replace(done, converged=_converge(platform, person, planned.parts))
+        return _tested(platform, person, done)
 
 
-def _tested(request: Request, person: Person, done: Upgraded) -> Upgraded:
+def _release(platform: Platform, person: Person, version: str, allowed: Allowed) -> RunResult | None:
+    """Brings all nodes to one version of Kubernetes. Returns the run that failed, if one did.
+
+    Raises InfraError where a host does not respond, or must not leave service.
+    """
+    cluster = platform.cluster
+    now = look(platform, more=merged({n.name: frozenset({CONTAINERD}) for n in cluster.nodes}, leader_probes(cluster)))
+    # A failure in the middle would leave more to repair.
+    refuse_problems(now.seen.problems, "Nothing was upgraded")
+    begun = [name for name, node in now.nodes.items() if node.upgrade]
+    hosts = sorted((host for host in in_order(now) if host in cluster.nodes), key=lambda host: host.name not in begun)
+    context = platform.context.with_version("kubernetes", version)
+    platform = platform.with_context(context.with_installed_containerd(installed_containerd(now.seen.facts.values())))
+    inputs, now = platform.phase_inputs(), Situation(platform.cluster, now.seen)
+    masters = [host.name for host in hosts if host in cluster.hosts.masters]
+
+    def work(outage: Outage, left: frozenset[StepId]) -> tuple[Phase, ...]:
+        phases = node_phases(platform.cluster, inputs, outage.host, left, masters)
+        return (*phases, *outage.back(ids_of(phases)))
+
+    prepare, outages = (
+        prepare_phase(platform.cluster, inputs),
+        [Leaving(now, [h], Reason.UPGRADE).outage(h) for h in hosts],
+    )
+    phases = {outage.host: (*outage.leave(), *work(outage, frozenset())) for outage in outages}
+    proposal = platform.plan_only((prepare, *(phase for several in phases.values() for phase in several)))
+    proposal.engine.close()
+    pending = {step.id for step in proposal.plan.steps}
+    if pending:
+        person.show(proposal)
+    rollout = Rollout(platform, person, Reason.UPGRADE, allowed)
+    with rollout.locked(now):
+        rollout.apply([prepare])
+        for some in rollout.rounds([host for host in hosts if ids_of(phases[host]) & pending], begun):
+            rollout.take_out(rollout.ask(some), work)
+    person.show(replace(rollout.runs[-1], results=tuple(one for run in rollout.runs for one in run.results)))
+    return rollout.failed
+
+
+def _tested(platform: Platform, person: Person, done: Upgraded) -> Upgraded:
     """With the result of a smoke test, unless something has failed already."""
     if done.exit_code is not ExitCode.DONE:
         return done
-    with open_platform(request, person.ask_secret) as after:
-        return replace(done, smoke=smoke_after(person, lambda: smoke_test(after.context, person)))
+    return replace(done, smoke=smoke_after(person, lambda: smoke_test(platform.reread().context, person)))
 
 
-def _masters(platform: Platform) -> list[Host]:
-    """In the order of their upgrade. One that was interrupted is the first: no other may stop while it is down."""
-    probes = leader_probes(platform.cluster)
-    with platform.engine_over(probes) as engine:
-        seen = engine.observe({**probes, API: frozenset({NODES})})
-    begun = {name for name, node in nodes_of(seen).items() if UPGRADE in node["metadata"].get("annotations", {})}
-    return sorted(leader_last(platform.cluster, seen), key=lambda master: master.name not in begun)
-
-
-def _converge(request: Request, person: Person, upgrade: Iterable[str]) -> Converged:
-    with open_platform(replace(request, upgrade=frozenset(upgrade)), person.ask_secret) as platform:
-        return change(platform, person, Converge(question=""))
+def _converge(platform: Platform, person: Person, upgrade: Iterable[str]) -> Converged:
+    return change(platform.reread(upgrade=frozenset(upgrade)), person, Converge(question=""))
 
 
 def _write_versions(context: SiteContext, person: Person, kubernetes: str) -> None:

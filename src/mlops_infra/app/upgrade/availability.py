@@ -5,13 +5,13 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
 
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.wait import attempts
 from mlops_infra.core import API, ApiList
 from mlops_infra.doctor.evidence.objects import name_of
 from mlops_infra.lab.cgroup import discover
@@ -77,21 +77,17 @@ def _result(output: bytes) -> Polled:
     return Polled(told["requests"], tuple((at, why) for at, _, why in sorted(told["failed"] + told["unready"])))
 
 
-def settled(
-    platform: Platform, ignored: frozenset[str] = frozenset(), *, sleep: Callable[[float], None] = time.sleep
-) -> frozenset[str]:
+def settled(platform: Platform, ignored: frozenset[str] = frozenset()) -> frozenset[str]:
     """Waits until all workloads are ready but `ignored`, or nothing changes any more. Returns those that are not."""
     found: frozenset[str] | None = None
-    scale = platform.cluster.timeouts.scale
-    began = changed = time.monotonic()
-    while True:
+    scale, changed = platform.cluster.timeouts.scale, 0.0
+    for now in attempts(_LIMIT * scale, _PAUSE):
         listed = platform.observe({API: frozenset({_WORKLOADS})}).api.value(_WORKLOADS)
-        now = time.monotonic()
         if listed is not None and (seen := unready(listed)) != found:
             found, changed = seen, now
-        if (found is not None and (found <= ignored or now - changed > _QUIET * scale)) or now - began > _LIMIT * scale:
-            return found or frozenset()
-        sleep(_PAUSE)
+        if found is not None and (found <= ignored or now - changed > _QUIET * scale):
+            break
+    return found or frozenset()
 
 
 def unready(workloads: Iterable[Mapping[str, Any]]) -> frozenset[str]:

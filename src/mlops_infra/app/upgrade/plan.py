@@ -2,35 +2,35 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import Any
 
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.downloads.upgrade import download_findings
-from mlops_infra.app.nodes.pods import bare_pods, single_pod_workloads
-from mlops_infra.app.nodes.rounds import workers_at_once
-from mlops_infra.app.platform import Platform
+from mlops_infra.app.nodes.guards import Allowed, Leaving
+from mlops_infra.app.nodes.rounds import Concurrency, workers_at_once
+from mlops_infra.app.nodes.situation import Situation, situation_probes
+from mlops_infra.app.platform import Platform, merged
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.upgrade.addons import prometheus_findings, unsupported_parts
 from mlops_infra.app.upgrade.times import seconds_away
 from mlops_infra.core import API, Facts
 from mlops_infra.doctor.check import Severity
 from mlops_infra.doctor.diagnosis import Diagnosed
-from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
 from mlops_infra.model.sections.versions import Versions, following
-from mlops_infra.operations.service import UPGRADE
+from mlops_infra.operations.service import Reason
 from mlops_infra.phases.adopted import managed_components, not_yet_managed
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
-from mlops_infra.phases.lifecycle.serving import only_node
+from mlops_infra.phases.lifecycle.outage import only_node
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.release import judge_releases, release_probe
-from mlops_infra.phases.ready import NODES
 from mlops_infra.phases.running_versions import running_versions, version_probes
 
 __all__ = ["UpgradePlan", "UpgradeState", "plan_upgrade", "upgrade_state"]
@@ -91,8 +91,9 @@ class UpgradePlan:
     newest_backup: datetime | None = None
     seconds_away: Mapping[str, float] = field(default_factory=dict)
     """How long a `master` and a `worker` were out of service in an earlier upgrade, if one is known."""
-    at_once: tuple[int, str] = (1, "")
-    """How many workers may be out of service at the same time, and why not more, as in `workers_at_once`."""
+    at_once: Concurrency = Concurrency()
+    masters: tuple[str, ...] = ()
+    """Those that respond."""
 
     @property
     def exit_code(self) -> ExitCode:
@@ -104,7 +105,9 @@ def upgrade_state(platform: Platform) -> UpgradeState:
     return _state(platform.context, platform.observe({API: frozenset({CLUSTER_CONFIGURATION, NODES})}).api)
 
 
-def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str] = ()) -> UpgradePlan:
+def plan_upgrade(
+    platform: Platform, wanted: str = "", components: Iterable[str] = (), allowed: Allowed = Allowed()
+) -> UpgradePlan:
     """What an upgrade has to pass, and what stands in its way. An unfinished one of Kubernetes is finished first.
 
     `wanted`: the version of Kubernetes; empty for the one in cluster.yaml if that is newer than the cluster's, else for
@@ -121,8 +124,8 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
             "--to is for Kubernetes", remedy="Change the other versions in cluster.yaml, then run this without --to."
         )
     queries = {host.name: frozenset({release_probe(platform.cluster, host)}) for host in platform.cluster.nodes}
-    seen = examine(platform, more={**queries, API: version_probes()})
-    cluster = platform.cluster  # now with the versions that run
+    seen = examine(platform, more=merged({**queries, API: version_probes()}, situation_probes(platform.cluster)))
+    platform, cluster = seen.platform, seen.platform.cluster
     api = seen.observation.api
     state = _state(platform.context, api)
     if not state.configured:
@@ -131,6 +134,8 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
             cause="The platform is not installed yet, or its control plane is down.",
             remedy="mlops-infra status",
         )
+    now = Situation(cluster, seen.observation)
+    masters = tuple(master.name for master in now.responding(cluster.hosts.masters))
     if state.unfinished:
         rest = upgrade_path(state.unfinished, wanted) if wanted else ()
         plan = UpgradePlan(
@@ -138,7 +143,8 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
             (state.unfinished, *rest),
             only_node=only_node(cluster),
             seconds_away=_away(platform),
-            at_once=workers_at_once(cluster, api),
+            at_once=workers_at_once(now),
+            masters=masters,
         )
         # Nothing may keep the begun release from being finished; the later ones may not have been checked yet.
         later = _of_releases(platform.context, rest, seen.observation.facts) if rest else ()
@@ -167,15 +173,17 @@ def plan_upgrade(platform: Platform, wanted: str = "", components: Iterable[str]
         tuple(f for f in findings if f.severity <= Severity.ERROR or (path and f.check in STOPPING)),
         newest_backup=backup.created if backup else None,
         seconds_away=_away(platform) if path else {},
-        at_once=workers_at_once(cluster, api),
+        at_once=workers_at_once(now),
+        masters=masters,
     )
     if path:
-        pods = [one for one in api.value(OBJECTS) or () if one.get("kind") == "Pod"]
+        found += (one for host in cluster.nodes for one in Leaving(now, [host], Reason.UPGRADE, allowed).obstacles())
+        count = Counter(pod.workload for pod in now.pods if pod.kind in ("Deployment", "ReplicaSet", "StatefulSet"))
         found += _of_releases(platform.context, path, seen.observation.facts)
         plan = replace(
             plan,
-            bare_pods=bare_pods(pods),
-            single_pod_workloads=single_pod_workloads(pods),
+            bare_pods=tuple(pod.full_name for pod in now.pods if not pod.kind),
+            single_pod_workloads=tuple(sorted(name for name in count if count[name] == 1)),
             only_node=only_node(cluster),
         )
     found += download_findings(platform, seen.observation, path, {n: new for n, (_, new) in plan.parts.items()})
@@ -221,13 +229,8 @@ def _parts(declared: Versions, api: Facts, kubernetes: str) -> dict[str, tuple[s
     return {name: change for name, change in changes.items() if name != "kubernetes" and is_older(*change)}
 
 
-def _state(context: SiteContext, api: Any) -> UpgradeState:
-    listed = api.value(NODES) or ()
-    nodes = {n["metadata"]["name"]: n["status"]["nodeInfo"]["kubeletVersion"] for n in listed}
-    started = {n["metadata"].get("annotations", {}).get(UPGRADE, "") for n in listed}
-    return UpgradeState(
-        context.declared.kubernetes,
-        cluster_version(api),
-        {host.name: nodes.get(host.name, "").removeprefix("v") for host in context.cluster.nodes},
-        max(started, default=""),
-    )
+def _state(context: SiteContext, api: Facts) -> UpgradeState:
+    nodes = nodes_in(api)
+    kubelets = {host.name: nodes[host.name].kubelet if host.name in nodes else "" for host in context.cluster.nodes}
+    started = max((node.upgrade for node in nodes.values()), default="")
+    return UpgradeState(context.declared.kubernetes, cluster_version(api), kubelets, started)

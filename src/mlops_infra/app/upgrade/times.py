@@ -15,7 +15,7 @@ __all__ = ["seconds_away"]
 def seconds_away(runs: Path, masters: Collection[str]) -> Mapping[str, float]:
     """The median time from the drain of a node until pods may start there again, for `master` and `worker`.
 
-    From the newest run that upgraded such a node; a role without one is left out. `masters`: their names.
+    From the newest run that upgraded such nodes; a role without one is left out. `masters`: their names.
     """
     found: dict[str, float] = {}
     for run in list_runs(runs):

@@ -6,11 +6,12 @@ from decimal import Decimal
 
 from mlops_infra.core import Absent
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes
-from mlops_infra.doctor.evidence.capacity import demand
 from mlops_infra.doctor.evidence.objects import pods_of
 from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.node import Node
+from mlops_infra.kube.pod import Pod, demand
 
 __all__ = ["SPARE"]
 
@@ -21,7 +22,7 @@ def _spare(view: View, _: str) -> Verdict:
     if nodes is None or isinstance(nodes, Absent) or pods is None or len(places) < 2:
         return NO_API if nodes is None or pods is None else Skipped("only one node runs ordinary pods: none can move")
     short = []
-    for resource, (wanted, rooms) in demand(nodes, pods, places).items():
+    for resource, (wanted, rooms) in demand(map(Node, nodes), map(Pod, pods), places).items():
         shown, left = {"cpu": _cores, "memory": _gib}[resource], sum(rooms[1:], Decimal(0))
         if rooms and wanted > left:
             short.append(f"{resource}: {shown(wanted)} requested, {shown(left)} available without the largest node")

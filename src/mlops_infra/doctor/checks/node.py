@@ -20,27 +20,21 @@ from mlops_infra.doctor.check import (
     on_host,
 )
 from mlops_infra.doctor.evidence.nodes import NO_NODE, node_of
-from mlops_infra.doctor.evidence.objects import quantity
 from mlops_infra.doctor.probes import FLANNEL
 from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.node import Node
+from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.nodes import group_of
 
 __all__ = ["ADDRESS", "CORDONED", "DEVICES", "MAINTENANCE", "NETWORK", "ORPHAN", "PRESSURE", "READY"]
 
 _NO_NETWORK = ("cni plugin not initialized", "NetworkPluginNotReady", "NetworkReady=false")
 
 
-def _listed(view: View) -> Mapping[str, Mapping[str, Any]] | None:
+def _listed(view: View) -> Mapping[str, Node] | None:
     nodes = view.api(LISTED)
-    if nodes is None or isinstance(nodes, Absent):
-        return None
-    return {n["metadata"]["name"]: n for n in nodes}
-
-
-def _conditions(node: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
-    return {c.get("type", ""): c for c in node.get("status", {}).get("conditions", ())}
+    return None if nodes is None or isinstance(nodes, Absent) else {node.name: node for node in map(Node, nodes)}
 
 
 def _ready(view: View, host: str) -> Verdict:
@@ -54,8 +48,8 @@ def _ready(view: View, host: str) -> Verdict:
             "the Node was deleted, or the host never joined",
             on_host(host, "systemctl restart kubelet") if view.responded(host) else f"mlops-infra up --limit {host}",
         )
-    ready = _conditions(nodes[host]).get("Ready", {})
-    if ready.get("status") == "True":
+    ready = nodes[host].conditions.get("Ready", {})
+    if nodes[host].is_ready:
         return OK
     message = str(ready.get("message", ""))
     if any(word in message for word in _NO_NETWORK) and isinstance(view.api(FLANNEL), Absent):
@@ -74,7 +68,7 @@ def _pressure(view: View, host: str) -> Verdict:
         return Skipped("the API did not respond, or has no such node")
     pressed = {
         kind: c
-        for kind, c in _conditions(nodes[host]).items()
+        for kind, c in nodes[host].conditions.items()
         if kind in ("MemoryPressure", "DiskPressure", "PIDPressure") and c.get("status") == "True"
     }
     if not pressed:
@@ -91,7 +85,7 @@ def _cordoned(view: View, host: str) -> Verdict:
     nodes = _listed(view)
     if nodes is None or host not in nodes:
         return Skipped("the API did not respond, or has no such node")
-    if not nodes[host].get("spec", {}).get("unschedulable"):
+    if not nodes[host].is_cordoned:
         return OK
     return Finding(
         "the node is cordoned: it gets no new pods",
@@ -124,7 +118,7 @@ def _orphans(view: View, _: str) -> Verdict:
         f"in the cluster but not in cluster.yaml: {', '.join(orphans)}",
         "",
         "its host was removed from cluster.yaml but not from the cluster, or was renamed",
-        " && ".join(f"mlops-infra {group_of(nodes[name])} remove {name}" for name in orphans),
+        " && ".join(f"mlops-infra {nodes[name].group} remove {name}" for name in orphans),
         is_root_cause=True,
     )
 

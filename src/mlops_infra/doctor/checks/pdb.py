@@ -3,17 +3,10 @@
 from __future__ import annotations
 
 from mlops_infra.doctor.check import Check, Severity, Verdict, api_probes
-from mlops_infra.doctor.evidence.objects import (
-    Item,
-    is_selected,
-    name_of,
-    objects_finding,
-    of_objects,
-    pods_of,
-    workload_of,
-)
+from mlops_infra.doctor.evidence.objects import Item, objects_finding, of_objects, pods_of
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.pod import Budget, Pod
 
 __all__ = ["BLOCKED"]
 
@@ -21,18 +14,17 @@ __all__ = ["BLOCKED"]
 @of_objects("PodDisruptionBudget")
 def _blocked(view: View, budgets: tuple[Item, ...]) -> Verdict:
     found = {}
-    for budget in budgets:
-        status = budget.get("status", {})
-        pods, healthy = int(status.get("expectedPods", 0)), int(status.get("currentHealthy", 0))
+    for budget in map(Budget, budgets):
         # While a pod is down its budget rightly allows no other disruption; checks of pods report that pod.
-        if not pods or healthy < pods or int(status.get("disruptionsAllowed", 0)):
+        if not budget.expected or budget.healthy < budget.expected or budget.allowed:
             continue
         # Ours, of a controller that cluster.yaml wants once: `drain` knows.
-        if name_of(budget) == "ingress-nginx/ingress-nginx-controller" and view.cluster.ingress.replicas == 1:
+        if budget.full_name == "ingress-nginx/ingress-nginx-controller" and view.cluster.ingress.replicas == 1:
             continue
-        owners = dict.fromkeys(workload_of(pod) for pod in pods_of(view) or () if is_selected(pod, budget))
-        whose = f" of {', '.join(filter(None, owners))}" if any(owners) else ""
-        found[name_of(budget)] = f"{pods} pods{whose}, all healthy, no disruption allowed"
+        pods = (pod for pod in map(Pod, pods_of(view) or ()) if pod.kind and budget.covers(pod))
+        owners = ", ".join(dict.fromkeys(f"{pod.kind} {pod.owner}" for pod in pods))
+        whose = f" of {owners}" if owners else ""
+        found[budget.full_name] = f"{budget.expected} pods{whose}, all healthy, no disruption allowed"
     return objects_finding(
         view,
         found,

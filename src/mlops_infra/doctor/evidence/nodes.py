@@ -11,7 +11,7 @@ from mlops_infra.doctor.check import Skipped, on_host
 from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.probes import ScriptOutput, kubelet, output_of
 from mlops_infra.doctor.view import View
-from mlops_infra.operations.service import UPGRADE
+from mlops_infra.kube.node import Node
 from mlops_infra.phases.preflight.ports import is_ipv4
 
 __all__ = [
@@ -67,7 +67,7 @@ def node_of(view: View, host: str) -> Mapping[str, Any] | None:
 
 def is_upgrading(view: View, host: str) -> bool:
     """Whether an upgrade of this node has begun and not ended."""
-    return UPGRADE in ((node_of(view, host) or {}).get("metadata", {}).get("annotations") or {})
+    return bool(Node(node_of(view, host) or {}).upgrade)
 
 
 def node_info(view: View, host: str) -> Mapping[str, Any] | None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
-from decimal import Decimal, InvalidOperation
 from shlex import quote
 from typing import Any
 
@@ -17,15 +16,12 @@ __all__ = [
     "Item",
     "Pod",
     "age",
-    "is_selected",
     "name_of",
     "nodes_of",
     "objects_finding",
     "of_objects",
     "pods_of",
-    "quantity",
     "ready_addresses",
-    "workload_of",
 ]
 
 _SHOWN = 6
@@ -35,9 +31,6 @@ Item = Mapping[str, Any]
 Pod = Item
 
 _OfItems = Callable[[View, tuple[Item, ...]], Verdict]
-
-_UNITS = {"m": Decimal("0.001"), "k": Decimal(10**3), "M": Decimal(10**6), "G": Decimal(10**9), "T": Decimal(10**12)}
-_UNITS |= {"Ki": Decimal(2**10), "Mi": Decimal(2**20), "Gi": Decimal(2**30), "Ti": Decimal(2**40)}
 
 
 def pods_of(view: View) -> tuple[Pod, ...] | None:
@@ -62,34 +55,6 @@ def name_of(pod: Pod) -> str:
     """`namespace/name` of any object."""
     meta = pod.get("metadata", {})
     return f"{meta.get('namespace', '')}/{meta.get('name', '')}"
-
-
-def workload_of(pod: Pod) -> str:
-    """`Deployment web`: what starts the pod again; empty for a pod that nothing starts again."""
-    metadata = pod.get("metadata", {})
-    owner, *_ = metadata.get("ownerReferences") or ({"kind": "", "name": ""},)
-    template = (metadata.get("labels") or {}).get("pod-template-hash")
-    # So a Deployment names its ReplicaSets.
-    if owner["kind"] == "ReplicaSet" and template and owner["name"].endswith(f"-{template}"):
-        return f"Deployment {owner['name'].removesuffix(f'-{template}')}"
-    return f"{owner['kind']} {owner['name']}".strip()
-
-
-def is_selected(pod: Pod, budget: Item) -> bool:
-    """Whether a disruption budget covers a pod. An empty selector selects all pods of the namespace."""
-    selector, labels = budget.get("spec", {}).get("selector"), pod.get("metadata", {}).get("labels") or {}
-    if selector is None or name_of(pod).split("/")[0] != name_of(budget).split("/")[0]:
-        return False
-
-    def holds(test: Item) -> bool:
-        value, wanted = labels.get(test["key"]), test.get("values")
-        found = value in wanted if wanted else value is not None
-        return found is (test["operator"] in ("In", "Exists"))
-
-    fixed = selector.get("matchLabels") or {}
-    return all(labels.get(key) == value for key, value in fixed.items()) and all(
-        map(holds, selector.get("matchExpressions") or ())
-    )
 
 
 def age(view: View, text: str) -> timedelta:
@@ -143,15 +108,3 @@ def nodes_of(pods: tuple[Pod, ...]) -> dict[str, str]:
 
 def ready_addresses(endpoints: Mapping[str, Any]) -> list[str]:
     return [a.get("ip", "") for s in endpoints.get("subsets") or () for a in s.get("addresses") or ()]
-
-
-def quantity(text: object) -> Decimal:
-    """A Kubernetes quantity ("500m", "2Gi") as a number; zero if it is none."""
-    word = str(text)
-    for unit in sorted(_UNITS, key=len, reverse=True):
-        if word.endswith(unit):
-            return quantity(word.removesuffix(unit)) * _UNITS[unit]
-    try:
-        return Decimal(word)
-    except InvalidOperation:
-        return Decimal(0)

@@ -10,13 +10,13 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from mlops_infra.core import ApiObject, Facts, bracketed
+from mlops_infra.kube.node import nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.model.sections.hosts import MASTER_PORT
 from mlops_infra.phases.kubeadm.comparison import differences, document_in, text_of
 from mlops_infra.phases.kubeadm.config import cluster_configuration
 from mlops_infra.phases.preflight.finding import PreflightFinding, Severity
-from mlops_infra.phases.ready import NODES
 
 __all__ = ["CLUSTER_CONFIGURATION", "changeable", "cluster_version", "drift", "read_configuration"]
 
@@ -93,14 +93,13 @@ def _unfinished_upgrade(cluster: Cluster, api: Facts) -> Iterator[PreflightFindi
     if cluster_version(api) != declared:
         return
     masters = {host.name for host in cluster.hosts.masters}
-    for node in api.value(NODES) or ():
-        version = str(node.get("status", {}).get("nodeInfo", {}).get("kubeletVersion", "")).removeprefix("v")
-        running = parse_version(version)
-        if node["metadata"]["name"] in masters and running and running[:2] < (parse_version(declared) or ())[:2]:
+    for node in nodes_in(api).values():
+        running = parse_version(node.kubelet)
+        if node.name in masters and running and running[:2] < (parse_version(declared) or ())[:2]:
             yield PreflightFinding(
-                node["metadata"]["name"],
+                node.name,
                 "refuse",
-                f"it has Kubernetes {version}, and cluster.yaml names {declared}",
+                f"it has Kubernetes {node.kubelet}, and cluster.yaml names {declared}",
                 "an upgrade was interrupted",
                 "mlops-infra upgrade apply",
             )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from mlops_infra.core import Command, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT
-from mlops_infra.operations.service import RestartingServer
+from mlops_infra.operations.service import Reason, ServingNode
 from mlops_infra.phases.addons.monitoring.host_exporters import balancer_exporter
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.keepalived import vip_resources
@@ -33,7 +33,9 @@ DISABLED = Command(
 def lb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     resources = _resources(cluster, context)
     # A run that was interrupted while an API server restarted (`phases.lifecycle.restarts`) left it out of use.
-    left = tuple(RestartingServer(host.name).rejoin() for host in cluster.hosts.masters)
+    left = tuple(
+        ServingNode(host.name, "", Reason.RESTART, ("api",)).rejoin_balancer() for host in cluster.hosts.masters
+    )
     steps = tuple(
         Step(
             NAME,

@@ -1,19 +1,16 @@
-"""The phases that install a distribution's updates on a host, and reboot it out of service."""
+"""The phases that install a distribution's updates on a host, and reboot it."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import replace
 
-from mlops_infra.core import Command, FailurePolicy, Phase, Step
+from mlops_infra.core import Command, Phase, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.patch import Updates, boot_probe, reboot, start_kubelet
-from mlops_infra.operations.service import REBOOT, ServingNode
 from mlops_infra.phases.host.phase import MODULES
-from mlops_infra.phases.lifecycle.serving import serving_node
 
-__all__ = ["comeback_phases", "kernel_probe", "reboot_phases", "update_phases", "updates_of"]
+__all__ = ["kernel_probe", "kubelet_phase", "reboot_phase", "update_phases", "updates_of"]
 
 
 def updates_of(cluster: Cluster, host: Host) -> Updates:
@@ -35,47 +32,24 @@ def update_phases(cluster: Cluster, hosts: Iterable[Host]) -> tuple[Phase, ...]:
     return tuple(Phase(step.phase, f"Updates of {step.host}", (step,)) for step in steps)
 
 
-def reboot_phases(cluster: Cluster, host: Host, by: Host | None, boot: str) -> tuple[Phase, ...]:
-    """`by`: the master that drains the node; None for a load balancer, and for the only master. `boot`: the ID of the
-    boot that ends."""
-    leave, down = f"{host.name}-leave", f"{host.name}-reboot"
-    emptied: tuple[Step, ...] = ()
-    out: tuple[Step, ...] = ()
-    if by is not None:
-        node = _node(cluster, host, by)
-        balancers = cluster.hosts.lb if node.backends else ()
-        out = tuple(Step(leave, lb.name, operations=(node.leave_balancer(),)) for lb in balancers)
-        emptied = (Step(leave, by.name, operations=(node.drain(),), needs=frozenset(step.id for step in out)),)
-    masters = cluster.hosts.masters
+def reboot_phase(cluster: Cluster, host: Host, boot: str, needs: frozenset[StepId]) -> Phase:
+    """Ends before the machine goes down. `boot`: the ID of the boot that ends."""
+    name, masters = f"{host.name}-reboot", cluster.hosts.masters
     # The first of them has had its reboot already.
     successors = tuple(one.name for one in masters if one != host) if host in masters else ()
     operation = reboot(host.name, boot, successors=successors, vip=_shared_address(cluster, host))
-    restart = Step(down, host.name, operations=(operation,), needs=frozenset(step.id for step in emptied))
-    return (
-        Phase(leave, f"{host.name} leaves service", (*out, *emptied)),
-        Phase(down, f"Reboot of {host.name}", (restart,), quorum=host in cluster.hosts.masters),
+    return Phase(
+        name, f"Reboot of {host.name}", (Step(name, host.name, (), (operation,), needs),), quorum=host in masters
     )
 
 
-def comeback_phases(cluster: Cluster, host: Host, by: Host, boot: str) -> tuple[Phase, ...]:
-    """After the reboot: the node is checked and given back. `boot`: the ID of the boot that runs."""
-    back, node = f"{host.name}-back", _node(cluster, host, by)
-    api_server = host.own_api_server if host in cluster.hosts.masters else ""
-    started = Step(back, host.name, operations=(start_kubelet(host.name),))
-    given_back = Step(back, by.name, operations=(node.return_well(api_server, boot),))
-    balancers = cluster.hosts.lb if node.backends else ()
-    # Also after a failure: HAProxy's health checks decide whether the node gets connections.
-    used = (
-        Step(back, lb.name, operations=(node.rejoin_balancer(),), after=frozenset({given_back.id})) for lb in balancers
-    )
-    return (Phase(back, f"{host.name} returns to service", (started, given_back, *used), FailurePolicy(1.0)),)
+def kubelet_phase(host: Host) -> Phase:
+    """On a node that has just booted."""
+    name = f"{host.name}-kubelet"
+    return Phase(name, f"Kubelet of {host.name}", (Step(name, host.name, operations=(start_kubelet(host.name),)),))
 
 
 def _shared_address(cluster: Cluster, host: Host) -> str:
     """Empty unless another load balancer can take it over from this host."""
     vip, balancers = cluster.lb.vip, cluster.hosts.lb
     return vip.address if vip and host in balancers and len(balancers) > 1 else ""
-
-
-def _node(cluster: Cluster, host: Host, by: Host) -> ServingNode:
-    return replace(serving_node(cluster, host, by), mark=REBOOT)

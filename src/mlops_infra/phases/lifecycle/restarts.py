@@ -9,10 +9,11 @@ from __future__ import annotations
 from collections.abc import Container, Iterable
 from dataclasses import replace
 
-from mlops_infra.core import FailurePolicy, Phase, Plan, Step, StepId
+from mlops_infra.core import Phase, Plan, StepId
 from mlops_infra.engine.rollout import RolloutOrder
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.operations.service import RestartingServer
+from mlops_infra.operations.service import Reason
+from mlops_infra.phases.lifecycle.outage import Outage, ids_of
 
 __all__ = ["restarting_masters", "with_detours"]
 
@@ -32,7 +33,7 @@ def with_detours(phases: Iterable[Phase], cluster: Cluster, plan: Plan, reached:
     """The phases of an installation, in which each of these masters waits until HAProxy sends it no new connections,
     and the next one until HAProxy uses it again. `reached`: the hosts that responded."""
     phases = tuple(phases)
-    balancers = [host.name for host in cluster.hosts.lb if host.name in reached]
+    balancers = tuple(host for host in cluster.hosts.lb if host.name in reached)
     runtime = next(phase for phase in phases if phase.name == _RUNTIME)
     stages = RolloutOrder(runtime, (s.id for s in plan.steps if any(c.disruptive for c in s.changes))).stages
     masters = {host.name for host in cluster.hosts.masters}
@@ -40,19 +41,11 @@ def with_detours(phases: Iterable[Phase], cluster: Cluster, plan: Plan, reached:
     before = frozenset(step for stage in stages[:1] for step in stage if step.host not in masters)
     out, back, waits = list[Phase](), list[Phase](), dict[StepId, frozenset[StepId]]()
     for name in restarting_masters(cluster, plan) if balancers else ():
-        server, restart = RestartingServer(name), StepId(_RUNTIME, name)
-        leaves = [
-            Step(f"{name}-leave", lb, operations=(server.leave(),), needs=before | {StepId(_LB, lb)})
-            for lb in balancers
-        ]
-        # Also after a failure: HAProxy's health checks decide whether the master gets connections.
-        returns = [
-            Step(f"{name}-back", lb, operations=(server.rejoin(),), after=frozenset({restart})) for lb in balancers
-        ]
-        out.append(Phase(f"{name}-leave", f"{name} leaves HAProxy", tuple(leaves)))
-        back.append(Phase(f"{name}-back", f"{name} returns to HAProxy", tuple(returns), FailurePolicy(1.0)))
-        waits[restart] = frozenset(step.id for step in leaves)
-        before = frozenset({restart, *(step.id for step in returns)})
+        host, restart = cluster.host_named(name), frozenset({StepId(_RUNTIME, name)})
+        outage = Outage(cluster, host, Reason.RESTART, host, balancers)
+        leaves, returns = outage.leave(before | {StepId(_LB, lb.name) for lb in balancers}), outage.back(restart)
+        out, back = [*out, *leaves], [*back, *returns]
+        waits[StepId(_RUNTIME, name)], before = ids_of(leaves), restart | ids_of(returns)
     steps = tuple(replace(step, needs=step.needs | waits.get(step.id, frozenset())) for step in runtime.steps)
     at = phases.index(runtime)
     return (*phases[:at], *out, replace(runtime, steps=steps), *back, *phases[at + 1 :])

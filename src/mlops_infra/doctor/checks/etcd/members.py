@@ -29,6 +29,7 @@ from mlops_infra.doctor.evidence.etcd import (
 from mlops_infra.doctor.evidence.masters import MASTER, master_lines
 from mlops_infra.doctor.probes import ScriptOutput, control_plane, control_plane_of_masters, output_of
 from mlops_infra.doctor.view import View
+from mlops_infra.engine.quorum import majority
 
 __all__ = ["LAG", "LEADER", "MEMBER", "MEMBERS", "QUORUM", "REMOVED", "VERSION"]
 
@@ -85,7 +86,7 @@ def _quorum(view: View, _: str) -> Verdict:
     # A learner has no vote yet; etcd.members reports it.
     lost = [m.name for m in masters if m.name not in members or m.name not in alive]
     left, wanted = len(voters) - len(members.intersection(lost)), max(len(voters), len(masters))
-    if wanted > 2 and lost and left <= len(voters) // 2 + 1:
+    if wanted > 2 and lost and left <= majority(len(voters)):
         return Finding(
             f"etcd cannot lose another member: {left} of {wanted} left",
             f"missing: {', '.join(lost)}",

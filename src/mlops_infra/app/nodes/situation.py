@@ -1,0 +1,68 @@
+"""One observation of all that decides whether a host may leave service."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from mlops_infra.app.no_api import no_api
+from mlops_infra.app.platform import Platform, ProbesByHost, merged
+from mlops_infra.app.storage import CLAIMS, CLASSES, VOLUMES, state_of
+from mlops_infra.core import API
+from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
+from mlops_infra.engine.observation import Observation
+from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.kube.pod import BUDGETS, PODS, Budget, Pod
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.removal import MEMBERS, members_of
+
+__all__ = ["Situation", "look", "situation_probes"]
+
+
+class Situation:
+    """The nodes, their pods, etcd and the load balancers. Raises InfraError if the API did not tell them."""
+
+    def __init__(self, cluster: Cluster, seen: Observation) -> None:
+        if any(seen.api.value(probe) is None for probe in (NODES, PODS, BUDGETS, CLAIMS, VOLUMES)):
+            raise no_api("what the nodes run", seen)
+        self.cluster, self.seen = cluster, seen
+        self.nodes = nodes_in(seen.api)
+        self.pods = [pod for pod in map(Pod, seen.api.value(PODS) or ()) if not pod.has_ended]
+        self.budgets = [Budget(one) for one in seen.api.value(BUDGETS) or ()]
+        self.claims = state_of(seen.api).claims
+        self.maintenance = {name: node.maintenance for name, node in self.nodes.items() if node.maintenance}
+        lists = {master: found for master in cluster.hosts.masters if (found := members_of(seen.of(master.name)))}
+        self.voters = [member for member in next(iter(lists.values()), ()) if not member.is_learner]
+        self.working = [master for master in lists if master.name not in self.maintenance]
+        """The masters whose etcd member responds, without those in maintenance: these may be switched off any time."""
+
+    def is_ready(self, name: str) -> bool:
+        return name in self.nodes and self.nodes[name].is_ready
+
+    def responding(self, hosts: Iterable[Host]) -> tuple[Host, ...]:
+        return tuple(host for host in hosts if host.name in self.seen.facts)
+
+    def places(self, leaving: Collection[Host]) -> list[Host]:
+        """The nodes that take ordinary pods while these hosts are away."""
+        others = (host for host in self.cluster.pod_nodes or self.cluster.hosts.masters if host not in leaving)
+        return [host for host in others if self.is_ready(host.name) and not self.nodes[host.name].is_cordoned]
+
+    def drainer(self, host: Host, turn: int = 0) -> Host:
+        """The master that drains this node: another one if there is one. `turn` spreads a round over the masters."""
+        others = [master for master in self.working if master != host]
+        fallback = self.cluster.host_named(self.seen.api_host or self.cluster.hosts.masters[0].name)
+        return others[turn % len(others)] if others else fallback
+
+
+def situation_probes(cluster: Cluster) -> ProbesByHost:
+    return {
+        API: frozenset({NODES, PODS, BUDGETS, CLASSES, CLAIMS, VOLUMES}),
+        **{master.name: frozenset({MEMBERS}) for master in cluster.hosts.masters},
+        **{lb.name: frozenset({HAPROXY, KEEPALIVED}) for lb in cluster.hosts.lb},
+    }
+
+
+def look(platform: Platform, hosts: Iterable[Host] = (), more: ProbesByHost | None = None) -> Situation:
+    """Observes the masters, the load balancers and `hosts`. Raises InfraError without an API."""
+    probes = merged({host.name: frozenset() for host in hosts}, merged(situation_probes(platform.cluster), more or {}))
+    return Situation(platform.cluster, platform.look(probes))

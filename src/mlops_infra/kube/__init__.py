@@ -1,0 +1,1 @@
+"""Typed views of objects of the Kubernetes API, without I/O."""

@@ -1,0 +1,37 @@
+"""Nodes, and the annotations by which every workstation knows why one is out of service."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from mlops_infra.core import ApiList, Facts
+from mlops_infra.kube.objects import Object
+
+__all__ = ["DRAINED", "MAINTENANCE", "NODES", "REBOOT", "REMOVAL", "UPGRADE", "Node", "nodes_in"]
+
+NODES = ApiList("nodes", api_version="v1")
+UPGRADE = "mlops-infra/upgrade"
+"""Its value is the new version."""
+MAINTENANCE, REBOOT, REMOVAL = "mlops-infra/maintenance", "mlops-infra/reboot", "mlops-infra/removal"
+"""Their value is the time when that began, in UTC."""
+DRAINED = "mlops-infra/drained"
+
+
+class Node(Object):
+    """A Node. It stays Ready for 40 to 50 s after its kubelet has stopped."""
+
+    def __init__(self, raw: Mapping[str, Any]) -> None:
+        super().__init__(raw)
+        self.info: Mapping[str, str] = self.status.get("nodeInfo") or {}
+        self.kubelet = self.info.get("kubeletVersion", "").removeprefix("v")
+        self.allocatable: Mapping[str, str] = self.status.get("allocatable") or {}
+        self.is_cordoned = bool(self.spec.get("unschedulable"))
+        self.upgrade = self.annotations.get(UPGRADE, "")
+        self.maintenance = self.annotations.get(MAINTENANCE, "")
+        self.group = "masters" if "node-role.kubernetes.io/control-plane" in self.labels else "workers"
+
+
+def nodes_in(api: Facts) -> dict[str, Node]:
+    """The answer to NODES, by name; empty if the API did not respond."""
+    return {node.name: node for node in map(Node, api.value(NODES) or ())}

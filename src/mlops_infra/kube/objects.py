@@ -1,0 +1,58 @@
+"""What all objects of the API share: metadata, conditions, selectors, quantities."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from decimal import Decimal, InvalidOperation
+from typing import Any
+
+__all__ = ["Object", "all_hold", "quantity", "selects"]
+
+_UNITS = {"m": Decimal("0.001"), "k": Decimal(10**3), "M": Decimal(10**6), "G": Decimal(10**9), "T": Decimal(10**12)}
+_UNITS |= {"Ki": Decimal(2**10), "Mi": Decimal(2**20), "Gi": Decimal(2**30), "Ti": Decimal(2**40)}
+
+
+class Object:
+    """A view of one object, as the API returns it."""
+
+    def __init__(self, raw: Mapping[str, Any]) -> None:
+        self.metadata: Mapping[str, Any] = raw.get("metadata") or {}
+        self.spec: Mapping[str, Any] = raw.get("spec") or {}
+        self.status: Mapping[str, Any] = raw.get("status") or {}
+        self.name: str = self.metadata.get("name", "")
+        self.namespace: str = self.metadata.get("namespace", "")
+        self.full_name = f"{self.namespace}/{self.name}"
+        self.labels: Mapping[str, str] = self.metadata.get("labels") or {}
+        self.annotations: Mapping[str, str] = self.metadata.get("annotations") or {}
+        self.conditions: Mapping[str, Any] = {one.get("type", ""): one for one in self.status.get("conditions") or ()}
+        self.readiness: str = self.conditions.get("Ready", {}).get("status", "False")
+        self.is_ready = self.readiness == "True"
+
+
+def selects(selector: Mapping[str, Any] | None, labels: Mapping[str, str]) -> bool:
+    """Whether a label selector matches. An empty one matches everything, a missing one nothing."""
+    if selector is None:
+        return False
+    fixed = selector.get("matchLabels") or {}
+    return fixed.items() <= labels.items() and all_hold(selector.get("matchExpressions") or (), labels)
+
+
+def all_hold(expressions: Iterable[Mapping[str, Any]], labels: Mapping[str, str]) -> bool:
+    """Whether the labels meet all expressions of a selector."""
+    return all(
+        (labels.get(one["key"]) in one["values"] if one.get("values") else one["key"] in labels)
+        is (one["operator"] in ("In", "Exists"))
+        for one in expressions
+    )
+
+
+def quantity(text: object) -> Decimal:
+    """A Kubernetes quantity ("500m", "2Gi") as a number; zero if it is none."""
+    word = str(text)
+    for unit in sorted(_UNITS, key=len, reverse=True):
+        if word.endswith(unit):
+            return quantity(word.removesuffix(unit)) * _UNITS[unit]
+    try:
+        return Decimal(word)
+    except InvalidOperation:
+        return Decimal(0)
