@@ -8,7 +8,7 @@ from typing import Any, TextIO
 
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.model.loading.problem import Problem
-from mlops_infra.ui.console import style_for, write, write_json
+from mlops_infra.ui.console import count_of, style_for, write, write_json
 
 __all__ = ["show_json", "show_text", "show_valid", "show_warnings", "show_written"]
 
@@ -28,10 +28,10 @@ def show_valid(site: SiteContext, out: TextIO | None = None, err: TextIO | None 
     out = out or sys.stdout
     style = style_for(out)
     hosts = site.cluster.hosts
-    balancers = [_count(len(hosts.lb), "load balancer")] if hosts.lb else []
+    balancers = [count_of(len(hosts.lb), "load balancer")] if hosts.lb else []
     both = sum(map(site.cluster.runs_pods, hosts.masters))
-    masters = _count(len(hosts.masters), "master") + (f" ({both} also for applications)" if both else "")
-    parts = [*balancers, masters, _count(len(hosts.workers), "worker")]
+    masters = count_of(len(hosts.masters), "master") + (f" ({both} also for applications)" if both else "")
+    parts = [*balancers, masters, count_of(len(hosts.workers), "worker")]
     overlay = f" with {site.loaded.overlay}" if site.loaded.overlay else ""
     write(out, f"{style.good('valid:')} {site.loaded.path}{overlay}: {site.cluster.name}, {', '.join(parts)}\n")
 
@@ -59,7 +59,3 @@ def show_text(text: str, out: TextIO | None = None) -> None:
 
 def show_json(value: Any, out: TextIO | None = None) -> None:
     write_json(out or sys.stdout, value)
-
-
-def _count(number: int, name: str) -> str:
-    return f"{number} {name}{'' if number == 1 else 's'}"

@@ -19,6 +19,7 @@ from mlops_infra.ui.redact import redact as redact_shapes
 __all__ = [
     "Style",
     "control",
+    "count_of",
     "is_terminal",
     "joined",
     "lines_of",
@@ -149,3 +150,7 @@ def _masked(value: Any, redact: Callable[[str], str]) -> Any:
     if isinstance(value, Mapping):
         return {key: _masked(one, redact) for key, one in value.items()}
     return [_masked(one, redact) for one in value] if isinstance(value, list | tuple) else value
+
+
+def count_of(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"

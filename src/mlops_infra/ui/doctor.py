@@ -8,8 +8,7 @@ from mlops_infra.app.doctor.fix import Repairs
 from mlops_infra.app.doctor.history import Comparison
 from mlops_infra.doctor.check import Check, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
-from mlops_infra.ui.console import Style, joined, lines_of
-from mlops_infra.ui.plan import count_of
+from mlops_infra.ui.console import Style, count_of, joined, lines_of
 
 __all__ = ["comparison_text", "diagnosis_text", "explanation_text", "repairs_text"]
 

@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from mlops_infra.core import API, Change, HostProblem, Kind, Plan, PlannedOperation, PlannedStep
-from mlops_infra.ui.console import Style, joined, lines_of, one_line
+from mlops_infra.ui.console import Style, count_of, joined, lines_of, one_line
 
-__all__ = ["count_of", "hosts_text", "overview_text", "plan_text", "problems_text", "summary"]
+__all__ = ["hosts_text", "overview_text", "plan_text", "problems_text", "summary"]
 
 _SIGNS = {Kind.CREATE: "+", Kind.UPDATE: "~", Kind.REPLACE: "±", Kind.REMOVE: "-", Kind.RUN: "»"}
 _DIFF_LINES = 14
@@ -150,7 +150,3 @@ def _coloured(line: str, style: Style) -> str:
     if line.startswith("+"):
         return style.good(line)
     return style.bad(line) if line.startswith("-") else line
-
-
-def count_of(number: int, noun: str) -> str:
-    return f"{number} {noun}{'' if number == 1 else 's'}"

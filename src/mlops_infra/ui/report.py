@@ -7,8 +7,8 @@ from collections.abc import Iterable, Sequence
 from mlops_infra.app.site.runs import PastRun
 from mlops_infra.app.status import Backend, Balancer, Node, Status
 from mlops_infra.core import API, Outcome, StepId, StepResult
-from mlops_infra.ui.console import Style, joined, lines_of, one_line, width
-from mlops_infra.ui.plan import count_of, hosts_text, problems_text
+from mlops_infra.ui.console import Style, count_of, joined, lines_of, one_line, width
+from mlops_infra.ui.plan import hosts_text, problems_text
 
 __all__ = ["PARTS", "columns", "results_text", "runs_text", "status_text", "table"]
 

@@ -7,8 +7,8 @@ from datetime import datetime
 
 from mlops_infra.app.overview import Addon, HostUpdates, Overview
 from mlops_infra.doctor.check import Severity
-from mlops_infra.ui.console import Style, one_line
-from mlops_infra.ui.plan import count_of, hosts_text
+from mlops_infra.ui.console import Style, count_of, one_line
+from mlops_infra.ui.plan import hosts_text
 from mlops_infra.ui.report import status_text, table
 
 __all__ = ["screen_text", "watched_text"]

@@ -21,6 +21,7 @@ from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.access import OPERATOR, VIEWER
 from mlops_infra.render import render, to_yaml
 from mlops_infra.resources import ENFORCE
@@ -31,7 +32,6 @@ __all__ = ["Granted", "Revoked", "grant", "new_grant", "revoke"]
 
 GROUP = "mlops-infra:people"
 """The group in all our certificates. No binding gives it any rights."""
-COMMAND = "exec sh -s"
 _SECONDS = 90.0
 _BACKDATED = timedelta(minutes=6)
 """The signer starts a certificate five minutes in the past, for clocks that are behind, so a long one ends earlier."""
@@ -247,7 +247,7 @@ def _refused(kind: str, text: str, host: str) -> InfraError:
 def _run(session: Session, script: str) -> str:
     host = session.name
     with closing(session):
-        reply = session.exchange(COMMAND, script.encode(), deadline=_SECONDS)
+        reply = session.exchange(SCRIPT_COMMAND, script.encode(), deadline=_SECONDS)
     if reply.rc != 0:
         raise explain(reply, host) or InfraError(
             "the API refused the change", host=host, details=reply.stderr.strip()[-600:], remedy="mlops-infra status"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from mlops_infra.app.access.grant import Granted, grant, new_grant
 from mlops_infra.app.access.listing import Grant, Role
-from mlops_infra.app.change import Person
+from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
 
@@ -16,7 +16,7 @@ __all__ = ["GrantAccess"]
 
 
 @dataclass(frozen=True, slots=True)
-class GrantAccess:
+class GrantAccess(PlatformChange[Grant, Granted]):
     """`out`: the kubeconfig to write; None for a new file beside cluster.yaml.
 
     There is no question: the options of the command name all that is granted.
@@ -30,11 +30,6 @@ class GrantAccess:
 
     def plan(self, platform: Platform) -> Grant:
         return new_grant(platform.cluster, self.name, self.role, self.span)
-
-    def is_needed(self, planned: Grant) -> bool:
-        """Each grant is a new user."""
-        del planned
-        return True
 
     def refuse(self, planned: Grant) -> None:
         del planned

@@ -5,12 +5,12 @@ from __future__ import annotations
 from shlex import quote
 
 from mlops_infra.errors import InfraError
+from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.transport import Session
 
 __all__ = ["metric_script", "write_age_metric"]
 
-_COMMAND = "exec sh -s"
 _METRIC = "mlops_infra_backup_last_success_timestamp_seconds"
 _FILE = f"{TEXTFILES}/backup-last_success_timestamp_seconds.prom"
 """Scheduled backups write the same file: the last backup of either kind counts."""
@@ -19,7 +19,7 @@ _FILE = f"{TEXTFILES}/backup-last_success_timestamp_seconds.prom"
 def write_age_metric(session: Session) -> tuple[str, ...]:
     """Writes the file on the master that the backup came from. Returns notes on a failure, which is no error."""
     try:
-        reply = session.exchange(_COMMAND, metric_script().encode(), deadline=20.0)
+        reply = session.exchange(SCRIPT_COMMAND, metric_script().encode(), deadline=20.0)
     except InfraError as error:
         return (f"monitoring has no record of this backup: {error.brief}",)
     return () if reply.rc == 0 else (f"monitoring has no record of this backup: {reply.stderr.strip()[-200:]}",)

@@ -25,6 +25,7 @@ from mlops_infra.app.wait import attempts
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.addons.monitoring.alertmanager import TEST_PREFIX
 from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.resources import kubectl_prelude
@@ -35,7 +36,6 @@ __all__ = ["AlertTest", "Delivery", "counted", "create_script", "delete_script",
 
 ALERT = "TestAlert"
 OBJECT = "alert-test"
-COMMAND = "exec sh -s"
 PATIENCE = 240.0
 """Seconds for a scrape, the evaluation of the rule and the wait for other alerts of the group, times two."""
 _PAUSE = 2.0
@@ -184,7 +184,7 @@ def _master(context: SiteContext, transport: Transport) -> Session:
 
     def ask(_: Host, session: Session) -> Session:
         script = kubectl_prelude() + "kubectl get --request-timeout=5s --raw /readyz >/dev/null\n"
-        if session.exchange(COMMAND, script.encode(), deadline=60.0).rc:
+        if session.exchange(SCRIPT_COMMAND, script.encode(), deadline=60.0).rc:
             raise UnreachableError("its API server is not ready")
         return session
 
@@ -194,7 +194,7 @@ def _master(context: SiteContext, transport: Transport) -> Session:
 
 
 def _run(session: Session, script: str) -> str:
-    reply = session.exchange(COMMAND, script.encode(), deadline=60.0)
+    reply = session.exchange(SCRIPT_COMMAND, script.encode(), deadline=60.0)
     if reply.rc != 0:
         raise explain(reply, session.name) or InfraError(
             "a command of the test failed", host=session.name, details=reply.stderr[-600:]

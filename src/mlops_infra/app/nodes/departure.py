@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from mlops_infra.app.change import Person, change
+from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.nodes.guards import Allowed, Leaving, refuse_obstacles
 from mlops_infra.app.nodes.rollout import Rollout
 from mlops_infra.app.nodes.situation import Situation, situation_probes
@@ -19,7 +19,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
 from mlops_infra.phases.lifecycle.removal import removal_phases
 
-__all__ = ["Departed", "Departure", "check_dead", "concerns", "depart", "plan_departure", "survey"]
+__all__ = ["Departed", "Departing", "Departure", "check_dead", "concerns", "depart", "plan_departure", "survey"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,9 +35,6 @@ class Departure:
     leaving: Leaving | None = None
     resets: bool = False
 
-    def refuse(self) -> None:
-        refuse_obstacles(self.leaving.obstacles() if self.leaving else ())
-
 
 @dataclass(frozen=True, slots=True)
 class Departed:
@@ -52,6 +49,13 @@ class Departed:
         if self.converged is not None:
             return self.converged.exit_code
         return next((run.exit_code for run in self.removal if run.exit_code), ExitCode.DONE)
+
+
+class Departing(PlatformChange[Departure, Departed]):
+    """What removal and replacement share."""
+
+    def refuse(self, planned: Departure) -> None:
+        refuse_obstacles(planned.leaving.obstacles() if planned.leaving else ())
 
 
 def survey(platform: Platform) -> tuple[Situation, Plan]:

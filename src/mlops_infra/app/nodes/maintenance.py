@@ -15,6 +15,7 @@ from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
+from mlops_infra.phases.preflight.finding import PreflightFinding
 
 __all__ = ["EndMaintenance", "Maintained", "MaintenancePlan", "StartMaintenance"]
 
@@ -26,6 +27,7 @@ class MaintenancePlan:
     proposal: Proposal
     leaving: Leaving
     since: str
+    obstacles: tuple[PreflightFinding, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +53,7 @@ class _Maintenance:
         return not planned.proposal.plan.is_empty or bool(planned.proposal.plan.problems)
 
     def refuse(self, planned: MaintenancePlan) -> None:
+        refuse_obstacles(planned.obstacles)
         refuse_problems(planned.proposal.plan.problems)
 
 
@@ -69,11 +72,9 @@ class StartMaintenance(_Maintenance):
             raise InfraError("it is not a node of the cluster yet", host=self.name, remedy="mlops-infra up")
         leaving = Leaving(now, (host,), Reason.MAINTENANCE, self.allowed)
         (outage,) = outages(platform, leaving)
-        return MaintenancePlan(platform.plan_only(outage.leave()), leaving, now.maintenance.get(self.name, ""))
-
-    def refuse(self, planned: MaintenancePlan) -> None:
-        refuse_obstacles(planned.leaving.obstacles())
-        refuse_problems(planned.proposal.plan.problems)
+        return MaintenancePlan(
+            platform.plan_only(outage.leave()), leaving, now.maintenance.get(self.name, ""), leaving.obstacles()
+        )
 
     def apply(self, platform: Platform, person: Person, planned: MaintenancePlan) -> Maintained:
         if not self.is_needed(planned):

@@ -6,8 +6,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from mlops_infra.app.change import Person, PlatformChange
-from mlops_infra.app.nodes.departure import Departed, Departure, check_dead, concerns, depart, plan_departure, survey
+from mlops_infra.app.change import Person
+from mlops_infra.app.nodes.departure import (
+    Departed,
+    Departing,
+    Departure,
+    check_dead,
+    concerns,
+    depart,
+    plan_departure,
+    survey,
+)
 from mlops_infra.app.nodes.guards import Allowed
 from mlops_infra.app.nodes.situation import look
 from mlops_infra.app.platform import Platform
@@ -22,7 +31,7 @@ __all__ = ["RemoveNode"]
 
 
 @dataclass(frozen=True, slots=True)
-class RemoveNode(PlatformChange[Departure, Departed]):
+class RemoveNode(Departing):
     """`group`: in `hosts` of cluster.yaml. The node may be in the cluster only, or dead."""
 
     name: str
@@ -55,9 +64,6 @@ class RemoveNode(PlatformChange[Departure, Departed]):
             # Raises ConfigProblems where the rest of the file needs this host.
             load_text(edited_text(config, self._edit), config)
         return planned
-
-    def refuse(self, planned: Departure) -> None:
-        planned.refuse()
 
     def apply(self, platform: Platform, person: Person, planned: Departure) -> Departed:
         is_declared = self._place(platform.context.site.config) is not None

@@ -6,8 +6,17 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from mlops_infra.app.change import Person, PlatformChange
-from mlops_infra.app.nodes.departure import Departed, Departure, check_dead, concerns, depart, plan_departure, survey
+from mlops_infra.app.change import Person
+from mlops_infra.app.nodes.departure import (
+    Departed,
+    Departing,
+    Departure,
+    check_dead,
+    concerns,
+    depart,
+    plan_departure,
+    survey,
+)
 from mlops_infra.app.nodes.guards import Allowed
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
@@ -24,7 +33,7 @@ __all__ = ["ReplaceMaster"]
 
 
 @dataclass(frozen=True, slots=True)
-class ReplaceMaster(PlatformChange[Departure, Departed]):
+class ReplaceMaster(Departing):
     """`address`: the new one for cluster.yaml; empty to keep it. `trust`: shows the key of the machine, asks, pins it.
 
     `reset`: a machine that still has the files of a master is cleared first.
@@ -70,9 +79,6 @@ class ReplaceMaster(PlatformChange[Departure, Departed]):
             return old
         host = platform.cluster.host_named(self.name)
         return plan_departure(platform, host, now, pending, self.allowed, resets=not is_bare)
-
-    def refuse(self, planned: Departure) -> None:
-        planned.refuse()
 
     def apply(self, platform: Platform, person: Person, planned: Departure) -> Departed:
         edit = self._edit if self.address else None

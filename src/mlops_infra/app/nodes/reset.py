@@ -101,7 +101,8 @@ class Reset:
     def plan(self, platform: Platform) -> ResetPlan:
         """Raises UsageError for an unknown host, InfraError for one in use, UnreachableError where none responds."""
         cluster = platform.cluster
-        hosts = _chosen(cluster, self.names)
+        check_names(cluster, self.names)
+        hosts = [host for host in cluster.all_hosts if not self.names or host.name in self.names]
         if self.names:
             _check_left(platform, hosts)
         proposal = platform.plan_only(reset_phases(cluster, hosts), ())
@@ -167,12 +168,6 @@ class Reset:
                 cause=error.cause,
                 remedy=f"{error.remedy}   To lose the cluster without a new backup: --no-backup",
             ) from error
-
-
-def _chosen(cluster: Cluster, names: Sequence[str]) -> list[Host]:
-    """Raises UsageError."""
-    check_names(cluster, names)
-    return [host for host in cluster.all_hosts if not names or host.name in names]
 
 
 def _check_left(platform: Platform, hosts: Sequence[Host]) -> None:
