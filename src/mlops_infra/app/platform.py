@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.app.metallb.address_guard import address_findings
+from mlops_infra.app.object_guards import object_findings
 from mlops_infra.app.preflight_report import preflight_probes, problems_of, remarks_of
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import scope, selected_phases, without_hosts
@@ -34,6 +35,7 @@ from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.first_master import choose_seed
 from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
+from mlops_infra.phases.lifecycle.upgrade import without_runtime
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
 from mlops_infra.phases.programs import install_phases
@@ -66,7 +68,7 @@ class Request:
     `adopt`: a cluster that mlops-infra did not build may be taken over. `replace`: names of hosts whose settings may be
     replaced although somebody else made them. `upgrade`: names in `versions` of components that may get a newer
     version; all others keep the one that runs. `allow_readdress`: Services may lose their address.
-    `allow_log_loss`: a log store may be deleted with its lines.
+    `allow_log_loss`: a log store may be deleted with its lines. `allow_data_loss`: so may claims, namespaces and CRDs.
     """
 
     config: Path
@@ -78,6 +80,7 @@ class Request:
     upgrade: frozenset[str] = frozenset()
     allow_readdress: bool = False
     allow_log_loss: bool = False
+    allow_data_loss: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -245,6 +248,7 @@ class Platform:
             *lost_metrics(self.cluster, seen.api),
             *address_findings(self.cluster, plan, seen.api, allow_readdress=self.request.allow_readdress),
             *(() if self.request.allow_log_loss else log_loss_findings(self.cluster, plan, seen.api)),
+            *object_findings(self.context, self.request, phases, plan, seen.api),
             *repository_findings(self.cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
         )
         orphans = (
@@ -281,7 +285,7 @@ class Platform:
         seed = choose_seed(self.cluster, seen.facts)
         running = self.with_context(as_running(self.context, seen, self.request.upgrade)[0])
         if running.context != self.context or seed != self.cluster.hosts.masters[0].name:
-            phases = tuple(install_phases(running.cluster, running.phase_inputs(seed)))
+            phases = running._install_phases(seed)
         taken = engine.settings.selection.takes
         chosen = frozenset(s.id for p in phases for s in p.steps if taken(s.id))
         return Survey(seen, plan_steps(phases, seen, cluster=self.cluster.name, chosen=chosen), phases, running)
@@ -313,11 +317,14 @@ class Platform:
         reached = targets(self.cluster, self.context.site.config.parent)
         self.transport.preconnect(target for name, target in reached.items() if not limit or name in limit)
 
+    def _install_phases(self, seed: str | None) -> tuple[Phase, ...]:
+        return without_runtime(install_phases(self.cluster, self.phase_inputs(seed)), self.context.held)
+
     def _phases(
         self, seed: str | None, before: Observation | None = None, restarts: Plan | None = None
     ) -> tuple[tuple[Phase, ...], Engine]:
         """`restarts`: a plan that restarts API servers."""
-        phases = tuple(install_phases(self.cluster, self.phase_inputs(seed)))
+        phases = self._install_phases(seed)
         if restarts is not None and before is not None:
             phases = with_detours(phases, self.cluster, restarts, before.facts)
         selection = scope(phases, self.request, before)

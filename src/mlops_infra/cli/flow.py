@@ -42,6 +42,7 @@ def plan(
     replace: Iterable[str] = (),
     allow_readdress: bool = False,
     allow_log_loss: bool = False,
+    allow_data_loss: bool = False,
 ) -> int:
     """Shows what `up` would do. 0: nothing; 2: something; 3, 4: some or all hosts cannot be judged."""
     from mlops_infra.app.platform import exit_code_of_plan, open_platform
@@ -52,7 +53,12 @@ def plan(
     if out_file is not None and not out_file.parent.is_dir():
         raise InfraError(f"the plan cannot be saved: there is no directory {out_file.parent}")
     request = request_of(
-        options, adopt=adopt, replace=replace, allow_readdress=allow_readdress, allow_log_loss=allow_log_loss
+        options,
+        adopt=adopt,
+        replace=replace,
+        allow_readdress=allow_readdress,
+        allow_log_loss=allow_log_loss,
+        allow_data_loss=allow_data_loss,
     )
     with open_platform(request, out.ask_secret) as platform:
         proposal = platform.plan()
@@ -74,6 +80,7 @@ def converge(
     replace: Iterable[str] = (),
     allow_readdress: bool = False,
     allow_log_loss: bool = False,
+    allow_data_loss: bool = False,
     smoke: bool = False,
 ) -> int:
     """`up`, of everything or of one part and what it needs. `smoke`: a smoke test follows where anything changed."""
@@ -84,7 +91,13 @@ def converge(
     terminal = terminal_of(options, up_views(agreed=agreed, part=(part.shows, part.roles) if part else None))
     phases = part.phases if part else None
     request = request_of(
-        options, phases, adopt=adopt, replace=replace, allow_readdress=allow_readdress, allow_log_loss=allow_log_loss
+        options,
+        phases,
+        adopt=adopt,
+        replace=replace,
+        allow_readdress=allow_readdress,
+        allow_log_loss=allow_log_loss,
+        allow_data_loss=allow_data_loss,
     )
     done = up(request, terminal, saved=saved, smoke=smoke)
     terminal.out.answer(up_shape(done))
@@ -146,6 +159,7 @@ def request_of(
     replace: Iterable[str] = (),
     allow_readdress: bool = False,
     allow_log_loss: bool = False,
+    allow_data_loss: bool = False,
 ) -> Request:
     from mlops_infra.app.platform import Request
 
@@ -158,6 +172,7 @@ def request_of(
         tuple(replace),
         allow_readdress=allow_readdress,
         allow_log_loss=allow_log_loss,
+        allow_data_loss=allow_data_loss,
     )
 
 

@@ -22,6 +22,9 @@ def plan(  # noqa: PLR0917 - Typer reads options from parameters
     ),
     allow_readdress: bool = typer.Option(False, "--allow-readdress", help="Allow Services to lose their address."),
     allow_log_loss: bool = typer.Option(False, "--allow-log-loss", help="Allow a log store to be deleted."),
+    allow_data_loss: bool = typer.Option(
+        False, "--allow-data-loss", help="Allow claims, namespaces and CRDs to be deleted."
+    ),
 ) -> int:
     """Show what `up` would change on each host, and why. Changes nothing.
 
@@ -34,4 +37,5 @@ def plan(  # noqa: PLR0917 - Typer reads options from parameters
         replace=replace,
         allow_readdress=allow_readdress,
         allow_log_loss=allow_log_loss,
+        allow_data_loss=allow_data_loss,
     )

@@ -24,6 +24,9 @@ def up(  # noqa: PLR0917 - Typer reads options from parameters
     ),
     allow_readdress: bool = typer.Option(False, "--allow-readdress", help="Allow Services to lose their address."),
     allow_log_loss: bool = typer.Option(False, "--allow-log-loss", help="Allow a log store to be deleted."),
+    allow_data_loss: bool = typer.Option(
+        False, "--allow-data-loss", help="Allow claims, namespaces and CRDs to be deleted."
+    ),
     no_smoke: bool = typer.Option(False, "--no-smoke", help="Skip the smoke test."),
 ) -> int:
     """Make the platform match cluster.yaml.
@@ -41,5 +44,6 @@ def up(  # noqa: PLR0917 - Typer reads options from parameters
         replace=replace,
         allow_readdress=allow_readdress,
         allow_log_loss=allow_log_loss,
+        allow_data_loss=allow_data_loss,
         smoke=not no_smoke,
     )

@@ -33,6 +33,8 @@ class SiteContext:
     loaded: Loaded
     maintenance: frozenset[str] = frozenset()
     """Nodes whose machine is in maintenance, as the platform says."""
+    held: frozenset[str] = frozenset()
+    """Nodes that an unfinished upgrade has not passed: only `upgrade apply` changes their runtime."""
     edited: str | None = None
     """The text of cluster.yaml after an edit that is planned, and not yet written."""
 

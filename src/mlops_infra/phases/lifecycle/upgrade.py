@@ -20,7 +20,7 @@ from mlops_infra.phases.kubeadm.config import accepts_cgroup_v1, ignored_preflig
 from mlops_infra.phases.kubeadm.releases import removed_feature_gates
 from mlops_infra.resources import Packages
 
-__all__ = ["node_phases", "prepare_phase"]
+__all__ = ["node_phases", "prepare_phase", "without_runtime"]
 
 PREPARE = "upgrade-prepare"
 
@@ -69,6 +69,15 @@ def node_phases(
         Phase(kubeadm, f"kubeadm upgrade of {host.name}", (upgraded,), quorum=is_master),
         Phase(kubelet, f"Kubelet of {host.name}", (restart,), quorum=is_master),
     )
+
+
+def without_runtime(phases: Sequence[Phase], held: frozenset[str]) -> tuple[Phase, ...]:
+    """The phases of an installation that leave the packages, kubelet and control plane of these nodes as they are."""
+
+    def emptied(step: Step) -> Step:
+        return replace(step, resources=(), operations=()) if step.host in held else step
+
+    return tuple(replace(p, steps=tuple(map(emptied, p.steps))) if p.name == "runtime" else p for p in phases)
 
 
 def _upgrade(cluster: Cluster, host: Host, successors: tuple[str, ...] = ()) -> NodeUpgrade:
