@@ -12,7 +12,12 @@ from mlops_infra.phases.preflight.finding import PreflightFinding
 if TYPE_CHECKING:
     from mlops_infra.app.platform import Request
 
-__all__ = ["object_findings"]
+__all__ = ["deletions", "object_findings"]
+
+
+def deletions(plan: Plan) -> tuple[str, ...]:
+    """One line for each object of the API that the plan deletes, such as `Namespace monitoring`."""
+    return tuple(title for step in plan.steps for change in step.changes for title in change.deletes)
 
 
 def object_findings(

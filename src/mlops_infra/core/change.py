@@ -79,7 +79,7 @@ class Change:
     `reason` is short ("content differs", "not enabled"). `diff` is a unified diff or `field: old → new` lines, masked
     where sensitive. `wants` are probes that would improve the diff (e.g. the current text of the file): the planner
     queries them in one second round at most, and computes the diff again. `is_wait`: it only waits for a state, so it
-    may be repeated.
+    may be repeated. `deletes`: the objects of the API that it deletes, such as `Namespace monitoring`.
     """
 
     resource: str
@@ -92,6 +92,7 @@ class Change:
     disruptive: bool = False
     wants: frozenset[Probe[Any]] = frozenset()
     is_wait: bool = False
+    deletes: tuple[str, ...] = ()
 
 
 @runtime_checkable

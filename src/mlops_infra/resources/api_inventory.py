@@ -63,8 +63,12 @@ class Owned(NamedTuple):
         namespace, _, name = words[2].partition("/")
         return cls(words[0], words[1], namespace, name)
 
+    @property
+    def title(self) -> str:
+        return f"{self.kind} {self.namespace + '/' if self.namespace else ''}{self.name}"
+
     def shown(self) -> str:
-        said = f"{self.kind} {self.namespace + '/' if self.namespace else ''}{self.name}"
+        said = self.title
         if self.kind == "Namespace":
             return f"{said} (with everything in it)"
         return f"{said} (with every object of that type)" if self.kind == "CustomResourceDefinition" else said

@@ -87,7 +87,7 @@ class ApiObjects:
         reason = _reason(wrong, missing, unknown, gone) + (f": {self.parting}" if gone and self.parting else "")
         pause = self.pause if self.manifests and (wrong or gone) else None
         change = self._change(kind, reason, applied, lines, gone, pause=pause)
-        return replace(change, actions=(*change.actions, *surplus))
+        return replace(change, actions=(*change.actions, *surplus), deletes=tuple(owned.title for owned in gone))
 
     def _kept(self) -> Inventory | None:
         return Inventory(self.inventory, tuple(map(Owned.of, self.manifests))) if self.inventory else None
