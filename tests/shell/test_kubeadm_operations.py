@@ -486,7 +486,7 @@ def minted(host: Host, patience: int = 60) -> dict[str, str]:
     make = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     subprocess.run([*make, "-keyout", key, "-out", ca, "-subj", "/CN=ca"], check=True, capture_output=True)
     joiner = Joiner("n", "10.0.0.12", "master", "https://api:6443", {"controlPlane": {}})
-    (wanted,) = kubeadm_join(joiner, seed="m", kubernetes="1.31.4").inputs
+    wanted = kubeadm_join(joiner, seed="m", kubernetes="1.31.4").inputs[0]
     assert scaled(60) in wanted.script
     script = wanted.script.replace('"${#key}" = 64', '"$key" = KEY').replace(scaled(60), str(patience))
     done = host.run(script)

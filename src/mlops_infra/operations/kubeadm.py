@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import ipaddress
-from dataclasses import dataclass
+from base64 import b64decode
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Literal
 
@@ -32,6 +33,8 @@ _CHECKS = ("[kubelet-check]", "[api-check]", "[control-plane-check]")
 _PASSING = (*BUSY, "etcd cluster is not healthy", 'and status "Ready" already exists')
 """The last one: the node of the attempt before counts as Ready for 40 s more."""
 _LAST_LINES = 3
+_CARRIED_KIB = 4096
+"""The largest file or directory that a joining master gets from the seed."""
 _MEMBER_WORDS = frozenset({"none", "voter", "learner", "unknown"})
 
 
@@ -48,6 +51,21 @@ class Joiner:
     taints: tuple[str, ...] = ()
     """As `kubectl taint` takes them."""
     port: int = 6443
+    flags: tuple[str, ...] = ()
+    """A master does not join while the seed has one of these flags and kubeadm's configuration lacks it."""
+    own_paths: tuple[str, ...] = ()
+    """A master gets the files that the seed's control plane names, except these, which kubeadm provides."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Carried:
+    """Files from the master `source`, as a tar. `key`: the path of the encryption configuration. `large`: paths that
+    are not in it."""
+
+    source: str
+    archive: bytes = field(repr=False)
+    key: str
+    large: tuple[str, ...]
 
 
 def kubeadm_init(
@@ -95,13 +113,21 @@ def kubeadm_join(joiner: Joiner, *, seed: str, kubernetes: str) -> Operation:
         address=ipaddress.ip_address(joiner.address).exploded, joined=JOINED_NODES,
     )  # fmt: skip
     drop = render("operations/drop-learner.sh.j2", peer_url=https_url(joiner.address, 2380), patience=_PATIENCE)
+    inputs = [Input(seed, mint, deadline=5 * _PATIENCE)]
+    if joiner.role == "master":
+        named = render(
+            "kubeadm/named-files.sh.j2",
+            own=joiner.own_paths, flags=("encryption-provider-config", *joiner.flags), limit=_CARRIED_KIB,
+            patience=_PATIENCE,
+        )  # fmt: skip
+        inputs.append(Input(seed, named, deadline=2 * _PATIENCE))
     return Operation(
         id=JOIN,
         title=f"kubeadm join of {joiner.node} as a {joiner.role}",
         probes=evidence_probes(joiner.node, JOIN),
         status=partial(_join_status, joiner.node, joiner.role),
-        script=partial(_join_script, joiner),
-        inputs=(Input(seed, mint, deadline=5 * _PATIENCE),),
+        script=partial(_join_script, joiner, seed),
+        inputs=tuple(inputs),
         after_failure=Input(seed, drop, deadline=2 * _PATIENCE) if joiner.role == "master" else None,
         telling=telling,
         is_transient=_is_transient,
@@ -130,13 +156,15 @@ def _join_status(node: str, role: str, facts: Facts) -> OperationStatus:
     return join_status(evidence(facts, node, JOIN), node, role)
 
 
-def _join_script(joiner: Joiner, inputs: Inputs) -> Script:
+def _join_script(joiner: Joiner, seed: str, inputs: Inputs) -> Script:
     config, discovery = "/run/mlops-infra/kubeadm-join.yaml", "/run/mlops-infra/kubeadm-discovery.yaml"
     member = inputs["member"].reveal() if joiner.role == "master" else "none"
     if member not in _MEMBER_WORDS:
         raise InfraError("The output about etcd's members cannot be understood", host=joiner.node, details=member)
+    carried = _carried(joiner, seed, inputs)
     text = render(
         "operations/kubeadm-join.sh.j2",
+        carried=carried,
         config=config, discovery=discovery, marker=marker(JOIN), node=joiner.node, role=joiner.role,
         server=https_url(joiner.address, joiner.port), member=member, taints=joiner.taints, patience=_SETTLING,
     )  # fmt: skip
@@ -144,7 +172,24 @@ def _join_script(joiner: Joiner, inputs: Inputs) -> Script:
         config: render("kubeadm/join.yaml.j2", node={"name": joiner.node}, join=_filled(joiner, discovery, inputs)),
         discovery: render("kubeadm/discovery.yaml.j2", server=joiner.server, ca=inputs["ca"].reveal()),
     }
-    return Script(text, tuple(PutFile(p, c.encode(), mode=0o600, sensitive=True) for p, c in files.items()))
+    contents = {path: content.encode() for path, content in files.items()}
+    contents |= {f"{config}.files": carried.archive} if carried.archive else {}
+    return Script(text, tuple(PutFile(p, c, mode=0o600, sensitive=True) for p, c in contents.items()))
+
+
+def _carried(joiner: Joiner, seed: str, inputs: Inputs) -> _Carried:
+    """Raises InfraError if the new master would differ from the seed."""
+    refusal, files, key, large = (
+        inputs[name].reveal() if name in inputs else "" for name in ("refusal", "files", "key", "large")
+    )
+    if refusal:
+        raise InfraError(
+            f"it did not join: it cannot get the settings of {seed}",
+            host=joiner.node,
+            cause=f"On {seed} {refusal}.",
+            remedy="mlops-infra up   without --limit",
+        )
+    return _Carried(seed, b64decode(files), key, tuple(large.split()))
 
 
 def _filled(joiner: Joiner, discovery: str, inputs: Inputs) -> dict[str, Any]:

@@ -14,7 +14,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys, spell
 from mlops_infra.model.releases.data import minor_of, releases
 
-__all__ = ["check_kubeadm"]
+__all__ = ["MOUNTED", "SET_ELSEWHERE", "check_kubeadm"]
 
 _CERTIFICATES = (
     "/etc/kubernetes/pki",
@@ -25,7 +25,7 @@ _CERTIFICATES = (
     "/usr/share/ca-certificates",
     "/usr/local/share/ca-certificates",
 )
-_MOUNTED = {
+MOUNTED = {
     # Source: k8s.io/kubernetes, cmd/kubeadm/app/phases/controlplane/volumes.go and phases/etcd/local.go
     "api_server_args": _CERTIFICATES,
     "controller_manager_args": (*_CERTIFICATES, "/etc/kubernetes/controller-manager.conf"),
@@ -35,7 +35,7 @@ _MOUNTED = {
 """What kubeadm mounts in the pod that has these flags."""
 _NOT_FILES = frozenset({"authorization-always-allow-paths", "etcd-prefix", "flex-volume-plugin-dir"})
 """Flags with paths of URLs or keys; kubeadm mounts the directory that the last one names."""
-_REFUSED = {
+SET_ELSEWHERE = {
     "kubeadm.api_server_args": {
         "advertise-address": "each master has its own",
         "secure-port": "HAProxy and the nodes expect 6443",
@@ -61,7 +61,7 @@ def check_kubeadm(cluster: Cluster) -> Iterator[ConfigFinding]:
     yield from check_flags(cluster)
     yield from _flags(cluster)
     yield from _volumes(cluster)
-    for name in _MOUNTED:
+    for name in MOUNTED:
         for flag, value in getattr(cluster.kubeadm, name).items():
             if flag not in _NOT_FILES:
                 yield from _files(cluster, name, flag, value)
@@ -83,7 +83,7 @@ def _gates(cluster: Cluster) -> Iterator[ConfigFinding]:
 
 
 def _flags(cluster: Cluster) -> Iterator[ConfigFinding]:
-    for place, refused in _REFUSED.items():
+    for place, refused in SET_ELSEWHERE.items():
         section, name = place.split(".")
         for flag in getattr(getattr(cluster, section), name):
             if flag in refused:
@@ -107,7 +107,7 @@ def _flags(cluster: Cluster) -> Iterator[ConfigFinding]:
 
 def _volumes(cluster: Cluster) -> Iterator[ConfigFinding]:
     """A pod with two mounts at one path does not start."""
-    seen = {PurePosixPath(path) for name, paths in _MOUNTED.items() if name != "etcd_args" for path in paths}
+    seen = {PurePosixPath(path) for name, paths in MOUNTED.items() if name != "etcd_args" for path in paths}
     seen |= {PurePosixPath(volume.path) for volume in cluster.audit_volumes}
     for index, volume in enumerate(cluster.kubeadm.extra_volumes):
         path = PurePosixPath(volume.path)
@@ -127,10 +127,10 @@ def _files(cluster: Cluster, name: str, flag: str, value: str) -> Iterator[Confi
     extra = [volume.path for volume in volumes if volume.writable or not writes]
     for part in value.split(","):
         path = PurePosixPath(part.split(":")[0])
-        if not path.is_absolute() or any(path.is_relative_to(there) for there in ("/dev", *_MOUNTED[name], *extra)):
+        if not path.is_absolute() or any(path.is_relative_to(there) for there in ("/dev", *MOUNTED[name], *extra)):
             continue
         if name == "etcd_args":
-            hint = f"use a path below {' or '.join(_MOUNTED[name])}"
+            hint = f"use a path below {' or '.join(MOUNTED[name])}"
         elif writes:
             hint = f"add `{{path: {path.parent}, writable: true}}` to `kubeadm.extra_volumes`"
         else:

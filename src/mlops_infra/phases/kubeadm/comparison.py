@@ -12,7 +12,6 @@ from functools import cache
 from typing import Any
 
 from mlops_infra.phases.host.toml import deep_merged
-from mlops_infra.render import parse_documents
 from mlops_infra.resources.text import transition
 
 __all__ = ["described", "differences", "document_in", "revised", "text_of", "without"]
@@ -22,9 +21,18 @@ _DURATION = re.compile(r"(?:(\d+)h)?(?:(\d+)m)?(?:(\d+(?:\.\d+)?)s)?")
 
 @cache
 def document_in(text: str) -> Mapping[str, Any]:
-    """The first document of a YAML text; empty if there is none. All nodes have nearly the same, so it is kept."""
-    documents = parse_documents(text)
-    return documents[0] if documents else {}
+    """The first document of a YAML text; empty if there is none, or it is damaged. As in Kubernetes, a key may be
+    repeated. All nodes have nearly the same, so it is kept."""
+    from ruamel.yaml import YAML  # takes 40 ms, and most commands do not need it
+    from ruamel.yaml.error import YAMLError
+
+    reader = YAML(typ="safe")
+    reader.allow_duplicate_keys = True
+    try:
+        first = next((document for document in reader.load_all(text) if document), None)
+    except (YAMLError, ValueError, TypeError, RecursionError):
+        return {}
+    return first if isinstance(first, Mapping) else {}
 
 
 def differences(ours: Mapping[str, Any], theirs: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any, Any]]:

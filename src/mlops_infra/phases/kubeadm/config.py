@@ -30,6 +30,8 @@ __all__ = [
     "kube_proxy_configuration",
     "kubelet_configuration",
     "master_json",
+    "new_cluster_configuration",
+    "volume_name",
 ]
 
 _API = "kubeadm.k8s.io/v1beta4"
@@ -62,7 +64,7 @@ def init_yaml(cluster: Cluster, host: Host) -> str:
         "kubeadm/init.yaml.j2",
         node=host,
         init=_init_configuration(cluster, host) | _timeouts(cluster),
-        cluster=_new_cluster_configuration(cluster),
+        cluster=new_cluster_configuration(cluster),
         kubelet=kubelet_configuration(cluster),
         kube_proxy=kube_proxy_configuration(cluster),
     )
@@ -112,7 +114,7 @@ def cluster_configuration(cluster: Cluster) -> dict[str, Any]:
     return document
 
 
-def _new_cluster_configuration(cluster: Cluster) -> dict[str, Any]:
+def new_cluster_configuration(cluster: Cluster) -> dict[str, Any]:
     """Adds settings for new clusters. Running clusters keep their admission plugins, so `drift` does not compare these.
 
     DenyServiceExternalIPs: a user who may create Services could take over any address with `externalIPs`, the API's
@@ -257,11 +259,14 @@ def _volumes(volumes: Sequence[ExtraVolume]) -> dict[str, Any]:
     return {"extraVolumes": [_volume(volume) for volume in volumes]} if volumes else {}
 
 
+def volume_name(path: str) -> str:
+    """The names of volumes are DNS labels; a hash stays the same when the list changes."""
+    return f"extra-{sha256(path.encode()).hexdigest()[:8]}"
+
+
 def _volume(volume: ExtraVolume) -> dict[str, Any]:
-    # The names of volumes are DNS labels; a hash stays the same when the list changes.
-    name = f"extra-{sha256(volume.path.encode()).hexdigest()[:8]}"
     access = {"pathType": "DirectoryOrCreate"} if volume.writable else {"readOnly": True}
-    return {"name": name, "hostPath": volume.path, "mountPath": volume.path, **access}
+    return {"name": volume_name(volume.path), "hostPath": volume.path, "mountPath": volume.path, **access}
 
 
 def _arguments(arguments: Mapping[str, str]) -> dict[str, Any]:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from ipaddress import ip_network
 from typing import Any
 
+from mlops_infra.model.checks.kubeadm import MOUNTED
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.kubeadm.manifests import ARGUMENT_KEYS, Mount
 
-__all__ = ["default_flags", "kubelet_defaults"]
+__all__ = ["DEFAULT_PATHS", "default_flags", "is_default_flag", "is_default_mount", "kubelet_defaults"]
 
 _PKI = "/etc/kubernetes/pki"
 _CONTROLLERS, _SCHEDULER = (f"/etc/kubernetes/{name}.conf" for name in ("controller-manager", "scheduler"))
@@ -86,6 +89,42 @@ _FLAGS: Mapping[str, Mapping[str, str | None]] = {
         "watch-progress-notify-interval": None,
     },
 }
+_FURTHER: Mapping[str, Mapping[str, str]] = {
+    "kube-apiserver": {"advertise-address": ".*", "secure-port": ".*", "service-cluster-ip-range": ".*"},
+    "kube-controller-manager": {
+        "bind-address": r"127\.0\.0\.1",
+        "cluster-cidr": ".*",
+        "service-cluster-ip-range": ".*",
+        # Empty with an external CA.
+        "cluster-signing-cert-file": "",
+        "cluster-signing-key-file": "",
+    },
+    "kube-scheduler": {"bind-address": r"127\.0\.0\.1"},
+    "etcd": {
+        "feature-gates": "InitialCorruptCheck=true",
+        "listen-metrics-urls": r"http://(127\.0\.0\.1|\[::1\]):2381",
+    },
+}
+"""Patterns of further values that kubeadm writes."""
+_MOUNTS = frozenset(path for paths in MOUNTED.values() for path in paths)
+DEFAULT_PATHS = tuple(
+    sorted(_MOUNTS | {value for flags in _FLAGS.values() for value in flags.values() if value and value[0] == "/"})
+)
+"""The files and directories that kubeadm itself names in the manifests."""
+
+
+def is_default_flag(component: str, flag: str, value: str, configuration: Mapping[str, Any]) -> bool:
+    """Whether kubeadm of a supported release writes this flag unasked, with this ClusterConfiguration."""
+    pattern, default = _FURTHER[component].get(flag), _FLAGS[component].get(flag)
+    if default is None:
+        return flag in _FLAGS[component] if pattern is None else re.fullmatch(pattern, value) is not None
+    domain = (configuration.get("networking") or {}).get("dnsDomain") or "cluster.local"
+    return value in (default.replace("{dns_domain}", domain), pattern)
+
+
+def is_default_mount(component: str, mount: Mount) -> bool:
+    """kubeadm mounts the directory of FlexVolume plugins until 1.35."""
+    return mount.name == "flexvolume-dir" or mount.inside in MOUNTED[ARGUMENT_KEYS[component]]
 
 
 def default_flags(cluster: Cluster, component: str) -> dict[str, str | None]:

@@ -9,10 +9,13 @@ from typing import Any
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.host.declared import DECLARED
 from mlops_infra.phases.host.distribution import ARCHITECTURES, SUPPORTED, is_supported
 from mlops_infra.phases.kubeadm.config import accepts_cgroup_v1
 from mlops_infra.phases.kubeadm.drift import drift, read_configuration
+from mlops_infra.phases.kubeadm.manifests import MANIFESTS, manifest_of
 from mlops_infra.phases.kubeadm.releases import NO_CGROUP_V1, minor_of
+from mlops_infra.phases.kubeadm.undeclared import judge_undeclared
 from mlops_infra.phases.preflight.connectivity import tcp_findings, udp_findings
 from mlops_infra.phases.preflight.finding import PreflightFinding, Severity
 from mlops_infra.phases.preflight.host_firewall import firewall_findings
@@ -41,7 +44,8 @@ busy workstation reads the clocks over a few seconds."""
 
 def probes(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     """The queries to one host. On a host in service the script only checks a few files."""
-    return frozenset({System(), APT_POLICY, _command(cluster, host), *_mounted(cluster, host)})
+    on_master = MANIFESTS | {DECLARED} if cluster.role(host.name) == "master" else ()
+    return frozenset({System(), APT_POLICY, _command(cluster, host), *_mounted(cluster, host), *on_master})
 
 
 def judge(
@@ -70,13 +74,14 @@ def judge(
             found += used_findings(cluster, host, report, facts[host.name])
             if report.kubeadm and not has_configuration:
                 found += _kubelet(cluster, host, facts[host.name].value(Package("kubelet")))
-            found += _missing_files(cluster, host, facts[host.name])
+            found += _missing_files(cluster, host, facts)
     found += firewall_findings(cluster, reports)
     found += tcp_findings(cluster, reports)
     found += udp_findings(cluster, reports)
     found += _clocks(systems)
     found += _clones(systems, cards)
     found += drift(cluster, api)
+    found += judge_undeclared(cluster, facts, api)
     foreign = [name for name, report in reports.items() if _is_foreign(report)]
     if adopt and foreign and not has_configuration:
         found.append(_incomparable(foreign))
@@ -103,9 +108,12 @@ def _mounted(cluster: Cluster, host: Host) -> tuple[Stat, ...]:
     return tuple(Stat(volume.path) for volume in volumes if not volume.writable)
 
 
-def _missing_files(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def _missing_files(cluster: Cluster, host: Host, facts: Mapping[str, Facts]) -> Iterator[PreflightFinding]:
+    """A master that joins gets them from one that runs."""
+    running = [known for known in facts.values() if manifest_of(known, "kube-apiserver")]
+    joins = manifest_of(facts[host.name], "kube-apiserver") is None
     for probe in _mounted(cluster, host):
-        if facts.answer(probe) is ABSENT:
+        if facts[host.name].answer(probe) is ABSENT and not (joins and any(known.value(probe) for known in running)):
             yield PreflightFinding(
                 host.name,
                 "refuse",
