@@ -52,6 +52,35 @@ def test_updates_are_installed_and_kubernetes_stays(sandbox: Sandbox) -> None:
     assert (log[0], log[-1]) == ("stop keepalived", "start keepalived")
 
 
+OF_A_NODE = ("containerd", "containerd.io", "runc", "kubelet", "kubeadm", "kubectl", "cri-tools", "kubernetes-cni")
+NODE = f"""
+for name in {" ".join(OF_A_NODE)}; do make $name 1:1.0~a-1; make $name 1:2.0-1; done
+mkdir -p /tmp/deb/vendor-runtime_1/opt/vendor/bin; : >/tmp/deb/vendor-runtime_1/opt/vendor/bin/containerd
+make vendor-runtime 1; make vendor-runtime 2
+dpkg -i /srv/repo/*1.0~a-1_all.deb /srv/repo/vendor-runtime_1_all.deb >/dev/null
+apt-mark hold kubeadm >/dev/null
+printf 'Package: kubelet\\nPin: version 1:2*\\nPin-Priority: 1001\\n' >/etc/apt/preferences.d/theirs
+make tpinned 1; make tpinned 2; dpkg -i /srv/repo/tpinned_1_all.deb >/dev/null
+printf 'Package: tpinned\\nPin: version 1\\nPin-Priority: 1001\\n' >/etc/apt/preferences
+"""
+
+
+@needs_root
+def test_the_runtime_and_kubernetes_of_a_node_stay_without_holds(sandbox: Sandbox) -> None:
+    sandbox.run(SITE + INDEX + NODE + MORE)
+    state = f"dpkg-query -W {' '.join(OF_A_NODE)} vendor-runtime tpinned; apt-mark showhold"
+    before, node = sandbox.run(state), Updates()
+    latest = sandbox.observe({node.latest()}).value(node.latest())
+    assert latest is not None and latest.rc == 0
+    assert [one.package for one in node.found(sandbox.observe(node.probes())) or ()] == ["tcri"]
+    # What an interruption at this moment would leave.
+    sandbox.run("""echo 'DPkg::Pre-Invoke {"apt-mark showhold >/tmp/held";};' >/etc/apt/apt.conf.d/99held""")
+    assert sandbox.converge(node) is not None
+    assert installed(sandbox, "tcri") == "1.31.2-1.1 install"
+    assert sandbox.run(state) == before
+    assert sandbox.run("cat /tmp/held") == sandbox.run("apt-mark showhold")
+
+
 @needs_root
 @pytest.mark.parametrize("resource", [Updates(), Packages("tools", {"tcri": None})], ids=["patch", "up"])
 def test_what_a_power_cut_has_left_of_dpkg_is_finished(sandbox: Sandbox, resource: Resource) -> None:

@@ -21,6 +21,26 @@ _KUBELET = Command("kubelet-runs", "systemctl is-active --quiet kubelet")
 # apt says `Inst openssl [3.0.11-1] (3.0.15-1 Debian-Security:12/stable-security [amd64])`. New packages have no
 # installed version. One that an interrupted run has unpacked has only a line with `Conf`.
 _INST = re.compile(r"^(?:Inst|Conf) (\S+) (?:\[([^]]*)\] )?\((\S+) ([^)]*)\)", re.MULTILINE)
+_OF_NODES = (
+    "containerd containerd.io containerd-stable moby-containerd runc runc-stable moby-runc "
+    "kubelet kubeadm kubectl cri-tools kubernetes-cni"
+)
+# Pins that only this script's apt reads, so that no hold has to be set and taken back. For each version the first pin
+# that matches counts (apt_preferences(5)). A package of another name is found by its program.
+_PINS = f"""\
+pins=$(mktemp); trap 'rm -f "$pins"' EXIT
+owners=$(dpkg-query -S '*/bin/containerd' '*/bin/kubelet' 2>/dev/null | sed -n 's/^\\([^ :,]*\\)[:,].*/\\1/p')
+{{
+  dpkg-query -W -f '${{db:Status-Status}} ${{Package}} ${{Version}}\\n' {_OF_NODES} $owners 2>/dev/null |
+    while read -r status name version; do
+      case $status in not-installed | config-files) continue ;; esac
+      printf 'Package: %s\\nPin: version %s\\nPin-Priority: 1001\\n\\n' "$name" "$version"
+    done
+  printf 'Package: %s\\nPin: version *\\nPin-Priority: -1\\n\\n' {_OF_NODES} $owners
+  [ ! -f /etc/apt/preferences ] || cat /etc/apt/preferences
+}} >"$pins" || exit 1
+"""
+_NODE_PRELUDE = _PINS + APT_PRELUDE.replace("apt-get ", 'apt-get -o Dir::Etc::Preferences="$pins" ')
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +56,7 @@ class Update:
 @dataclass(frozen=True, slots=True)
 class Updates:
     """No package has an update. Held packages stay, except those in `ours`: HAProxy and keepalived of a load balancer.
+    A host without `ours` is a node: its container runtime and Kubernetes packages stay, held or not.
 
     `vip`: keepalived stops meanwhile, so that another load balancer has this shared address.
     """
@@ -52,11 +73,11 @@ class Updates:
         return "package updates"
 
     def probes(self) -> frozenset[Probe[Any]]:
-        return frozenset({Command("updates", f"{APT_PRELUDE}{self._upgrade('-s ')}", timeout=60)})
+        return frozenset({Command("updates", f"{self._prelude}{self._upgrade('-s ')}", timeout=60)})
 
     def latest(self) -> Command:
         """The same after apt has read the lists of its repositories again; status 0 if that went well."""
-        return Command("latest-updates", f"{APT_PRELUDE}refresh >/dev/null && {self._upgrade('-s ')}", timeout=200)
+        return Command("latest-updates", f"{self._prelude}refresh >/dev/null && {self._upgrade('-s ')}", timeout=200)
 
     def found(self, facts: Facts) -> tuple[Update, ...] | None:
         """None if apt could not tell."""
@@ -79,6 +100,10 @@ class Updates:
         shell = Shell("install package updates", self._script(), deadline=3600)
         return Change(self.id, self.title, Kind.UPDATE, reason, (shell,), "\n".join(lines))
 
+    @property
+    def _prelude(self) -> str:
+        return APT_PRELUDE if self.ours else _NODE_PRELUDE
+
     def _upgrade(self, options: str = "") -> str:
         """Never removes a package. New kernels are new packages."""
         ours = " ".join(map(quote, self.ours))
@@ -89,7 +114,7 @@ class Updates:
         # needrestart, where it is installed, restarts what uses old libraries, but nothing that carries the platform
         # (`hosts` phase).
         lines = [
-            APT_PRELUDE + "unset NEEDRESTART_SUSPEND; export NEEDRESTART_MODE=a",
+            self._prelude + "unset NEEDRESTART_SUSPEND; export NEEDRESTART_MODE=a",
             *([render("operations/move-address.sh.j2", vip=self.vip)] if self.vip else []),
             f"rc=0; finish && {self._upgrade()} || rc=$?",
         ]
