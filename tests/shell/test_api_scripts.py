@@ -105,11 +105,10 @@ def test_when_the_time_is_over_the_reason_is_what_a_person_would_look_for(tmp_pa
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_only_what_carries_our_mark_is_taken_away(tmp_path: Path, shell: str) -> None:
-    ours = {"metadata": {"name": "ours", "managedFields": [{"manager": "mlops-infra"}]}}
-    other = {"metadata": {"name": "other", "managedFields": [{"manager": "kubectl"}]}}
-    for one in (ours, other):
-        (tmp_path / f"object-{one['metadata']['name']}").write_text(json.dumps(one, indent=4))
+def test_only_what_is_ours_is_deleted(tmp_path: Path, shell: str) -> None:
+    """test_api_ownership.py has the verdicts of a real kubectl."""
+    (tmp_path / "object-ours").write_text("=ours=")
+    (tmp_path / "object-other").write_text("=foreign=")
     gone = tuple(Owned("v1", "ConfigMap", "n", name) for name in ("ours", "other", "vanished"))
     done = run(tmp_path, shell, Inventory("shop", ()).remove(gone, "/etc/kubernetes/admin.conf", 5))
     assert done.returncode == 0, done.stderr

@@ -7,34 +7,31 @@ and again after the old ones are deleted: an interrupted run loses no entry.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from mlops_infra.core import ApiObject, Facts, Probe, Shell, scaled
+from mlops_infra.core import ApiObject, Facts, Probe, Shell, Unknown, scaled
 from mlops_infra.resources.api_apply import FIELD_MANAGER, KUBECTL, OWN_SERVER, apply_actions
+from mlops_infra.resources.api_ownership import (
+    ADOPTED,
+    REMOVE,
+    content_probes,
+    is_adopted,
+    is_applied,
+    occupants,
+    reason_to_stay,
+)
 from mlops_infra.resources.text import quote
 
-__all__ = ["Inventory", "Owned"]
+__all__ = ["Inventory", "Owned", "adopt", "foreign", "some"]
 
 NAMESPACE = "kube-system"
 _KEY = "objects"
+_LINE = re.compile(r"([a-z0-9./-]+) ([A-Za-z0-9]+) ((?:[a-z0-9][a-z0-9-]*)?)/([a-z0-9][a-z0-9:._-]*)")
 _LAST = ("Namespace", "CustomResourceDefinition")
 _FIRST = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
-# An object that another user deleted and created again under the same name is not deleted.
-_REMOVE = """\
-while IFS= read -r doc; do
-  there=$(printf '%s' "$doc" | kubectl get -f - -o json --show-managed-fields --ignore-not-found 2>&1) || {
-    case $there in *'no matches for kind'*|*"doesn't have a resource type"*) continue ;; esac
-    printf '%s\\n' "$there"; exit 1
-  }
-  case $there in
-    '') ;;
-    *'"manager": "@MANAGER@"'*) printf '%s' "$doc" | kubectl delete -f - --ignore-not-found --timeout=@SECONDS@s ;;
-    *) echo "not deleted, because mlops-infra did not create it: $doc" ;;
-  esac
-done
-"""
 
 
 class Owned(NamedTuple):
@@ -51,17 +48,23 @@ class Owned(NamedTuple):
         return cls(manifest["apiVersion"], manifest["kind"], meta.get("namespace", ""), meta["name"])
 
     @property
+    def probe(self) -> ApiObject:
+        return ApiObject(self.api_version, self.kind, self.name, self.namespace)
+
+    @property
+    def identity(self) -> tuple[str, ...]:
+        """Without the version: all versions of a group show the same object."""
+        return self.api_version.rpartition("/")[0], self.kind, self.namespace, self.name
+
+    @property
     def line(self) -> str:
         return f"{self.api_version} {self.kind} {self.namespace}/{self.name}"
 
     @classmethod
     def read(cls, line: str) -> Owned | None:
         """None for a line that `line` did not write."""
-        words = line.split()
-        if len(words) != 3 or "/" not in words[2]:
-            return None
-        namespace, _, name = words[2].partition("/")
-        return cls(words[0], words[1], namespace, name)
+        found = _LINE.fullmatch(line.strip())
+        return cls(*found.groups()) if found else None
 
     @property
     def title(self) -> str:
@@ -91,9 +94,34 @@ class Inventory:
 
     def dropped(self, facts: Facts) -> tuple[Owned, ...]:
         """Objects that were applied and are no longer wanted, in the order of deletion."""
-        gone = [owned for owned in self._noted(facts) if owned not in self.wanted]
+        wanted = {owned.identity for owned in self.wanted}
+        gone = [owned for owned in self._noted(facts) if owned.identity not in wanted]
         gone.reverse()
         return tuple(sorted(gone, key=lambda owned: _rank(owned.kind)))
+
+    def staying(self, facts: Facts) -> dict[Owned, str]:
+        """The dropped objects that are not deleted, each with the reason. It needs the answers to `closer_look`."""
+        since, reasons = self._since(facts), {}
+        for owned in self.dropped(facts):
+            found = facts.value(owned.probe)
+            if found is not None and (reason := reason_to_stay(found, since)):
+                reasons[owned] = reason
+            elif owned.kind == "Namespace" and (others := list(occupants(owned.name, facts, since))):
+                reasons[owned] = f"it contains {some(others)}"
+        return reasons
+
+    def closer_look(self, facts: Facts) -> frozenset[Probe[Any]]:
+        """The probes for dropped objects, and for what is in dropped namespaces."""
+        gone = self.dropped(facts)
+        inside = (probe for owned in gone if owned.kind == "Namespace" for probe in content_probes(owned.name))
+        return frozenset({*inside, *(owned.probe for owned in gone)})
+
+    def foreign(self, facts: Facts) -> tuple[Owned, ...]:
+        """Wanted objects that somebody else made, and that are not adopted yet."""
+        if isinstance(facts.answer(self.probe), Unknown):
+            return ()
+        noted = {owned.identity for owned in self._noted(facts)}
+        return foreign((owned for owned in self.wanted if owned.identity not in noted), facts)
 
     def is_noted(self, facts: Facts) -> bool:
         """Whether the list in the cluster is right. Where the API does not respond: whether none is needed."""
@@ -111,11 +139,11 @@ class Inventory:
         (action,) = apply_actions(f"the inventory of {self.component}", (config,), kubeconfig, 60)
         return action
 
-    def remove(self, gone: tuple[Owned, ...], kubeconfig: str, deadline: int) -> Shell:
-        script = _REMOVE.replace("@MANAGER@", FIELD_MANAGER).replace("@SECONDS@", scaled(deadline))
-        prelude = f'{OWN_SERVER}kubectl() {{ command {KUBECTL.format(quote(kubeconfig))} "$@"; }}\n'
-        documents = b"".join(owned.document() + b"\n" for owned in gone)
-        return Shell(f"delete {len(gone)} objects of {self.component}", prelude + script, 2 * deadline, documents)
+    def remove(self, gone: tuple[Owned, ...], kubeconfig: str, deadline: int, facts: Facts | None = None) -> Shell:
+        """Deletes those of `gone` that are ours."""
+        script = REMOVE.replace("@SINCE@", self._since(facts or Facts())).replace("@SECONDS@", scaled(deadline))
+        title = f"delete {len(gone)} objects of {self.component}"
+        return Shell(title, _prelude(kubeconfig) + script, 2 * deadline, _documents(gone))
 
     def forget(self, kubeconfig: str) -> Shell:
         """Deletes the list of a component without objects."""
@@ -127,10 +155,40 @@ class Inventory:
     def _name(self) -> str:
         return f"mlops-infra-{self.component}"
 
+    def _since(self, facts: Facts) -> str:
+        """When the list was created; empty if there is none."""
+        made = ((facts.value(self.probe) or {}).get("metadata") or {}).get("creationTimestamp") or ""
+        return re.sub(r"[^0-9TZ:-]", "", made)
+
     def _noted(self, facts: Facts) -> tuple[Owned, ...]:
         found = facts.value(self.probe)
         lines = str(((found or {}).get("data") or {}).get(_KEY, "")).splitlines()
         return tuple(owned for line in lines if (owned := Owned.read(line)) is not None)
+
+
+def foreign(objects: Iterable[Owned], facts: Facts) -> tuple[Owned, ...]:
+    """Those that exist, and that mlops-infra has neither applied nor adopted."""
+    there = ((owned, facts.value(owned.probe)) for owned in objects)
+    return tuple(owned for owned, found in there if found and not is_applied(found) and not is_adopted(found))
+
+
+def adopt(objects: tuple[Owned, ...], kubeconfig: str) -> Shell:
+    """Records on these objects that somebody else made them."""
+    script = f"{_prelude(kubeconfig)}kubectl annotate --overwrite -f - {ADOPTED}=true\n"
+    return Shell(f"mark {len(objects)} objects as adopted", script, 60, _documents(objects))
+
+
+def some(names: Sequence[str]) -> str:
+    """The first three, and how many more there are."""
+    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+
+
+def _prelude(kubeconfig: str) -> str:
+    return f'{OWN_SERVER}kubectl() {{ command {KUBECTL.format(quote(kubeconfig))} "$@"; }}\n'
+
+
+def _documents(objects: tuple[Owned, ...]) -> bytes:
+    return b"".join(owned.document() + b"\n" for owned in objects)
 
 
 def _rank(kind: str) -> int:

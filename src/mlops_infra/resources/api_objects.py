@@ -8,8 +8,9 @@ from typing import Any
 
 from mlops_infra.core import Absent, ApiObject, Change, Facts, Kind, Probe, Shell
 from mlops_infra.resources.api_apply import apply_actions, remove_entries
-from mlops_infra.resources.api_inventory import Inventory, Owned
+from mlops_infra.resources.api_inventory import Inventory, Owned, adopt, foreign, some
 from mlops_infra.resources.api_leaves import differences, shown_object, undeclared_entries
+from mlops_infra.resources.api_ownership import is_applied
 
 __all__ = ["NO_CLUSTER_YET", "ApiObjects", "probe_of"]
 
@@ -24,8 +25,9 @@ class ApiObjects:
     """Manifests that are applied in this order. Only their own leaves are compared with the objects in the API.
 
     Values of Secrets are always masked. `deadline`: seconds for one apply. With an `inventory` (the name of the
-    component) objects that left the manifests are deleted. `before` runs before every apply, for example to wait for a
-    webhook. `parting` is added to the reason of a deletion: what it means for clients.
+    component) objects that left the manifests are deleted, unless somebody else made them. `before` runs before every
+    apply, for example to wait for a webhook. `parting` is added to the reason of a deletion: what it means for
+    clients.
 
     `pause`: an object that makes the controller ignore changes of the others. It exists while some are changed or
     deleted, so the controller sees only the result. The inventory lists it, so that a run after an interrupted one
@@ -59,7 +61,7 @@ class ApiObjects:
         unknown = [m for m, answer in answers if not isinstance(answer, Mapping | Absent)]
         if unknown and len(unknown) == len(answers):
             lines = [f"+ {_named(m)}" for m in self.manifests]
-            return self._change(Kind.CREATE, NO_CLUSTER_YET, self.manifests, lines)
+            return self._change(Kind.CREATE, NO_CLUSTER_YET, self.manifests, lines, facts)
         wrong: list[Manifest] = []
         missing: list[Manifest] = []
         lines = []
@@ -80,14 +82,30 @@ class ApiObjects:
         gone = kept.dropped(facts) if (kept := self._kept()) else ()
         if not (wrong or missing or unknown or gone) and (kept is None or kept.is_noted(facts)):
             return None
-        lines += [f"- {owned.shown()}" for owned in gone]
+        stay = kept.staying(facts) if kept else {}
+        lines += [f"= {one.title} stays: {stay[one]}" if one in stay else f"- {one.shown()}" for one in gone]
         applied = tuple(m for m in self.manifests if m in wrong or m in missing or m in unknown)
         kind = Kind.CREATE if missing and len(missing) == len(self.manifests) else Kind.UPDATE
         kind = kind if self.manifests else Kind.REMOVE
         reason = _reason(wrong, missing, unknown, gone) + (f": {self.parting}" if gone and self.parting else "")
         pause = self.pause if self.manifests and (wrong or gone) else None
-        change = self._change(kind, reason, applied, lines, gone, pause=pause)
-        return replace(change, actions=(*change.actions, *surplus), deletes=tuple(owned.title for owned in gone))
+        change = self._change(kind, reason, applied, lines, facts, gone=gone, pause=pause)
+        marks = (adopt(taken, self.kubeconfig),) if (taken := self.foreign(facts)) else ()
+        return replace(
+            change,
+            actions=(*marks, *change.actions, *surplus),
+            wants=kept.closer_look(facts) if kept else frozenset(),
+            deletes=tuple(owned.title for owned in gone if owned not in stay),
+        )
+
+    def foreign(self, facts: Facts) -> tuple[Owned, ...]:
+        """The objects of somebody else that a change takes over."""
+        if kept := self._kept():
+            return kept.foreign(facts)
+        # Without an inventory only `managedFields` can tell. A take-over applies only the objects that differ.
+        there = [found for m in self.manifests if (found := facts.value(probe_of(m)))]
+        is_foreign = any("managedFields" in found["metadata"] for found in there) and not any(map(is_applied, there))
+        return foreign(map(Owned.of, self.manifests), facts) if is_foreign else ()
 
     def _kept(self) -> Inventory | None:
         return Inventory(self.inventory, tuple(map(Owned.of, self.manifests))) if self.inventory else None
@@ -98,8 +116,9 @@ class ApiObjects:
         reason: str,
         manifests: tuple[Manifest, ...],
         lines: list[str],
-        gone: tuple[Owned, ...] = (),
+        facts: Facts,
         *,
+        gone: tuple[Owned, ...] = (),
         pause: Manifest | None = None,
     ) -> Change:
         kept, actions = self._kept(), apply_actions(self.title, manifests, self.kubeconfig, self.deadline)
@@ -112,7 +131,7 @@ class ApiObjects:
         if kept is not None:
             actions = (*((kept.note(gone, self.kubeconfig),) if self.manifests else ()), *actions)
             if gone:
-                actions = (*actions, kept.remove(gone, self.kubeconfig, self.deadline))
+                actions = (*actions, kept.remove(gone, self.kubeconfig, self.deadline, facts))
                 actions = (*actions, *((kept.note((), self.kubeconfig),) if self.manifests else ()))
             actions = (*actions, *(() if self.manifests else (kept.forget(self.kubeconfig),)))
         return Change(self.id, self.title, kind, reason, actions, "\n".join(lines), disruptive=disruptive)
@@ -120,8 +139,7 @@ class ApiObjects:
 
 def probe_of(manifest: Manifest) -> ApiObject:
     """The probe for the object that a manifest describes."""
-    meta = manifest["metadata"]
-    return ApiObject(manifest["apiVersion"], manifest["kind"], meta["name"], meta.get("namespace", ""))
+    return Owned.of(manifest).probe
 
 
 def _answer(facts: Facts, manifest: Manifest) -> object:
@@ -130,8 +148,7 @@ def _answer(facts: Facts, manifest: Manifest) -> object:
 
 
 def _named(manifest: Manifest) -> str:
-    meta = manifest["metadata"]
-    return f"{manifest['kind']} {meta['namespace'] + '/' if meta.get('namespace') else ''}{meta['name']}"
+    return Owned.of(manifest).title
 
 
 def _reason(wrong: list[Manifest], missing: list[Manifest], unknown: list[Manifest], gone: tuple[Owned, ...]) -> str:
@@ -143,5 +160,4 @@ def _reason(wrong: list[Manifest], missing: list[Manifest], unknown: list[Manife
 
 
 def _some(manifests: list[Manifest]) -> str:
-    names = [_named(m) for m in manifests]
-    return ", ".join(names[:3]) + (f" and {len(names) - 3} more" if len(names) > 3 else "")
+    return some([_named(m) for m in manifests])

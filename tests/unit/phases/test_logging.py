@@ -58,19 +58,11 @@ def test_a_file_without_the_section_installs_nothing(cluster: Cluster, given: Ph
     assert journals_phase(cluster, given).steps == ()
 
 
-@pytest.mark.parametrize(
-    ("store", "has_workers", "causes"),
-    [
-        ("victorialogs", True, []),
-        ("opensearch", True, ["`logging.store` is opensearch"]),
-        ("victorialogs", False, ["no node in cluster.yaml takes ordinary pods"]),
-    ],
-)
+@pytest.mark.parametrize(("store", "causes"), [("victorialogs", []), ("opensearch", ["`logging.store` is opensearch"])])
 def test_a_plan_that_deletes_the_store_is_refused(
-    make: Callable[..., Cluster], given: PhaseContext, store: str, has_workers: bool, causes: list[str]
+    make: Callable[..., Cluster], given: PhaseContext, store: str, causes: list[str]
 ) -> None:
     cluster = make(logging={"store": store})
-    cluster = cluster if has_workers else cluster.with_hosts(workers=())
     api = Facts({Inventory("logging", ()).probe: {"data": {"objects": "apps/v1 Deployment logging/victoria-logs"}}})
     (step,) = logging_phase(cluster, given).steps
     change = step.resources[0].diff(api)

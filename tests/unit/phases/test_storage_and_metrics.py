@@ -59,7 +59,7 @@ def test_without_a_node_for_pods_nothing_is_installed(make: Make, context: Phase
     hosts = {"masters": [{"name": f"m{n}", "address": f"10.0.0.{n}"} for n in (1, 2, 3)]}
     cluster = make(hosts=hosts, storage={"class": "local-path"}, metrics={"enabled": True})
     for phase in (storage_phase(cluster, context), metrics_phase(cluster, context)):
-        assert [r.diff(Facts()) for step in phase.steps for r in step.resources] == [None]
+        assert phase.steps == ()
 
 
 def test_metrics_server_trusts_only_the_clusters_ca(cluster: Cluster) -> None:

@@ -30,7 +30,8 @@ LINES = (
 
 
 def there(*manifests: Any, note: Any) -> Facts:
-    return Facts({**{probe_of(m): m for m in manifests}, LIST: note})
+    applied = {"managedFields": [{"manager": "mlops-infra"}]}
+    return Facts({**{probe_of(m): {**m, "metadata": m["metadata"] | applied} for m in manifests}, LIST: note})
 
 
 def shop(*manifests: Any) -> ApiObjects:
@@ -67,7 +68,7 @@ def test_what_the_manifests_no_longer_name_is_shown_and_taken_away_webhooks_firs
     # A run that dies in between has forgotten nothing: the old names are in the list until they are gone.
     assert set(json.loads(first.stdin)["data"]["objects"].splitlines()) == set(LINES)
     assert [json.loads(line)["metadata"]["name"] for line in remove.stdin.splitlines()] == ["h", "shop", "t.x"]
-    assert '"manager": "mlops-infra"' in remove.script
+    assert change.deletes == ("ValidatingWebhookConfiguration h", "Namespace shop", "CustomResourceDefinition t.x")
     assert json.loads(last.stdin)["data"]["objects"] == "v1 ConfigMap shop/c\n"
 
 
@@ -84,6 +85,11 @@ def test_a_cluster_that_does_not_answer_is_never_taken_for_one_that_holds_things
     assert shop().diff(Facts({LIST: Unknown("down")})) is None
     change = shop(CONFIG).diff(Facts())
     assert change is not None and "- " not in change.diff
+
+
+def test_another_version_of_its_api_is_the_same_object() -> None:
+    change = shop(TYPE).diff(there(TYPE, note=noted("apiextensions.k8s.io/v1beta1 CustomResourceDefinition /t.x")))
+    assert change is not None and change.deletes == ()
 
 
 def test_lines_that_are_none_of_ours_remove_nothing() -> None:

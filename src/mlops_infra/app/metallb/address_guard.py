@@ -91,7 +91,7 @@ def overlaps(cluster: Cluster, state: MetallbState) -> Iterator[tuple[str, str]]
 
 def pools_after(cluster: Cluster, state: MetallbState) -> Pools:
     """The pools once `cluster` is applied: its own, and those that mlops-infra did not create."""
-    if not cluster.metallb.enabled or not cluster.pod_nodes:
+    if not cluster.metallb.enabled:
         return {}
     others = {pool.name: ranges_of(pool.ranges) for pool in state.pools if not pool.ours}
     return {**others, **{name: ranges_of(pool.addresses) for name, pool in cluster.metallb.by_name()}}

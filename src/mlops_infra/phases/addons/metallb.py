@@ -56,7 +56,7 @@ _SYNC = (
 
 
 def metallb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Where no node runs ordinary pods, or when disabled, an installed MetalLB is deleted."""
+    """When disabled, an installed MetalLB is deleted."""
     resources: tuple[Resource, ...]
     if cluster.metallb.enabled and cluster.pod_nodes:
         wanted = (*patched(context.manifest("metallb")), *_reviewers(cluster))

@@ -36,8 +36,8 @@ _ROOT_CA = "kube-root-ca.crt"
 
 
 def metrics_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Where no node runs ordinary pods, or when disabled, an installed metrics-server is deleted."""
-    objects = metrics_objects(cluster) if cluster.metrics.enabled and cluster.pod_nodes else ()
+    """When disabled, an installed metrics-server is deleted."""
+    objects = metrics_objects(cluster) if cluster.metrics.enabled else ()
     resources = addon_resources(_SERVER, objects, inventory=NAME)
     return addon_phase(cluster, context, name=NAME, title="Metrics API", resources=resources)
 

@@ -40,13 +40,14 @@ def addon_phase(
 ) -> Phase:
     """One step at the API. It needs the first master and the pod network, and starts when all joins have finished.
 
-    `needs` and `after` are added to these.
+    `needs` and `after` are added to these. While no node takes ordinary pods there is no step: what is installed stays
+    as it is. Nothing could start, and no namespace could be deleted while the pod of metrics-server is missing.
     """
     needs |= {StepId("control-plane", seed_of(cluster, context))}
     if cluster.network.cni != "none":
         needs |= {StepId("network", API)}
     after |= {join_of(cluster, host) for host in cluster.pod_nodes}
-    steps = (Step(name, API, resources, needs=needs, after=after),) if resources else ()
+    steps = (Step(name, API, resources, needs=needs, after=after),) if resources and cluster.pod_nodes else ()
     return Phase(name, title, steps, FailurePolicy(1.0))
 
 

@@ -37,8 +37,8 @@ _TEARDOWN = '#!/bin/sh\nset -eu\nrm -rf "$VOL_DIR"\n'
 
 
 def storage_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Nothing is installed where no node runs ordinary pods, or where cluster.yaml names another storage class."""
-    objects = storage_objects(cluster) if cluster.storage.is_ours and cluster.pod_nodes else ()
+    """Where cluster.yaml names another storage class, an installed local-path is deleted."""
+    objects = storage_objects(cluster) if cluster.storage.is_ours else ()
     resources = addon_resources("local-path storage", objects, inventory=NAME)
     # The provisioner deletes a volume after its claim, so it must be removed last.
     after = frozenset() if objects else frozenset({StepId("monitoring", API), StepId("logging", API)})

@@ -51,7 +51,8 @@ class WebhookCertificate:
         if not isinstance(secret, Mapping | Absent) or not isinstance(webhook, Mapping | Absent):
             return self._change("state not known", "")
         if not self.wanted:
-            return None if isinstance(secret, Absent) else self._change("to be deleted", "it still exists")
+            is_ours = not isinstance(secret, Absent) and _is_ours(secret)
+            return self._change("to be deleted", "it still exists") if is_ours else None
         wrong = _problem(secret, webhook)
         return self._change("to be created", wrong) if wrong else None
 
@@ -76,6 +77,12 @@ def certificate() -> WebhookCertificate:
 def no_certificate() -> WebhookCertificate:
     script = f"kubectl -n {NAMESPACE} delete secret {SECRET} --ignore-not-found\n"
     return WebhookCertificate(kubectl_prelude() + script, wanted=False)
+
+
+def _is_ours(secret: Mapping[str, Any]) -> bool:
+    """False for the Secret of an ingress-nginx that somebody else has installed."""
+    entries = (secret.get("metadata") or {}).get("managedFields")
+    return not entries or any(entry["manager"] == "mlops-infra-certificate" for entry in entries)
 
 
 def _problem(secret: Mapping[str, Any] | Absent, webhook: Mapping[str, Any] | Absent) -> str:

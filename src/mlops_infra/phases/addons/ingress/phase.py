@@ -25,7 +25,7 @@ _PARTING = "{} serves by then, at the same node ports and addresses"
 
 
 def ingress_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Where no node runs ordinary pods, or with `controller: none`, an installed controller is deleted."""
+    """With `controller: none`, an installed controller is deleted."""
     chosen = cluster.ingress.controller if cluster.pod_nodes else "none"
     made = {"nginx": _nginx, "traefik": _traefik}[chosen](cluster, context) if chosen != "none" else _none()
     return addon_phase(cluster, context, name=NAME, title="Ingress controller", resources=made)

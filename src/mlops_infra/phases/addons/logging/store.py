@@ -63,10 +63,19 @@ _STORE = "log-store"
 _READERS, _EVENTS = "mlops-infra-log-readers", "mlops-infra-log-events"
 _VMAUTH_PORT = 8426
 """For its own pages, such as /health and /flags, which need no password."""
+# Others may have a Service `elasticsearch` here: only one in the inventory is changed.
+_FREE_PORT = """\
+listed=$(kubectl -n kube-system get configmap mlops-infra-{inventory} -o 'jsonpath={{.data.objects}}')
+for name in {others}; do
+  printf '%s\\n' "$listed" | grep -qxF "v1 Service {namespace}/$name" || continue
+  there=$(kubectl -n {namespace} get service "$name" --ignore-not-found -o name)
+  [ -z "$there" ] || kubectl -n {namespace} patch "$there" --type=merge -p '{{"spec": {{"type": "ClusterIP"}}}}'
+done
+"""
 
 
 def logging_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Where no node runs ordinary pods, or when disabled, an installed store is deleted."""
+    """When disabled, an installed store is deleted."""
     objects = logging_objects(cluster, context) if has_store(cluster) else ()
     resources = addon_resources(_TITLE, objects, inventory=NAME, before=(_free_port(cluster),) if objects else ())
     needs = frozenset({StepId("storage", API)}) if objects and cluster.storage.is_ours else frozenset()
@@ -79,11 +88,9 @@ def log_loss_findings(cluster: Cluster, plan: Plan, api: Facts) -> Iterator[Pref
         return
     installed = {one.name for one in Inventory(NAME, ()).dropped(api) if one.kind == "Deployment"}
     for store, name in NAMES.items():
-        if name not in installed or (store == cluster.logging.store and has_store(cluster)):
+        if name not in installed or store == cluster.logging.store:
             continue
         cause, remedy = f"`logging.store` is {cluster.logging.store}", f"set `logging.store: {store}`"
-        if store == cluster.logging.store:
-            cause, remedy = "no node in cluster.yaml takes ordinary pods", "keep a worker"
         remedy += ", or accept the loss: mlops-infra up --allow-log-loss"
         yield PreflightFinding("", "refuse", f"all lines in {name} would be deleted", cause, remedy)
 
@@ -113,7 +120,7 @@ def logging_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, 
 def _free_port(cluster: Cluster) -> Shell:
     """Old objects are deleted after the new ones are applied, but two Services cannot have one node port."""
     others = " ".join(name for name in NAMES.values() if name != store_name(cluster))
-    script = f"kubectl -n {NAMESPACE} delete service {others} --ignore-not-found\n"
+    script = _FREE_PORT.format(others=others, inventory=NAME, namespace=NAMESPACE)
     return Shell("free the node port of an earlier log store", kubectl_prelude() + script, 60)
 
 

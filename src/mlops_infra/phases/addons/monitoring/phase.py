@@ -43,7 +43,7 @@ _TITLE = "Monitoring"
 
 
 def monitoring_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Where no node runs ordinary pods, or when disabled, installed monitoring is deleted."""
+    """When disabled, installed monitoring is deleted."""
     objects = monitoring_objects(cluster, context) if is_wanted(cluster) else ()
     before = _checked(cluster, context) if objects else ()
     resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
