@@ -2,46 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime
-from pathlib import Path
 from typing import Any
 
-from mlops_infra.app.metallb.address_guard import address_findings
-from mlops_infra.app.object_guards import object_findings
-from mlops_infra.app.preflight_report import preflight_probes, problems_of, remarks_of
+from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes
 from mlops_infra.app.running import as_running
-from mlops_infra.app.scope import scope, selected_phases, without_hosts
+from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
+from mlops_infra.app.site.guards import unknown_secrets
 from mlops_infra.app.site.phase_inputs import phase_context
-from mlops_infra.app.site.signing_keys import fetch_document
+from mlops_infra.app.site.record import PROBES as RECORD_PROBES
+from mlops_infra.app.site.record import Record, record_of
 from mlops_infra.app.site.ssh_targets import targets, transport_of
-from mlops_infra.app.status import Status, orphans_of, status_of, status_probes
-from mlops_infra.core import API, Emit, Event, Phase, Plan, Probe, Secret, Step
+from mlops_infra.app.site.truth import Truth
+from mlops_infra.app.status import Status, status_of, status_probes
+from mlops_infra.core import API, Emit, Event, Phase, Plan, Secret, Step
 from mlops_infra.engine.connect import Master
+from mlops_infra.engine.errors import SelectionRefused
 from mlops_infra.engine.lock import RunLock
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.engine.selection import Selection
-from mlops_infra.errors import ExitCode, UsageError
+from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.logging.store import log_loss_findings
 from mlops_infra.phases.addons.metallb import pending
-from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.first_master import choose_seed
 from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
 from mlops_infra.phases.lifecycle.upgrade import without_runtime
-from mlops_infra.phases.preflight.checks import PreflightFinding, judge
-from mlops_infra.phases.preflight.repositories import repository_findings
+from mlops_infra.phases.preflight.checks import PreflightFinding
 from mlops_infra.phases.programs import install_phases
-from mlops_infra.phases.running_versions import (
-    lost_metrics,
-)
 from mlops_infra.transport.ssh import SshTransport
 
 __all__ = [
@@ -52,35 +47,10 @@ __all__ = [
     "Survey",
     "check_names",
     "exit_code_of_plan",
+    "merged",
     "open_platform",
     "scope",
 ]
-
-ProbesByHost = Mapping[str, frozenset[Probe[Any]]]
-"""What to query, by host name; `API` for the Kubernetes API."""
-
-
-@dataclass(frozen=True, slots=True)
-class Request:
-    """What a command works on: which file, and how much of the platform.
-
-    `phases`: names of phases, which bring what they need with them; None for all. `limit`: names of hosts.
-    `adopt`: a cluster that mlops-infra did not build may be taken over. `replace`: names of hosts whose settings may be
-    replaced although somebody else made them. `upgrade`: names in `versions` of components that may get a newer
-    version; all others keep the one that runs. `allow_readdress`: Services may lose their address.
-    `allow_log_loss`: a log store may be deleted with its lines. `allow_data_loss`: so may claims, namespaces and CRDs.
-    """
-
-    config: Path
-    lab: bool = False
-    limit: tuple[str, ...] = ()
-    phases: frozenset[str] | None = None
-    adopt: bool = False
-    replace: tuple[str, ...] = ()
-    upgrade: frozenset[str] = frozenset()
-    allow_readdress: bool = False
-    allow_log_loss: bool = False
-    allow_data_loss: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +71,8 @@ class Proposal:
     """As it was planned for: with the versions that run."""
     containerd: str = ""
     """The version that replaces the default, which is not packaged."""
+    record: Record | None = None
+    """Of the masters; None where the plan of `up` is empty and they were not asked."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,6 +92,7 @@ class _Shared:
     engines: list[Engine] = field(default_factory=list)
     listener: Emit | None = None
     lock: RunLock | None = None
+    truth: Truth = field(default_factory=Truth)
 
 
 class Platform:
@@ -149,6 +122,15 @@ class Platform:
         """The run lock, inside of `locked`."""
         return self._shared.lock
 
+    @property
+    def truth(self) -> Truth:
+        return self._shared.truth
+
+    @property
+    def generated(self) -> Generated:
+        """The generated secrets for a run, as far as the masters were asked."""
+        return self.truth.generated(self.context, self.request)
+
     def with_context(self, context: SiteContext, **request: Any) -> Platform:
         """A copy that shares connections and lock. `request`: the fields of the request that differ."""
         other = copy(self)
@@ -174,18 +156,35 @@ class Platform:
         with self.engine_over(hosts) as engine:
             lock = self._shared.lock = engine.lock(hosts, of=len(self.cluster.hosts.masters or hosts))
             try:
+                self.truth.before_edit(self.context.site, self.record())
                 yield
             finally:
                 self._shared.lock = None
                 lock.release()
 
     def phase_inputs(self, seed: str | None = None) -> PhaseContext:
-        return phase_context(self.context, seed)
+        """With the secrets of the masters. Raises InfraError where they cannot be had: it never makes new ones."""
+        record = self.record()
+        if STATS_PASSWORD in self.generated.new and (record.silent or record.members):
+            raise InfraError(
+                "the generated secrets are neither on this workstation nor on a master that responds",
+                remedy="mlops-infra hosts ping" if record.silent else "mlops-infra up",
+            )
+        return phase_context(self.context, seed, self.generated)
+
+    def record(self) -> Record:
+        """What the masters recorded, as last observed. Asks them if no observation had them all."""
+        return self.truth.record or self._learn(Observation({}))
 
     def look(self, probes: ProbesByHost) -> Observation:
         """Queries these hosts and nothing else. The API is asked on the masters among them."""
         with self.engine_over(name for name in probes if name != API) as engine:
-            return engine.observe(probes)
+            masters = {master.name for master in self.cluster.hosts.masters}
+            if self.truth.record is not None or not masters <= probes.keys():
+                return engine.observe(probes)
+            seen = engine.observe(merged(probes, dict.fromkeys(masters, RECORD_PROBES)))
+        self._learn(seen)
+        return seen
 
     def observe(self, more: ProbesByHost | None = None) -> Observation:
         """Queries what the status needs, and `more`; on the hosts of `--limit` where there is one."""
@@ -201,8 +200,7 @@ class Platform:
         if self.request.phases is None:
             self._preconnect()
         queries = merged(status_probes(self.cluster), preflight_probes(self.cluster))
-        phases, engine = self._phases(None)
-        plan, seen = _planned(engine, queries)
+        phases, engine, plan, seen = self._first_plan(queries)
         seed = choose_seed(self.cluster, seen.facts)
         context, kept, away = as_running(self.context, seen, self.request.upgrade)
         running, containerd = self.with_context(context), ""
@@ -230,41 +228,9 @@ class Platform:
             running, containerd = self.with_context(as_pinned(running.context, other)), other
             phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
-        proposal = running._proposal(plan, (*kept, *downloads), phases, seen, engine)
-        return running._judged(replace(proposal, containerd=containerd), phases, away)
-
-    def _judged(self, proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]) -> Proposal:
-        """With the findings of preflight."""
-        plan, seen, engine = proposal.plan, proposal.observation, proposal.engine
-        if (chosen := engine.settings.selection.hosts) is not None:
-            # The engine also connects to masters that are switched off for maintenance.
-            expected = self.context.maintenance - chosen
-            plan = replace(
-                plan, problems=tuple(p for p in plan.problems if p.host not in expected or not p.unreachable)
-            )
-        findings = (
-            *judge(self.cluster, {**seen.facts, API: seen.api}, adopt=self.request.adopt, replace=self.request.replace),
-            *proposal.findings,
-            *lost_metrics(self.cluster, seen.api),
-            *address_findings(self.cluster, plan, seen.api, allow_readdress=self.request.allow_readdress),
-            *(() if self.request.allow_log_loss else log_loss_findings(self.cluster, plan, seen.api)),
-            *object_findings(self.context, self.request, phases, plan, seen.api),
-            *repository_findings(self.cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
-        )
-        orphans = (
-            f"{name} is a node, but not in cluster.yaml. To remove it: mlops-infra {node.group} remove {name}"
-            for name, node in orphans_of(self.cluster, seen.api).items()
-        )
-        stay: tuple[str, ...] = ()
-        if self.cluster.is_adopted:
-            known = {**{name: seen.of(name) for name in seen.facts}, API: seen.api}
-            stay = left_alone(selected_phases(phases, engine.settings.selection), known, in_full=self.request.adopt)
-        plan = replace(
-            plan,
-            problems=(*plan.problems, *problems_of(findings)),
-            notes=(*plan.notes, *remarks_of(findings), *notes, *stay, *orphans),
-        )
-        return replace(proposal, plan=plan, findings=findings)
+        found = (*self.truth.findings(running.context, self.request, seen), *kept, *downloads)
+        proposal = running._proposal(plan, found, phases, seen, engine)
+        return judged(replace(proposal, containerd=containerd, record=self.truth.record), phases, away)
 
     def plan_only(self, phases: Iterable[Phase], findings: tuple[PreflightFinding, ...] = ()) -> Proposal:
         """What these phases alone would change, on whatever hosts they name. `findings`: preflight's, made before."""
@@ -280,11 +246,13 @@ class Platform:
         """
         self._preconnect()
         queries = merged(merged(status_probes(self.cluster), preflight_probes(self.cluster)), more or {})
-        phases, engine = self._phases(None)
+        assumed, (phases, engine) = self.generated, self._phases(None)
         seen = engine.observe(queries)
+        if refusal := unknown_secrets(self._learn(seen), self.generated, seen):
+            raise InfraError(refusal.brief, cause=refusal.cause, remedy=refusal.remedy)
         seed = choose_seed(self.cluster, seen.facts)
         running = self.with_context(as_running(self.context, seen, self.request.upgrade)[0])
-        if running.context != self.context or seed != self.cluster.hosts.masters[0].name:
+        if running.context != self.context or assumed != self.generated or seed != self.cluster.hosts.masters[0].name:
             phases = running._install_phases(seed)
         taken = engine.settings.selection.takes
         chosen = frozenset(s.id for p in phases for s in p.steps if taken(s.id))
@@ -317,8 +285,41 @@ class Platform:
         reached = targets(self.cluster, self.context.site.config.parent)
         self.transport.preconnect(target for name, target in reached.items() if not limit or name in limit)
 
+    def _first_plan(self, queries: ProbesByHost) -> tuple[tuple[Phase, ...], Engine, Plan, Observation]:
+        """Plans with this workstation's copies of the secrets, and again if the masters have others."""
+        assumed, (phases, engine) = self.generated, self._phases(None)
+        try:
+            plan, seen = _planned(engine, queries)
+        except SelectionRefused:
+            self._learn(engine.observation or Observation({}))
+            if assumed == self.generated:
+                raise
+        else:
+            # Where nothing is to be written, masters outside of the selection are not asked.
+            if not plan.is_empty or not self._unasked(seen):
+                self._learn(seen)
+            if assumed == self.generated:
+                return phases, engine, plan, seen
+        engine.close()
+        phases, engine = self._phases(None)
+        return phases, engine, *_planned(engine, queries)
+
+    def _unasked(self, seen: Observation) -> list[str]:
+        asked = {*seen.facts, *(problem.host for problem in seen.problems)}
+        return [master.name for master in self.cluster.hosts.masters if master.name not in asked]
+
+    def _learn(self, seen: Observation) -> Record:
+        """Takes the record from an observation, and from the masters that it left out."""
+        facts = dict(seen.facts)
+        if unasked := self._unasked(seen):
+            with self.with_context(self.context, limit=(), phases=None).engine_over(unasked) as engine:
+                facts |= engine.observe(dict.fromkeys(unasked, RECORD_PROBES)).facts
+        record = self.truth.record = record_of(self.cluster, facts)
+        return record
+
     def _install_phases(self, seed: str | None) -> tuple[Phase, ...]:
-        return without_runtime(install_phases(self.cluster, self.phase_inputs(seed)), self.context.held)
+        inputs = phase_context(self.context, seed, self.generated)
+        return without_runtime(install_phases(self.cluster, inputs), self.context.held)
 
     def _phases(
         self, seed: str | None, before: Observation | None = None, restarts: Plan | None = None
@@ -381,7 +382,8 @@ def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None =
     context = open_site(request.config, request.lab)
     check_names(context.cluster, request.limit, "--limit")
     check_names(context.cluster, request.replace, "--replace")
-    context.site.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    if not request.preview:
+        context.site.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     platform = Platform(context, request, transport_of(context, ask_secret))
     try:
         yield platform
@@ -389,29 +391,6 @@ def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None =
         platform.close()
 
 
-def exit_code_of_plan(plan: Plan, hosts: int) -> ExitCode:
-    """4 if no host responds, else 3 if some cannot be judged, else 2 if there is something to do."""
-    silent = {p.host for p in plan.problems if p.unreachable}
-    if hosts and len(silent) >= hosts:
-        return ExitCode.UNREACHABLE
-    if plan.problems:
-        return ExitCode.PARTLY
-    return ExitCode.DONE if plan.is_empty else ExitCode.CHANGES
-
-
-def merged(one: ProbesByHost, other: ProbesByHost) -> dict[str, frozenset[Probe[Any]]]:
-    return {host: one.get(host, frozenset()) | other.get(host, frozenset()) for host in {**one, **other}}
-
-
 def _planned(engine: Engine, queries: ProbesByHost) -> tuple[Plan, Observation]:
     plan = engine.plan(more=queries)
     return plan, engine.observation or Observation({})
-
-
-def check_names(cluster: Cluster, given: Iterable[str], option: str = "") -> None:
-    """Raises UsageError for a name that no host has. `option`: where it was given; empty for an argument."""
-    names = [host.name for host in cluster.all_hosts]
-    for name in given:
-        if name not in names:
-            brief = f"{option} {name}: there is no such host" if option else f"There is no host {name}"
-            raise UsageError(brief, remedy=f"There are {', '.join(names)}.")

@@ -3,30 +3,90 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any
+from dataclasses import replace
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
 
+from mlops_infra.app.metallb.address_guard import address_findings
 from mlops_infra.app.metallb.state import ASSIGNMENTS
-from mlops_infra.core import API, HostProblem, Probe
-from mlops_infra.errors import InfraError
+from mlops_infra.app.object_guards import object_findings
+from mlops_infra.app.scope import selected_phases
+from mlops_infra.app.site.guards import downgrade_findings
+from mlops_infra.app.site.record import PROBES as RECORD_PROBES
+from mlops_infra.app.site.signing_keys import fetch_document
+from mlops_infra.app.status import orphans_of
+from mlops_infra.core import API, HostProblem, Phase, Plan, Probe
+from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
+from mlops_infra.phases.addons.logging.store import log_loss_findings
+from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.preflight import checks as preflight
-from mlops_infra.phases.preflight.checks import PreflightFinding
-from mlops_infra.phases.running_versions import version_probes
+from mlops_infra.phases.preflight.checks import PreflightFinding, judge
+from mlops_infra.phases.preflight.repositories import repository_findings
+from mlops_infra.phases.running_versions import lost_metrics, version_probes
 
-__all__ = ["preflight_probes", "problems_of", "refuse", "refuse_problems", "remarks_of"]
+if TYPE_CHECKING:
+    from mlops_infra.app.platform import Proposal
+
+__all__ = ["exit_code_of_plan", "judged", "preflight_probes", "problems_of", "refuse", "refuse_problems", "remarks_of"]
 
 ALL = "all hosts"
 
 
 def preflight_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
-    """The questions of preflight; on masters those that say whether the cluster lives there, at the API what runs and
+    """The questions of preflight; on masters their record and whether the cluster lives there, at the API what runs and
     which addresses are in use."""
     asked = {host.name: preflight.probes(cluster, host) for host in cluster.all_hosts}
     for host in cluster.hosts.masters:
+        asked[host.name] |= RECORD_PROBES
         for operation in ("kubeadm-init", "kubeadm-join"):
             asked[host.name] |= evidence_probes(host.name, operation)
     return {**asked, API: version_probes() | ASSIGNMENTS}
+
+
+def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]) -> Proposal:
+    """With the findings of preflight."""
+    plan, seen, engine = proposal.plan, proposal.observation, proposal.engine
+    context, cluster, request = proposal.platform.context, proposal.platform.cluster, proposal.platform.request
+    if (chosen := engine.settings.selection.hosts) is not None:
+        # The engine also connects to masters that are switched off for maintenance.
+        expected = context.maintenance - chosen
+        plan = replace(plan, problems=tuple(p for p in plan.problems if p.host not in expected or not p.unreachable))
+    findings = (
+        *judge(cluster, {**seen.facts, API: seen.api}, adopt=request.adopt, replace=request.replace),
+        *proposal.findings,
+        *downgrade_findings(cluster, request, phases, plan, seen),
+        *lost_metrics(cluster, seen.api),
+        *address_findings(cluster, plan, seen.api, allow_readdress=request.allow_readdress),
+        *(() if request.allow_log_loss else log_loss_findings(cluster, plan, seen.api)),
+        *object_findings(context, request, phases, plan, seen.api),
+        *repository_findings(cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
+    )
+    orphans = (
+        f"{name} is a node, but not in cluster.yaml. To remove it: mlops-infra {node.group} remove {name}"
+        for name, node in orphans_of(cluster, seen.api).items()
+    )
+    stay: tuple[str, ...] = ()
+    if cluster.is_adopted:
+        known = {**{name: seen.of(name) for name in seen.facts}, API: seen.api}
+        stay = left_alone(selected_phases(phases, engine.settings.selection), known, in_full=request.adopt)
+    plan = replace(
+        plan,
+        problems=(*plan.problems, *problems_of(findings)),
+        notes=(*plan.notes, *remarks_of(findings), *notes, *stay, *orphans),
+    )
+    return replace(proposal, plan=plan, findings=findings)
+
+
+def exit_code_of_plan(plan: Plan, hosts: int) -> ExitCode:
+    """4 if no host responds, else 3 if some cannot be judged, else 2 if there is something to do."""
+    silent = {p.host for p in plan.problems if p.unreachable}
+    if hosts and len(silent) >= hosts:
+        return ExitCode.UNREACHABLE
+    if plan.problems:
+        return ExitCode.PARTLY
+    return ExitCode.DONE if plan.is_empty else ExitCode.CHANGES
 
 
 def problems_of(findings: Iterable[PreflightFinding]) -> tuple[HostProblem, ...]:
@@ -59,9 +119,10 @@ def refuse(findings: Iterable[PreflightFinding]) -> None:
             parts = filter(None, (f.brief, f.cause and f"  why: {f.cause}", f.remedy and f"  try: {f.remedy}"))
             hosts.setdefault("\n".join(parts), []).append(f.host or ALL)
         names = ", ".join(dict.fromkeys(name for several in hosts.values() for name in several))
+        limit = "" if names == ALL else ", or leave these hosts out for now with `--limit HOST`"
         raise InfraError(
             f"Nothing was changed: preflight refuses {names}",
             details="\n".join(f"{', '.join(several)}: {text}" for text, several in hosts.items()),
             cause="The run would fail later, or interrupt what works.",
-            remedy="Fix it and run again, or leave these hosts out for now with `--limit HOST`.",
+            remedy=f"Fix it and run again{limit}.",
         )

@@ -1,21 +1,68 @@
-"""The steps of a platform that a command means."""
+"""What a command asks for, and the steps of a platform that it means."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import replace
-from typing import TYPE_CHECKING
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
 
-from mlops_infra.core import API, OperationState, Phase, Step, StepId, closure_of
+from mlops_infra.core import API, OperationState, Phase, Probe, Step, StepId, closure_of
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.selection import Selection
+from mlops_infra.errors import UsageError
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.lb import phase as lb
 from mlops_infra.phases.passes.waits import READY
 
-if TYPE_CHECKING:
-    from mlops_infra.app.platform import Request
+__all__ = ["ProbesByHost", "Request", "check_names", "merged", "scope", "selected_phases", "without_hosts"]
 
-__all__ = ["scope", "selected_phases", "without_hosts"]
+ProbesByHost = Mapping[str, frozenset[Probe[Any]]]
+"""What to query, by host name; `API` for the Kubernetes API."""
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """What a command works on: which file, and how much of the platform.
+
+    `phases`: names of phases, which bring what they need with them; None for all. `limit`: names of hosts.
+    `adopt`: a cluster that mlops-infra did not build may be taken over. `replace`: names of hosts whose settings may be
+    replaced although somebody else made them. `upgrade`: names in `versions` of components that may get a newer
+    version; all others keep the one that runs. `allow_readdress`: Services may lose their address.
+    `allow_log_loss`: a log store may be deleted with its lines. `allow_data_loss`: so may claims, namespaces and CRDs.
+    `overwrite`: a stale cluster.yaml is applied. `allow_downgrade`: components that may get an older version.
+    `drop_recipient`: public keys that new backups are not for. `rotate`: generated secrets that get a new value.
+    `preview`: plans are only shown. Nothing is created on this machine, and fixed texts stand in for new secrets.
+    """
+
+    config: Path
+    lab: bool = False
+    limit: tuple[str, ...] = ()
+    phases: frozenset[str] | None = None
+    adopt: bool = False
+    replace: tuple[str, ...] = ()
+    upgrade: frozenset[str] = frozenset()
+    allow_readdress: bool = False
+    allow_log_loss: bool = False
+    allow_data_loss: bool = False
+    overwrite: bool = False
+    allow_downgrade: tuple[str, ...] = ()
+    drop_recipient: tuple[str, ...] = ()
+    rotate: tuple[str, ...] = ()
+    preview: bool = False
+
+
+def check_names(cluster: Cluster, given: Iterable[str], option: str = "") -> None:
+    """Raises UsageError for a name that no host has. `option`: where it was given; empty for an argument."""
+    names = [host.name for host in cluster.all_hosts]
+    for name in given:
+        if name not in names:
+            brief = f"{option} {name}: there is no such host" if option else f"There is no host {name}"
+            raise UsageError(brief, remedy=f"There are {', '.join(names)}.")
+
+
+def merged(one: ProbesByHost, other: ProbesByHost) -> dict[str, frozenset[Probe[Any]]]:
+    return {host: one.get(host, frozenset()) | other.get(host, frozenset()) for host in {**one, **other}}
 
 
 def scope(phases: Iterable[Phase], request: Request, seen: Observation | None = None) -> Selection:

@@ -6,8 +6,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from mlops_infra.app.site.generated import STATS_PASSWORD
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
-from mlops_infra.app.site.phase_inputs import STATS_PASSWORD
+from mlops_infra.app.site.record import PROBES as RECORD_PROBES
+from mlops_infra.app.site.record import record_of
 from mlops_infra.core import (
     API,
     Facts,
@@ -101,7 +103,7 @@ def status_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
     probes: dict[str, frozenset[Probe[Any]]] = {
         h.name: frozenset({HAPROXY, BACKENDS, DISABLED}) for h in cluster.hosts.lb
     }
-    probes |= {h.name: frozenset({ETCD_MANIFEST, CLUSTER_CA}) for h in cluster.hosts.masters}
+    probes |= {h.name: frozenset({ETCD_MANIFEST, CLUSTER_CA, *RECORD_PROBES}) for h in cluster.hosts.masters}
     return {**probes, API: frozenset({kube.NODES})}
 
 
@@ -125,7 +127,7 @@ def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tup
         orphans=tuple(orphans_of(cluster, observation.api)),
         kubeconfig=str(site.kubeconfig) if site.kubeconfig.is_file() else None,
         stats_user=cluster.lb.stats.user if cluster.hosts.lb else "",
-        stats_password_in=_password_source(cluster, site) if cluster.hosts.lb else "",
+        stats_password_in=_password_source(cluster, site, observation) if cluster.hosts.lb else "",
         grafana_url=_page(cluster, cluster.monitoring.grafana.node_port) if cluster.monitoring.enabled else "",
         prometheus_url=_page(cluster, cluster.monitoring.prometheus.node_port) if cluster.monitoring.enabled else "",
         logs_url=_logs_page(cluster),
@@ -196,7 +198,7 @@ def _page(cluster: Cluster, node_port: int) -> str:
     return f"http://{first.node_address}:{node_port}"
 
 
-def _password_source(cluster: Cluster, site: Site) -> str:
+def _password_source(cluster: Cluster, site: Site, seen: Observation) -> str:
     """Where the user finds the password."""
     source = cluster.lb.stats.password
     if source.env:
@@ -205,4 +207,7 @@ def _password_source(cluster: Cluster, site: Site) -> str:
         return str(site.config.parent / source.file)
     if source.value:
         return str(site.config)
-    return str(site.secrets / STATS_PASSWORD)
+    path, recorded = site.secrets / STATS_PASSWORD, record_of(cluster, seen.facts).secrets.get(STATS_PASSWORD)
+    if recorded and (not path.is_file() or path.read_text("utf-8", "replace").strip() != recorded.reveal()):
+        return f"the output of `mlops-infra secrets show {STATS_PASSWORD}`"
+    return str(path)

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra.app.change import Person, change
@@ -12,12 +13,17 @@ from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal, Request, exit_code_of_plan, open_platform
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.phase_inputs import config_copy, phase_context
+from mlops_infra.app.site.record import digest_of
+from mlops_infra.app.site.staleness import note_applied
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.status import Status
-from mlops_infra.core import Plan
+from mlops_infra.core import Plan, Sha256, StepId
 from mlops_infra.engine.plan_json import SavedPlan, load_saved_plan
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
+from mlops_infra.phases.record import CONFIG_COPY, record_phase
+from mlops_infra.phases.record import NAME as RECORD
 
 __all__ = ["Converge", "Converged", "UpResult", "smoke_after", "up"]
 
@@ -55,7 +61,10 @@ class Converge:
         saved = load_saved_plan(self.saved) if self.saved else None
         proposal = platform.plan()
         if self.saved and saved:
-            _check_saved(proposal.plan, saved, self.saved)
+            # The saved plan has stand-ins for new secrets. Under the lock the hosts must still give the first plan.
+            has_new = proposal.record is not None and platform.generated.new
+            shown = platform.with_context(platform.context, preview=True).plan() if has_new else proposal
+            _check_saved(shown.plan, saved, self.saved)
         return proposal
 
     def is_needed(self, planned: Proposal) -> bool:
@@ -73,7 +82,8 @@ class Converge:
             # Before the run: an interrupted one, new workers and a restore must get the same version.
             pin(platform.context, planned.containerd)
             person.note(f"cluster.yaml: versions.containerd is {planned.containerd}")
-        run = apply_with_restarts(person, planned, exactly=was_asked or self.saved is not None)
+        with _recorded(planned):
+            run = apply_with_restarts(person, planned, exactly=was_asked or self.saved is not None)
         seen = fetch_after(platform, planned.engine, run)
         return Converged(run, platform.status(seen), planned.plan, planned.hosts, platform.context)
 
@@ -111,6 +121,40 @@ def smoke_after(person: Person, smoke: Callable[[], SmokeResult]) -> SmokeResult
         result = error
     person.show(result)
     return result
+
+
+@contextmanager
+def _recorded(planned: Proposal) -> Iterator[None]:
+    """Around a run: this workstation and the masters get its secrets and its cluster.yaml before they are used."""
+    platform, record = planned.platform, planned.record
+    if record is None:
+        yield
+        return
+    if platform.request.preview:
+        raise AssertionError("a preview has stand-ins for secrets")
+    site, text, generated = platform.context.site, config_copy(platform.context), platform.generated
+    if planned.plan.is_empty:
+        generated.store(site, new=False)
+        if text == record.config:
+            note_applied(site, text)
+        yield
+        return
+    generated.store(site, new=True)
+    # A run that is interrupted leaves the masters with either.
+    note_applied(site, record.config, text)
+    selection = planned.engine.settings.selection
+    others = [name for name in record.members if not selection.takes(StepId(RECORD, name))]
+    if others and (text != record.config or not generated.secrets.items() <= record.secrets.items()):
+        # A part of the file is applied: a colleague's file would undo that part, and their secrets would differ.
+        phase = record_phase(platform.cluster, phase_context(platform.context, None, generated))
+        steps = tuple(replace(step, needs=frozenset()) for step in phase.steps if step.host in others)
+        with platform.plan_only([replace(phase, steps=steps)]).engine as engine:
+            if engine.apply(lock=platform.lock).changed:
+                note_applied(site, text)
+    yield
+    after = planned.engine.observation or planned.observation
+    if any(facts.value(Sha256(CONFIG_COPY)) == digest_of(text) for facts in after.facts.values()):
+        note_applied(site, text)
 
 
 def _check_saved(plan: Plan, saved: SavedPlan, path: Path) -> None:

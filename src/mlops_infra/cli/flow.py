@@ -11,7 +11,7 @@ from mlops_infra.cli.options import Options
 from mlops_infra.errors import ExitCode, InfraError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterator, Mapping
 
     from mlops_infra.app.platform import Platform, Request
     from mlops_infra.app.site.context import SiteContext
@@ -34,16 +34,7 @@ class Part:
     roles: tuple[str, ...] = ()
 
 
-def plan(
-    options: Options,
-    *,
-    out_file: Path | None = None,
-    adopt: bool = False,
-    replace: Iterable[str] = (),
-    allow_readdress: bool = False,
-    allow_log_loss: bool = False,
-    allow_data_loss: bool = False,
-) -> int:
+def plan(options: Options, *, out_file: Path | None = None, **asked: Any) -> int:
     """Shows what `up` would do. 0: nothing; 2: something; 3, 4: some or all hosts cannot be judged."""
     from mlops_infra.app.platform import exit_code_of_plan, open_platform
     from mlops_infra.engine.plan_json import plan_to_dict, plan_to_json
@@ -52,15 +43,7 @@ def plan(
     out = output_of(options)
     if out_file is not None and not out_file.parent.is_dir():
         raise InfraError(f"the plan cannot be saved: there is no directory {out_file.parent}")
-    request = request_of(
-        options,
-        adopt=adopt,
-        replace=replace,
-        allow_readdress=allow_readdress,
-        allow_log_loss=allow_log_loss,
-        allow_data_loss=allow_data_loss,
-    )
-    with open_platform(request, out.ask_secret) as platform:
+    with open_platform(request_of(options, preview=True, **asked), out.ask_secret) as platform:
         proposal = platform.plan()
     out.text(plan_text(proposal.plan, out.style, all_lines=options.verbose > 0))
     out.answer(plan_to_dict(proposal.plan))
@@ -72,16 +55,7 @@ def plan(
 
 
 def converge(
-    options: Options,
-    *,
-    part: Part | None = None,
-    saved: Path | None = None,
-    adopt: bool = False,
-    replace: Iterable[str] = (),
-    allow_readdress: bool = False,
-    allow_log_loss: bool = False,
-    allow_data_loss: bool = False,
-    smoke: bool = False,
+    options: Options, *, part: Part | None = None, saved: Path | None = None, smoke: bool = False, **asked: Any
 ) -> int:
     """`up`, of everything or of one part and what it needs. `smoke`: a smoke test follows where anything changed."""
     from mlops_infra.app.up import up
@@ -89,16 +63,7 @@ def converge(
 
     agreed = options.yes or saved is not None
     terminal = terminal_of(options, up_views(agreed=agreed, part=(part.shows, part.roles) if part else None))
-    phases = part.phases if part else None
-    request = request_of(
-        options,
-        phases,
-        adopt=adopt,
-        replace=replace,
-        allow_readdress=allow_readdress,
-        allow_log_loss=allow_log_loss,
-        allow_data_loss=allow_data_loss,
-    )
+    request = request_of(options, phases=part.phases if part else None, **asked)
     done = up(request, terminal, saved=saved, smoke=smoke)
     terminal.out.answer(up_shape(done))
     return done.exit_code
@@ -151,29 +116,11 @@ def connected(options: Options) -> Iterator[tuple[Output, SiteContext, SshTransp
         yield out, context, transport
 
 
-def request_of(
-    options: Options,
-    phases: frozenset[str] | None = None,
-    *,
-    adopt: bool = False,
-    replace: Iterable[str] = (),
-    allow_readdress: bool = False,
-    allow_log_loss: bool = False,
-    allow_data_loss: bool = False,
-) -> Request:
+def request_of(options: Options, **asked: Any) -> Request:
+    """`asked`: further fields of the request."""
     from mlops_infra.app.platform import Request
 
-    return Request(
-        options.config,
-        options.lab,
-        options.limit,
-        phases,
-        adopt,
-        tuple(replace),
-        allow_readdress=allow_readdress,
-        allow_log_loss=allow_log_loss,
-        allow_data_loss=allow_data_loss,
-    )
+    return Request(options.config, options.lab, options.limit, **asked)
 
 
 def output_of(options: Options) -> Output:

@@ -10,6 +10,7 @@ import typer
 from mlops_infra.app.ansible.convert import convert
 from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.app.existing.login import Login
+from mlops_infra.app.site.gitignore import ignore_state
 from mlops_infra.app.site.new_config import Answers, NewHost, parse_host, refuse_existing, write_cluster_file
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
@@ -87,6 +88,7 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     answers.endpoint, answers.kubernetes = endpoint or answers.endpoint, kubernetes or answers.kubernetes
     answers.pool = pool or answers.pool
     warnings = write_cluster_file(options.config, answers, force=force)
+    ignore_state(options.config)
     if options.json:
         show_warnings(warnings)
         show_json({"written": str(options.config), "ignored": ignored})

@@ -22,12 +22,9 @@ app = group("Central logs: the store and its collectors", PART, has_status=False
 def password(ctx: typer.Context) -> int:
     """Print user and password of the log store."""
     from mlops_infra.app.logs.stored import log_password
-    from mlops_infra.app.site.context import open_site
 
-    options = options_of(ctx)
-    out = flow.output_of(options)
-    context = open_site(options.config, options.lab)
-    user, secret = context.cluster.logging.user, log_password(context)
+    with flow.connected(options_of(ctx)) as (out, context, transport):
+        user, secret = context.cluster.logging.user, log_password(context, transport)
     out.text(f"user      {user}\npassword  {secret.reveal()}")
     out.answer({"user": user, "password": secret.reveal()})
     return ExitCode.DONE

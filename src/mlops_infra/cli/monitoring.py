@@ -37,12 +37,9 @@ def status(ctx: typer.Context) -> int:
 def password(ctx: typer.Context) -> int:
     """Print Grafana's user and password."""
     from mlops_infra.app.monitoring.state import grafana_password
-    from mlops_infra.app.site.context import open_site
 
-    options = options_of(ctx)
-    out = flow.output_of(options)
-    context = open_site(options.config, options.lab)
-    user, secret = context.cluster.monitoring.grafana.user, grafana_password(context)
+    with flow.connected(options_of(ctx)) as (out, context, transport):
+        user, secret = context.cluster.monitoring.grafana.user, grafana_password(context, transport)
     out.text(f"user      {user}\npassword  {secret.reveal()}")
     out.answer({"user": user, "password": secret.reveal()})
     return ExitCode.DONE

@@ -7,6 +7,7 @@ import re
 import typer
 
 from mlops_infra.cli import flow
+from mlops_infra.cli.allow import Allowed, allowing
 from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import options_of
 
@@ -22,8 +23,9 @@ def group(title: str, part: Part, *, has_status: bool = True) -> typer.Typer:
     @commands.command(
         help=f"Install or update: {short}.\n\nThis is `up`, limited to these phases and what they need: {phases}."
     )
-    def apply(ctx: typer.Context) -> int:
-        return flow.converge(options_of(ctx), part=part)
+    @allowing(without=("adopt", "replace", "drop_recipient"))
+    def apply(ctx: typer.Context, *, allowed: Allowed) -> int:
+        return flow.converge(options_of(ctx), part=part, **allowed)
 
     if has_status:
 

@@ -41,6 +41,16 @@ class Site:
         return self.directory / "secrets"
 
     @property
+    def recipient(self) -> Path:
+        """The platform's public backup key, as the masters had it at the last run."""
+        return self.directory / "recipient"
+
+    @property
+    def applied(self) -> Path:
+        """The texts of cluster.yaml that this workstation last knew as the applied one."""
+        return self.directory / "applied.json"
+
+    @property
     def overlay(self) -> Path:
         """The settings of the lab that override cluster.yaml (YAML), written by `lab up`; only if `lab`."""
         return self.directory / "overlay.yaml"

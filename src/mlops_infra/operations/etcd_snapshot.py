@@ -51,6 +51,7 @@ MASTER_PATHS = (
     "/etc/haproxy",
     "/var/lib/mlops-infra/cluster.yaml",
     "/var/lib/mlops-infra/secrets.json",
+    "/var/lib/mlops-infra/recipient",
 )
 BALANCER_PATHS = ("etc/haproxy", "etc/keepalived")
 

@@ -17,13 +17,14 @@ from mlops_infra.phases.context import BackupInputs, PhaseContext
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload
 
-__all__ = ["DIRECTORY", "SCRIPT", "UNIT", "backup_phase", "scheduled_script", "ssh_settings"]
+__all__ = ["DIRECTORY", "RECIPIENTS", "SCRIPT", "UNIT", "backup_phase", "scheduled_script", "ssh_settings"]
 
 NAME = "backup"
 UNIT = "mlops-infra-backup"
 SCRIPT = f"/usr/local/lib/mlops-infra/{UNIT}"
 DIRECTORY = "/var/lib/mlops-infra/backups"
 _SETTINGS = "/etc/mlops-infra/backup"
+RECIPIENTS = f"{_SETTINGS}/recipients"
 _SERVICE = f"/etc/systemd/system/{UNIT}.service"
 _TIMER = f"/etc/systemd/system/{UNIT}.timer"
 _SECONDS = {"s": 1, "min": 60, "m": 60, "h": 3600, "": 1}
@@ -63,7 +64,7 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
         Packages("backup", packages),
         Directory(DIRECTORY, mode=0o700),
         Directory(_SETTINGS, mode=0o700),
-        File(f"{_SETTINGS}/recipients", "".join(f"{r}\n" for r in given.recipients), mode=0o644),
+        File(RECIPIENTS, "".join(f"{r}\n" for r in given.recipients), mode=0o644),
         File(f"{_SETTINGS}/snapshot.sh", snapshot, mode=0o600),
         File(f"{_SETTINGS}/site.tar", given.site, mode=0o600, sensitive=True),
         *(resource for place in settings.copies for resource in _place(place, given)),

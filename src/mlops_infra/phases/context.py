@@ -51,12 +51,14 @@ class BackupInputs:
     """Inputs of scheduled backups. `recipients`: public keys of age. `secrets` and `texts`: by `DESTINATION/what`.
 
     `site`: a tar of cluster.yaml and the files that it names, for bundles that are made without the workstation.
+    `own`: the platform's own public key, also without a schedule; empty if it has none.
     """
 
     recipients: tuple[str, ...] = ()
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     texts: Mapping[str, str] = field(default_factory=dict)
     site: bytes = field(default=b"", repr=False)
+    own: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +71,7 @@ class PhaseContext:
     apt_key: Callable[[AptKey], bytes]
     """The ASCII-armoured key, written by `phases.host.openpgp.check_key`. It may have expired."""
     copies: Mapping[str, Secret] = field(default_factory=dict)
-    """Files for /var/lib/mlops-infra of every master, by name: `cluster.yaml` and `secrets.json`."""
+    """Files for /var/lib/mlops-infra of every master, by name: `cluster.yaml`, `secrets.json`, `recipient`."""
     seed: str | None = None
     """The master that other nodes join through, from `kubeadm.first_master.choose_seed`. None: the file's first."""
     monitoring: MonitoringInputs = field(default_factory=MonitoringInputs)

@@ -1,21 +1,55 @@
-"""The `record` phase: a copy of the configuration on every master."""
+"""The `record` phase: a copy of the configuration on every master, and a log of who applied which."""
 
 from __future__ import annotations
 
-from mlops_infra.core import Phase, Step, StepId
+from dataclasses import dataclass, replace
+from typing import Any
+
+from mlops_infra.core import Change, Facts, Phase, Probe, PutFile, Sha256, Shell, Step, StepId
+from mlops_infra.engine.lock import LOCK_DIRECTORY
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.render import render
 from mlops_infra.resources import File
 
-__all__ = ["record_phase"]
+__all__ = ["CONFIG_COPY", "DIRECTORY", "NAME", "record_phase"]
 
 NAME = "record"
+DIRECTORY = "/var/lib/mlops-infra"
+CONFIG_COPY = f"{DIRECTORY}/cluster.yaml"
+_CONFIG = Sha256(CONFIG_COPY)
+
+
+@dataclass(frozen=True, slots=True)
+class _Copy(File):
+    """A file whose every new content adds a line to applied.log. `recipient`: the platform's backup key, if it has one.
+
+    The master fills in user and time, so that neither is part of a plan.
+    """
+
+    recipient: str = ""
+
+    def probes(self) -> frozenset[Probe[Any]]:
+        return File.probes(self) | {_CONFIG}
+
+    def diff(self, facts: Facts) -> Change | None:
+        change = File.diff(self, facts)
+        if change is None or not isinstance(change.actions[-1], PutFile):
+            return change
+        script = render(
+            "record/applied.sh.j2",
+            directory=DIRECTORY,
+            lock=f"{LOCK_DIRECTORY}/run.lock",
+            before=facts.value(_CONFIG) or "",
+            recipient=self.recipient,
+        )
+        return replace(change, actions=(*change.actions, Shell("note who applied cluster.yaml", script)))
 
 
 def record_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Configuration and secrets, mode 0600 on each master, so that the cluster survives the loss of the workstation."""
+    """Configuration and secrets, mode 0600 on each master: every workstation takes them from there."""
     files = tuple(
-        File(f"/var/lib/mlops-infra/{name}", text.reveal(), mode=0o600, sensitive=True)
+        _Copy(f"{DIRECTORY}/{name}", text.reveal(), mode=0o600, sensitive=True, recipient=context.backup.own)
         for name, text in sorted(context.copies.items())
     )
     steps = tuple(

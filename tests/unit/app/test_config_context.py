@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from pathlib import Path
 
 import pytest
@@ -124,30 +123,7 @@ def test_a_secret_comes_from_the_environment_or_is_reported_missing(
         resolve(SecretSource(env="DEMO_PW"), "x", Site(config))
 
 
-def test_a_generated_secret_is_private_and_does_not_change(config: Path) -> None:
-    site = Site(config)
-    first = resolve(SecretSource(generate=True), "lb-stats", site)
-    assert len(first.reveal()) >= 32
-    assert resolve(SecretSource(generate=True), "lb-stats", site) == first
-    assert (site.secrets / "lb-stats").stat().st_mode & 0o7777 == 0o600
-    assert site.secrets.stat().st_mode & 0o7777 == 0o700
-    assert resolve(SecretSource(generate=True), "other", site) != first
-    assert sorted(p.name for p in site.secrets.iterdir()) == ["lb-stats", "other"]
-
-
-def test_parallel_runs_generate_one_secret(config: Path) -> None:
-    site = Site(config)
-    barrier = threading.Barrier(8)
-    found: list[Secret] = []
-
-    def ask() -> None:
-        barrier.wait()
-        found.append(resolve(SecretSource(generate=True), "s", site))
-
-    threads = [threading.Thread(target=ask) for _ in range(8)]
-    for thread in threads:
-        thread.start()
-    for thread in threads:
-        thread.join()
-    assert len(found) == 8
-    assert len(set(found)) == 1
+def test_reading_a_generated_secret_creates_none(config: Path) -> None:
+    with pytest.raises(ConfigError, match="cannot be read"):
+        resolve(SecretSource(generate=True), "lb-stats", Site(config))
+    assert not Site(config).directory.exists()

@@ -105,7 +105,7 @@ def world(tmp_path, monkeypatch):
     (tmp_path / "cluster.yaml").write_text(CONFIG)
     made = World(tmp_path / "cluster.yaml")
     monkeypatch.setattr(module, "Engine", made.engine)
-    monkeypatch.setattr(module, "judge", lambda *_, **__: ())
+    monkeypatch.setattr("mlops_infra.app.preflight_report.judge", lambda *_, **__: ())
     return made
 
 
@@ -150,9 +150,9 @@ def test_the_nearest_containerd_is_planned_and_written_to_the_file_by_up(world, 
     assert not refusals(proposal.findings) and world.config.read_text() == CONFIG
     assert any("containerd 1.7.27 is not packaged for these hosts, so 1.7.29 is used" in n for n in proposal.plan.notes)
 
-    monkeypatch.setattr(up, "apply_proposal", lambda *_, **__: None)
+    monkeypatch.setattr(up, "apply_with_restarts", lambda *_, **__: None)
     monkeypatch.setattr(up, "fetch_after", lambda *_: None)
-    monkeypatch.setattr(platform, "status", lambda _: None)
+    monkeypatch.setattr(proposal.platform, "status", lambda _: None)
     up.Converge().apply(platform, SimpleNamespace(agreed_before=True, note=lambda _: None), proposal)
     assert open_site(world.config).cluster.versions.containerd == "1.7.29"
     # With the copy of cluster.yaml that masters keep.
@@ -169,9 +169,9 @@ def test_a_new_worker_gets_the_containerd_of_the_others_or_none(world):
     world.joined, world.containerd = ("m1", "w1"), ["1.7.28", "2.3.6"]
     assert refusals(world.open().plan().findings) == {("w2", "no repository has the package containerd.io 1.7.27")}
     world.installed["containerd.io"] = "2.3.6-1"
-    platform = world.open()
-    assert not refusals(platform.plan().findings)
-    assert platform.cluster.versions.containerd == "2.3.6"
+    proposal = world.open().plan()
+    assert not refusals(proposal.findings)
+    assert proposal.platform.cluster.versions.containerd == "2.3.6"
 
 
 @pytest.mark.parametrize(

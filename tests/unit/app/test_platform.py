@@ -199,7 +199,7 @@ def test_a_repository_that_apt_refuses_is_a_problem_of_the_plan(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     found = PreflightFinding("w1", "refuse", "apt refuses http://mirror")
-    monkeypatch.setattr(module, "repository_findings", lambda *_, **__: [found])
+    monkeypatch.setattr("mlops_infra.app.preflight_report.repository_findings", lambda *_, **__: [found])
     init = kubeadm_init("m1", "10.0.0.11", "", endpoint="10.0.0.2", endpoint_port=6443)
     proposal = proposed(tmp_path, monkeypatch, init, Facts(), [])
     assert found in proposal.findings

@@ -9,11 +9,13 @@ import tarfile
 from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.core import Probe
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.testing import FakeTransport
+from mlops_infra.testing.facts import scripted
 from mlops_infra.transport.errors import TransportError
 from mlops_infra.transport.session import Reply
 
@@ -91,6 +93,7 @@ class Hosts:
     def __init__(self) -> None:
         self.sends = b"@ snapshot\n@ check\n@ restore\n@ files\n@ fetch\n>\n" + bundle_tar()
         self.rc = 0
+        self.record: dict[Probe[Any], Any] = {}
         self.looks = {"m1": status(1), "m2": status(2), "m3": status(3)}
         self.lb = tar_of({"etc/haproxy/haproxy.cfg": b"frontend"})
         self.unreachable: dict[str, TransportError] = {}
@@ -109,6 +112,8 @@ class Hosts:
 
     def _answers(self, name: str):  # type: ignore[no-untyped-def]
         def answer(command: str, stdin: bytes) -> Reply | TransportError:
+            if b"applied.log" in stdin:
+                return scripted(self.record)(command, stdin)
             if command == SCRIPT_COMMAND:
                 return Reply(0, self.lb if name == "lb-1" else self.looks[name], "")
             self.asked.append((name, stdin))

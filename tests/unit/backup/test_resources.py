@@ -25,6 +25,7 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.testing import FakeTransport
+from mlops_infra.testing.facts import scripted
 from mlops_infra.transport.errors import TimedOut
 from mlops_infra.transport.session import Reply
 
@@ -82,6 +83,8 @@ class Api:
 
     def _answer(self) -> Callable[[str, bytes], Reply]:
         def answer(command: str, stdin: bytes) -> Reply:
+            if b"applied.log" in stdin:
+                return scripted({})(command, stdin)
             if command == SCRIPT_COMMAND:
                 text = dump({(v, k): items for v, k, items in self.lists}, *self.extra)
                 return Reply(0, gzip.compress(text.encode()), "")

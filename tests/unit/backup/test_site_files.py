@@ -17,7 +17,9 @@ from mlops_infra.app.backup.recover_site import recover_site
 from mlops_infra.app.backup.restore import plan_restore
 from mlops_infra.app.backup.site_files import check_named, site_archive, site_files
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.app.site.generated import Inventor, generated_for
 from mlops_infra.app.site.phase_inputs import phase_context
+from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.site import Site
 from mlops_infra.phases.backup import backup_phase
@@ -80,7 +82,7 @@ def scheduled_archive(context: SiteContext) -> bytes:
 def test_a_site_is_recovered_from_bundles_of_workstation_and_master(
     full: SiteContext, tmp_path: Path, way: str
 ) -> None:
-    phase_context(full)
+    generated_for(full, None, Inventor()).store(full.site, new=True)
     passwords = {p.name: p.read_text() for p in full.site.secrets.iterdir()}
     assert passwords.keys() == {"lb-stats", "grafana-admin"}
     full.site.known_hosts.write_text(f"10.0.0.1 {HOST_KEY}\n")
@@ -135,13 +137,13 @@ def test_two_workstations_create_the_same_archive_for_masters(full: SiteContext,
         (other, ["# mine", f"10.9.9.9 {HOST_KEY}", f"10.0.0.2 {OTHER_KEY}", f"10.0.0.2,10.0.0.1 {HOST_KEY}"]),
     ):
         context.site.secrets.mkdir(parents=True)
-        (context.site.secrets / "lb-stats").write_text("p")
         context.site.known_hosts.write_text("".join(f"{line}\n" for line in lines))
     (other.site.secrets / "of-long-ago").write_text("x")
-    archive = site_archive(full, ["lb-stats"])
-    assert archive == site_archive(other, ["lb-stats"])
+    other.site.config.write_bytes(other.site.config.read_bytes().replace(b"\n", b"\r\n"))
+    archive = site_archive(full, {"lb-stats": Secret("p")})
+    assert archive == site_archive(other, {"lb-stats": Secret("p")})
     assert unpacked(archive)["known_hosts"].decode() == f"10.0.0.1 {HOST_KEY}\n10.0.0.2 {HOST_KEY}\n"
-    assert unpacked(archive)["secrets/lb-stats"] == b"p"
+    assert unpacked(archive)["secrets/lb-stats"] == b"p\n"
 
 
 def test_files_of_the_workstation_are_in_the_cluster_directory_of_a_bundle(full: SiteContext) -> None:

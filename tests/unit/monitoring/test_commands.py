@@ -15,12 +15,15 @@ from mlops_infra.app.monitoring.prometheus import parse_responses, prometheus_pa
 from mlops_infra.app.monitoring.state import CLAIMS, DAEMON_SETS, DEPLOYMENTS, SERVICES, grafana_password, state_of
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.phase_inputs import phase_context
+from mlops_infra.app.site.record import PROBES, SECRETS
 from mlops_infra.app.storage import CLAIMS as ALL_CLAIMS
 from mlops_infra.app.storage import CLASSES, VOLUMES
 from mlops_infra.app.storage import state_of as storage_state
-from mlops_infra.core import Facts
+from mlops_infra.core import ABSENT, Facts
 from mlops_infra.errors import ConfigError, ExitCode
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.testing import FakeTransport
+from mlops_infra.testing.facts import scripted
 from mlops_infra.transport import Reply
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.monitoring import alert_test_shape, alert_test_text, state_shape, state_text
@@ -196,13 +199,14 @@ def test_a_missing_file_or_invalid_dashboard_is_refused_by_name(config: Path, na
     assert name in wrong.value.brief
 
 
-def test_the_password_is_the_one_that_up_generated(config: Path) -> None:
+def test_the_password_is_the_one_of_the_masters(config: Path) -> None:
     site = open_site(config)
-    with pytest.raises(ConfigError):
-        grafana_password(site)
-    made = phase_context(site).monitoring.grafana_password
-    assert grafana_password(site) == made
-    assert len(made.reveal()) >= 32
+    with pytest.raises(ConfigError, match="does not exist yet"):
+        grafana_password(site, FakeTransport(default=scripted(dict.fromkeys(PROBES, ABSENT))))
+    site.site.secrets.mkdir(parents=True)
+    (site.site.secrets / "grafana-admin").write_text("before the rotation")
+    masters = FakeTransport(default=scripted({SECRETS: '{"grafana-admin": "theirs"}'}))
+    assert grafana_password(site, masters).reveal() == "theirs"
 
 
 # --- the test of alerts -----------------------------------------------------------------------------------------------

@@ -14,7 +14,7 @@ from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 
-__all__ = ["KeyState", "ensure_key", "export_key", "identities", "key_path", "key_state", "recipients"]
+__all__ = ["KeyState", "ensure_key", "export_key", "identities", "key_path", "key_state", "new_key", "recipients"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,16 +53,22 @@ def key_state(cluster: Cluster, site: Site) -> KeyState:
     return KeyState(path, public, exported, others)
 
 
-def ensure_key(site: Site) -> bool:
-    """Creates the key pair if there is none. True if it was created."""
+def new_key() -> tuple[str, Secret]:
+    """A public and its private key."""
     from pyrage import x25519  # a shared library that only a few commands need
 
+    identity = x25519.Identity.generate()
+    return str(identity.to_public()), Secret(str(identity))
+
+
+def ensure_key(site: Site, pair: tuple[str, Secret] | None = None) -> bool:
+    """Stores `pair`, or a new key pair, if this workstation has none. True if it did."""
     path = key_path(site)
     if path.exists():
         return False
     site.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-    identity = x25519.Identity.generate()
-    text = f"# created: {_now()}\n# public key: {identity.to_public()}\n{identity}\n"
+    public, private = pair or new_key()
+    text = f"# created: {_now()}\n# public key: {public}\n{private.reveal()}\n"
     staged = path.with_name(f".{path.name}.{os.getpid()}")
     try:
         _write_new(staged, text)
@@ -105,12 +111,12 @@ def identities(paths: Iterable[Path]) -> list[Any]:
     return found
 
 
-def recipients(cluster: Cluster, site: Site) -> list[Any]:
-    """The public keys for which bundles are encrypted: that of the site, and those of cluster.yaml."""
+def recipients(cluster: Cluster, site: Site, recorded: Iterable[str] = ()) -> list[Any]:
+    """The public keys for which bundles are encrypted: this workstation's, those of cluster.yaml, and `recorded`."""
     from pyrage import x25519
 
-    own = [identity.to_public() for identity in identities([key_path(site)])]
-    return own + [x25519.Recipient.from_str(r) for r in cluster.backup.recipients if r not in {str(o) for o in own}]
+    own = [str(identity.to_public()) for identity in identities([key_path(site)])]
+    return [x25519.Recipient.from_str(key) for key in dict.fromkeys((*own, *cluster.backup.recipients, *recorded))]
 
 
 def export_key(site: Site, to: Path | None) -> Secret:

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from mlops_infra.app.backup.bundle import extract, verify
+from mlops_infra.app.backup.bundle import Manifest, extract, verify
 from mlops_infra.app.backup.keys import key_path
+from mlops_infra.app.site.record import RECIPIENT, SECRETS, digest_of, secrets_in
+from mlops_infra.app.site.secrets import keep
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.site import Site
 
-__all__ = ["Recovered", "recover_site"]
+__all__ = ["Recovered", "is_config_of", "recover_generated", "recover_site"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,6 +55,28 @@ def recover_site(bundle: Path, key_files: Sequence[Path], identities: Sequence[A
         _write(own, key_files[0].read_bytes())
         written.append(own)
     return Recovered(manifest.cluster.name, tuple(written))
+
+
+def recover_generated(bundle: Path, identities: Sequence[Any], manifest: Manifest, site: Site) -> None:
+    """Gives this workstation the generated secrets and the platform's public backup key, where it lacks them: the
+    masters that had them may be lost."""
+    secrets, recipient = (f"hosts/{manifest.host}{one.path}" for one in (SECRETS, RECIPIENT))
+    found = extract(bundle, identities, lambda name: name in (secrets, recipient))
+    texts = {
+        site.secrets / name: secret.reveal() + "\n"
+        for name, secret in secrets_in(found.get(secrets, b"").decode("utf-8", "replace")).items()
+        if f"cluster/secrets/{name}" in manifest.files and "/" not in name
+    }
+    texts[site.recipient] = found.get(recipient, b"").decode("utf-8", "replace")
+    for path, text in texts.items():
+        if text and not path.exists():
+            keep(site, path, text)
+
+
+def is_config_of(manifest: Manifest, site: Site) -> bool:
+    """Whether cluster.yaml here is the one in the bundle."""
+    _, digest = manifest.files.get("cluster/cluster.yaml", (0, ""))
+    return digest in (hashlib.sha256(site.config.read_bytes()).hexdigest(), digest_of(site.config.read_text("utf-8")))
 
 
 def _target(name: str, site: Site) -> Path | None:

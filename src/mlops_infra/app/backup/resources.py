@@ -14,11 +14,13 @@ from mlops_infra import __version__
 from mlops_infra.app.backup.bundle import BundleError, Identity, extract, identity_of
 from mlops_infra.app.backup.create import publish
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import ensure_key, recipients
+from mlops_infra.app.backup.keys import ensure_key
 from mlops_infra.app.backup.object_files import Dump, ObjectReference, SavedObject, parse_dump, path_of, yaml_of
+from mlops_infra.app.backup.shared_key import shared_recipients
 from mlops_infra.app.backup.store import OBJECTS, directory_of, staged
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.record import ask_masters
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
@@ -96,7 +98,7 @@ def save(
     directory = directory_of(cluster, site)
     when = now or datetime.now(UTC)
     with staged(directory) as part:
-        with Encryptor(part, recipients(cluster, site)) as encryptor:
+        with Encryptor(part, shared_recipients(context, transport, ask_masters(context, transport))) as encryptor:
             encryptor.write(_packed(dump, cluster.name, host.name, when))
             encryptor.finish()
         path = publish(part, directory, Identity(cluster.name, dump.ca_sha256), when, OBJECTS)

@@ -10,7 +10,7 @@ from pathlib import Path
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.keys import identities
-from mlops_infra.app.backup.recover_site import recover_site
+from mlops_infra.app.backup.recover_site import is_config_of, recover_generated, recover_site
 from mlops_infra.app.backup.restore import BARE_PHASES, RestorePlan, apply_restore, emptied, plan_restore
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine
@@ -90,6 +90,10 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
 
     def apply(self, platform: Platform, person: Person, planned: RestorePlan) -> Restored:
         started, context = time.monotonic(), platform.context
+        recover_generated(planned.bundle, planned.keys, planned.manifest, context.site)
+        if is_config_of(planned.manifest, context.site):
+            # The file goes back with the data.
+            platform = platform.with_context(context, overwrite=True)
         if planned.needs_preparing:
             self.steps.start("prepare")
             _prepare(platform, person)

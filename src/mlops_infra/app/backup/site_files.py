@@ -7,12 +7,15 @@ of the lab. The masters' timer takes them from an archive on its master.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.generated import secret_sources
+from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.ssh_targets import bastion_target, targets
+from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import spell
@@ -24,36 +27,43 @@ from mlops_infra.transport.known_hosts import HostKey, read_known_hosts
 __all__ = ["check_named", "site_archive", "site_files"]
 
 
-def site_files(context: SiteContext) -> dict[str, bytes]:
-    """The contents of all these files, without the private key of backups and the keys for logging in."""
+def site_files(context: SiteContext, record: Record | None = None) -> dict[str, bytes]:
+    """The contents of all these files, without the private key of backups and the keys for logging in.
+
+    The generated secrets of `record` replace this workstation's copies.
+    """
     site = context.site
     files = _described(context)
     if site.known_hosts.is_file():
         files["known_hosts"] = site.known_hosts.read_bytes()
     if site.secrets.is_dir():
         files |= {f"secrets/{p.name}": p.read_bytes() for p in site.secrets.iterdir() if p.is_file()}
-    return files
+    generated = {name for name, source in secret_sources(context.cluster).items() if source.generate}
+    return files | _secret_files({n: one for n, one in (record or Record()).secrets.items() if n in generated})
 
 
-def site_archive(context: SiteContext, secrets: Iterable[str]) -> bytes:
-    """A tar of these files for the masters. `secrets`: names of the generated secrets to include.
+def site_archive(context: SiteContext, secrets: Mapping[str, Secret]) -> bytes:
+    """A tar of these files for the masters. `secrets`: the generated ones.
 
     Two workstations must produce the same bytes, or each `up` would replace the archive of the other. So it contains
     only what the platform needs, sorted, with one host key for each host.
     """
-    site = context.site
-    files = _described(context)
+    files = _described(context) | _secret_files(secrets)
     if pins := _pins(context):
         files["known_hosts"] = pins
-    files |= {f"secrets/{n}": path.read_bytes() for n in secrets if (path := site.secrets / n).is_file()}
     return tar_of(dict(sorted(files.items())))
+
+
+def _secret_files(secrets: Mapping[str, Secret]) -> dict[str, bytes]:
+    return {f"secrets/{name}": f"{secret.reveal()}\n".encode() for name, secret in secrets.items()}
 
 
 def _described(context: SiteContext) -> dict[str, bytes]:
     """cluster.yaml and the files that it names."""
     site = context.site
     base = site.config.parent
-    files = {"cluster.yaml": site.config.read_bytes()}
+    # As text: git may check the file out with other line ends on another workstation.
+    files = {"cluster.yaml": (context.edited or site.config.read_text("utf-8")).encode()}
     if site.lab and site.overlay.is_file():
         files["overlay.yaml"] = site.overlay.read_bytes()
     for one in references_in(context.cluster):

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Mapping
 from pathlib import Path
 
-from mlops_infra.app.backup.keys import ensure_key, key_state
 from mlops_infra.app.backup.site_files import site_archive
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.secrets import resolve
+from mlops_infra.app.site.generated import Generated
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.references import referenced_path
@@ -17,28 +16,24 @@ from mlops_infra.phases.context import BackupInputs
 __all__ = ["scheduled_inputs"]
 
 
-def scheduled_inputs(context: SiteContext, generated: Iterable[str]) -> BackupInputs:
-    """Creates the key pair of the site if there is none: the masters get only its public key.
+def scheduled_inputs(context: SiteContext, generated: Generated, known: Mapping[str, Secret]) -> BackupInputs:
+    """The masters get only public keys, the platform's own first. `known`: all secrets by name.
 
-    `generated`: names of generated secrets that bundles must contain. Raises ConfigError where a file or a secret is
-    missing.
+    Raises ConfigError where a file is missing.
     """
-    cluster, site = context.cluster, context.site
-    base = site.config.parent
-    ensure_key(site)
-    state = key_state(cluster, site)
-    recipients = tuple(dict.fromkeys((*([state.public] if state.public else []), *cluster.backup.recipients)))
+    cluster, base = context.cluster, context.site.config.parent
+    recipients = tuple(dict.fromkeys(filter(None, (generated.recipient, *cluster.backup.recipients))))
     secrets: dict[str, Secret] = {}
     texts: dict[str, str] = {}
     for place in cluster.backup.copies:
         if place.ssh is not None:
             secrets[f"{place.name}/identity"] = Secret(_read(referenced_path(base, place.ssh.identity), place.name))
         if place.s3 is not None:
-            for kind, source in (("access-key", place.s3.access_key), ("secret-key", place.s3.secret_key)):
-                secrets[f"{place.name}/{kind}"] = resolve(source, f"backup-{place.name}-{kind}", site)
+            for kind in ("access-key", "secret-key"):
+                secrets[f"{place.name}/{kind}"] = known[f"backup-{place.name}-{kind}"]
             if place.s3.ca_file:
                 texts[f"{place.name}/ca"] = _read(referenced_path(base, place.s3.ca_file), place.name)
-    return BackupInputs(recipients, secrets, texts, site_archive(context, generated))
+    return BackupInputs(recipients, secrets, texts, site_archive(context, generated.secrets), generated.recipient)
 
 
 def _read(path: Path, place: str) -> str:

@@ -25,6 +25,7 @@ from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.hosts import chosen
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.app.site.record import Record, ask_masters
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.ssh_targets import AskPassword, transport_of
 from mlops_infra.core import Secret
@@ -115,12 +116,15 @@ def create_bundle(
     context = open_site(request.config, request.lab)
     hosts = chosen(context, request.limit)
     path = out_file or default_path(context.cluster, datetime.now(UTC))
-    scrub = Scrubber(known_secrets(context))
     person.note(f"collecting from {len(hosts)} hosts, for at most {bounds.seconds:.0f} s")
     # Both connect to the hosts; the password is asked for once.
     password = ask_once(person.ask_secret)
     examined = in_background(lambda: _diagnosis(request, password))
     with closing(transport_of(context, password)) as transport:
+        # This workstation may lack the generated secrets, or have old ones.
+        record = in_background(lambda: ask_masters(context, transport))(bounds.seconds / 5)
+        recorded = [one.reveal() for one in record.secrets.values()] if isinstance(record, Record) else []
+        scrub = Scrubber((*known_secrets(context), *recorded))
         found = collect(context, transport, hosts, bounds, scrub)
     result = examined(bounds.seconds - found.seconds)
     diagnosis = result.scrubbed(scrub) if isinstance(result, Diagnosis) else None

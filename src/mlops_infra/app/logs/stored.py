@@ -14,8 +14,7 @@ from mlops_infra.app.logs.from_hosts import Line, LogResult, read_logs
 from mlops_infra.app.logs.queries import LogQuery, lines_of, request_of
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.phase_inputs import LOG_PASSWORD
-from mlops_infra.app.site.secrets import resolve_existing
+from mlops_infra.app.site.generated import LOG_PASSWORD, existing_secret
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
@@ -51,20 +50,23 @@ def find_logs(
                 return LogResult((), (*found.errors, error), found.hosts + 1)
         return found
     if report:
-        _follow(lambda asked: ask_store(context, transport, asked), query, report)
+        password = log_password(context, transport)
+        _follow(lambda asked: ask_store(context, transport, asked, password), query, report)
     return LogResult(tuple(ask_store(context, transport, query)), (), 1)
 
 
-def log_password(context: SiteContext) -> Secret:
+def log_password(context: SiteContext, transport: Transport) -> Secret:
     """The password that `up` sets. Raises ConfigError if it does not exist yet, or there is no store."""
     if not context.cluster.logging.enabled:
         raise ConfigError(
             "there is no log store", remedy="set `logging.store: victorialogs`, then run `mlops-infra up`"
         )
-    return resolve_existing(context.cluster.logging.password, LOG_PASSWORD, context.site, whose="the log store's")
+    return existing_secret(context, transport, LOG_PASSWORD)
 
 
-def ask_store(context: SiteContext, transport: Transport, query: LogQuery) -> list[Line]:
+def ask_store(
+    context: SiteContext, transport: Transport, query: LogQuery, password: Secret | None = None
+) -> list[Line]:
     """The lines that the store finds, the oldest first, asked through one master after the other.
 
     Raises InfraError if it responds to none, ConfigError like `log_password`.
@@ -72,7 +74,7 @@ def ask_store(context: SiteContext, transport: Transport, query: LogQuery) -> li
     settings = context.cluster.logging
     path, kind, body = request_of(query, is_elk=settings.is_elk)
     # The query too is no argument: sudo would write it to the journal, where the next search would find it.
-    login = f"{settings.user}:{log_password(context).reveal()}"
+    login = f"{settings.user}:{(password or log_password(context, transport)).reveal()}"
     config = curl_config(user=login, header=f"Content-Type: {kind}", data=body).encode()
 
     def ask(master: Host, session: Session) -> list[Line]:

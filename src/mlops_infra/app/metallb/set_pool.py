@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.metallb.addresses import PoolChange, PoolRequest, prepare, refuse, wait_until_answered
 from mlops_infra.app.metallb.state import MetallbState
-from mlops_infra.app.platform import Platform, Proposal, open_platform
+from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.up import Converge, Converged
 from mlops_infra.core import API
 from mlops_infra.errors import ExitCode, InfraError
@@ -63,11 +63,11 @@ class SetPool(PlatformChange[PoolChange, PoolSet]):
     def apply(self, platform: Platform, person: Person, planned: PoolChange) -> PoolSet:
         config = platform.request.config
         before = config.read_bytes()
+        platform.truth.before_edit(platform.context.site, platform.record())
         replace_file(config, planned.text.encode())
         try:
-            request = replace(platform.request, phases=_PHASES, allow_readdress=self.wanted.allow_readdress)
-            with open_platform(request, person.ask_secret) as edited:
-                done = change(edited, person, ApplyPool(question=""))
+            edited = platform.reread(phases=_PHASES, allow_readdress=self.wanted.allow_readdress)
+            done = change(edited, person, ApplyPool(question=""))
         except (InfraError, KeyboardInterrupt):
             replace_file(config, before)
             raise

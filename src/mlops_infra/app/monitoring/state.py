@@ -18,12 +18,12 @@ from mlops_infra.app.monitoring.prometheus import (
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.phase_inputs import GRAFANA_PASSWORD
-from mlops_infra.app.site.secrets import resolve_existing
+from mlops_infra.app.site.generated import GRAFANA_PASSWORD, existing_secret
 from mlops_infra.core import API, ApiList, Facts, Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
+from mlops_infra.transport import Transport
 
 __all__ = ["Alert", "Firing", "Job", "MonitoringState", "Part", "grafana_password", "read_state", "state_of"]
 
@@ -130,12 +130,11 @@ def state_of(cluster: Cluster, facts: Facts, responses: tuple[Any, ...]) -> Moni
     )
 
 
-def grafana_password(context: SiteContext) -> Secret:
+def grafana_password(context: SiteContext, transport: Transport) -> Secret:
     """The password that `up` sets. Raises ConfigError if it does not exist yet, or monitoring is off."""
-    settings = context.cluster.monitoring
-    if not settings.enabled:
+    if not context.cluster.monitoring.enabled:
         raise ConfigError("monitoring is off, so there is no Grafana", remedy="set `monitoring.enabled: true`")
-    return resolve_existing(settings.grafana.password, GRAFANA_PASSWORD, context.site, whose="Grafana's")
+    return existing_secret(context, transport, GRAFANA_PASSWORD)
 
 
 def _parts(facts: Facts) -> Iterable[Part]:

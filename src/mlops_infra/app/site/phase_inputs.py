@@ -4,12 +4,24 @@ from __future__ import annotations
 
 import json
 import re
+from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from mlops_infra.app.backup.timer_inputs import scheduled_inputs
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.generated import (
+    GRAFANA_PASSWORD,
+    LOG_PASSWORD,
+    RECORDED,
+    STATS_PASSWORD,
+    Generated,
+    Inventor,
+    generated_for,
+    receiver_sources,
+    secret_sources,
+)
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.signing_keys import signing_key
 from mlops_infra.cache import cache_directory
@@ -17,29 +29,28 @@ from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.base import FileName
-from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addons.monitoring.alertmanager import secret_name
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch
 from mlops_infra.render.parsed import as_json
 
-__all__ = ["GRAFANA_PASSWORD", "LOG_PASSWORD", "STATS_PASSWORD", "phase_context"]
-
-STATS_PASSWORD = "lb-stats"  # noqa: S105 - the name of the secret, and of its file
-GRAFANA_PASSWORD = "grafana-admin"  # noqa: S105 - as above
-LOG_PASSWORD = "log-store"  # noqa: S105 - as above
+__all__ = ["config_copy", "phase_context"]
 
 
-def phase_context(context: SiteContext, seed: str | None = None) -> PhaseContext:
-    """Resolves secrets now. Manifests and keys are fetched when a phase needs them, once per context."""
+def phase_context(context: SiteContext, seed: str | None = None, generated: Generated | None = None) -> PhaseContext:
+    """Resolves secrets now, and writes none. Manifests and keys are fetched when a phase needs them, once per context.
+
+    Without `generated` the phases are good to be read only. To apply them use `Platform.phase_inputs`, which has the
+    secrets of the masters.
+    """
     cluster, site = context.cluster, context.site
-    password = resolve(cluster.lb.stats.password, STATS_PASSWORD, site)
-    logins = {
-        host: Secret(f"{one.user}:{resolve(one.password, f'mirror-{host}', site).reveal()}")
-        for host, one in (cluster.mirrors.credentials or {}).items()
+    generated = generated or generated_for(context, None, Inventor())
+    secrets = {
+        name: generated.secrets[name] if source.generate else resolve(source, name, site)
+        for name, source in secret_sources(cluster).items()
     }
+    logins = _mirror_logins(context, secrets)
 
     @cache
     def manifest(name: str) -> bytes:
@@ -53,31 +64,34 @@ def phase_context(context: SiteContext, seed: str | None = None) -> PhaseContext
     def apt_key(key: AptKey) -> bytes:
         return signing_key(key, site.config.parent)
 
-    kept, monitoring = {STATS_PASSWORD: password.reveal()}, MonitoringInputs()
-    sources = {STATS_PASSWORD: cluster.lb.stats.password}
-    if cluster.monitoring.enabled:
-        monitoring = _monitoring(context)
-        kept[GRAFANA_PASSWORD] = monitoring.grafana_password.reveal()
-        sources[GRAFANA_PASSWORD] = cluster.monitoring.grafana.password
+    monitoring = _monitoring(context, secrets) if cluster.monitoring.enabled else MonitoringInputs()
     logging = LoggingInputs()
     if cluster.logging.enabled:
-        random = SecretSource(generate=True)
-        own = {LOG_PASSWORD: cluster.logging.password, "log-readers": random, "log-writers": random}
-        found = {name: resolve(source, name, site) for name, source in own.items()}
         pipelines = tuple(_text(path, "logging.pipelines") for path in _paths(site, cluster.logging.pipelines))
-        logging = LoggingInputs(found[LOG_PASSWORD], found["log-readers"], found["log-writers"], pipelines)
-        kept |= {name: one.reveal() for name, one in found.items()}
-        sources |= own
-    copies = {
-        "cluster.yaml": Secret(without_timeouts(context.edited or site.config.read_text("utf-8"))),
-        "secrets.json": Secret(json.dumps(kept) + "\n"),
-    }
-    generated = [name for name, source in sources.items() if source.generate]
-    backup = scheduled_inputs(context, generated) if cluster.backup.schedule.enabled else BackupInputs()
-    digests = _image_digests(context)
+        logging = LoggingInputs(secrets[LOG_PASSWORD], secrets["log-readers"], secrets["log-writers"], pipelines)
+    kept = {name: one.reveal() for name, one in secrets.items() if name in RECORDED or name in generated.secrets}
+    copies = {"cluster.yaml": Secret(config_copy(context)), "secrets.json": Secret(json.dumps(kept) + "\n")}
+    if generated.replaces_key:
+        copies["recipient"] = Secret(generated.recipient + "\n")
+    backup = BackupInputs(own=generated.recipient)
+    if cluster.backup.schedule.enabled:
+        backup = scheduled_inputs(context, generated, secrets)
+    password, digests = secrets[STATS_PASSWORD], _image_digests(context)
     return PhaseContext(
         password, manifest, apt_key, copies, seed, monitoring, backup, logins, digests, logging, context.maintenance
     )
+
+
+def config_copy(context: SiteContext) -> str:
+    """cluster.yaml as the masters record it."""
+    return without_timeouts(context.edited or context.site.config.read_text("utf-8"))
+
+
+def _mirror_logins(context: SiteContext, secrets: Mapping[str, Secret]) -> dict[str, Secret]:
+    return {
+        host: Secret(f"{one.user}:{secrets[f'mirror-{host}'].reveal()}")
+        for host, one in (context.cluster.mirrors.credentials or {}).items()
+    }
 
 
 def _image_digests(context: SiteContext) -> dict[str, str]:
@@ -103,24 +117,12 @@ def _image_digests(context: SiteContext) -> dict[str, str]:
     return {**known, **found}
 
 
-def _monitoring(context: SiteContext) -> MonitoringInputs:
+def _monitoring(context: SiteContext, secrets: Mapping[str, Secret]) -> MonitoringInputs:
     """Secrets and the user's files. Raises ConfigError where one is missing or invalid."""
     settings, site = context.cluster.monitoring, context.site
-    secrets = {}
-    for receiver in settings.receivers:
-        channels = {
-            "email": receiver.email.password if receiver.email else None,
-            "slack": receiver.slack.url if receiver.slack else None,
-            "webhook": receiver.webhook.url if receiver.webhook else None,
-            "pagerduty": receiver.pagerduty.routing_key if receiver.pagerduty else None,
-        }
-        for channel, source in channels.items():
-            if source is not None:
-                name = secret_name(receiver, channel)
-                secrets[name] = resolve(source, name, site)
     return MonitoringInputs(
-        resolve(settings.grafana.password, GRAFANA_PASSWORD, site),
-        secrets,
+        secrets[GRAFANA_PASSWORD],
+        {name: secrets[name] for name in receiver_sources(context.cluster)},
         {path.name: _text(path, "monitoring.rules") for path in _paths(site, settings.rules)},
         {path.name: _dashboard(path) for path in _paths(site, settings.dashboards)},
     )

@@ -1,27 +1,24 @@
-"""Reads secrets from their source: a file, an environment variable, cluster.yaml, or generated."""
+"""Reads secrets from their source: a file, an environment variable, cluster.yaml, or the copy of a generated one."""
 
 from __future__ import annotations
 
 import os
-import secrets as randomness
 from pathlib import Path
 
 from mlops_infra.core.secret import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.checks.text import control_character
+from mlops_infra.model.edit import replace_file
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
 
-__all__ = ["resolve", "resolve_existing"]
-
-GENERATED_BYTES = 24
-"""192 bits, 32 characters of URL-safe base64."""
+__all__ = ["keep", "resolve"]
 
 
 def resolve(source: SecretSource, name: str, site: Site) -> Secret:
-    """The secret from its source. A line break at the end of a file is ignored. A generated secret is created at first
-    use and stored in `.mlops-infra/site/secrets/<name>` (0600).
+    """The secret from its source. A line break at the end of a file is ignored. Of a generated secret it reads this
+    workstation's copy, `.mlops-infra/site/secrets/<name>`, and creates none.
 
     `name` is a plain file name such as `lb-stats`. Raises ConfigError where the source is missing or empty, or contains
     a line break or another control character: most configuration formats cannot represent them.
@@ -32,16 +29,12 @@ def resolve(source: SecretSource, name: str, site: Site) -> Secret:
     return secret
 
 
-def resolve_existing(source: SecretSource, name: str, site: Site, *, whose: str) -> Secret:
-    """Like `resolve`, but raises ConfigError where it would generate the password. `whose`: `Grafana's`."""
-    path = site.secrets / name
-    if source.generate and not path.exists():
-        raise ConfigError(
-            f"{whose} password does not exist yet, or was created on another workstation",
-            cause=f"{path} does not exist",
-            remedy="`mlops-infra up` creates it; each master has a copy in /var/lib/mlops-infra/secrets.json",
-        )
-    return resolve(source, name, site)
+def keep(site: Site, path: Path, text: str) -> None:
+    """Writes a file of the site's directory that only its owner can read, unless it has this text."""
+    if not path.is_file() or path.read_bytes() != text.encode():
+        site.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        replace_file(path, text.encode(), 0o600)
 
 
 def _read(source: SecretSource, name: str, site: Site) -> Secret:
@@ -57,7 +50,7 @@ def _read(source: SecretSource, name: str, site: Site) -> Secret:
         return Secret(text)
     if source.value is not None:
         return Secret(source.value)
-    return _generated(name, site)
+    return _from_file(site.secrets / name, name)
 
 
 def _from_file(path: Path, name: str) -> Secret:
@@ -69,28 +62,4 @@ def _from_file(path: Path, name: str) -> Secret:
     text = text.removesuffix("\n").removesuffix("\r")
     if not text:
         raise ConfigError(f"the secret `{name}`: {path} is empty", remedy="write the secret into it")
-    return Secret(text)
-
-
-def _generated(name: str, site: Site) -> Secret:
-    path = site.secrets / name
-    if path.exists():
-        return _from_file(path, name)
-    site.directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    site.secrets.mkdir(exist_ok=True, mode=0o700)
-    text = randomness.token_urlsafe(GENERATED_BYTES)
-    temporary = site.secrets / f".{name}.{randomness.token_hex(4)}"
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        with os.fdopen(descriptor, "w", encoding="utf-8") as out:
-            out.write(text + "\n")
-            out.flush()
-            os.fsync(out.fileno())
-        try:
-            # Creating a link fails if the name exists: two simultaneous runs use the same secret.
-            os.link(temporary, path)
-        except FileExistsError:
-            return _from_file(path, name)
-    finally:
-        temporary.unlink(missing_ok=True)
     return Secret(text)

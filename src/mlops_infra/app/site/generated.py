@@ -1,0 +1,188 @@
+"""Generated secrets and the platform's backup key: those of the masters, else of this workstation, else new ones."""
+
+from __future__ import annotations
+
+import secrets as randomness
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import cached_property
+
+from mlops_infra.app.backup.keys import ensure_key, key_path, key_state, new_key
+from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.record import Record, ask_masters
+from mlops_infra.app.site.secrets import keep, resolve
+from mlops_infra.core import Secret
+from mlops_infra.errors import ConfigError, UsageError
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.model.site import Site
+from mlops_infra.phases.addons.monitoring.alertmanager import secret_name
+from mlops_infra.transport import Transport
+
+__all__ = [
+    "GRAFANA_PASSWORD",
+    "LOG_PASSWORD",
+    "NEW_KEY",
+    "RECORDED",
+    "STATS_PASSWORD",
+    "Generated",
+    "Inventor",
+    "existing_secret",
+    "generated_for",
+    "receiver_sources",
+    "secret_sources",
+    "source_named",
+]
+
+STATS_PASSWORD = "lb-stats"  # noqa: S105 - the name of the secret, and of its file
+GRAFANA_PASSWORD = "grafana-admin"  # noqa: S105 - as above
+LOG_PASSWORD = "log-store"  # noqa: S105 - as above
+RECORDED = (STATS_PASSWORD, GRAFANA_PASSWORD, LOG_PASSWORD, "log-readers", "log-writers")
+"""The secrets that the masters record whatever their source is. They also record every generated one."""
+NEW_KEY = "the backup key"
+_BYTES = 24
+"""192 bits, 32 characters of URL-safe base64."""
+
+
+class Inventor:
+    """Makes new secrets and a key pair in memory, each once.
+
+    `stands_in`: fixed texts instead, for a plan that is only shown or saved: its digest must be the same everywhere.
+    """
+
+    def __init__(self, *, stands_in: bool = False) -> None:
+        self._stands_in = stands_in
+        self._made: dict[str, Secret] = {}
+
+    def secret(self, name: str) -> Secret:
+        text = f"new-{name}" if self._stands_in else randomness.token_urlsafe(_BYTES)
+        return self._made.setdefault(name, Secret(text))
+
+    @cached_property
+    def key(self) -> tuple[str, Secret]:
+        """The public and the private key."""
+        return ("(the key that `up` creates)", Secret("")) if self._stands_in else new_key()
+
+
+@dataclass(frozen=True, slots=True)
+class Generated:
+    """The values that a run uses. `recipient`: the platform's public backup key; empty if it has none yet."""
+
+    secrets: Mapping[str, Secret]
+    recipient: str = ""
+    new: tuple[str, ...] = field(default=(), compare=False)
+    """The names of those that exist nowhere yet, NEW_KEY among them."""
+    private_key: Secret | None = field(default=None, compare=False)
+    """Of a new `recipient`."""
+    replaces_key: bool = False
+
+    def store(self, site: Site, *, new: bool) -> None:
+        """Makes this workstation's copies equal. `new`: also of new values, because a run is about to use them.
+
+        Raises ConfigError rather than replace a private key.
+        """
+        if new and self.private_key is not None and not ensure_key(site, (self.recipient, self.private_key)):
+            raise ConfigError("another command has created the backup key meanwhile", remedy="Run this one again.")
+        for name, secret in self.secrets.items():
+            if new or name not in self.new:
+                keep(site, site.secrets / name, secret.reveal() + "\n")
+        if self.recipient and (new or NEW_KEY not in self.new):
+            keep(site, site.recipient, self.recipient + "\n")
+
+
+def generated_for(
+    context: SiteContext,
+    record: Record | None,
+    inventor: Inventor,
+    rotate: Collection[str] = (),
+    dropped: Collection[str] = (),
+) -> Generated:
+    """Writes nothing. `record`: None before the masters were asked. `rotate`: names of secrets that get a new value.
+    `dropped`: public keys that are no recipients any more."""
+    cluster, site = context.cluster, context.site
+    secrets, new = {}, []
+    for name, source in secret_sources(cluster).items():
+        if source.generate:
+            known = None if name in rotate else _known(name, site, record)
+            secrets[name] = known or inventor.secret(name)
+            new += [] if known else [name]
+    own, recorded = key_state(cluster, site).public, _recorded_key(site, record)
+    is_dropped = recorded in dropped
+    recipient = own if is_dropped or not recorded else recorded
+    if is_dropped and own in dropped:
+        raise UsageError(
+            f"{own} is the key of this workstation, which would take the place of the dropped one",
+            remedy=f"Move {key_path(site)} to a safe place: earlier backups need it. Then run this again.",
+        )
+    if recipient is None and (is_dropped or cluster.backup.schedule.enabled):
+        public, private = inventor.key
+        return Generated(secrets, public, (*new, NEW_KEY), private, is_dropped)
+    return Generated(secrets, recipient or "", tuple(new), None, is_dropped)
+
+
+def existing_secret(context: SiteContext, transport: Transport, name: str) -> Secret:
+    """The secret that `up` sets: a generated one is asked of the masters. Raises ConfigError if it does not exist."""
+    source = source_named(context.cluster, name)
+    if not source.generate:
+        return resolve(source, name, context.site)
+    record = ask_masters(context, transport)
+    if found := _known(name, context.site, record):
+        return found
+    if record.silent and not record.secrets:
+        raise ConfigError(
+            f"the secret `{name}` is not on this workstation, and cannot be read from {', '.join(record.silent)}",
+            remedy="mlops-infra hosts ping",
+        )
+    raise ConfigError(f"the secret `{name}` does not exist yet", remedy="`mlops-infra up` creates it")
+
+
+def source_named(cluster: Cluster, name: str) -> SecretSource:
+    """Raises UsageError if the platform has no such secret."""
+    sources = secret_sources(cluster)
+    if name not in sources:
+        raise UsageError(f"There is no secret {name}", remedy=f"There are {', '.join(sources)}.")
+    return sources[name]
+
+
+def secret_sources(cluster: Cluster) -> dict[str, SecretSource]:
+    """All secrets that `up` brings to the platform, by name."""
+    found = {STATS_PASSWORD: cluster.lb.stats.password}
+    if cluster.monitoring.enabled:
+        found |= {GRAFANA_PASSWORD: cluster.monitoring.grafana.password, **receiver_sources(cluster)}
+    if cluster.logging.enabled:
+        random = SecretSource(generate=True)
+        found |= {LOG_PASSWORD: cluster.logging.password, "log-readers": random, "log-writers": random}
+    found |= {f"mirror-{host}": one.password for host, one in (cluster.mirrors.credentials or {}).items()}
+    for place in cluster.backup.copies if cluster.backup.schedule.enabled else ():
+        if place.s3 is not None:
+            found[f"backup-{place.name}-access-key"] = place.s3.access_key
+            found[f"backup-{place.name}-secret-key"] = place.s3.secret_key
+    return found
+
+
+def receiver_sources(cluster: Cluster) -> dict[str, SecretSource]:
+    found: dict[str, SecretSource] = {}
+    for receiver in cluster.monitoring.receivers:
+        channels = {
+            "email": receiver.email.password if receiver.email else None,
+            "slack": receiver.slack.url if receiver.slack else None,
+            "webhook": receiver.webhook.url if receiver.webhook else None,
+            "pagerduty": receiver.pagerduty.routing_key if receiver.pagerduty else None,
+        }
+        found |= {secret_name(receiver, channel): source for channel, source in channels.items() if source is not None}
+    return found
+
+
+def _known(name: str, site: Site, record: Record | None) -> Secret | None:
+    if record is not None and name in record.secrets:
+        return record.secrets[name]
+    with suppress(ConfigError):  # a missing or damaged copy
+        return resolve(SecretSource(generate=True), name, site)
+    return None
+
+
+def _recorded_key(site: Site, record: Record | None) -> str:
+    if record is not None and record.recipient:
+        return record.recipient
+    return site.recipient.read_text("utf-8", "replace").strip() if site.recipient.is_file() else ""

@@ -1,0 +1,114 @@
+"""What `up` does not take from a platform unasked: a newer cluster.yaml, secrets, backup recipients, versions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from mlops_infra.app.scope import Request
+from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.generated import RECORDED, Generated, secret_sources
+from mlops_infra.app.site.record import Record
+from mlops_infra.app.site.secrets import resolve
+from mlops_infra.core import API, Phase, Plan
+from mlops_infra.engine.manifest import read_manifest
+from mlops_infra.engine.observation import Observation
+from mlops_infra.errors import UsageError
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.running_versions import CONTAINERD, WORKLOADS, installed_containerd, running_versions
+from mlops_infra.resources import ApiObjects, Packages, parts_of
+from mlops_infra.resources.api_objects import probe_of
+
+__all__ = ["downgrade_findings", "recipient_findings", "secret_findings", "unknown_secrets"]
+
+
+def unknown_secrets(record: Record, generated: Generated, seen: Observation) -> PreflightFinding | None:
+    """Refuses new secrets where a master that cannot be asked may have the ones in use."""
+    is_built = any(read_manifest(facts) for facts in seen.facts.values()) or bool(record.members)
+    if not generated.new or record.secrets or not record.silent or not is_built:
+        return None
+    return PreflightFinding(
+        "",
+        "refuse",
+        f"this workstation lacks {', '.join(generated.new)}, and cannot read them from {', '.join(record.silent)}",
+        "The masters keep them in /var/lib/mlops-infra/secrets.json. New ones would replace those in use.",
+        "`mlops-infra hosts ping`; or copy .mlops-infra/site/ from another workstation, without backup-key.txt",
+    )
+
+
+def secret_findings(
+    context: SiteContext, record: Record, generated: Generated, seen: Observation
+) -> Iterator[PreflightFinding]:
+    """Names the secrets that get a new value: plans show no contents."""
+    if refusal := unknown_secrets(record, generated, seen):
+        yield refusal
+    elif generated.new and record.config:
+        yield PreflightFinding("", "note", f"newly generated: {', '.join(generated.new)}")
+    for name, source in secret_sources(context.cluster).items():
+        if name in RECORDED and not source.generate:
+            given = resolve(source, name, context.site)
+            if record.secrets.get(name, given) != given:
+                where = source.file or (f"${source.env}" if source.env else context.site.config.name)
+                yield PreflightFinding("", "warn", f"the secret {name} changes: {where} has another than the masters")
+
+
+def recipient_findings(
+    cluster: Cluster, record: Record, generated: Generated, dropped: Sequence[str]
+) -> Iterator[PreflightFinding]:
+    """Raises UsageError for a key in `dropped` that cluster.yaml names."""
+    named = cluster.backup.recipients
+    for key in dropped:
+        if key in named:
+            raise UsageError(f"--drop-recipient: `backup.recipients` names {key}", remedy="Remove it there too.")
+    for key in dict.fromkeys(filter(None, (record.recipient, *record.scheduled))):
+        # The platform's own key needs no entry, but to remove one that it had means to drop it.
+        is_removed = key not in named and (key != record.recipient or key in _named_in(record.config))
+        if key in dropped:
+            successor = f"; {generated.recipient} takes its place" if key == record.recipient else ""
+            yield PreflightFinding("", "warn", f"new backups no longer open with the key of {key}{successor}")
+        elif is_removed:
+            yield PreflightFinding(
+                "",
+                "refuse",
+                f"new backups would no longer open with the key of {key}",
+                "The masters encrypt backups for it, and `backup.recipients` in cluster.yaml lacks it.",
+                f"add it there, or: mlops-infra up --drop-recipient {key}",
+            )
+
+
+def downgrade_findings(
+    cluster: Cluster, request: Request, phases: Sequence[Phase], plan: Plan, seen: Observation
+) -> Iterator[PreflightFinding]:
+    """For containerd and the add-ons, where the plan would install an older version than the one that runs."""
+    for name, running in dict(_changed_versions(cluster, phases, plan, seen)).items():
+        wanted, option = getattr(cluster.versions, name), name.replace("_", "-")
+        brief = f"{option} would be downgraded from {running} to {wanted}"
+        if {name, option} & {*request.allow_downgrade}:
+            yield PreflightFinding("", "warn", brief)
+        else:
+            remedy = (
+                f'set `versions.{name}: "{running}"` in cluster.yaml, or: mlops-infra up --allow-downgrade {option}'
+            )
+            yield PreflightFinding("", "refuse", brief, "An older version may not read what the newer stored.", remedy)
+
+
+def _named_in(config: str) -> str:
+    return "\n".join(line.partition("#")[0] for line in config.splitlines())
+
+
+def _changed_versions(
+    cluster: Cluster, phases: Sequence[Phase], plan: Plan, seen: Observation
+) -> Iterator[tuple[str, str]]:
+    """The components that the plan changes and that are newer than cluster.yaml wants, with their version."""
+    changed = {(step.id, change.resource) for step in plan.steps for change in step.changes}
+    running = running_versions(seen.api) if changed else {}
+    for step in (step for phase in phases for step in phase.steps):
+        for part in (part for one in step.resources if (step.id, one.id) in changed for part in parts_of(one)):
+            found: list[tuple[str, str]] = []
+            if isinstance(part, Packages) and step.host != API and part.packages.get(CONTAINERD.name):
+                found = [("containerd", version) for version in installed_containerd([seen.of(step.host)])]
+            elif isinstance(part, ApiObjects):
+                applied = set(map(probe_of, part.manifests))
+                found = [(name, running[name]) for name in running if WORKLOADS.get(name) in applied]
+            yield from ((name, now) for name, now in found if is_older(getattr(cluster.versions, name), now))

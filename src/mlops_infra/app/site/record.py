@@ -1,0 +1,158 @@
+"""What the masters record of a platform: the applied cluster.yaml, its history, secrets and backup recipients."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import queue
+import re
+import threading
+from collections.abc import Iterable, Mapping
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from itertools import groupby
+from typing import Any
+
+from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.ssh_targets import targets_of
+from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret
+from mlops_infra.engine.manifest import read_manifest
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST
+from mlops_infra.engine.protocol.wire import ShWire
+from mlops_infra.errors import InfraError
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.backup import RECIPIENTS
+from mlops_infra.phases.record import CONFIG_COPY, DIRECTORY
+from mlops_infra.transport import Transport
+
+__all__ = ["PROBES", "RECIPIENT", "SECRETS", "Applied", "Record", "ask_masters", "digest_of", "record_of", "secrets_in"]
+
+SECRETS = ReadText(f"{DIRECTORY}/secrets.json")
+RECIPIENT = ReadText(f"{DIRECTORY}/recipient")
+_CONFIG = ReadText(CONFIG_COPY, 4 << 20)
+_LOG = ReadText(f"{DIRECTORY}/applied.log")
+_TIMER = ReadText(RECIPIENTS)
+PROBES: frozenset[Probe[Any]] = frozenset({SECRETS, RECIPIENT, _CONFIG, _LOG, _TIMER, MANIFEST, ADMIN_KUBECONFIG})
+"""For each master."""
+_LINE = re.compile(r"^(-|\d[\dT:.-]+Z) ([0-9a-f]{64}) ?(.*)$", re.MULTILINE)
+_PUBLIC_KEY = re.compile(r"^age1[0-9a-z]{58}$", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Applied:
+    """One cluster.yaml that was applied. `time` (ISO 8601) and `who` are empty if an earlier release did it."""
+
+    time: str
+    digest: str
+    who: str = ""
+
+    @property
+    def by(self) -> str:
+        """Follows the word "applied"."""
+        if not self.time:
+            return "by a release that did not note who or when"
+        return f"by {self.who or 'an unknown user'} at {self.time[:19].replace('T', ' ')} UTC"
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """What the masters agree on; where they differ, what the one has that was changed last."""
+
+    config: str = field(default="", repr=False)
+    """cluster.yaml without its timeouts; empty if none was applied yet."""
+    history: tuple[Applied, ...] = ()
+    """Oldest first. The last is `config`."""
+    secrets: Mapping[str, Secret] = field(default_factory=dict)
+    recipient: str = ""
+    """The platform's own public backup key, which cluster.yaml does not name."""
+    scheduled: tuple[str, ...] = ()
+    """The recipients of scheduled backups."""
+    members: tuple[str, ...] = ()
+    """The masters that responded and are part of the cluster."""
+    silent: tuple[str, ...] = ()
+    """The masters that did not respond, or whose secrets cannot be read."""
+
+
+def digest_of(config: str) -> str:
+    return hashlib.sha256(config.encode("utf-8", "surrogateescape")).hexdigest()
+
+
+def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
+    """`facts`: the answers to PROBES, by host. A master of another platform is ignored."""
+    names = [master.name for master in cluster.hosts.masters]
+    ours = {n: facts[n] for n in names if n in facts and _is_of(cluster, facts[n])}
+    newest = sorted(ours.values(), key=lambda one: max((entry.time for entry in _log(one)), default=""), reverse=True)
+    configs = [text for one in newest if (text := one.value(_CONFIG))]
+    scheduled = next((keys for one in newest if (keys := _keys(one, _TIMER))), ())
+    # The timer's list begins with the platform's own key, in all releases.
+    own = [key for one in newest for key in (*_keys(one, _TIMER), *_keys(one, RECIPIENT))]
+    return Record(
+        configs[0] if configs else "",
+        _history(newest, configs),
+        {name: secret for one in reversed(newest) for name, secret in secrets_in(one.value(SECRETS) or "").items()},
+        own[0] if own else "",
+        scheduled,
+        tuple(name for name, one in ours.items() if one.value(ADMIN_KUBECONFIG) is not None),
+        tuple(name for name in names if name not in facts or _is_damaged(facts[name])),
+    )
+
+
+def secrets_in(text: str) -> dict[str, Secret]:
+    """Of a secrets.json; none if it is damaged."""
+    with suppress(ValueError, AttributeError, RecursionError):
+        return {name: Secret(one) for name, one in json.loads(text).items() if isinstance(one, str) and one}
+    return {}
+
+
+def ask_masters(context: SiteContext, transport: Transport) -> Record:
+    """The record, for commands without a plan. A run writes to a majority of the masters, so once a majority has
+    answered with a record, a dead master does not cost its timeout."""
+    masters, reached = context.cluster.hosts.masters, targets_of(context)
+    answers: queue.Queue[tuple[str, Facts | None]] = queue.Queue()
+
+    def ask(name: str) -> None:
+        found = None
+        try:
+            with suppress(InfraError), closing(transport.connect(reached[name])) as session:
+                found = ShWire().observe(session, PROBES, None)
+        finally:
+            answers.put((name, found))
+
+    for master in masters:
+        threading.Thread(target=ask, args=(master.name,), name=f"record-{master.name}", daemon=True).start()
+    facts: dict[str, Facts] = {}
+    for _ in masters:
+        name, found = answers.get()
+        if found is not None:
+            facts[name] = found
+        if sum(bool(one.value(SECRETS)) for one in facts.values()) > len(masters) / 2:
+            break
+    return record_of(context.cluster, facts)
+
+
+def _is_of(cluster: Cluster, facts: Facts) -> bool:
+    manifest = read_manifest(facts)
+    return manifest is None or manifest.cluster == cluster.name
+
+
+def _is_damaged(facts: Facts) -> bool:
+    return facts.answer(SECRETS) != ABSENT and not secrets_in(facts.value(SECRETS) or "")
+
+
+def _keys(facts: Facts, file: ReadText) -> tuple[str, ...]:
+    return tuple(_PUBLIC_KEY.findall(facts.value(file) or ""))
+
+
+def _log(facts: Facts) -> list[Applied]:
+    return [
+        Applied(time.strip("-"), digest, "".join(filter(str.isprintable, who)))
+        for time, digest, who in _LINE.findall(facts.value(_LOG) or "")
+    ]
+
+
+def _history(masters: Iterable[Facts], configs: list[str]) -> tuple[Applied, ...]:
+    """The logs of all masters: a new one has only the end. `configs`: their copies, the current one first."""
+    if not configs:
+        return ()
+    entries = (*sorted(entry for one in masters for entry in _log(one)), Applied("", digest_of(configs[0])))
+    return tuple(next(same) for _, same in groupby(entries, key=lambda entry: entry.digest))
