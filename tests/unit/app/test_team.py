@@ -1,5 +1,6 @@
 """Several workstations and one platform. Hosts are in memory; only the script that keeps the log runs in a shell."""
 
+import hashlib
 import json
 import os
 import re
@@ -8,12 +9,14 @@ from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pyrage
 import pytest
 
 from mlops_infra.app import platform as platform_module
 from mlops_infra.app.backup.keys import ensure_key, identities, key_path, key_state, new_key
+from mlops_infra.app.backup.recover_site import is_config_of, recover_generated
 from mlops_infra.app.backup.shared_key import shared_recipients
 from mlops_infra.app.change import change
 from mlops_infra.app.platform import Request, open_platform
@@ -324,7 +327,36 @@ def test_the_platforms_own_key_is_replaced_by_that_of_the_workstation(world, tex
     first.up()
     record = ask_masters(open_site(first.config), world.over_ssh())
     assert record.recipient == key_state(open_site(second.config).cluster, second.site).public
-    assert old not in record.scheduled and first.plan().plan.is_empty
+    assert old not in record.others and first.plan().plan.is_empty
+
+
+def test_without_a_schedule_a_recipient_is_not_dropped_either(world):
+    text, colleague = CONFIG.replace("enabled: true", "enabled: false"), new_key()[0]
+    desk = world.desk("first", text + f"  recipients: [{colleague}]\n")
+    desk.up()
+    assert f"--drop-recipient {colleague}" in desk.write(text).said()
+    desk.up(drop_recipient=(colleague,))
+    assert desk.said() == ""
+
+
+def test_a_restore_without_masters_takes_secrets_and_public_key_from_the_bundle(world, first, monkeypatch):
+    files = {f"hosts/m2{path}": data for path, data in world.hosts["m2"].files.items() if path.startswith(DIRECTORY)}
+    files |= {"cluster/cluster.yaml": CONFIG.encode(), "cluster/secrets/lb-stats": b"old\n"}
+    before = world.state()
+    for host in world.hosts.values():
+        host.files.clear()
+        host.answers.clear()
+    second = world.desk("second")
+    listed = {name: (len(data), hashlib.sha256(data).hexdigest()) for name, data in files.items()}
+    manifest = SimpleNamespace(host="m2", files=listed)
+    monkeypatch.setattr("mlops_infra.app.backup.recover_site.extract", lambda *_: files)
+    recover_generated(world.root / "bundle", [], manifest, second.site)
+    second.up()
+    assert (world.text(HAPROXY, "lb"), world.text(RECIPIENTS)) == (
+        before["lb"][HAPROXY].decode(),
+        before["m1"][RECIPIENTS].decode(),
+    )
+    assert is_config_of(manifest, second.site) and not is_config_of(manifest, second.write(NEWER).site)
 
 
 def test_without_a_schedule_a_colleagues_backup_opens_with_the_first_key(world):

@@ -19,7 +19,7 @@ __all__ = ["shared_recipients"]
 
 def shared_recipients(context: SiteContext, transport: Transport, record: Record) -> list[Any]:
     """The public keys for a new backup. If the platform has no key yet, this workstation's becomes it."""
-    keys = recipients(context.cluster, context.site, filter(None, (record.recipient, *record.scheduled)))
+    keys = recipients(context.cluster, context.site, filter(None, (record.recipient, *record.others)))
     file = quote(RECIPIENT.path)
     script = f"umask 077\n[ -s {file} ] || printf '%s\\n' {quote(str(keys[0]))} >{file}\n"
 

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.generated import RECORDED, Generated, secret_sources
+from mlops_infra.app.site.generated import NEW_KEY, RECORDED, Generated, secret_sources
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.core import API, Phase, Plan
@@ -43,8 +44,11 @@ def secret_findings(
     """Names the secrets that get a new value: plans show no contents."""
     if refusal := unknown_secrets(record, generated, seen):
         yield refusal
-    elif generated.new and record.config:
-        yield PreflightFinding("", "note", f"newly generated: {', '.join(generated.new)}")
+    elif record.config and (names := [name for name in generated.new if name != NEW_KEY]):
+        yield PreflightFinding("", "note", f"newly generated: {', '.join(names)}")
+    if NEW_KEY in generated.new and not refusal and not context.cluster.backup.recipients:
+        brief = f"`up` creates the only key that opens the backups: {key_path(context.site)}"
+        yield PreflightFinding("", "warn", brief, "", "keep a copy: mlops-infra backup key export FILE")
     for name, source in secret_sources(context.cluster).items():
         if name in RECORDED and not source.generate:
             given = resolve(source, name, context.site)
@@ -61,13 +65,11 @@ def recipient_findings(
     for key in dropped:
         if key in named:
             raise UsageError(f"--drop-recipient: `backup.recipients` names {key}", remedy="Remove it there too.")
-    for key in dict.fromkeys(filter(None, (record.recipient, *record.scheduled))):
-        # The platform's own key needs no entry, but to remove one that it had means to drop it.
-        is_removed = key not in named and (key != record.recipient or key in _named_in(record.config))
+    for key in dict.fromkeys(filter(None, (record.recipient, *record.others))):
         if key in dropped:
             successor = f"; {generated.recipient} takes its place" if key == record.recipient else ""
             yield PreflightFinding("", "warn", f"new backups no longer open with the key of {key}{successor}")
-        elif is_removed:
+        elif key in record.others and key not in named:
             yield PreflightFinding(
                 "",
                 "refuse",
@@ -91,10 +93,6 @@ def downgrade_findings(
                 f'set `versions.{name}: "{running}"` in cluster.yaml, or: mlops-infra up --allow-downgrade {option}'
             )
             yield PreflightFinding("", "refuse", brief, "An older version may not read what the newer stored.", remedy)
-
-
-def _named_in(config: str) -> str:
-    return "\n".join(line.partition("#")[0] for line in config.splitlines())
 
 
 def _changed_versions(

@@ -35,7 +35,7 @@ _TIMER = ReadText(RECIPIENTS)
 PROBES: frozenset[Probe[Any]] = frozenset({SECRETS, RECIPIENT, _CONFIG, _LOG, _TIMER, MANIFEST, ADMIN_KUBECONFIG})
 """For each master."""
 _LINE = re.compile(r"^(-|\d[\dT:.-]+Z) ([0-9a-f]{64}) ?(.*)$", re.MULTILINE)
-_PUBLIC_KEY = re.compile(r"^age1[0-9a-z]{58}$", re.MULTILINE)
+_PUBLIC_KEY = re.compile(r"\bage1[0-9a-z]{58}\b")
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -64,9 +64,9 @@ class Record:
     """Oldest first. The last is `config`."""
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     recipient: str = ""
-    """The platform's own public backup key, which cluster.yaml does not name."""
-    scheduled: tuple[str, ...] = ()
-    """The recipients of scheduled backups."""
+    """The platform's own public backup key, which cluster.yaml need not name."""
+    others: tuple[str, ...] = ()
+    """The further recipients of backups: those of the timer, and all that `config` names."""
     members: tuple[str, ...] = ()
     """The masters that responded and are part of the cluster."""
     silent: tuple[str, ...] = ()
@@ -86,12 +86,13 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
     scheduled = next((keys for one in newest if (keys := _keys(one, _TIMER))), ())
     # The timer's list begins with the platform's own key, in all releases.
     own = [key for one in newest for key in (*_keys(one, _TIMER), *_keys(one, RECIPIENT))]
+    named = _PUBLIC_KEY.findall(re.sub("#.*", "", configs[0])) if configs else ()
     return Record(
         configs[0] if configs else "",
         _history(newest, configs),
         {name: secret for one in reversed(newest) for name, secret in secrets_in(one.value(SECRETS) or "").items()},
         own[0] if own else "",
-        scheduled,
+        tuple(dict.fromkeys((*(key for key in scheduled if key != own[0]), *named))),
         tuple(name for name, one in ours.items() if one.value(ADMIN_KUBECONFIG) is not None),
         tuple(name for name in names if name not in facts or _is_damaged(facts[name])),
     )
