@@ -36,7 +36,7 @@ def second(first, tmp_path):
 
 
 def test_it_changes_nothing_and_its_backup_opens_with_the_first_key(first, second):
-    before, files = first.on("master-2", RECORD), sorted(second.state.rglob("*"))
+    before, files = first.on("master-1", RECORD), sorted(second.state.rglob("*"))
     assert second.json("plan")["empty"] and second.json("plan", "--limit", "lb-1")["empty"]
     password = (first.state / "secrets/grafana-admin").read_text().strip()
     assert second.json("monitoring", "password")["password"] == password
@@ -44,7 +44,7 @@ def test_it_changes_nothing_and_its_backup_opens_with_the_first_key(first, secon
     bundle = second.json("backup", "etcd")["bundle"]
     assert first.json("backup", "verify", bundle)["ok"]
     second.json("up", "--yes")
-    assert first.on("master-2", RECORD) == before
+    assert first.on("master-1", RECORD) == before
 
 
 def test_a_stale_file_is_refused_until_it_is_pulled(first, second):
