@@ -89,3 +89,15 @@ def test_settings_with_which_the_node_does_not_work_are_put_back(node: Sandbox) 
     )
     node.run(f"[ ! -e {STATE} ]")
     assert restart(node, ":").ok
+
+
+def test_what_an_interrupted_upgrade_has_kept_is_not_put_back_by_a_later_change(node: Sandbox) -> None:
+    manifests, kept = "/etc/kubernetes/manifests", "/var/lib/mlops-infra/node-settings"
+    node.run(
+        f"mkdir -p {manifests} {kept}{manifests}; echo yes >{STATE}\n"
+        f"echo ' image: etcd:3.5.24-0' >{kept}{manifests}/etcd.yaml\n"
+        f"echo ' image: etcd:3.6.5-0' >{manifests}/etcd.yaml\n"
+        f"printf '#!/bin/sh\\ngrep -q bad {manifests}/etcd.yaml || echo True\\n' >/usr/bin/kubectl"
+    )
+    assert not restart(node, f"echo bad >>{manifests}/etcd.yaml").ok
+    assert node.run(f"cat {manifests}/etcd.yaml") == " image: etcd:3.6.5-0\n"
