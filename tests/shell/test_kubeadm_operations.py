@@ -447,6 +447,14 @@ def test_a_learner_that_nobody_joins_as_is_removed(host: Host, how: str, *, refu
     assert [c for c in host.calls if c.startswith("removed")] == ([] if refused else ["removed a1"])
 
 
+def test_the_learner_of_a_master_that_is_gone_does_not_keep_the_next_from_joining(host: Host) -> None:
+    """Left by a killed run, or by a host that died in its join. A member with a vote stays, started or not."""
+    others = "b2, started, gone, https://10.0.0.13:2380, , true\nc3, unstarted, , https://10.0.0.14:2380, , false\n"
+    host.touch("members", text=FIRST + others)
+    assert minted(host, patience=1)["member"] == "none"
+    assert [c for c in host.calls if c.startswith("removed")] == ["removed b2"]
+
+
 def test_a_moment_without_an_api_is_no_refusal(host: Host) -> None:
     host.touch("members", text=FIRST)
     host.touch("hiccup")
@@ -463,6 +471,7 @@ def test_another_master_that_still_joins_is_waited_for(host: Host, joining: str)
     host.touch("members.next", text=f"{FIRST}2, started, o, https://10.0.0.13:2380, , false\n")
     assert minted(host)["member"] == "none"
     assert not host.there("members.next")
+    assert "removed 2" not in host.calls
 
 
 def test_a_key_that_an_earlier_run_is_still_making_comes_first(host: Host) -> None:
