@@ -10,11 +10,14 @@ import pytest
 from products import KUBEADM
 from sandbox import Sandbox, needs_root
 
-from mlops_infra.core import Operation, OperationState, Secret
+from mlops_infra.core import Operation, OperationState, Secret, scaled
 from mlops_infra.operations.certificates import Renewal, kubelet_certificate, renewal_script
 
 pytestmark = [needs_root, pytest.mark.skipif(not KUBEADM, reason="the lab has built no Kubernetes here yet")]
 ADDRESS = "192.0.2.9"
+OTHERS = ("https://other:6443",)
+CONTROLLERS = "stop kube-controller-manager-1\nstop kube-scheduler-1\n"
+API_SERVER = "stop kube-apiserver-1\n"
 YEAR = timedelta(days=365)
 CONFIG = f"""
 apiVersion: kubeadm.k8s.io/v1beta4
@@ -38,12 +41,13 @@ cat /tmp/old 2>/dev/null || cat /etc/kubernetes/pki/$file.crt
     "ctr": """#!/bin/sh
 case "$3 $4" in
 'containers ls') name=${6#*container.name?==}; for n in 1 2; do echo "${name%%,*}-$n"; done ;;
-'tasks ls') for name in kube-controller-manager kube-scheduler; do
+'tasks ls') for name in kube-apiserver kube-controller-manager kube-scheduler; do
   echo "$name-$(cat "/tmp/$name" 2>/dev/null || echo 1)    77    RUNNING"; done ;;
 'tasks kill') echo "stop $5" >>/tmp/calls; echo 2 >"/tmp/${5%-*}" ;;
 esac
 """,
-    "kubectl": "#!/bin/sh\n[ ! -e /tmp/down ]\n",
+    "kubectl": "#!/bin/sh\ncase $4 in *other*) [ -e /tmp/other ] ;; *) [ ! -e /tmp/down ] ;; esac\n",
+    "ps": "#!/bin/sh\ncat /tmp/age 2>/dev/null || echo '  60'\n",
     "systemctl": '#!/bin/sh\necho "$*" >>/tmp/calls; rm -f /tmp/down\n',
 }
 
@@ -91,14 +95,19 @@ def test_what_ends_before_the_limit_is_renewed_and_then_used(master: Sandbox) ->
 
     assert run(master, renewal.use()) == (0, "")
     assert state(master, renewal.use())[0] is OperationState.DONE
-    assert master.run("cat /tmp/calls") == "stop kube-controller-manager-1\nstop kube-scheduler-1\n"
+    assert master.run("cat /tmp/calls") == CONTROLLERS
+
+    assert state(master, later.restart())[0] is OperationState.PENDING
+    assert run(master, renewal.restart()) == (0, "")
+    assert state(master, renewal.restart())[0] is OperationState.DONE
+    assert master.run("cat /tmp/calls") == CONTROLLERS + API_SERVER
 
 
 def test_an_api_server_that_could_not_start_is_tried_at_once(master: Sandbox) -> None:
     master.run("touch /tmp/down")
     renewal = Renewal("m1", ADDRESS, 6443, datetime.now(UTC) + YEAR)
-    assert run(master, renewal.use())[0] == 0
-    assert master.run("head -n 1 /tmp/calls") == "restart kubelet\n"
+    assert run(master, renewal.use()) == (0, "")
+    assert master.run("head -n 2 /tmp/calls") == f"{API_SERVER}restart kubelet\n"
 
 
 def test_a_server_with_its_old_certificate_stops_the_run(master: Sandbox) -> None:
@@ -140,8 +149,32 @@ def test_a_kubelet_gets_a_new_certificate_only_after_its_own_has_expired(master:
     assert state(master, operation) == (OperationState.PENDING, "its own has expired or cannot be read")
 
 
+def timer(master: Sandbox, days: int, others: tuple[str, ...] = ()) -> tuple[int, str]:
+    """Its exit status, and all that was stopped so far."""
+    script = renewal_script(ADDRESS, 6443, days, others).replace(f"+ {scaled(30)}))", "+ 1))")
+    return master.exchange("sh -s", script.encode()).rc, master.run("cat /tmp/calls")
+
+
 def test_the_timer_does_the_same_for_what_ends_soon(master: Sandbox) -> None:
-    for days, calls in ((60, ""), (365, "stop kube-controller-manager-1\nstop kube-scheduler-1\n")):
-        reply = master.exchange("sh -s", renewal_script(ADDRESS, 6443, days).encode())
-        assert reply.rc == 0, reply.stderr
-        assert master.run("cat /tmp/calls") == calls
+    assert timer(master, 60) == (0, "")
+    assert timer(master, 365) == (0, CONTROLLERS + API_SERVER)
+
+
+def test_the_timer_restarts_the_last_ready_api_server_only_when_there_is_another(master: Sandbox) -> None:
+    assert timer(master, 365, OTHERS) == (1, CONTROLLERS)
+    master.run("touch /tmp/other")
+    assert timer(master, 60, OTHERS) == (0, CONTROLLERS + API_SERVER)
+    assert timer(master, 60, OTHERS) == (0, CONTROLLERS + API_SERVER), "once"
+
+
+def test_a_master_with_expired_certificates_waits_for_no_other(master: Sandbox) -> None:
+    master.run(
+        "cd /etc/kubernetes/pki; openssl x509 -in apiserver.crt -signkey apiserver.key -days -1 -out old"
+        "; mv old apiserver.crt"
+    )
+    assert timer(master, 60, OTHERS) == (0, CONTROLLERS + API_SERVER)
+
+
+def test_the_timer_restarts_an_api_server_that_outlives_certificates_renewed_by_hand(master: Sandbox) -> None:
+    master.run(f"echo {306 * 86400} >/tmp/age")
+    assert timer(master, 60) == (0, API_SERVER)

@@ -1,7 +1,8 @@
 """Operations that renew the certificates of the masters, and those of kubelets that have expired.
 
 New files come first, on all masters: where all certificates have expired, etcd has no quorum and no API server is ready
-before most masters have them. Then one master after the other puts them into use.
+before most masters have them. Then one master after the other puts them into use. The API servers restart last,
+so that certificates are renewed also where no master may be interrupted.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ from mlops_infra.core import (
     Script,
     bracketed,
 )
+from mlops_infra.kube.node import NODES
 from mlops_infra.operations.scripted import done, operation, pending, unknown
 from mlops_infra.render import render
 
@@ -30,7 +32,10 @@ __all__ = ["Renewal", "kubelet_certificate", "renewal_script"]
 
 _MARK = "/var/lib/mlops-infra/operations/new-certificates"
 """Exists while a master has new certificates that are not in use yet."""
+_RESTART_MARK = "/var/lib/mlops-infra/operations/old-api-server"
+"""Exists from then on, until its API server has restarted."""
 _KUBELET = "/var/lib/kubelet/pki/kubelet-client-{}.pem"
+_MARKS = {"mark": _MARK, "restart_mark": _RESTART_MARK}
 _KUBELET_ENDED = Command(
     "kubelet-certificate-ended",
     f"""pem={_KUBELET.format("current")}
@@ -44,12 +49,13 @@ _SETTLING = 240
 @dataclass(frozen=True, slots=True)
 class Renewal:
     """The renewal of one master, if one of its certificates ends before `limit`. `address`, `port`: of its API
-    server."""
+    server. `others`: URLs of the other API servers."""
 
     name: str
     address: str
     port: int
     limit: datetime
+    others: tuple[str, ...] = ()
 
     def renew(self) -> Operation:
         """New files for everything that kubeadm renews: all certificates but the CAs, and the kubeconfigs."""
@@ -58,7 +64,7 @@ class Renewal:
             due = self._due(facts)
             if due is None:
                 return unknown(_SILENT)
-            due.pop("new", None)
+            due = {file: end for file, end in due.items() if file not in ("new", "restart")}
             if not due:
                 return done()
             first, end = next(iter(due.items()))
@@ -67,7 +73,7 @@ class Renewal:
             return pending(f"{first} {word} on {end:%Y-%m-%d}{rest}")
 
         return operation(
-            f"certificates-renew-{self.name}", f"new certificates for {self.name}", frozenset({self._look}), status,
+            f"certificates-renew-{self.name}", f"new certificates for {self.name}", frozenset({self.look}), status,
             "certificates/renew", deadline=180, mark=_MARK,
         )  # fmt: skip
 
@@ -78,24 +84,41 @@ class Renewal:
             due = self._due(facts)
             if due is None:
                 return unknown(_SILENT)
-            return pending("they are not in use yet") if due else done()
+            return pending("they are not in use yet") if due.keys() - {"restart"} else done()
 
         return operation(
-            f"certificates-use-{self.name}", f"use the new certificates of {self.name}", frozenset({self._look}),
+            f"certificates-use-{self.name}", f"use the new certificates of {self.name}", frozenset({self.look}),
             status, "certificates/use", deadline=2 * _SETTLING + 60, **_values(self.address, self.port),
         )  # fmt: skip
 
-    # ------------------------------------------------------------------------------------------------------------
+    def restart(self) -> Operation:
+        """Restarts the API server: its loopback certificate is in its memory, and ends a year after its start."""
+
+        def status(facts: Facts) -> OperationStatus:
+            due = self._due(facts)
+            if due is None:
+                return unknown(_SILENT)
+            return pending("it renews its loopback certificate only when it starts") if due else done()
+
+        # NODES: the guards of a restart need the API, which is down where all certificates have expired.
+        return operation(
+            f"certificates-restart-{self.name}", f"restart the API server of {self.name}",
+            frozenset({self.look, NODES}), status, "certificates/restart", deadline=_SETTLING + 120, disruptive=True,
+            others=self.others, **_values(self.address, self.port),
+        )  # fmt: skip
 
     @property
-    def _look(self) -> Command:
-        script = render("certificates/look.sh.j2", limit=int(self.limit.timestamp()), mark=_MARK)
+    def look(self) -> Command:
+        """The probe from which all three take their status."""
+        script = render("certificates/look.sh.j2", limit=int(self.limit.timestamp()), **_MARKS)
         return Command("certificates-due", script, timeout=15)
 
+    # ------------------------------------------------------------------------------------------------------------
+
     def _due(self, facts: Facts) -> dict[str, datetime] | None:
-        """File → end, the first to end first; `new` while new certificates are not in use. None where the host was not
-        queried."""
-        answer = facts.value(self._look)
+        """File → end, the first to end first; `new` while new certificates are not in use, then `restart`. None where
+        the host was not queried."""
+        answer = facts.value(self.look)
         if answer is None or answer.rc != 0:
             return None
         rows = (line.split(" ", 1) for line in answer.stdout.splitlines())
@@ -128,10 +151,10 @@ def kubelet_certificate(name: str, master: str) -> Operation:
     )  # fmt: skip
 
 
-def renewal_script(address: str, port: int, days: int) -> str:
+def renewal_script(address: str, port: int, days: int, others: tuple[str, ...] = ()) -> str:
     """What the timer of a master runs: the same, for certificates that end within `days`."""
-    return render("certificates/renewal.sh.j2", days=days, **_values(address, port))
+    return render("certificates/renewal.sh.j2", days=days, others=others, **_values(address, port))
 
 
 def _values(address: str, port: int) -> Mapping[str, Any]:
-    return {"address": bracketed(address), "port": port, "mark": _MARK, "patience": _SETTLING}
+    return {"address": bracketed(address), "port": port, "patience": _SETTLING, **_MARKS}
