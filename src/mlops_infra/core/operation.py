@@ -36,6 +36,8 @@ class OperationStatus:
     remedy: str = ""
     in_progress: bool = False
     """PENDING, and a process on the host is executing it: the run waits for its end before it tries again."""
+    brief: str = ""
+    """BROKEN: what is wrong, where "incomplete" would be untrue."""
 
 
 @dataclass(frozen=True, slots=True)

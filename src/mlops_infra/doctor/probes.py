@@ -32,6 +32,7 @@ from mlops_infra.phases.x509 import expiry_of
 
 __all__ = [
     "API_ENDPOINTS",
+    "API_SERVICES",
     "BACKENDS",
     "BALANCER",
     "CERTIFICATES",
@@ -41,6 +42,7 @@ __all__ = [
     "COREFILE",
     "CSRS",
     "DNS_ENDPOINTS",
+    "ENDPOINT_SLICES",
     "FLANNEL",
     "HAPROXY",
     "INGRESS_CONFIG",
@@ -58,16 +60,19 @@ __all__ = [
     "METALLB_POOL",
     "METALLB_SPEAKER",
     "METALLB_WEBHOOK",
+    "NAMESPACES",
     "NODES",
     "NO_EXTERNAL_IPS",
     "OBJECTS",
     "SWAPS",
     "SYSTEM",
+    "WEBHOOKS",
     "Backend",
     "Container",
     "ScriptOutput",
     "control_plane",
     "control_plane_of_masters",
+    "conversions",
     "ingress",
     "kubelet",
     "kubelet_of_masters",
@@ -100,6 +105,13 @@ OBJECTS = ApiList(
     "certificatesigningrequests.certificates.k8s.io,clusterrolebindings.rbac.authorization.k8s.io"
 )
 """Kinds that every API server has, in one list: one more kind costs a master less than one more kubectl."""
+WEBHOOKS = tuple(
+    ApiList(f"{kind}webhookconfigurations", api_version="admissionregistration.k8s.io/v1")
+    for kind in ("validating", "mutating")
+)
+API_SERVICES = ApiList("apiservices", api_version="apiregistration.k8s.io/v1")
+ENDPOINT_SLICES = ApiList("endpointslices", api_version="discovery.k8s.io/v1")
+NAMESPACES = ApiList("namespaces", api_version="v1")
 LEASES = tuple(
     ApiObject("coordination.k8s.io/v1", "Lease", name, "kube-system")
     for name in ("kube-controller-manager", "kube-scheduler")
@@ -135,6 +147,10 @@ def kubelet(cluster: Cluster) -> Command:
 
 def control_plane(host: Host) -> Command:
     return Command("doctor-control-plane", scripts.control_plane(host), timeout=30)
+
+
+def conversions(host: Host) -> Command:
+    return Command("doctor-conversions", scripts.conversions(host), timeout=10)
 
 
 def control_plane_of_masters(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:

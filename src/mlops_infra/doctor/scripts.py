@@ -8,7 +8,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES
 
-__all__ = ["CONTAINERS", "balancer", "certificates", "control_plane", "kubelet", "machine"]
+__all__ = ["CONTAINERS", "balancer", "certificates", "control_plane", "conversions", "kubelet", "machine"]
 
 _TAB = r"""t=$(printf '\t')
 report() { while IFS= read -r l; do printf '%s\t%s\n' "$1" "$l"; done; }
@@ -213,6 +213,17 @@ for m in etcd kube-apiserver kube-controller-manager kube-scheduler; do
   }}
 done
 :"""
+    )
+
+
+def conversions(host: Host) -> str:
+    """The CRDs with a conversion webhook, and its Service. Chosen on a master: all CRDs can be tens of megabytes."""
+    service = ".spec.conversion.webhook.clientConfig.service"
+    line = f'conversion{{"\\t"}}{{.metadata.name}} {{{service}.namespace}}/{{{service}.name}}{{"\\n"}}'
+    return (
+        f"timeout -k 1 6 kubectl --kubeconfig /etc/kubernetes/admin.conf --server {host.own_api_server} "
+        "get customresourcedefinitions.apiextensions.k8s.io "
+        f"""-o 'jsonpath={{range .items[?(@.spec.conversion.strategy=="Webhook")]}}{line}{{end}}' 2>/dev/null"""
     )
 
 

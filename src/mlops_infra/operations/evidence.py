@@ -18,7 +18,17 @@ from mlops_infra.core import (
     StatFact,
 )
 
-__all__ = ["MARKERS", "Evidence", "evidence", "evidence_probes", "init_status", "join_status", "marker"]
+__all__ = [
+    "DATA_GONE",
+    "ETCD_DATA",
+    "MARKERS",
+    "Evidence",
+    "evidence",
+    "evidence_probes",
+    "init_status",
+    "join_status",
+    "marker",
+]
 
 MARKERS = "/var/lib/mlops-infra/operations"
 
@@ -28,6 +38,23 @@ _APISERVER = Stat("/etc/kubernetes/manifests/kube-apiserver.yaml")
 _KUBELET_CONFIG = Stat("/var/lib/kubelet/config.yaml")
 _ETCD = Stat("/var/lib/etcd/member")
 _RUNNING = Command("kubeadm-running", "pgrep -x kubeadm >/dev/null", timeout=5)
+# etcd makes a new, empty database where it finds none. The names of keys are never encrypted, and an empty cluster
+# stays small, so a large file is not read. Twice, because etcd moves pages meanwhile.
+ETCD_DATA = Command(
+    "etcd-data",
+    f"""db=/var/lib/etcd/member/snap/db
+[ -e /etc/kubernetes/manifests/kube-apiserver.yaml ] && [ -e /etc/kubernetes/kubelet.conf ] || exit 0
+[ ! -e {MARKERS}/kubeadm-init ] && [ ! -e {MARKERS}/kubeadm-join ] || exit 0
+has() {{ grep -qaF -e /configmaps/kube-system/kubeadm-config -e /configmaps/kube-system/kubelet-config $db; }}
+if [ ! -e $db ]; then echo "$db is missing"
+elif [ "$(stat -L -c %s $db)" -lt 33554432 ]; then
+  has || has || [ $? != 1 ] || echo "$db is a new database, without the objects of this cluster"
+fi""",
+    timeout=5,
+)
+"""Prints how it shows that a master has lost the data of its etcd member; nothing on other hosts, or before its
+join has finished."""
+DATA_GONE = "the data of its etcd member is gone"
 
 
 def marker(operation: str) -> str:
@@ -48,6 +75,8 @@ class Evidence:
     interrupted: bool = False
     running: bool = False
     node: bool | None = None
+    lost: str = ""
+    """The answer to ETCD_DATA."""
 
     @property
     def nothing(self) -> bool:
@@ -84,6 +113,7 @@ def evidence_probes(node: str, operation: str) -> frozenset[Probe[Any]]:
             _KUBELET_CONFIG,
             _ETCD,
             _RUNNING,
+            ETCD_DATA,
             Stat(marker(operation)),
             ApiObject("v1", "Node", node),
         }
@@ -93,7 +123,7 @@ def evidence_probes(node: str, operation: str) -> frozenset[Probe[Any]]:
 def evidence(facts: Facts, node: str, operation: str) -> Evidence:
     if not isinstance(facts.get(_KUBELET_CONF), StatFact | Absent):
         return Evidence(known=False)
-    running = facts.value(_RUNNING)
+    running, data = facts.value(_RUNNING), facts.value(ETCD_DATA)
     return Evidence(
         known=True,
         kubelet_conf=_there(facts, _KUBELET_CONF),
@@ -104,6 +134,7 @@ def evidence(facts: Facts, node: str, operation: str) -> Evidence:
         interrupted=_there(facts, Stat(marker(operation))),
         running=running is not None and running.rc == 0,
         node=_node(facts, node),
+        lost=data.stdout.strip() if data is not None else "",
     )
 
 
@@ -111,6 +142,8 @@ def init_status(seen: Evidence, host: str) -> OperationStatus:
     """Whether `kubeadm init` still has to run. The script itself checks what the files cannot show."""
     if (early := _early(seen, "kubeadm init")) is not None:
         return early
+    if seen.lost and not seen.running:
+        return _data_gone(seen, host)
     if seen.is_master:
         return _done_unless_unknown(seen, host, "master")
     if seen.nothing:
@@ -124,6 +157,8 @@ def join_status(seen: Evidence, host: str, role: str) -> OperationStatus:
     """Whether `host` still has to join as `role` ("master" or "worker")."""
     if (early := _early(seen, "join")) is not None:
         return early
+    if seen.lost and not seen.running and role == "master":
+        return _data_gone(seen, host)
     joined = seen.is_master if role == "master" else seen.is_worker and not seen.apiserver
     if joined:
         return _done_unless_unknown(seen, host, role)
@@ -170,6 +205,15 @@ def _broken(seen: Evidence, host: str, role: str, brief: str) -> OperationStatus
             f"If there are none, and {host} holds nothing of value: {away}"
         )
     return OperationStatus(OperationState.BROKEN, f"{brief} ({seen.found()})", away)
+
+
+def _data_gone(seen: Evidence, host: str) -> OperationStatus:
+    remedy = (
+        f"If the disk of /var/lib/etcd is only not mounted: mount it, and reboot {host}. "
+        f"If most masters work: mlops-infra masters replace {host} --allow-reset. "
+        "If not, or if it is the only one: mlops-infra backup restore"
+    )
+    return OperationStatus(OperationState.BROKEN, seen.lost, remedy, brief=DATA_GONE)
 
 
 def _there(facts: Facts, probe: Stat) -> bool:

@@ -41,6 +41,7 @@ from mlops_infra.doctor.probes import API_ENDPOINTS, DNS_ENDPOINTS
 from mlops_infra.doctor.view import KnownBackup, Local, View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.operations.evidence import ETCD_DATA
 
 NOW = datetime(2026, 11, 23, 12, 0, tzinfo=UTC)
 RUNNING = UnitFact("loaded", "active", "running", "enabled", needs_reload=False)
@@ -242,6 +243,11 @@ class Platform:
             DNS_ENDPOINTS: {"subsets": [{"addresses": [{"ip": "10.244.0.2"}]}]},
             API_ENDPOINTS: {"subsets": [{"addresses": [{"ip": f"10.0.0.{i}"} for i in (1, 2, 3)]}]},
             p.OBJECTS: (pod("web"), ingress_service()),
+            **dict.fromkeys((*p.WEBHOOKS, p.API_SERVICES, p.ENDPOINT_SLICES), ()),
+            p.NAMESPACES: tuple(
+                {"metadata": {"name": name, "labels": {"kubernetes.io/metadata.name": name}}}
+                for name in ("default", "kube-system", "shop")
+            ),
             p.INGRESS_CONFIG: {"data": {}},
             **dict.fromkeys(p.LEASES, lease()),
             p.METALLB_CONTROLLER: deployment(1, 1),
@@ -280,6 +286,7 @@ class Platform:
         named = certificate(NOW + timedelta(days=300), ("api.c.internal", "10.0.0.20", f"10.0.0.{number_of(name)}"))
         paths = ["/var/lib/kubelet/pki/kubelet-client-current.pem"]
         if role == "master":
+            facts[ETCD_DATA] = CommandFact(0, "")
             paths += [APISERVER, "/etc/kubernetes/admin.conf"]
             members = json.dumps({"members": [member(f"m{i}", i) for i in (1, 2, 3)]})
             facts[p.control_plane(self.cluster.host_named(name))] = CommandFact(
@@ -325,6 +332,10 @@ class Platform:
         self.of_master(host, "status")
         self.of_master(host, "members")
         self.of_master(host, "etcd", "not running")
+
+    def etcd_data_is_lost(self, host: str) -> None:
+        self.etcd_stops(host)
+        self.facts[host][ETCD_DATA] = CommandFact(0, "/var/lib/etcd/member/snap/db is missing\n")
 
     def lose(self, host: str, kind: str = "TimedOut") -> None:
         self.facts.pop(host)

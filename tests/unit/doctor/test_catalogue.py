@@ -12,6 +12,7 @@ import pytest
 from sick import Platform, cluster_of, deployment, node, service, status_line
 from test_checks import ADDONS, CASES, COPIED, TestWhatIsSwitchedOn, no_api_server, system
 from test_more_checks import ADVISED, MORE, POOL, has, watched
+from test_obstacles import dead_webhook, two_budgets
 
 from mlops_infra.core import ABSENT, ApiObject
 from mlops_infra.doctor import checks
@@ -101,6 +102,9 @@ def local(**more: object) -> Callable[[Platform], object]:
 PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "kubelet.config": [on_healthy(kubelets_words)],
     "etcd.quorum": [on_healthy(lambda s: s.etcd_stops("m3"))],
+    "etcd.data": [on_healthy(lambda s: s.etcd_data_is_lost("m2"))],
+    "extensions.broken": [on_healthy(dead_webhook)],
+    "pdb.overlap": [on_healthy(two_budgets)],
     "api.none": [on_healthy(no_api_server)],
     "node.pressure": [on_healthy(pressed)],
     "metallb.pool": [with_pool(lambda s: s.api.update({p.METALLB_POOL: ABSENT}))],
@@ -219,7 +223,7 @@ ROWS: tuple[tuple[str, str, str], ...] = (
     ("43", "super-admin.conf", "cert.superadmin"),
     ("44", "modes of keys", "pki.keys"),
     ("45", "etcd members that answer", "etcd.member"),
-    ("46", "etcd members that belong", "etcd.members etcd.removed"),
+    ("46", "etcd members that belong", "etcd.members etcd.removed etcd.data"),
     ("47", "etcd's majority", "etcd.quorum etcd.leader"),
     ("48", "etcd's data alike", "etcd.consistency etcd.alarm etcd.lag"),
     ("49", "etcd's alarms", "etcd.alarm"),
@@ -242,7 +246,7 @@ ROWS: tuple[tuple[str, str, str], ...] = (
     ("66", "PROXY protocol", "ingress.proxyproto"),
     ("67", "nodes", "node.ready node.pressure node.cordoned"),
     ("68", "pods", "pods.crash pods.image pods.pending pods.terminating pods.evicted"),
-    ("69", "disruption budgets", "pdb.blocked"),
+    ("69", "disruption budgets, and what else stops a drain", "pdb.blocked pdb.overlap extensions.broken"),
     ("70", "claims and volumes", "storage.claims storage.released storage.provisioner"),
     ("71", "room for a failure", "capacity.spare"),
     ("72", "rights", "rbac.anonymous rbac.admins"),

@@ -289,7 +289,7 @@ CASES: list[Case] = [
     ("host.resolver", "w1", lambda s: s.say("w1", p.MACHINE, "stub", "127.0.0.53"), "resolv.conf"),
     ("host.unique", "", lambda s: system(s, "w2", machine_id="id4"), "systemd-machine-id-setup"),
     ("pki.keys", "m2", lambda s: s.of_master("m2", "open", "/etc/kubernetes/pki/ca.key"), "chmod 600 /etc/kubernetes"),
-    ("etcd.version", "", lambda s: s.of_master("m2", "status", status_line(version="3.5.9")), "up --limit m2"),
+    ("etcd.version", "", lambda s: s.of_master("m2", "status", status_line(version="3.5.9")), "upgrade status"),
     ("etcd.leader", "", lambda s: s.of_master("m2", "status", status_line(leader="162")), "endpoint status"),
     ("etcd.lag", "m2", lagging, "journalctl"),
     ("etcd.space", "m2", lambda s: s.of_master("m2", "status", status_line(2**30, dbSizeInUse="1000")), "defrag"),

@@ -380,7 +380,7 @@ def room(s: Platform, cpu: str) -> None:
         listed(s, told)
     asks = {"containers": [{"resources": {"requests": {"cpu": cpu, "memory": "1Gi"}}}], "nodeName": "w1"}
     daemon = pod("agent") | {"spec": asks}
-    daemon["metadata"] |= {"ownerReferences": [{"kind": "DaemonSet"}]}
+    daemon["metadata"] |= {"ownerReferences": [{"kind": "DaemonSet", "name": "agent"}]}
     has(s, pod("big") | {"spec": asks}, daemon)
 
 
@@ -519,7 +519,7 @@ def test_the_age_of_leases_is_measured_by_the_masters_clock(sick: Platform) -> N
 
 def test_several_objects_are_named_by_their_kind(sick: Platform) -> None:
     has(sick, budget(0), budget(0, name="api"))
-    assert sick.only.finding.brief == "2 disruption budgets allow no eviction: `kubectl drain` never finishes"
+    assert sick.only.finding.brief == "2 disruption budgets allow no eviction now: a drain waits until that changes"
 
 
 @pytest.mark.parametrize(

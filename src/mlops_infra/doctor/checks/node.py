@@ -19,7 +19,7 @@ from mlops_infra.doctor.check import (
     kubectl,
     on_host,
 )
-from mlops_infra.doctor.evidence.nodes import NO_NODE, node_of
+from mlops_infra.doctor.evidence.nodes import NO_NODE, node_of, unfinished
 from mlops_infra.doctor.probes import FLANNEL
 from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.view import View
@@ -87,12 +87,12 @@ def _cordoned(view: View, host: str) -> Verdict:
         return Skipped("the API did not respond, or has no such node")
     if not nodes[host].is_cordoned:
         return OK
-    return Finding(
-        "the node is cordoned: it gets no new pods",
-        "",
+    by_hand = (
         "it was cordoned or drained for maintenance, and not uncordoned",
         kubectl(view.a_master, f"uncordon {host}"),
     )
+    cause, remedy = unfinished(view, host) or by_hand
+    return Finding("the node is cordoned: it gets no new pods", "", cause, remedy)
 
 
 def _maintenance(view: View, host: str) -> Verdict:
@@ -231,7 +231,8 @@ CORDONED = Check(
     Severity.WARNING,
     _cordoned,
     "A cordoned node keeps its pods and gets no new ones. If all workers are cordoned, MetalLB 0.14.9 "
-    "and later announces no addresses.",
+    "and later announces no addresses. If an upgrade, a removal or a reboot cordoned it, the remedy is the command "
+    "that continues it.",
     roles=NODES,
     api=_api,
     needs_host=False,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from mlops_infra.core import Absent
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict
+from mlops_infra.doctor.evidence.etcd import lost_data
 from mlops_infra.doctor.evidence.needs import built_needs
 from mlops_infra.doctor.probes import KUBELET_CONF
 from mlops_infra.doctor.view import View
@@ -18,7 +19,7 @@ def _half_done(view: View, _: str) -> Verdict:
     found = [
         Finding(f"{p.host}: {p.brief}", p.cause, "a run was interrupted", p.remedy, hosts=(p.host,))
         for p in view.plan.problems
-        if p.host not in silent
+        if p.host not in silent and not lost_data(view, p.host)  # etcd.data reports that
     ]
     return tuple(found) if found else OK
 

@@ -9,8 +9,19 @@ from mlops_infra.doctor.check import Skipped, kubectl
 from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.probes import parse_json
 from mlops_infra.doctor.view import View
+from mlops_infra.operations.evidence import ETCD_DATA
 
-__all__ = ["TOO_FEW", "etcdctl", "in_pod_of", "is_of", "master_names", "members_of", "status_of", "statuses"]
+__all__ = [
+    "TOO_FEW",
+    "etcdctl",
+    "in_pod_of",
+    "is_of",
+    "lost_data",
+    "master_names",
+    "members_of",
+    "status_of",
+    "statuses",
+]
 
 TOO_FEW = Skipped("fewer than two etcd members respond")
 
@@ -54,6 +65,12 @@ def members_of(view: View) -> tuple[str, list[dict[str, Any]]] | None:
 
 def _ids(members: list[dict[str, Any]]) -> frozenset[str]:
     return frozenset(str(m.get("ID")) for m in members)
+
+
+def lost_data(view: View, host: str) -> bool:
+    """Whether this master has lost its member's data."""
+    answer = view.facts(host).value(ETCD_DATA)
+    return bool(answer and answer.stdout.strip())
 
 
 def master_names(view: View) -> list[str]:

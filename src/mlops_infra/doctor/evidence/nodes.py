@@ -11,18 +11,18 @@ from mlops_infra.doctor.check import Skipped, on_host
 from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.probes import ScriptOutput, kubelet, output_of
 from mlops_infra.doctor.view import View
-from mlops_infra.kube.node import Node
+from mlops_infra.kube.node import REBOOT, REMOVAL, UPGRADE, Node
 from mlops_infra.phases.preflight.ports import is_ipv4
 
 __all__ = [
     "NO_NODE",
     "firewall_rules",
     "flannel_peers",
-    "is_upgrading",
     "lost_peers",
     "node_info",
     "node_lines",
     "node_of",
+    "unfinished",
     "version_numbers",
 ]
 
@@ -65,9 +65,18 @@ def node_of(view: View, host: str) -> Mapping[str, Any] | None:
     return next((n for n in nodes if n.get("metadata", {}).get("name") == host), None)
 
 
-def is_upgrading(view: View, host: str) -> bool:
-    """Whether an upgrade of this node has begun and not ended."""
-    return bool(Node(node_of(view, host) or {}).upgrade)
+def unfinished(view: View, host: str) -> tuple[str, str] | None:
+    """What took this node out of service and has not ended, and the command that continues it."""
+    marks, is_master = Node(node_of(view, host) or {}).annotations, view.cluster.role(host) == "master"
+    remove = f"mlops-infra {'masters' if is_master else 'workers'} remove {host}"
+    remove += f"   # or, if it was being replaced: mlops-infra masters replace {host} --allow-reset" * is_master
+    commands = (
+        (REMOVAL, "removal", remove),
+        (UPGRADE, "upgrade", "mlops-infra upgrade apply"),
+        (REBOOT, "reboot", f"mlops-infra hosts patch {host}"),
+    )
+    found = ((f"the {what} of the node has begun and not ended", how) for mark, what, how in commands if mark in marks)
+    return next(found, None)
 
 
 def node_info(view: View, host: str) -> Mapping[str, Any] | None:

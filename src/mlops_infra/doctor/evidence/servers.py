@@ -9,7 +9,7 @@ from datetime import timedelta
 from mlops_infra.core import bracketed
 from mlops_infra.doctor.check import on_host
 from mlops_infra.doctor.evidence.masters import own_server
-from mlops_infra.doctor.evidence.nodes import firewall_rules, is_upgrading, node_lines
+from mlops_infra.doctor.evidence.nodes import firewall_rules, node_lines, unfinished
 from mlops_infra.doctor.evidence.plan_changes import changes_of
 from mlops_infra.doctor.probes import BACKENDS, Backend, parse_backends
 from mlops_infra.doctor.view import View
@@ -63,8 +63,8 @@ def why_unused(view: View, balancer: str, server: Backend) -> Unused:
     host, is_changed = server.server, bool(changes_of(view, balancer, *HAPROXY_FILES))
     apply, reload = f"mlops-infra up --limit {balancer}", on_host(balancer, "systemctl reload haproxy")
     if server.status in ("MAINT", "DRAIN"):
-        if is_upgrading(view, host):
-            return Unused("the upgrade of the node has begun and not ended", "mlops-infra upgrade apply", (host,))
+        if begun := unfinished(view, host):
+            return Unused(*begun, (host,))
         # Not by a health check: HAProxy's management guide, `set server`.
         cause = f"HAProxy was told so ({server.status}), on its admin socket or in its configuration file"
         return Unused(cause, apply if is_changed else reload, (balancer,), is_set=not is_changed)

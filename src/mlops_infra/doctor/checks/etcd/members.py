@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
+from typing import Any
 
-from mlops_infra.core import https_url
+from mlops_infra.core import Probe, https_url
 from mlops_infra.doctor.check import (
     OK,
     Check,
@@ -21,6 +22,7 @@ from mlops_infra.doctor.evidence.etcd import (
     etcdctl,
     in_pod_of,
     is_of,
+    lost_data,
     master_names,
     members_of,
     status_of,
@@ -30,8 +32,12 @@ from mlops_infra.doctor.evidence.masters import MASTER, master_lines
 from mlops_infra.doctor.probes import ScriptOutput, control_plane, control_plane_of_masters, output_of
 from mlops_infra.doctor.view import View
 from mlops_infra.engine.quorum import majority
+from mlops_infra.kube.node import nodes_in
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.evidence import DATA_GONE, ETCD_DATA
 
-__all__ = ["LAG", "LEADER", "MEMBER", "MEMBERS", "QUORUM", "REMOVED", "VERSION"]
+__all__ = ["DATA", "LAG", "LEADER", "MEMBER", "MEMBERS", "QUORUM", "REMOVED", "VERSION"]
 
 _LAG = 10_000
 """Raft entries. The members report within a few seconds of each other; a busy cluster writes hundreds per second."""
@@ -58,6 +64,30 @@ def _member(view: View, host: str) -> Verdict:
         "it has just started, cannot write fast enough, or its certificates are wrong",
         on_host(host, restart_container("etcd")),
     )
+
+
+def _data(view: View, host: str) -> Verdict:
+    answer = view.facts(host).value(ETCD_DATA)
+    if answer is None:
+        return Skipped("the master's script did not respond")
+    if not lost_data(view, host):
+        return OK
+    masters = master_names(view)
+    # Members that are only down may return with their data: a restore would lose what was written since the backup.
+    left = [name for name in masters if not lost_data(view, name)]
+    is_lost = len(left) < majority(len(masters))
+    return Finding(
+        DATA_GONE,
+        answer.stdout.strip(),
+        "/var/lib/etcd was emptied, or its disk was exchanged; if the disk is only not mounted, mount it and reboot",
+        "mlops-infra backup restore" if is_lost else f"mlops-infra masters replace {host} --allow-reset",
+        severity=Severity.CRITICAL if is_lost else None,
+        is_root_cause=True,
+    )
+
+
+def _data_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+    return frozenset({ETCD_DATA} if host in cluster.hosts.masters else ())
 
 
 def _without_numbers(text: str) -> str:
@@ -135,11 +165,13 @@ def _versions(view: View, _: str) -> Verdict:
         return OK if versions else TOO_FEW
     newest = max(versions.values(), key=lambda text: [int(p) for p in text.split(".") if p.isdigit()])
     old = tuple(name for name, version in versions.items() if version != newest)
+    is_begun = any(node.upgrade for node in nodes_in(view.observation.api).values())
     return Finding(
         "etcd's members have different versions",
         "\n".join(f"{name}: {version}" for name, version in versions.items()),
         "an upgrade was interrupted",
-        f"mlops-infra up --limit {old[0]}",
+        # Where none is unfinished, `upgrade apply` would begin the next one.
+        "mlops-infra upgrade apply" if is_begun else "mlops-infra upgrade status",
         hosts=old,
     )
 
@@ -224,6 +256,19 @@ def _rejoin(host: str, url: str, other: str) -> str:
     )
 
 
+DATA = Check(
+    "etcd.data",
+    "Does each master still have its etcd data?",
+    Severity.ERROR,
+    _data,
+    "The database in /var/lib/etcd is missing, or is the empty one that etcd makes in its place. A member cannot "
+    "return without its data: the master must join again. If most masters have lost theirs, only a backup brings the "
+    "cluster back.",
+    roles=MASTER,
+    needs=_data_needs,
+)
+
+
 MEMBER = Check(
     "etcd.member",
     "Does each master's etcd member run and respond?",
@@ -238,6 +283,7 @@ MEMBER = Check(
         "cri.up",
         "cri.config",
         "kubelet.up",
+        "etcd.data",
         "etcd.removed",
         "cp.manifest",
         "cert.expiry",
@@ -321,4 +367,5 @@ REMOVED = Check(
     "starts. The remedy moves its data aside in /var/lib/etcd and adds it as a learner.",
     roles=frozenset({"master"}),
     needs=control_plane_of_masters,
+    depends_on=("etcd.data",),
 )

@@ -1,0 +1,43 @@
+"""Whether a master has lost the data of its etcd member: the probe, and the status of its init and join."""
+
+from __future__ import annotations
+
+import pytest
+from test_kubeadm_operations import Host
+
+from mlops_infra.core import CommandFact, Facts, OperationState, Stat, StatFact
+from mlops_infra.operations.evidence import DATA_GONE, ETCD_DATA, evidence, init_status, join_status, marker
+
+DB = "/var/lib/etcd/member/snap/db"
+MASTER = ("/etc/kubernetes/kubelet.conf", "/etc/kubernetes/manifests/kube-apiserver.yaml")
+
+
+@pytest.mark.parametrize(
+    ("files", "database", "answer"),
+    [
+        (MASTER, None, "is missing"),
+        (MASTER, "\0/registry/namespaces/default\0", "is a new database"),
+        (MASTER, "\0/registry/configmaps/kube-system/kubeadm-config\0", ""),
+        (MASTER[:1], None, ""),
+        ((*MASTER, marker("kubeadm-join")), None, ""),
+        ((*MASTER, marker("kubeadm-init")), "", ""),
+    ],
+)
+def test_a_missing_or_new_database_on_a_complete_master_is_lost_data(tmp_path, files, database, answer):
+    host = Host(tmp_path)
+    host.touch(*files)
+    if database is not None:
+        host.touch(DB, text=database)
+    done = host.run(f"set +e\n{ETCD_DATA.script}")
+    assert (done.returncode, bool(done.stdout), answer in done.stdout) == (0, bool(answer), True)
+
+
+def test_init_and_join_say_that_the_data_is_gone():
+    there = StatFact("file", 0o600, "root", "root", 1)
+    paths = (*MASTER, "/etc/kubernetes/admin.conf", "/var/lib/etcd/member")
+    facts = Facts({**{Stat(path): there for path in paths}, ETCD_DATA: CommandFact(0, f"{DB} is missing\n")})
+    seen = evidence(facts, "m2", "kubeadm-join")
+    for status in (init_status(seen, "m2"), join_status(seen, "m2", "master")):
+        assert (status.state, status.brief) == (OperationState.BROKEN, DATA_GONE)
+        assert "mlops-infra masters replace m2 --allow-reset" in status.remedy
+        assert "mlops-infra backup restore" in status.remedy
