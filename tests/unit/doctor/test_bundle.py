@@ -24,6 +24,7 @@ from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.scrub import Scrubber
 from mlops_infra.errors import InfraError
 from mlops_infra.model.site import Site
+from mlops_infra.testing.facts import scripted
 from mlops_infra.testing.transport import FakeTransport
 from mlops_infra.transport import Reply, Target
 from mlops_infra.transport.errors import Refused
@@ -47,6 +48,8 @@ def says(*sections: tuple[str, str], end: bool = True) -> Any:
     """A host that prints these sections, with the mark of the script."""
 
     def answer(command: str, stdin: bytes) -> Reply:
+        if b"applied.log" in stdin:
+            return scripted({})(command, stdin)
         mark = re.match(rb"mark=(\S+)", stdin)[1].decode().strip("'")  # type: ignore[index]
         if b"get --raw /readyz" in stdin:
             return Reply(7, b"", "")
