@@ -267,6 +267,7 @@ def test_no_secret_is_invented_while_the_masters_cannot_be_asked(world, first, f
             with pytest.raises(InfraError):
                 asked()
     assert world.state() == before
+    assert "warn: m1, m2, m3 cannot be asked" in first.write(NEWER).said(limit=("lb",))
 
 
 def test_a_rotation_reaches_other_workstations_past_a_master_that_missed_it(world, first):

@@ -26,8 +26,7 @@ __all__ = ["downgrade_findings", "recipient_findings", "secret_findings", "unkno
 
 def unknown_secrets(record: Record, generated: Generated, seen: Observation) -> PreflightFinding | None:
     """Refuses new secrets where a master that cannot be asked may have the ones in use."""
-    is_built = any(read_manifest(facts) for facts in seen.facts.values()) or bool(record.members)
-    if not generated.new or record.secrets or not record.silent or not is_built:
+    if not generated.new or not _is_out_of_reach(record, seen):
         return None
     return PreflightFinding(
         "",
@@ -44,6 +43,9 @@ def secret_findings(
     """Names the secrets that get a new value: plans show no contents."""
     if refusal := unknown_secrets(record, generated, seen):
         yield refusal
+    elif _is_out_of_reach(record, seen):
+        brief = f"{', '.join(record.silent)} cannot be asked: this workstation's secrets are used, and may be outdated"
+        yield PreflightFinding("", "warn", brief)
     elif record.config and (names := [name for name in generated.new if name != NEW_KEY]):
         yield PreflightFinding("", "note", f"newly generated: {', '.join(names)}")
     if NEW_KEY in generated.new and not refusal and not context.cluster.backup.recipients:
@@ -93,6 +95,12 @@ def downgrade_findings(
                 f'set `versions.{name}: "{running}"` in cluster.yaml, or: mlops-infra up --allow-downgrade {option}'
             )
             yield PreflightFinding("", "refuse", brief, "An older version may not read what the newer stored.", remedy)
+
+
+def _is_out_of_reach(record: Record, seen: Observation) -> bool:
+    """Whether the platform exists, and only masters that cannot be asked may have its secrets."""
+    is_built = bool(record.members) or any(read_manifest(facts) for facts in seen.facts.values())
+    return is_built and bool(record.silent) and not record.secrets
 
 
 def _changed_versions(
