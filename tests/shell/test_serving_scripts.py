@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from mlops_infra.core import Operation, scaled
-from mlops_infra.operations.service import MAINTENANCE, ServingNode
+from mlops_infra.operations.service import Drain, Reason, ServingNode
 
 KUBECTL = r"""#!/usr/bin/env python3
 import json, os, re, sys
@@ -25,6 +26,8 @@ marks = node["annotations"]
 code = 0
 if words[0] == "-n":
     print(f"{words[1]}/{words[4]} belongs to StatefulSet web" if words[5:] else "")
+elif words[:2] == ["get", "pods"]:
+    print(node["pods"])
 elif words[:2] == ["get", "node"]:
     wanted = words[-1]
     if "annotations" in wanted:
@@ -48,7 +51,7 @@ elif words[0] == "drain" and node["blocked"]:
 json.dump(node, open(path, "w"))
 sys.exit(code)
 """
-NODE = ServingNode("w1", "https://10.0.0.11:6443", mark=MAINTENANCE)
+NODE = ServingNode("w1", "https://10.0.0.11:6443", Reason.MAINTENANCE)
 
 
 class Cluster:
@@ -56,7 +59,7 @@ class Cluster:
         self.root = root
         (root / "kubectl").write_text(KUBECTL)
         (root / "kubectl").chmod(0o755)
-        self.set(annotations={}, cordoned=False, ready="True", blocked=False, asked=[])
+        self.set(annotations={}, cordoned=False, ready="True", blocked=False, asked=[], pods="shop/web-0 StatefulSet")
 
     def set(self, **parts: object) -> None:
         before = json.loads((self.root / "node.json").read_text()) if (self.root / "node.json").exists() else {}
@@ -66,7 +69,7 @@ class Cluster:
         return json.loads((self.root / "node.json").read_text())[part]
 
     def run(self, operation: Operation) -> subprocess.CompletedProcess[str]:
-        text = operation.script({}).text.replace(scaled(240), "1")
+        text = operation.script({}).text.replace(scaled(240), "1").replace(scaled(120), "1")
         environment = {"PATH": f"{self.root}:{os.environ['PATH']}", "ROOT": str(self.root)}
         return subprocess.run(
             ["sh", "-s"],
@@ -91,7 +94,7 @@ def test_maintenance_begins_with_a_drain_and_survives_what_returns_other_nodes(c
     assert marks.keys() == {"mlops-infra/cordoned", "mlops-infra/drained", "mlops-infra/maintenance"}
     assert marks["mlops-infra/maintenance"].startswith("20")
     cluster.set(annotations={**marks, "mlops-infra/upgrade": "1.32.13"})
-    assert cluster.run(NODE.give_back()).returncode == 0
+    assert cluster.run(replace(NODE, reason=Reason.UPGRADE).give_back()).returncode == 0
     assert (cluster["annotations"], cluster["cordoned"]) == (marks, True)
 
 
@@ -106,10 +109,18 @@ def test_a_drain_that_is_blocked_leaves_the_node_as_it_was(cluster: Cluster) -> 
 def test_a_node_returns_only_when_it_is_well(cluster: Cluster) -> None:
     cluster.run(NODE.drain())
     cluster.set(ready="Unknown")
-    done = cluster.run(NODE.return_well("https://10.0.0.12:6443"))
+    done = cluster.run(NODE.give_back("https://10.0.0.12:6443"))
     assert (done.returncode, cluster["cordoned"]) == (1, True)
     assert "the kubelet of w1 is not Ready: it stays out of service" in done.stdout
     cluster.set(ready="True", asked=[])
-    assert cluster.run(NODE.return_well("https://10.0.0.12:6443")).returncode == 0
+    assert cluster.run(NODE.give_back("https://10.0.0.12:6443")).returncode == 0
     assert (cluster["annotations"], cluster["cordoned"]) == ({}, False)
     assert "https://10.0.0.12:6443" in str(cluster["asked"])
+
+
+def test_a_job_that_started_just_before_the_cordon_is_not_evicted(cluster):
+    cluster.set(pods="shop/web-0 StatefulSet\nml/train-x7 Job")
+    done = cluster.run(NODE.drain())
+    assert (done.returncode, cluster["annotations"], cluster["cordoned"]) == (1, {}, False)
+    assert done.stdout.endswith(": ml/train-x7\n")
+    assert cluster.run(replace(NODE, how=Drain(evicts_jobs=True)).drain()).returncode == 0

@@ -1,4 +1,4 @@
-"""What only its own command may change: `up` keeps the versions that run, and leaves nodes in maintenance."""
+"""What only its own command may change: `up` keeps running versions, unfinished upgrades and maintenance."""
 
 from __future__ import annotations
 
@@ -6,9 +6,13 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.core import Facts
 from mlops_infra.engine.observation import Observation
+from mlops_infra.kube.node import nodes_in
+from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.adopted import managed_components
+from mlops_infra.phases.kubeadm.drift import cluster_version
 from mlops_infra.phases.lifecycle.outage import maintained
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.running_versions import (
@@ -35,6 +39,11 @@ def as_running(
         if name in managed and name not in upgrade and is_older(version, wanted):
             found.append(pending_upgrade(name, wanted, version))
             context = context.with_version(name, version)
+    if (held := _not_upgraded(context, seen.api)) is not None:
+        configured = cluster_version(seen.api)
+        context = replace(context.with_version("kubernetes", configured), held=held)
+        left = f": {', '.join(sorted(held))} keep their kubelet and control plane until it ends" if held else ""
+        found.append(PreflightFinding("", "warn", f"an upgrade is unfinished{left}", "", "mlops-infra upgrade apply"))
     kept = context.with_installed_containerd(installed_containerd(seen.facts.values()))
     if kept is not context:
         found.append(withdrawn_containerd(kept.cluster.versions.containerd))
@@ -45,3 +54,22 @@ def as_running(
         for name, since in away.items()
     )
     return replace(kept, maintenance=frozenset(away)), tuple(found), tuple(notes)
+
+
+def _not_upgraded(context: SiteContext, api: Facts) -> frozenset[str] | None:
+    """The nodes that an unfinished upgrade still has to pass; None if there is no such upgrade.
+
+    `up` has to work meanwhile, or no lost host could be replaced. New nodes join with the version that kubeadm has.
+    """
+    cluster, configured, listed = context.cluster, cluster_version(api), nodes_in(api)
+    nodes = [listed[host.name] for host in cluster.nodes if host.name in listed and not host.adopted]
+    if not configured or not nodes:
+        return None
+    others = [node for node in nodes if node.upgrade or node.kubelet not in ("", configured)]
+    is_unwritten = is_older(cluster.versions.kubernetes, configured)
+    # A worker or a patch release that is behind is only drift.
+    behind = (n for n in others if n.group == "masters" and is_older(minor_of(n.kubelet), minor_of(configured)))
+    joins = any(master.name not in listed for master in cluster.hosts.masters)
+    if any(node.upgrade for node in others) or any(behind) or (is_unwritten and (others or joins)):
+        return frozenset(node.name for node in others)
+    return None

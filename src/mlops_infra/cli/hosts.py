@@ -12,6 +12,7 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.flow import Part
 from mlops_infra.cli.maintenance import app as maintenance
 from mlops_infra.cli.options import Options, options_of
+from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS
 from mlops_infra.errors import ExitCode
 
 if TYPE_CHECKING:
@@ -150,6 +151,8 @@ def patch(
     ctx: typer.Context,
     hosts: list[str] = typer.Argument(None, metavar="HOST", help="Default: all that are not in maintenance."),
     reboot: Reboot = typer.Option(Reboot.AUTO, "--reboot", help="`auto`: where the updates ask for it."),
+    allow_pod_loss: bool = POD_LOSS,
+    evict_jobs: bool = EVICT_JOBS,
 ) -> int:
     """Install the distribution's package updates, host by host.
 
@@ -162,13 +165,16 @@ def patch(
     from dataclasses import replace
 
     from mlops_infra.app.change import change
+    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.nodes.patch import Patch
     from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.patch import patch_views, patched_shape
 
     options = options_of(ctx)
     terminal = flow.terminal_of(options, patch_views())
-    wanted = Patch((*(hosts or ()), *options.limit), reboots=reboot is Reboot.AUTO)
+    wanted = Patch(
+        (*(hosts or ()), *options.limit), reboot is Reboot.AUTO, Allowed(pods=allow_pod_loss, jobs=evict_jobs)
+    )
     # Masters that are not meant still drain nodes and tell about etcd.
     with open_platform(replace(flow.request_of(options), limit=()), terminal.ask_secret) as platform:
         done = change(platform, terminal, wanted)

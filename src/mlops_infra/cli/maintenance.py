@@ -8,7 +8,7 @@ import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.options import AllHosts, options_of
-from mlops_infra.cli.remove import POD_LOSS, check_limit
+from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS, check_limit
 
 if TYPE_CHECKING:
     from mlops_infra.app.nodes.maintenance import EndMaintenance, StartMaintenance
@@ -23,19 +23,19 @@ _NODE = typer.Argument(..., metavar="HOST", help="A master or a worker.")
     cls=AllHosts,
     epilog="Examples:  mlops-infra hosts maintenance on worker-2  |  mlops-infra hosts maintenance on master-1 --yes",
 )
-def on(ctx: typer.Context, host: str = _NODE, allow_pod_loss: bool = POD_LOSS) -> int:
+def on(ctx: typer.Context, host: str = _NODE, allow_pod_loss: bool = POD_LOSS, evict_jobs: bool = EVICT_JOBS) -> int:
     """Take a node out of service: you can then switch it off.
 
-    HAProxy stops using it, and its pods move to other nodes within their disruption budgets. It stays out of service
-    until `off`, also after reboots, `up` and upgrades. Refuses if etcd would lose its majority, if a disruption budget
-    allows no eviction, or if no other node takes pods.
+    Waits for its running Jobs. Then HAProxy stops using it, and its pods move to other nodes within their disruption
+    budgets. It stays out of service until `off`, also after reboots, `up` and upgrades. Refuses if etcd would lose its
+    majority, or if its pods could not run on other nodes.
 
     Exit codes: 0 in maintenance, 1 refused or failed.
     """
-    from mlops_infra.app.nodes.guards import Allowed
+    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.nodes.maintenance import StartMaintenance
 
-    return _change(ctx, StartMaintenance(host, Allowed(pods=allow_pod_loss)))
+    return _change(ctx, StartMaintenance(host, Allowed(pods=allow_pod_loss, jobs=evict_jobs)))
 
 
 @app.command(cls=AllHosts, epilog="Example:  mlops-infra hosts maintenance off worker-2")

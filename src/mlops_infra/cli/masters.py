@@ -6,7 +6,7 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.cli.part import group
-from mlops_infra.cli.remove import POD_LOSS, VOLUME_LOSS, check_limit
+from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS, VOLUME_LOSS, check_limit
 from mlops_infra.cli.remove import remove as remove_node
 
 app = group(
@@ -23,6 +23,7 @@ def remove(
     name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
     allow_volume_loss: bool = VOLUME_LOSS,
     allow_pod_loss: bool = POD_LOSS,
+    evict_jobs: bool = EVICT_JOBS,
 ) -> int:
     """Remove a master from the cluster and from cluster.yaml.
 
@@ -31,7 +32,7 @@ def remove(
 
     Exit codes: as `up`.
     """
-    return remove_node(ctx, name, "masters", volumes=allow_volume_loss, pods=allow_pod_loss)
+    return remove_node(ctx, name, "masters", volumes=allow_volume_loss, pods=allow_pod_loss, jobs=evict_jobs)
 
 
 @app.command(
@@ -51,6 +52,7 @@ def replace(
     ),
     allow_volume_loss: bool = VOLUME_LOSS,
     allow_pod_loss: bool = POD_LOSS,
+    evict_jobs: bool = EVICT_JOBS,
 ) -> int:
     """Replace a lost master by another machine.
 
@@ -60,7 +62,7 @@ def replace(
     Exit codes: as `up`.
     """
     from mlops_infra.app.change import change
-    from mlops_infra.app.nodes.guards import Allowed
+    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.nodes.replace import ReplaceMaster
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.trust import HostKeys, trust
@@ -76,7 +78,7 @@ def replace(
     wanted = ReplaceMaster(
         name,
         address,
-        Allowed(allow_volume_loss, allow_pod_loss),
+        Allowed(allow_volume_loss, allow_pod_loss, evict_jobs),
         lambda context: trust(context, terminal, [name], fingerprint, replace=True),
         allow_reset,
     )

@@ -10,18 +10,21 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
 
-__all__ = ["POD_LOSS", "VOLUME_LOSS", "check_limit", "remove"]
+__all__ = ["EVICT_JOBS", "POD_LOSS", "VOLUME_LOSS", "check_limit", "remove"]
 
 VOLUME_LOSS = typer.Option(False, "--allow-volume-loss", help="Accept that the data of local volumes is lost.")
 POD_LOSS = typer.Option(
     False, "--allow-pod-loss", help="Delete pods without a controller, and those that no other node can run."
 )
+EVICT_JOBS = typer.Option(False, "--evict-jobs", help="Evict running Jobs instead of waiting for them.")
 
 
-def remove(ctx: typer.Context, name: str, group: Literal["masters", "workers"], *, volumes: bool, pods: bool) -> int:
+def remove(
+    ctx: typer.Context, name: str, group: Literal["masters", "workers"], *, volumes: bool, pods: bool, jobs: bool
+) -> int:
     """Removes a node and returns the exit code."""
     from mlops_infra.app.change import change
-    from mlops_infra.app.nodes.guards import Allowed
+    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.nodes.remove import RemoveNode
     from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.departure import departed_shape, departure_views
@@ -31,7 +34,7 @@ def remove(ctx: typer.Context, name: str, group: Literal["masters", "workers"], 
     after = f"cluster.yaml loses {name}, and load balancer, firewall, monitoring and certificates follow."
     terminal = flow.terminal_of(options, departure_views(after))
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, RemoveNode(name, group, Allowed(volumes, pods)))
+        done = change(platform, terminal, RemoveNode(name, group, Allowed(volumes, pods, jobs)))
     terminal.out.answer(departed_shape(done))
     return done.exit_code
 

@@ -8,6 +8,7 @@ import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.options import AllHosts, options_of
+from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS
 from mlops_infra.errors import ExitCode, UsageError
 
 __all__ = ["app"]
@@ -25,7 +26,13 @@ _COMPONENTS = typer.Argument(
 
 
 @app.command(epilog="Examples:  mlops-infra upgrade plan  |  mlops-infra upgrade plan --to 1.33")
-def plan(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO) -> int:
+def plan(
+    ctx: typer.Context,
+    components: list[str] = _COMPONENTS,
+    to: str = _TO,
+    allow_pod_loss: bool = POD_LOSS,
+    evict_jobs: bool = EVICT_JOBS,
+) -> int:
     """Show the upgrade path, and what must be fixed first.
 
     Components other than Kubernetes get the versions in cluster.yaml. With `addons`, or the name of an add-on, those
@@ -33,11 +40,16 @@ def plan(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO)
 
     Changes nothing. Exit codes: 0 nothing to upgrade, 2 an upgrade is possible, 4 no host was reachable.
     """
+    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.upgrade.plan import plan_upgrade
     from mlops_infra.ui.upgrade import plan_shape, upgrade_plan_text
 
+    allowed = Allowed(pods=allow_pod_loss, jobs=evict_jobs)
     found = flow.show(
-        options_of(ctx), lambda platform: plan_upgrade(platform, to, components or ()), upgrade_plan_text, plan_shape
+        options_of(ctx),
+        lambda platform: plan_upgrade(platform, to, components or (), allowed),
+        upgrade_plan_text,
+        plan_shape,
     )
     return found.exit_code
 
@@ -79,7 +91,13 @@ def rehearse(
 @app.command(
     cls=AllHosts, epilog="Examples:  mlops-infra upgrade apply --to 1.33 --yes  |  mlops-infra upgrade apply containerd"
 )
-def apply(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO) -> int:
+def apply(
+    ctx: typer.Context,
+    components: list[str] = _COMPONENTS,
+    to: str = _TO,
+    allow_pod_loss: bool = POD_LOSS,
+    evict_jobs: bool = EVICT_JOBS,
+) -> int:
     """Upgrade the cluster without taking it out of service.
 
     Makes a backup, then upgrades the masters one after the other, and the workers in rounds. Each node leaves the load
@@ -91,6 +109,7 @@ def apply(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO
     Exit codes: 0 done, 1 failed, 2 done but the smoke test fails, 3 done on some hosts.
     """
     from mlops_infra.app.change import change
+    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.upgrade.apply import Upgrade
     from mlops_infra.ui.backup import steps_of
@@ -99,9 +118,10 @@ def apply(ctx: typer.Context, components: list[str] = _COMPONENTS, to: str = _TO
     options = options_of(ctx)
     if options.limit:
         raise UsageError("--limit is not possible: an upgrade covers all nodes")
+    allowed = Allowed(pods=allow_pod_loss, jobs=evict_jobs)
     terminal = flow.terminal_of(options, upgrade_views(verbose=options.verbose))
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, Upgrade(to, tuple(components or ()), steps_of(terminal.out)))
+        done = change(platform, terminal, Upgrade(to, tuple(components or ()), steps_of(terminal.out), allowed))
     terminal.out.answer(upgraded_shape(done))
     return done.exit_code
 
@@ -112,7 +132,7 @@ def status(ctx: typer.Context) -> int:
 
     Changes nothing. Exit 2: an upgrade was interrupted.
     """
-    from mlops_infra.app.upgrade.plan import upgrade_state
+    from mlops_infra.app.upgrade.state import upgrade_state
     from mlops_infra.ui.upgrade import state_shape, state_text
 
     found = flow.show(options_of(ctx), upgrade_state, state_text, state_shape)

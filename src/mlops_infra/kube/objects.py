@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Any
 
@@ -39,11 +39,15 @@ def selects(selector: Mapping[str, Any] | None, labels: Mapping[str, str]) -> bo
 
 def all_hold(expressions: Iterable[Mapping[str, Any]], labels: Mapping[str, str]) -> bool:
     """Whether the labels meet all expressions of a selector."""
-    return all(
-        (labels.get(one["key"]) in one["values"] if one.get("values") else one["key"] in labels)
-        is (one["operator"] in ("In", "Exists"))
-        for one in expressions
-    )
+
+    def holds(key: str, operator: str, values: Sequence[str]) -> bool:
+        if operator in ("Gt", "Lt"):
+            return key in labels and quantity(labels[key]).compare(quantity(values[0])) == (
+                1 if operator == "Gt" else -1
+            )
+        return (labels.get(key) in values if values else key in labels) is (operator in ("In", "Exists"))
+
+    return all(holds(one["key"], one["operator"], one.get("values") or ()) for one in expressions)
 
 
 def quantity(text: object) -> Decimal:

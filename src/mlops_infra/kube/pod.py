@@ -1,4 +1,4 @@
-"""Pods, their disruption budgets, and what they request."""
+"""Pods, their workloads and disruption budgets, and what they request."""
 
 from __future__ import annotations
 
@@ -10,10 +10,11 @@ from mlops_infra.core import ApiList
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity, selects
 
-__all__ = ["BUDGETS", "PODS", "Budget", "Pod", "demand"]
+__all__ = ["BUDGETS", "PODS", "WORKLOADS", "Budget", "Pod", "Workload", "demand"]
 
 PODS = ApiList("pods", api_version="v1")
 BUDGETS = ApiList("poddisruptionbudgets", api_version="policy/v1")
+WORKLOADS = {kind: ApiList(f"{kind.lower()}s", api_version="apps/v1") for kind in ("Deployment", "StatefulSet")}
 
 
 class Pod(Object):
@@ -25,16 +26,33 @@ class Pod(Object):
         # So a Deployment names its ReplicaSets.
         self.owner: str = owner["name"].removesuffix(f"-{self.labels.get('pod-template-hash')}")
         self.kind: str = owner["kind"] if self.owner == owner["name"] else "Deployment"
-        self.workload = f"{self.namespace}/{self.owner}"
+        self.workload = f"{self.namespace}/{self.owner or self.name}"
         self.node: str = self.spec.get("nodeName", "")
         # Static pods belong to their Node.
         self.is_movable = self.kind not in ("DaemonSet", "Node")
+        # Also PyTorchJob and its kin.
+        self.is_job = self.kind.endswith("Job")
         self.has_ended = self.status.get("phase") in ("Succeeded", "Failed")
+        self.grace_seconds = int(self.spec.get("terminationGracePeriodSeconds") or 0)
+        volumes = self.spec.get("volumes") or ()
+        self.has_empty_dir = any("emptyDir" in one for one in volumes)
+        claimed = (one["persistentVolumeClaim"] for one in volumes if "persistentVolumeClaim" in one)
+        self.claims = {f"{self.namespace}/{one['claimName']}" for one in claimed}
+
+    @property
+    def why_not_ready(self) -> str:
+        states = (one.get("state", {}).get("waiting") for one in self.status.get("containerStatuses") or ())
+        waiting: Mapping[str, str] = next(filter(None, states), {})
+        return str(self.conditions.get("PodScheduled", {}).get("message") or waiting.get("reason") or "not ready")
+
+    @property
+    def requested(self) -> set[str]:
+        """The names of the resources that it requests."""
+        return {name for one in self.spec.get("containers") or () for name in _requests(one)}
 
     def requests(self, resource: str) -> Decimal:
         def of(key: str) -> list[Decimal]:
-            wanted = ((one.get("resources") or {}).get("requests") or {} for one in self.spec.get(key) or ())
-            return [quantity(one.get(resource, 0)) for one in wanted]
+            return [quantity(_requests(one).get(resource, 0)) for one in self.spec.get(key) or ()]
 
         return max([sum(of("containers"), Decimal(0)), *of("initContainers")])
 
@@ -49,6 +67,18 @@ class Budget(Object):
 
     def covers(self, pod: Pod) -> bool:
         return pod.namespace == self.namespace and selects(self.spec.get("selector"), pod.labels)
+
+
+class Workload(Object):
+    """A Deployment or a StatefulSet."""
+
+    def __init__(self, raw: Mapping[str, Any]) -> None:
+        super().__init__(raw)
+        self.wanted, self.ready = int(self.spec.get("replicas", 1)), int(self.status.get("readyReplicas") or 0)
+
+
+def _requests(container: Mapping[str, Any]) -> Mapping[str, str]:
+    return (container.get("resources") or {}).get("requests") or {}
 
 
 def demand(

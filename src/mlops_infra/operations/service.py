@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from typing import Any, NamedTuple
 
@@ -11,12 +11,10 @@ from mlops_infra.core import Absent, ApiObject, Command, Facts, Operation, Opera
 from mlops_infra.kube.node import DRAINED, MAINTENANCE, REBOOT, REMOVAL, UPGRADE, Node
 from mlops_infra.operations.scripted import done, operation, pending, unknown
 
-__all__ = ["DRAIN", "DRAIN_SECONDS", "RETURN", "SETTLING", "Deployment", "Reason", "ServingNode"]
+__all__ = ["DRAIN", "RETURN", "SETTLING", "Deployment", "Drain", "Reason", "ServingNode"]
 
 DRAIN, RETURN = "drain-", "return-"
 """Ids of the operations with which a node leaves and returns; its name follows."""
-DRAIN_SECONDS = 600
-"""How long disruption budgets may delay the pods of one node."""
 SETTLING = 240
 """Seconds in which an upgraded API server must be ready, and HAProxy use a node again."""
 
@@ -43,6 +41,19 @@ class Reason(Enum):
     """Only the API server of a master restarts: no pod moves, and the API is not asked."""
 
 
+@dataclass(frozen=True, slots=True)
+class Drain:
+    """How the pods of a node are evicted."""
+
+    seconds: int = 600
+    """How long disruption budgets and grace periods may delay them."""
+    is_only: bool = False
+    """No other node can take them: they are deleted, whatever their disruption budgets say."""
+    deletes_bare_pods: bool = False
+    """Pods that no controller starts again are deleted; otherwise they stop the drain."""
+    evicts_jobs: bool = False
+
+
 class Deployment(NamedTuple):
     namespace: str
     name: str
@@ -62,10 +73,7 @@ class ServingNode:
     """Their pods may all be on this node: new ones start elsewhere first."""
     version: str = ""
     """That of an upgrade, without a v."""
-    is_only: bool = False
-    """No other node can take its pods: they are deleted, whatever their disruption budgets say."""
-    deletes_bare_pods: bool = False
-    """Pods that no controller starts again are deleted; otherwise they stop the drain."""
+    how: Drain = field(default_factory=Drain)
 
     def leave_balancer(self) -> Operation:
         """Runs on a load balancer: no new connections to this node."""
@@ -97,6 +105,19 @@ class ServingNode:
         """Whether `leave_balancer` has taken it out of use there, and `rejoin_balancer` has not followed."""
         return balancer.value(self._used) is not None and any(_servers_out(balancer, self.name).values())
 
+    def cordon(self) -> Operation:
+        """Runs on a master: the first half of `drain`."""
+
+        def status(facts: Facts) -> OperationStatus:
+            node = self._seen(facts)
+            is_cordoned = node.is_cordoned and self.reason.value in node.annotations
+            return self._if_over(facts) or (done() if is_cordoned else pending("it takes new pods"))
+
+        return operation(
+            f"cordon-{self.name}", f"cordon {self.name}", frozenset({self._node}), status, "operations/cordon",
+            deadline=120, node=self.name, server=self.server, version=self.version, mark=self.reason.value,
+        )  # fmt: skip
+
     def drain(self) -> Operation:
         """Runs on a master: the node is cordoned, and its pods are evicted."""
 
@@ -105,11 +126,12 @@ class ServingNode:
             is_drained = node.is_cordoned and {DRAINED, self.reason.value} <= node.annotations.keys()
             return self._if_over(facts) or (done() if is_drained else pending("it runs pods"))
 
+        how = self.how
         return operation(
             f"{DRAIN}{self.name}", f"drain {self.name}", frozenset({self._node}), status, "operations/drain",
-            deadline=DRAIN_SECONDS + 240, node=self.name, server=self.server, patience=DRAIN_SECONDS, moved=self.moved,
-            is_only=self.is_only, deletes_bare_pods=self.deletes_bare_pods, version=self.version,
-            mark=self.reason.value,
+            deadline=how.seconds + 360, node=self.name, server=self.server, patience=how.seconds, moved=self.moved,
+            is_only=how.is_only, deletes_bare_pods=how.deletes_bare_pods, evicts_jobs=how.evicts_jobs,
+            version=self.version, mark=self.reason.value,
         )  # fmt: skip
 
     def give_back(self, api_server: str = "", boot: str = "") -> Operation:

@@ -27,7 +27,8 @@ def departure_views(after: str) -> dict[type, View]:
     def planned(out: Output, departure: Departure) -> None:
         out.text(plan_text(departure.plan, out.style, all_lines=out.verbose > 0))
         if departure.leaving is not None:
-            out.text(f"Afterwards: {after}")
+            out.text(f"\n{out.style.strong('Afterwards:')} {after}\n")
+            out.text(plan_text(departure.follow_up.plan, out.style, all_lines=out.verbose > 0))
 
     def departed(done: Departed, style: Style) -> str:
         if done.exit_code is ExitCode.DONE:
@@ -52,6 +53,7 @@ def departed_shape(done: Departed) -> dict[str, Any]:
         "exit_code": int(done.exit_code),
         "node": done.departure.name,
         "plan": plan_to_dict(done.departure.plan),
+        "afterwards": plan_to_dict(done.departure.follow_up.plan),
         "results": results_shape(result for run in done.removal for result in run.results),
         "up": up_shape(UpResult(done.converged)) if done.converged else None,
     }

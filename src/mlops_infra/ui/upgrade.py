@@ -10,7 +10,9 @@ from mlops_infra.app.platform import Proposal
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.up import Converged
 from mlops_infra.app.upgrade.apply import Upgraded
-from mlops_infra.app.upgrade.plan import UpgradePlan, UpgradeState
+from mlops_infra.app.upgrade.plan import UpgradePlan
+from mlops_infra.app.upgrade.state import UpgradeState
+from mlops_infra.engine.plan_json import plan_to_dict
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.backup import size_text
@@ -66,9 +68,10 @@ def upgrade_plan_text(plan: UpgradePlan, style: Style) -> str:
     if plan.state.unfinished:
         lines.append(f"{style.note('note:')} the upgrade to {plan.state.unfinished} was interrupted and continues")
     lines.append("")
-    if not plan.state.unfinished:
+    if plan.first_backed_up or not plan.path:
         known = f"; the newest here is from {plan.newest_backup:%Y-%m-%d %H:%M} UTC" if plan.newest_backup else ""
-        lines.append(f"  backup     a verified bundle, before anything is changed{known}")
+        when = plan.first_backed_up if plan.state.unfinished else "anything is changed"
+        lines.append(f"  backup     a verified bundle, before {when}{known}")
     if plan.path:
         number, why = plan.at_once
         many = f": one first, then up to {number} at the same time" if number > 1 else ""
@@ -79,6 +82,25 @@ def upgrade_plan_text(plan: UpgradePlan, style: Style) -> str:
             *([f"             {'one after the other' if number == 1 else 'not more'}: {why}"] if why else []),
         ]
     lines += [f"  check      up, smoke{', after each release' if len(plan.path) > 1 else ''}", ""]
+    lines += _findings(plan, style)
+    if plan.only_node:
+        lines.append(f"No other node can run the pods of {plan.only_node}: they are down while it is upgraded.")
+    elif plan.single_pod_workloads:
+        each = " in each release" if len(plan.path) > 1 else ""
+        lines.append(
+            f"Not available{each} while their only pod moves, or while the node with their local volume is down:"
+        )
+        lines += [f"  {name}" for name in plan.single_pod_workloads]
+    if plan.follow_up and not plan.follow_up.plan.is_empty:
+        lines += ["", style.strong("Afterwards `up` changes:"), plan_text(plan.follow_up.plan, style)]
+    if plan.seconds_away:
+        times = ", ".join(f"{duration(seconds)} ({role})" for role, seconds in plan.seconds_away.items())
+        lines.append(f"In an earlier upgrade each node was out of service for about {times}.")
+    return joined(lines)
+
+
+def _findings(plan: UpgradePlan, style: Style) -> list[str]:
+    lines = []
     for mark, found in ((style.bad("fix first:"), plan.refusals), (style.warn("warning:"), plan.warnings)):
         hosts: dict[tuple[str, str, str], list[str]] = {}
         for one in found:
@@ -92,18 +114,7 @@ def upgrade_plan_text(plan: UpgradePlan, style: Style) -> str:
         lines.append(f"{style.bad('fix first:')} {style.strong(where + finding.brief)}  {style.dim(obstacle.check)}")
         lines += [f"  {line}" for line in finding.evidence.splitlines()]
         lines += [f"  {style.dim('do:')} {finding.remedy}"] if finding.remedy else []
-    if plan.only_node:
-        lines.append(f"No other node can run the pods of {plan.only_node}: they are down while it is upgraded.")
-    elif plan.single_pod_workloads:
-        each = " in each release" if len(plan.path) > 1 else ""
-        lines.append(
-            f"Not available{each} while their only pod moves, or while the node with their local volume is down:"
-        )
-        lines += [f"  {name}" for name in plan.single_pod_workloads]
-    if plan.seconds_away:
-        times = ", ".join(f"{duration(seconds)} ({role})" for role, seconds in plan.seconds_away.items())
-        lines.append(f"In an earlier upgrade each node was out of service for about {times}.")
-    return joined(lines)
+    return lines
 
 
 def _title(component: str) -> str:
@@ -130,6 +141,7 @@ def plan_shape(plan: UpgradePlan) -> dict[str, Any]:
         ],
         "warnings": [{"host": f.host, "brief": f.brief, "remedy": f.remedy} for f in plan.warnings],
         "newest_backup": plan.newest_backup.isoformat() if plan.newest_backup else None,
+        "afterwards": plan_to_dict(plan.follow_up.plan) if plan.follow_up else None,
         "bare_pods": list(plan.bare_pods),
         "single_pod_workloads": list(plan.single_pod_workloads),
         "workers_at_once": plan.at_once.workers,

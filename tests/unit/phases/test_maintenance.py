@@ -14,23 +14,24 @@ from pathlib import Path
 from threading import Thread
 
 import pytest
-from mlops_infra.phases.lifecycle.maintenance import leave_phases, maintained, return_phases
 
 from mlops_infra.app.scope import without_hosts
 from mlops_infra.core import ABSENT, ApiObject, CommandFact, Facts, OperationState, StepId
 from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.selection import Selection
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.node import DRAINED, MAINTENANCE, NODES, UPGRADE
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations import service
-from mlops_infra.operations.service import CORDONED, DRAINED, MAINTENANCE, UPGRADE, ServingNode
+from mlops_infra.operations.service import Reason, ServingNode
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import DISABLED, haproxy_config
+from mlops_infra.phases.lifecycle.outage import Outage, maintained
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.phases.ready import NodesReady
 
 DONE, PENDING = OperationState.DONE, OperationState.PENDING
 NODE = ApiObject("v1", "Node", "worker-1")
+CORDONED = "mlops-infra/cordoned"
 SINCE = "2026-12-21T05:00:00Z"
 
 
@@ -141,12 +142,11 @@ def test_haproxys_file_tells_who_is_in_maintenance_where_no_api_is_queried(
 
 def test_a_node_leaves_haproxy_first_and_returns_to_it_last(cluster: Cluster, context: PhaseContext) -> None:
     host, by = cluster.host_named("master-2"), cluster.hosts.masters[0]
-    steps = [
-        s for p in leave_phases(cluster, context, host, by, is_only=False, deletes_bare_pods=False) for s in p.steps
-    ]
+    outage = Outage(cluster, host, Reason.MAINTENANCE, by, cluster.hosts.lb, inputs=context)
+    steps = [s for p in outage.leave() for s in p.steps]
     assert [s.id for s in steps] == [StepId("maintenance-leave", "lb-1"), StepId("maintenance-drain", "master-1")]
     assert steps[1].needs == {steps[0].id}
-    back, used = (s for p in return_phases(cluster, context, host, by) for s in p.steps)
+    back, used = (s for p in outage.back() for s in p.steps)
     assert (back.host, used.host, used.needs) == ("master-1", "lb-1", {back.id})
     assert "https://10.0.0.12:6443" in back.operations[0].script({}).text
 
@@ -159,24 +159,24 @@ def test_a_node_leaves_haproxy_first_and_returns_to_it_last(cluster: Cluster, co
         ("give_back", node(CORDONED, DRAINED, MAINTENANCE, UPGRADE), PENDING),
         ("rejoin_balancer", node(CORDONED, DRAINED, MAINTENANCE), DONE),
         ("rejoin_balancer", node(), PENDING),
-        ("return_well", node(MAINTENANCE), PENDING),
-        ("return_well", node(), DONE),
-        ("return_well", ABSENT, OperationState.UNKNOWN),
+        ("end", node(MAINTENANCE), PENDING),
+        ("end", node(), DONE),
+        ("end", ABSENT, OperationState.UNKNOWN),
     ],
 )
 def test_only_the_end_of_the_maintenance_brings_a_node_back(
     operation: str, answer: object, state: OperationState
 ) -> None:
-    leaving = ServingNode("worker-1", "https://10.0.0.11:6443", ("ingress-http",), version="1.32.13")
-    if operation == "return_well":
-        leaving = replace(leaving, mark=MAINTENANCE)
+    leaving = ServingNode("worker-1", "https://10.0.0.11:6443", Reason.UPGRADE, ("ingress-http",), version="1.32.13")
+    if operation == "end":
+        leaving, operation = replace(leaving, reason=Reason.MAINTENANCE), "give_back"
     whole = answer if answer is ABSENT else {**answer, "status": {"nodeInfo": {"kubeletVersion": "v1.32.13"}}}  # type: ignore[dict-item]
     out = CommandFact(0, "ingress-http worker-1 5\n")
     assert getattr(leaving, operation)().status(Facts({NODE: whole, service._SERVERS: out})).state is state
 
 
 def test_a_node_that_was_drained_for_something_else_is_drained_again_for_maintenance() -> None:
-    leaving = ServingNode("worker-1", "https://10.0.0.11:6443", mark=MAINTENANCE)
+    leaving = ServingNode("worker-1", "https://10.0.0.11:6443", Reason.MAINTENANCE)
     assert leaving.drain().status(Facts({NODE: node(CORDONED, DRAINED)})).state is PENDING
     assert leaving.drain().status(Facts({NODE: node(CORDONED, DRAINED, MAINTENANCE)})).state is DONE
 

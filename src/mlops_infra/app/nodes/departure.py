@@ -6,25 +6,41 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from mlops_infra.app.change import Person, PlatformChange, change
-from mlops_infra.app.nodes.guards import Allowed, Leaving, refuse_obstacles
+from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.follow_up import FollowUp, plan_follow_up
+from mlops_infra.app.nodes.guards import obstacles, refuse_obstacles
+from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.rollout import Rollout
-from mlops_infra.app.nodes.situation import Situation, situation_probes
+from mlops_infra.app.nodes.situation import Situation
 from mlops_infra.app.platform import Platform
-from mlops_infra.app.up import Converge, Converged
-from mlops_infra.core import API, Phase, Plan
+from mlops_infra.app.preflight_report import refuse, remarks_of
+from mlops_infra.app.up import Converged
+from mlops_infra.core import Phase, Plan
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.edit import edited_text
+from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
 from mlops_infra.phases.lifecycle.removal import removal_phases
+from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["Departed", "Departing", "Departure", "check_dead", "concerns", "depart", "plan_departure", "survey"]
+__all__ = ["Departed", "Departing", "Departure", "Edit", "check_dead", "concerns", "plan_departure"]
+
+
+@dataclass(frozen=True, slots=True)
+class Edit:
+    """The change of cluster.yaml: the platform afterwards, the function that writes it, and what to say then."""
+
+    cluster: Cluster
+    write: Callable[[Path], None]
+    note: str
 
 
 @dataclass(frozen=True, slots=True)
 class Departure:
-    """The plan of a removal. `leaving` is None where the node has left already, and `plan` has the rest.
+    """The plan of a removal. Where the node has left already, `leaving` is None, and `plan` is that of `follow_up`.
 
     `platform`: the one whose hosts are used for it. `resets`: the host responds, and is cleared.
     """
@@ -32,8 +48,11 @@ class Departure:
     name: str
     plan: Plan
     platform: Platform
+    follow_up: FollowUp
+    edit: Edit | None = None
     leaving: Leaving | None = None
     resets: bool = False
+    obstacles: tuple[PreflightFinding, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,13 +74,27 @@ class Departing(PlatformChange[Departure, Departed]):
     """What removal and replacement share."""
 
     def refuse(self, planned: Departure) -> None:
-        refuse_obstacles(planned.leaving.obstacles() if planned.leaving else ())
+        refuse_obstacles(planned.obstacles)
+        refuse(planned.follow_up.refusals)
 
-
-def survey(platform: Platform) -> tuple[Situation, Plan]:
-    """All hosts, and what `up` would change now. Raises InfraError without an API."""
-    found = platform.survey(situation_probes(platform.cluster))
-    return Situation(platform.cluster, found.observation), found.plan
+    def apply(self, platform: Platform, person: Person, planned: Departure) -> Departed:
+        """Takes the node out of the cluster, edits cluster.yaml, and lets the platform follow."""
+        if (leaving := planned.leaving) is None:
+            return Departed(planned, (), _follow(platform, person, planned))
+        rollout, converged = Rollout(planned.platform, person, Reason.REMOVAL, leaving.allowed), None
+        with rollout.locked(leaving.now):
+            leaving = rollout.ask(leaving.hosts, leaving.now.platform)
+            check_dead(leaving.now, planned.name, "Run this again in a minute.")
+            if planned.resets and leaving.now.is_ready(planned.name):
+                rollout.take_out(leaving)
+                leaving = rollout.ask(leaving.hosts, leaving.now.platform)  # a drain can take long
+            rollout.apply(_removal(leaving, resets=planned.resets))
+            for run in rollout.runs:
+                person.show(run)
+            converged = _follow(platform, person, planned)
+        if rollout.failed:
+            person.show(rollout.failed)
+        return Departed(planned, tuple(rollout.runs), converged)
 
 
 def concerns(plan: Plan, name: str) -> bool:
@@ -81,43 +114,32 @@ def check_dead(now: Situation, name: str, remedy: str) -> None:
         )
 
 
-def plan_departure(
-    platform: Platform, host: Host, now: Situation, pending: Plan, allowed: Allowed, *, resets: bool
-) -> Departure:
-    """`pending`: what `up` would change now, and changes afterwards."""
-    leaving = Leaving(now, (host,), Reason.REMOVAL, allowed)
+def plan_departure(now: Situation, host: Host, allowed: Allowed, edit: Edit | None, *, resets: bool) -> Departure:
+    """`now`: of a platform that has this host."""
+    platform, leaving = now.platform, Leaving(now, (host,), Reason.REMOVAL, allowed)
+    after = platform.reread()
+    if edit is not None:
+        text = edited_text(after.context.site.config, edit.write)
+        after = after.with_context(replace(after.context, cluster=edit.cluster, edited=text))
     if not resets and (others := tuple(one for one in platform.cluster.hosts.masters if one != host)):
         # The engine connects to all masters of the platform, and would wait for this one.
         platform = platform.with_cluster(platform.cluster.with_hosts(masters=others))
     out = leaving.outage(host).leave() if resets and now.is_ready(host.name) else ()
     plan = platform.plan_only((*out, *_removal(leaving, resets=resets))).plan
-    changed = dict.fromkeys(step.id.host for step in pending.steps if step.id.host != host.name)
-    where = ", ".join("the Kubernetes API" if name == API else name for name in changed)
-    notes = (f"`mlops-infra plan` shows other changes that are applied too: {where}",) if changed else ()
-    return Departure(host.name, replace(plan, notes=notes), platform, leaving, resets)
+    follow_up = plan_follow_up(after, without=host.name)
+    plan = replace(plan, notes=remarks_of(leaving.warnings()))
+    return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, obstacles(leaving))
 
 
-def depart(person: Person, planned: Departure, edit: Callable[[Path], None] | None, edited: str) -> Departed:
-    """Takes the node out of the cluster, edits cluster.yaml, and lets the platform follow. `edited`: what changed."""
-    platform, leaving, converged = planned.platform, planned.leaving, None
-    if leaving is None:
-        return Departed(planned, (), change(platform.reread(), person, Converge(question="")))
-    rollout = Rollout(platform, person, Reason.REMOVAL, leaving.allowed)
-    with rollout.locked(leaving.now):
-        # The guards have to know the leaving host, also where the runs leave it out.
-        leaving = replace(rollout, platform=platform.with_cluster(leaving.now.cluster)).ask(leaving.hosts)
-        if planned.resets and leaving.now.is_ready(planned.name):
-            rollout.take_out(leaving)
-        rollout.apply(_removal(leaving, resets=planned.resets))
-        for run in rollout.runs:
-            person.show(run)
-        if edit is not None:
-            edit(platform.request.config)
-            person.note(f"{platform.request.config}: {edited}")
-        converged = change(platform.reread(), person, Converge(question=""))
-    if rollout.failed:
-        person.show(rollout.failed)
-    return Departed(planned, tuple(rollout.runs), converged)
+def _follow(platform: Platform, person: Person, planned: Departure) -> Converged:
+    if planned.edit is not None:
+        planned.edit.write(platform.request.config)
+        person.note(f"{platform.request.config}: {planned.edit.note}")
+    # In an unfinished upgrade, the node that has left may have been the last sign of it.
+    context = platform.reread().context
+    if is_older(context.cluster.versions.kubernetes, planned.follow_up.kubernetes):
+        context = context.with_version("kubernetes", planned.follow_up.kubernetes)
+    return planned.follow_up.apply(platform.with_context(context), person)
 
 
 def _removal(leaving: Leaving, *, resets: bool) -> tuple[Phase, ...]:

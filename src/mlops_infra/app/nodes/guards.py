@@ -2,71 +2,40 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator
 
-from mlops_infra.app.nodes.situation import Situation
+from mlops_infra.app.nodes.leaving import Leaving, names_of
+from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.core import UnitFact
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
 from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.node import DRAINED
+from mlops_infra.kube.placement import Stranded
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.dry_run import blocked_in, dry_run
 from mlops_infra.operations.removal import peer_url
 from mlops_infra.operations.service import Reason
-from mlops_infra.phases.lifecycle.outage import Outage, only_node
+from mlops_infra.phases.lifecycle.outage import only_node
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["Allowed", "Leaving", "foreign_platform", "refuse_obstacles"]
+__all__ = ["foreign_hosts", "foreign_platform", "obstacles", "refuse_obstacles"]
 
 _Found = Iterator[tuple[str, str]]
 """What stands in the way, and the remedy."""
 
 
-@dataclass(frozen=True, slots=True)
-class Allowed:
-    """The losses that the person has named on the command line."""
-
-    volumes: bool = False
-    pods: bool = False
+def obstacles(leaving: Leaving) -> tuple[PreflightFinding, ...]:
+    """The answer: all that forbids it."""
+    found = ((host, *one) for host in leaving.hosts for guard in GUARDS for one in guard(leaving, host))
+    return tuple(PreflightFinding(host.name, "refuse", brief, "", remedy) for host, brief, remedy in found)
 
 
-@dataclass(frozen=True, slots=True)
-class Leaving:
-    """Hosts that are to be out of service at the same time."""
-
-    now: Situation
-    hosts: Sequence[Host]
-    reason: Reason
-    allowed: Allowed = Allowed()
-
-    def obstacles(self) -> tuple[PreflightFinding, ...]:
-        found = ((host, *one) for host in self.hosts for guard in GUARDS for one in guard(self, host))
-        return tuple(PreflightFinding(host.name, "refuse", brief, "", remedy) for host, brief, remedy in found)
-
-    def outage(self, host: Host) -> Outage:
-        now, cluster = self.now, self.now.cluster
-        # Maintenance changes the configuration of HAProxy, which no load balancer may miss.
-        balancers = cluster.hosts.lb if self.reason is Reason.MAINTENANCE else now.responding(cluster.hosts.lb)
-        by = now.drainer(host, self.hosts.index(host))
-        return Outage(cluster, host, self.reason, by, balancers, self.is_last_place(host), self.allowed.pods)
-
-    def is_last_place(self, host: Host) -> bool:
-        cluster = self.now.cluster
-        return host in (cluster.pod_nodes or cluster.hosts.masters) and not self.now.places(self.hosts)
-
-    def evicts(self, host: Host) -> bool:
-        """Whether this node has pods to lose. One that an earlier run has drained has none."""
-        node = self.now.nodes.get(host.name)
-        return node is not None and self.outage(host).drains and not (node.is_cordoned and DRAINED in node.annotations)
-
-
-def refuse_obstacles(obstacles: Iterable[PreflightFinding]) -> None:
+def refuse_obstacles(answer: Iterable[PreflightFinding]) -> None:
     """Raises InfraError with all of them."""
-    if found := list(obstacles):
+    if found := list(answer):
         raise InfraError(
             f"{', '.join(dict.fromkeys(one.host for one in found))} must not leave service now",
             details="\n".join(dict.fromkeys(f"{one.brief}\n  try: {one.remedy}" for one in found)),
@@ -75,9 +44,19 @@ def refuse_obstacles(obstacles: Iterable[PreflightFinding]) -> None:
 
 
 def foreign_platform(cluster: Cluster, seen: Observation, name: str) -> _Found:
-    manifest = read_manifest(seen.of(name))
+    """Reports a machine that has the files of another platform, or of a cluster that no master of this one has."""
+    manifest, ca = read_manifest(seen.of(name)), seen.of(name).value(CLUSTER_CA)
+    ours = {seen.of(master.name).value(CLUSTER_CA) for master in cluster.hosts.masters if master.name != name} - {None}
     if manifest is not None and manifest.cluster != cluster.name:
         yield f"{name} belongs to the platform {manifest.cluster}", "correct its address"
+    elif ca and ours and ca not in ours:
+        yield f"{name} belongs to another cluster: it has another CA", "correct its address"
+
+
+def foreign_hosts(cluster: Cluster, seen: Observation) -> Iterator[PreflightFinding]:
+    """`foreign_platform` for all observed hosts. Any write would record this platform there, and hide the mistake."""
+    for name in seen.facts:
+        yield from (PreflightFinding(name, "refuse", b, "", r) for b, r in foreign_platform(cluster, seen, name))
 
 
 def _ours(leaving: Leaving, host: Host) -> _Found:
@@ -117,7 +96,7 @@ def _other_balancer(leaving: Leaving, host: Host) -> _Found:
 
 
 def _place_for_pods(leaving: Leaving, host: Host) -> _Found:
-    if leaving.allowed.pods or not leaving.evicts(host) or not leaving.is_last_place(host):
+    if leaving.allowed.pods or not leaving.drains(host) or not leaving.is_last_place(host):
         return
     if only_node(leaving.now.cluster) == host.name:
         # The only node has to be upgraded and rebooted too: the plan says that its pods are down meanwhile.
@@ -130,7 +109,7 @@ def _place_for_pods(leaving: Leaving, host: Host) -> _Found:
 
 def _bare_pods(leaving: Leaving, host: Host) -> _Found:
     bare = [pod.full_name for pod in leaving.now.pods if pod.node == host.name and not pod.kind]
-    if bare and leaving.evicts(host) and not leaving.allowed.pods:
+    if bare and leaving.drains(host) and not leaving.allowed.pods:
         yield f"no controller would start these pods again: {', '.join(bare)}", "delete them, or add --allow-pod-loss"
 
 
@@ -140,6 +119,39 @@ def _volumes(leaving: Leaving, host: Host) -> _Found:
         yield f"volumes on its disk would be lost: {', '.join(claims)}", "copy their data, and add --allow-volume-loss"
 
 
+def _other_node(leaving: Leaving, host: Host) -> _Found:
+    """An upgrade or a reboot ends in minutes, and has to pass every node: there the plan only names these pods."""
+    if leaving.reason in (Reason.MAINTENANCE, Reason.REMOVAL) and not leaving.allowed.pods:
+        for why in () if leaving.is_last_place(host) else (Stranded.SELECTOR, Stranded.ROOM):
+            if pods := [pod for pod in leaving.evicted(host) if leaving.stranded.get(pod) is why]:
+                yield (
+                    f"pods of {names_of(pods)} could not run: {why.value}",
+                    "make room for them, or add --allow-pod-loss",
+                )
+
+
+def _budgets(leaving: Leaving, host: Host) -> _Found:
+    for pod in () if leaving.is_last_place(host) else leaving.evicted(host):
+        if len(names := [budget.name for budget in leaving.now.budgets if budget.covers(pod)]) > 1:
+            brief = (
+                f"pods of {pod.workload} have several disruption budgets, so the API evicts none: {', '.join(names)}"
+            )
+            yield brief, f"kubectl -n {pod.namespace} delete pdb {names[-1]}"
+
+
+def _webhooks(leaving: Leaving, host: Host) -> _Found:
+    now, master = leaving.now, leaving.now.drainer(host)
+    if (probe := dry_run(now.seen.api, leaving.evicted(host), master.own_api_server)) is None:
+        return
+    blocked = blocked_in(now.platform.look({master.name: frozenset({probe})}).of(master.name).value(probe))
+    for action, what in (("evict", "be evicted"), ("create", "start again")):
+        if (some := [one for one in blocked if one.action == action]) and (
+            action == "evict" or not leaving.allowed.pods
+        ):
+            workloads = ", ".join(dict.fromkeys(one.workload for one in some))
+            yield f"pods of {workloads} could not {what}: {some[0].error}", "mlops-infra doctor --only api"
+
+
 GUARDS: tuple[Callable[[Leaving, Host], _Found], ...] = (
-    _ours, _quorum, _other_balancer, _volumes, _place_for_pods, _bare_pods,
+    _ours, _quorum, _other_balancer, _volumes, _place_for_pods, _bare_pods, _other_node, _budgets, _webhooks,
 )  # fmt: skip

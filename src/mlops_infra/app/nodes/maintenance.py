@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from mlops_infra.app.change import Person, apply_proposal
-from mlops_infra.app.nodes.guards import Allowed, Leaving, refuse_obstacles
+from mlops_infra.app.nodes.guards import obstacles, refuse_obstacles
+from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.rollout import Rollout, outages
 from mlops_infra.app.nodes.situation import look
 from mlops_infra.app.platform import Platform, Proposal
-from mlops_infra.app.preflight_report import refuse_problems
+from mlops_infra.app.preflight_report import refuse_problems, remarks_of
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
@@ -71,10 +72,9 @@ class StartMaintenance(_Maintenance):
         if self.name not in now.nodes:
             raise InfraError("it is not a node of the cluster yet", host=self.name, remedy="mlops-infra up")
         leaving = Leaving(now, (host,), Reason.MAINTENANCE, self.allowed)
-        (outage,) = outages(platform, leaving)
-        return MaintenancePlan(
-            platform.plan_only(outage.leave()), leaving, now.maintenance.get(self.name, ""), leaving.obstacles()
-        )
+        proposal = platform.plan_only(outages(leaving)[0].leave())
+        noted = replace(proposal, plan=replace(proposal.plan, notes=remarks_of(leaving.warnings())))
+        return MaintenancePlan(noted, leaving, now.maintenance.get(self.name, ""), obstacles(leaving))
 
     def apply(self, platform: Platform, person: Person, planned: MaintenancePlan) -> Maintained:
         if not self.is_needed(planned):
@@ -83,8 +83,8 @@ class StartMaintenance(_Maintenance):
         rollout = Rollout(platform, person, Reason.MAINTENANCE, self.allowed)
         with rollout.locked(planned.leaving.now):
             rollout.take_out(rollout.ask(planned.leaving.hosts))
-        run, *back = rollout.runs
-        return Maintained(self.name, run, planned.since, not rollout.failed, back[0] if back else None)
+        run, last = rollout.failed or rollout.runs[-1], rollout.runs[-1]
+        return Maintained(self.name, run, planned.since, not rollout.failed, None if last is run else last)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +99,7 @@ class EndMaintenance(_Maintenance):
         now = look(platform, [host])
         refuse_problems((p for p in now.seen.problems if p.host == self.name), "it stays in maintenance")
         leaving = Leaving(now, (host,), Reason.MAINTENANCE)
-        (outage,) = outages(platform, leaving)
+        (outage,) = outages(leaving)
         return MaintenancePlan(platform.plan_only(outage.back()), leaving, now.maintenance.get(self.name, ""))
 
     def apply(self, platform: Platform, person: Person, planned: MaintenancePlan) -> Maintained:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from mlops_infra.app.change import Person
-from mlops_infra.app.nodes.guards import Allowed, Leaving
+from mlops_infra.app.nodes.guards import obstacles, refuse_obstacles
+from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.rollout import Rollout
 from mlops_infra.app.nodes.rounds import in_order, leader_probes
 from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform, ProbesByHost, Proposal, check_names, merged
-from mlops_infra.app.preflight_report import refuse_problems
+from mlops_infra.app.preflight_report import refuse_problems, remarks_of
 from mlops_infra.app.wait import attempts
-from mlops_infra.core import API, Outcome, UnitFact
+from mlops_infra.core import API, Outcome, Plan, UnitFact
 from mlops_infra.doctor.probes import HAPROXY
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
@@ -25,6 +26,7 @@ from mlops_infra.operations.patch import BootState, boot_state
 from mlops_infra.operations.service import Reason, ServingNode
 from mlops_infra.phases.lifecycle.outage import only_node
 from mlops_infra.phases.lifecycle.patch import kernel_probe, kubelet_phase, reboot_phase, update_phases, updates_of
+from mlops_infra.phases.preflight.finding import PreflightFinding
 
 __all__ = ["Patch", "PatchPlan", "Patched"]
 
@@ -43,6 +45,7 @@ class PatchPlan:
     reboots: Mapping[str, tuple[str, ...]]
     returning: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+    obstacles: tuple[PreflightFinding, ...] = ()
 
     @property
     def exit_code(self) -> ExitCode:
@@ -103,7 +106,14 @@ class Patch:
         notes = [] if self.names else [f"{name} is in maintenance and gets no updates" for name in now.maintenance]
         notes += _interruptions(cluster, touched, boots) if self.reboots else ()
         hosts = tuple(host for host in hosts if host.name in touched or host.name in returning)
-        return PatchPlan(proposal, now, hosts, reboots, returning, tuple(notes))
+        # Before its updates it is not known whether a host will need a reboot. Only then it leaves service.
+        leaving = [Leaving(now, [host], Reason.REBOOT, self.allowed) for host in hosts if self.reboots]
+        found = [] if returning else [one for some in leaving for one in obstacles(some)]
+        warnings = (replace(one, severity="warn", brief=f"no reboot is possible: {one.brief}") for one in found)
+        notes += remarks_of([*(one for some in leaving for one in some.warnings()), *warnings])
+        return PatchPlan(
+            proposal, now, hosts, reboots, returning, tuple(notes), tuple(o for o in found if o.host in reboots)
+        )
 
     def is_needed(self, planned: PatchPlan) -> bool:
         return planned.exit_code is not ExitCode.DONE or bool(planned.proposal.plan.problems)
@@ -111,9 +121,13 @@ class Patch:
     def refuse(self, planned: PatchPlan) -> None:
         """Raises InfraError where a host did not respond: a failure in the middle would leave more to repair."""
         refuse_problems(planned.proposal.plan.problems, "Nothing was installed")
+        refuse_obstacles(planned.obstacles)
 
     def apply(self, platform: Platform, person: Person, planned: PatchPlan) -> Patched:
-        patching = _Patching(Rollout(platform, person, Reason.REBOOT, self.allowed), self.reboots, planned.returning)
+        confirmed = None if person.agreed_before else planned.proposal.plan
+        patching = _Patching(
+            Rollout(platform, person, Reason.REBOOT, self.allowed), self.reboots, planned.returning, confirmed
+        )
         failed = None
         if planned.hosts:
             with patching.rollout.locked(planned.now):
@@ -132,6 +146,7 @@ class _Patching:
     rollout: Rollout
     reboots: bool
     returning: tuple[str, ...]
+    confirmed: Plan | None
     rebooted: dict[str, float] = field(default_factory=dict)
     kept: dict[str, tuple[str, ...]] = field(default_factory=dict)
 
@@ -143,7 +158,7 @@ class _Patching:
         rollout, cluster = self.rollout, self.rollout.platform.cluster
         if hosts[0] in cluster.hosts.lb and len(cluster.hosts.lb) > 1:
             rollout.ask(hosts)  # it gives the shared address away for the updates too
-        rollout.apply(update_phases(cluster, hosts))
+        rollout.apply(update_phases(cluster, hosts), self.confirmed)
         states, due = self._booted(hosts), {}
         for host in hosts:
             if (state := states.get(host.name)) is None:
@@ -155,7 +170,9 @@ class _Patching:
             if host.name in self.returning and host.name not in due:
                 self._return(rollout.look([host]), {host.name: state})
         if due:
-            self._reboot(rollout.ask([host for host in hosts if host.name in due]), due)
+            leaving = rollout.ask([host for host in hosts if host.name in due])
+            self._reboot(leaving, due)
+            rollout.settle(leaving)
 
     def _reboot(self, leaving: Leaving, old: Mapping[str, BootState]) -> None:
         rollout, cluster, started = self.rollout, leaving.now.cluster, time.monotonic()
@@ -191,7 +208,11 @@ class _Patching:
     def _return(self, leaving: Leaving, states: Mapping[str, BootState]) -> None:
         self.rollout.renew_lock()
         outages = [leaving.outage(host) for host in leaving.hosts if host.name in states]
-        phases = ((kubelet_phase(o.host), *o.back(boot=states[o.host.name].boot)) for o in outages if o.drains)
+        phases = (
+            (kubelet_phase(o.host), *o.back(boot=states[o.host.name].boot))
+            for o in outages
+            if o.host in o.cluster.nodes
+        )
         self.rollout.apply(phase for several in phases for phase in several)
 
     def _booted(self, hosts: Sequence[Host], *, serving: bool = False) -> dict[str, BootState]:

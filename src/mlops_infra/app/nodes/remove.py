@@ -6,18 +6,17 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from mlops_infra.app.change import Person
+from mlops_infra.app.follow_up import plan_follow_up
 from mlops_infra.app.nodes.departure import (
-    Departed,
     Departing,
     Departure,
+    Edit,
     check_dead,
     concerns,
-    depart,
     plan_departure,
-    survey,
 )
-from mlops_infra.app.nodes.guards import Allowed
+from mlops_infra.app.nodes.guards import obstacles, refuse_obstacles
+from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.situation import look
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
@@ -26,6 +25,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import edited_text, remove_value
 from mlops_infra.model.load import load_text
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.service import Reason
 
 __all__ = ["RemoveNode"]
 
@@ -44,43 +44,43 @@ class RemoveNode(Departing):
 
     def plan(self, platform: Platform) -> Departure:
         """Raises UsageError for an unknown name, InfraError if the cluster would be lost."""
-        config, declared = platform.context.site.config, platform.cluster
-        is_declared = self.name in {host.name for host in declared.all_hosts}
-        if is_declared:
-            self._check_group(declared)
-        now, pending = survey(platform)
-        remedy = f"Run this again in a minute. If the host works: mlops-infra hosts ping --limit {self.name}"
-        if not is_declared:
-            if self.name not in now.nodes:
-                return self._rest(platform)
-            platform = platform.with_cluster(_with_node(declared, now.nodes[self.name]))
-            self._check_group(platform.cluster)
-            now = look(platform, [platform.cluster.host_named(self.name)])
-            remedy = "Put the host back into cluster.yaml with its `ssh` settings, then run this again."
-        check_dead(now, self.name, remedy)
-        host = platform.cluster.host_named(self.name)
-        planned = plan_departure(platform, host, now, pending, self.allowed, resets=self.name in now.seen.facts)
-        if is_declared:
-            # Raises ConfigProblems where the rest of the file needs this host.
-            load_text(edited_text(config, self._edit), config)
-        return planned
-
-    def apply(self, platform: Platform, person: Person, planned: Departure) -> Departed:
-        is_declared = self._place(platform.context.site.config) is not None
-        return depart(person, planned, self._edit if is_declared else None, f"{self.name} was removed")
+        config, cluster = platform.context.site.config, platform.cluster
+        if self.name not in {host.name for host in cluster.all_hosts}:
+            return self._undeclared(platform)
+        self._check_group(cluster)
+        host = cluster.host_named(self.name)
+        now = look(platform, [host])
+        check_dead(
+            now, self.name, f"Run this again in a minute. If it works: mlops-infra hosts ping --limit {self.name}"
+        )
+        if cluster.hosts.masters == (host,):
+            refuse_obstacles(obstacles(Leaving(now, [host], Reason.REMOVAL, self.allowed)))
+        # Raises ConfigProblems where the rest of the file needs this host.
+        load_text(edited_text(config, self._edit), config)
+        rest = tuple(one for one in getattr(cluster.hosts, self.group) if one != host)
+        edit = Edit(cluster.with_hosts(**{self.group: rest}), self._edit, f"{self.name} was removed")
+        return plan_departure(now, host, self.allowed, edit, resets=self.name in now.seen.facts)
 
     # ------------------------------------------------------------------------------------------------------------
 
-    def _rest(self, platform: Platform) -> Departure:
-        """An interrupted run may have come this far: others still have settings of the node."""
-        plan = platform.plan().plan
-        if not concerns(plan, self.name):
+    def _undeclared(self, platform: Platform) -> Departure:
+        """A node that is in the cluster only, or one of which an interrupted run has left settings on other hosts."""
+        if (node := look(platform).nodes.get(self.name)) is not None:
+            platform = platform.with_cluster(_with_node(platform.cluster, node))
+            self._check_group(platform.cluster)
+            now = look(platform, [host := platform.cluster.host_named(self.name)])
+            check_dead(
+                now, self.name, "Put the host back into cluster.yaml with its `ssh` settings, then run this again."
+            )
+            return plan_departure(now, host, self.allowed, None, resets=self.name in now.seen.facts)
+        follow_up = plan_follow_up(platform)
+        if not concerns(follow_up.plan, self.name):
             names = ", ".join(host.name for host in getattr(platform.cluster.hosts, self.group))
             raise UsageError(
                 f"There is no node {self.name}, in cluster.yaml or in the cluster",
                 remedy=f"The {self.group} are {names or 'none'}.",
             )
-        return Departure(self.name, plan, platform)
+        return Departure(self.name, follow_up.plan, platform, follow_up)
 
     def _check_group(self, cluster: Cluster) -> None:
         role = cluster.role(self.name)

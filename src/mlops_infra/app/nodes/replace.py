@@ -6,30 +6,33 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from mlops_infra.app.change import Person
+from mlops_infra.app.follow_up import plan_follow_up
 from mlops_infra.app.nodes.departure import (
-    Departed,
     Departing,
     Departure,
+    Edit,
     check_dead,
     concerns,
-    depart,
     plan_departure,
-    survey,
 )
-from mlops_infra.app.nodes.guards import Allowed
+from mlops_infra.app.nodes.guards import foreign_platform
+from mlops_infra.app.nodes.leaving import Allowed
+from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.trust import Trusted
-from mlops_infra.core import HostProblem
+from mlops_infra.core import Command, HostProblem
+from mlops_infra.engine.observation import is_api_probe
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import edited_text, set_value
 from mlops_infra.model.load import load_text
-from mlops_infra.operations.evidence import evidence
+from mlops_infra.operations.evidence import evidence, evidence_probes
 from mlops_infra.operations.removal import members_of
 
 __all__ = ["ReplaceMaster"]
+
+_BOOT = Command("boot", "cat /proc/sys/kernel/random/boot_id")
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,51 +58,66 @@ class ReplaceMaster(Departing):
         names = [host.name for host in platform.cluster.hosts.masters]
         if self.name not in names:
             raise UsageError(f"There is no master {self.name}", remedy=f"The masters are {', '.join(names)}.")
-        before = platform
-        moves = self.address not in ("", platform.cluster.host_named(self.name).address)
-        if moves:
+        old, edit = platform, None
+        if self.address not in ("", platform.cluster.host_named(self.name).address):
             # Raises ConfigProblems for an address that cannot be.
             config = platform.context.site.config
             load_text(edited_text(config, self._edit), config)
             platform = platform.with_cluster(_moved(platform.cluster, self.name, self.address))
+            edit = Edit(platform.cluster, self._edit, f"the address of {self.name} is {self.address}")
         self._check_key(platform)
-        now, pending = survey(platform)
-        seen = now.seen
-        if self.name not in seen.facts:
-            raise _silent(self.name, next((p for p in seen.problems if p.host == self.name), None))
-        found = evidence(seen.of(self.name), self.name, "kubeadm-join")
+        now = self._look(platform)
+        if self.name not in now.seen.facts:
+            raise _silent(self.name, next((p for p in now.seen.problems if p.host == self.name), None))
+        for brief, _ in foreign_platform(platform.cluster, now.seen, self.name):
+            address = platform.cluster.host_named(self.name).address
+            raise InfraError(
+                f"nothing was replaced: the machine at {address} is not for this platform",
+                details=brief,
+                remedy="Check the address. To use that machine, uninstall its platform from it first.",
+            )
+        found = evidence(now.seen.of(self.name), self.name, "kubeadm-join")
         is_bare = found.nothing and not found.interrupted
         if not is_bare and not self.reset:
-            works = now.is_ready(self.name) and members_of(seen.of(self.name)) is not None
+            works = now.is_ready(self.name) and members_of(now.seen.of(self.name)) is not None
             # The machine of an earlier run, which has edited the file: `up` finishes its join and what follows.
-            if not moves and (found.interrupted or (works and concerns(pending, self.name))):
-                return Departure(self.name, pending, platform)
+            if edit is None and (found.interrupted or works):
+                rest = plan_follow_up(platform)
+                if found.interrupted or concerns(rest.plan, self.name):
+                    return Departure(self.name, rest.plan, platform, rest)
             raise _in_use(self.name, works=works)
-        if moves and is_bare and (old := self._old_machine(before)):
-            return old
-        host = platform.cluster.host_named(self.name)
-        return plan_departure(platform, host, now, pending, self.allowed, resets=not is_bare)
-
-    def apply(self, platform: Platform, person: Person, planned: Departure) -> Departed:
-        edit = self._edit if self.address else None
-        return depart(person, planned, edit, f"the address of {self.name} is {self.address}")
+        if edit is not None and (living := self._old_machine(old, now, is_bare=is_bare)):
+            now, is_bare = living, False
+        return plan_departure(now, now.cluster.host_named(self.name), self.allowed, edit, resets=not is_bare)
 
     # ------------------------------------------------------------------------------------------------------------
 
-    def _old_machine(self, platform: Platform) -> Departure | None:
-        """How the machine at the old address leaves; None if it is dead or bare. Two kubelets must not share a name."""
-        now, pending = survey(platform)
+    def _look(self, platform: Platform) -> Situation:
+        probes = evidence_probes(self.name, "kubeadm-join") | {_BOOT}
+        return look(platform, more={self.name: frozenset(probe for probe in probes if not is_api_probe(probe))})
+
+    def _old_machine(self, platform: Platform, new: Situation, *, is_bare: bool) -> Situation | None:
+        """The platform at the old address, if a machine there has to be reset: two kubelets must not share a name.
+
+        `new`: with the new address. Raises InfraError where the old machine may run, and cannot be reset.
+        """
+        boot = new.seen.of(self.name).value(_BOOT)
+        if boot and self.name in new.nodes and new.nodes[self.name].info.get("bootID") == boot.stdout.strip():
+            return None  # it is the same machine
+        now = self._look(platform)
         check_dead(now, self.name, "Switch the old machine off, and run this again in a minute.")
         if self.name not in now.seen.facts or evidence(now.seen.of(self.name), self.name, "kubeadm-join").nothing:
             return None
-        host = platform.cluster.host_named(self.name)
-        if not self.reset:
+        if not self.reset or not is_bare:
             raise InfraError(
-                f"nothing was replaced: its old machine at {host.address} still runs",
+                f"nothing was replaced: its old machine at {platform.cluster.host_named(self.name).address} still runs",
                 host=self.name,
-                remedy="To drain and reset that machine first, add --allow-reset.",
+                cause="" if is_bare else "The new one has files of a master too, and only one of them can be reset.",
+                remedy="To drain and reset that machine first, add --allow-reset."
+                if is_bare
+                else "Switch the old machine off, and run this again in a minute.",
             )
-        return plan_departure(platform, host, now, pending, self.allowed, resets=True)
+        return now
 
     def _edit(self, config: Path) -> None:
         masters = load_text(config.read_text("utf-8-sig"), config).cluster.hosts.masters

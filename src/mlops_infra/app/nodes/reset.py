@@ -14,6 +14,7 @@ from mlops_infra.app.no_api import no_api
 from mlops_infra.app.nodes.guards import foreign_platform
 from mlops_infra.app.platform import Platform, Proposal, check_names
 from mlops_infra.core import API, HostProblem
+from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
@@ -139,11 +140,20 @@ class Reset:
             raise InfraError("Nothing was changed: something would be lost", details="\n".join(planned.reasons))
 
     def apply(self, platform: Platform, person: Person, planned: ResetPlan) -> ResetDone:
-        backup = None
-        if planned.etcd and self.backs_up and not self.names:
-            backup = self._back_up(platform)
-            person.show(backup)
-        run = apply_proposal(platform, person, planned.proposal, exactly=False)
+        if not self.is_needed(planned):
+            return ResetDone(planned, apply_proposal(platform, person, planned.proposal, exactly=False))
+        reached, backup = planned.proposal.platform, None
+        with reached.locked([master.name for master in reached.cluster.hosts.masters] or [*planned.paths]):
+            # The question may have been open for long.
+            again = self.plan(platform)
+            self.refuse(again)
+            if more := {*again.paths, *again.volumes} - {*planned.paths, *planned.volumes}:
+                details = "\n".join(sorted(more))
+                raise PlanMoved("There is more to delete than was confirmed", details=details, remedy="Run it again.")
+            if planned.etcd and self.backs_up and not self.names:
+                backup = self._back_up(platform)
+                person.show(backup)
+            run = apply_proposal(platform, person, again.proposal, exactly=False)
         if not self.names and run.changed:
             # It is for a cluster that does not exist any more. `up` fetches that of the next one.
             platform.context.site.kubeconfig.unlink(missing_ok=True)

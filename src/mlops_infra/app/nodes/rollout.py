@@ -7,13 +7,17 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 
 from mlops_infra.app.change import Person, apply_proposal
-from mlops_infra.app.nodes.guards import Allowed, Leaving, refuse_obstacles
+from mlops_infra.app.nodes.guards import foreign_hosts, obstacles, refuse_obstacles
+from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.rounds import next_workers
 from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.nodes.workloads import wait_for_jobs, wait_for_workloads
 from mlops_infra.app.platform import Platform, Proposal
-from mlops_infra.core import Outcome, Phase, StepId
+from mlops_infra.app.sigterm import ended_by_sigterm
+from mlops_infra.core import Phase, Plan, StepId
+from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.result import RunResult
-from mlops_infra.errors import ExitCode
+from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.kube.node import nodes_in
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
@@ -68,46 +72,84 @@ class Rollout:
         if self.platform.lock is not None:
             self.platform.lock.renew()
 
-    def look(self, hosts: Sequence[Host]) -> Leaving:
+    def look(self, hosts: Sequence[Host], platform: Platform | None = None) -> Leaving:
         self.renew_lock()
         # A machine may be off before its maintenance begins.
-        now = look(self.platform, () if self.reason is Reason.MAINTENANCE else hosts)
+        now = look(platform or self.platform, () if self.reason is Reason.MAINTENANCE else hosts)
         return Leaving(now, hosts, self.reason, self.allowed)
 
-    def ask(self, hosts: Sequence[Host]) -> Leaving:
-        """Raises InfraError if these hosts must not leave service now."""
-        leaving = self.look(hosts)
-        refuse_obstacles(leaving.obstacles())
+    def ask(self, hosts: Sequence[Host], platform: Platform | None = None) -> Leaving:
+        """Raises InfraError if these hosts must not leave service now. `platform`: has them, where the runs do not."""
+        leaving = self.look(hosts, platform)
+        refuse_obstacles(obstacles(leaving))
         return leaving
 
-    def take_out(self, leaving: Leaving, work: Work = lambda *_: ()) -> None:
-        """Takes the hosts out of service and does the work, in one run. One whose pods could not move is given back."""
-        leaves = {outage.host: (outage, outage.leave()) for outage in outages(self.platform, leaving)}
-        run = self._run(phase for one, out in leaves.values() for phase in (*out, *work(one, ids_of(out))))
+    def take_out(self, leaving: Leaving, work: Work | None = None) -> None:
+        """Waits for the Jobs on these hosts, takes them out of service, and does the work.
+
+        A host whose pods could not move is given back. Without work the hosts stay out, so their workloads must be
+        ready elsewhere. Raises InfraError.
+        """
+        if not self.allowed.jobs and any(map(leaving.jobs, leaving.hosts)):
+            with self._else_given_back(leaving):
+                self.apply(outage.cordon() for outage in outages(leaving))
+                wait_for_jobs(leaving, self.person.note)
+                leaving = self.ask(leaving.hosts)
+        leaves = [(outage, outage.leave()) for outage in outages(leaving)]
+        run = self._run(p for one, out in leaves for p in (*out, *(work(one, ids_of(out)) if work else ())))
         if run.exit_code is not ExitCode.DONE:
-            failed = {result.id for result in run.results if result.outcome not in (Outcome.OK, Outcome.CHANGED)}
-            stuck = [outage for outage, out in leaves.values() if ids_of(out) & failed]
-            for outage in stuck:
-                self.person.note(f"{outage.host.name} was not drained: it returns to service")
-            self.apply(phase for outage in stuck for phase in outage.back())
+            failed = {result.id for result in run.failed}
+            self._give_back([outage for outage, out in leaves if ids_of(out) & failed])
+            raise _StoppedError
+        if work is None:
+            with self._else_given_back(leaving):
+                wait_for_workloads(leaving, self.person.note, is_back=False)
+
+    def settle(self, leaving: Leaving) -> None:
+        """Waits for the workloads of hosts that are in service again. Raises InfraError."""
+        wait_for_workloads(leaving, self.person.note, is_back=True)
+
+    def apply(self, phases: Iterable[Phase], confirmed: Plan | None = None) -> None:
+        """One run. Ends the block of `locked` unless it succeeds. Raises PlanMoved for changes beyond `confirmed`."""
+        if (made := tuple(phases)) and self._run(made, confirmed).exit_code is not ExitCode.DONE:
             raise _StoppedError
 
-    def apply(self, phases: Iterable[Phase]) -> None:
-        """One run. Ends the block of `locked` unless it succeeds."""
-        if (made := tuple(phases)) and self._run(made).exit_code is not ExitCode.DONE:
-            raise _StoppedError
+    @contextmanager
+    def _else_given_back(self, leaving: Leaving) -> Iterator[None]:
+        """Returns the hosts to service if the block fails or is interrupted."""
+        try:
+            with ended_by_sigterm():
+                yield
+        except (InfraError, KeyboardInterrupt, _StoppedError):
+            with suppress(_StoppedError):
+                self._give_back(outages(leaving))
+            raise
 
-    def _run(self, phases: Iterable[Phase]) -> RunResult:
+    def _give_back(self, stuck: Iterable[Outage]) -> None:
+        for outage in stuck:
+            self.person.note(f"{outage.host.name} returns to service")
+            self.apply(outage.back())
+
+    def _run(self, phases: Iterable[Phase], confirmed: Plan | None = None) -> RunResult:
         proposal = self.platform.plan_only(phases)
         with proposal.engine:
+            refuse_obstacles(foreign_hosts(self.platform.cluster, proposal.observation))
+            if confirmed is not None and (more := _lines(proposal.plan) - _lines(confirmed)):
+                details = "\n".join(sorted(more))
+                raise PlanMoved("There is more to change than was confirmed", details=details, remedy="Run it again.")
             self.runs.append(apply_proposal(self.platform, self.person, proposal, exactly=False))
         return self.runs[-1]
 
 
-def outages(platform: Platform, leaving: Leaving) -> list[Outage]:
+def _lines(plan: Plan) -> set[str]:
+    changes = ((step.id.host, change) for step in plan.steps for change in step.changes)
+    return {f"{host}: {line}" for host, change in changes for line in change.diff.splitlines() or [change.title]}
+
+
+def outages(leaving: Leaving) -> list[Outage]:
     inputs = None
     if leaving.reason is Reason.MAINTENANCE:
-        inputs = replace(platform.phase_inputs(), maintenance=frozenset(leaving.now.maintenance))
+        inputs = replace(leaving.now.platform.phase_inputs(), maintenance=frozenset(leaving.now.maintenance))
     return [replace(leaving.outage(host), inputs=inputs) for host in leaving.hosts]
 
 
@@ -120,5 +162,5 @@ def apply_with_restarts(person: Person, proposal: Proposal, *, exactly: bool) ->
         return apply_proposal(platform, person, proposal, exactly=exactly)
     with platform.locked([master.name for master in platform.cluster.hosts.masters if master.name in seen.facts]):
         now = look(platform)
-        refuse_obstacles(one for master in masters for one in Leaving(now, (master,), Reason.RESTART).obstacles())
+        refuse_obstacles(one for master in masters for one in obstacles(Leaving(now, (master,), Reason.RESTART)))
         return apply_proposal(platform, person, proposal, exactly=exactly)

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.platform import Platform, ProbesByHost, merged
+from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.app.storage import CLAIMS, CLASSES, VOLUMES, state_of
 from mlops_infra.core import API
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
@@ -14,6 +15,7 @@ from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.kube.pod import BUDGETS, PODS, Budget, Pod
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.dry_run import WEBHOOKS
 from mlops_infra.operations.removal import MEMBERS, members_of
 
 __all__ = ["Situation", "look", "situation_probes"]
@@ -22,18 +24,19 @@ __all__ = ["Situation", "look", "situation_probes"]
 class Situation:
     """The nodes, their pods, etcd and the load balancers. Raises InfraError if the API did not tell them."""
 
-    def __init__(self, cluster: Cluster, seen: Observation) -> None:
+    def __init__(self, platform: Platform, seen: Observation) -> None:
         if any(seen.api.value(probe) is None for probe in (NODES, PODS, BUDGETS, CLAIMS, VOLUMES)):
             raise no_api("what the nodes run", seen)
-        self.cluster, self.seen = cluster, seen
+        self.platform, self.seen, cluster = platform, seen, platform.cluster
+        self.cluster = cluster
         self.nodes = nodes_in(seen.api)
         self.pods = [pod for pod in map(Pod, seen.api.value(PODS) or ()) if not pod.has_ended]
         self.budgets = [Budget(one) for one in seen.api.value(BUDGETS) or ()]
         self.claims = state_of(seen.api).claims
         self.maintenance = {name: node.maintenance for name, node in self.nodes.items() if node.maintenance}
-        lists = {master: found for master in cluster.hosts.masters if (found := members_of(seen.of(master.name)))}
+        lists = {master.name: found for master in cluster.hosts.masters if (found := members_of(seen.of(master.name)))}
         self.voters = [member for member in next(iter(lists.values()), ()) if not member.is_learner]
-        self.working = [master for master in lists if master.name not in self.maintenance]
+        self.working = [cluster.host_named(name) for name in lists if name not in self.maintenance]
         """The masters whose etcd member responds, without those in maintenance: these may be switched off any time."""
 
     def is_ready(self, name: str) -> bool:
@@ -56,13 +59,15 @@ class Situation:
 
 def situation_probes(cluster: Cluster) -> ProbesByHost:
     return {
-        API: frozenset({NODES, PODS, BUDGETS, CLASSES, CLAIMS, VOLUMES}),
-        **{master.name: frozenset({MEMBERS}) for master in cluster.hosts.masters},
+        API: frozenset({NODES, PODS, BUDGETS, CLASSES, CLAIMS, VOLUMES, *WEBHOOKS}),
+        **{master.name: frozenset({MEMBERS, CLUSTER_CA}) for master in cluster.hosts.masters},
         **{lb.name: frozenset({HAPROXY, KEEPALIVED}) for lb in cluster.hosts.lb},
     }
 
 
 def look(platform: Platform, hosts: Iterable[Host] = (), more: ProbesByHost | None = None) -> Situation:
     """Observes the masters, the load balancers and `hosts`. Raises InfraError without an API."""
-    probes = merged({host.name: frozenset() for host in hosts}, merged(situation_probes(platform.cluster), more or {}))
-    return Situation(platform.cluster, platform.look(probes))
+    probes = merged(
+        {host.name: frozenset({CLUSTER_CA}) for host in hosts}, merged(situation_probes(platform.cluster), more or {})
+    )
+    return Situation(platform, platform.look(probes))

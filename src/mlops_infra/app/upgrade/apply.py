@@ -6,23 +6,25 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
-from mlops_infra.app.change import Person, change
-from mlops_infra.app.nodes.guards import Allowed, Leaving
+from mlops_infra.app.change import Person
+from mlops_infra.app.follow_up import FollowUp
+from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.rollout import Rollout
 from mlops_infra.app.nodes.rounds import in_order, leader_probes
 from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform, merged
-from mlops_infra.app.preflight_report import refuse, refuse_problems
+from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
-from mlops_infra.app.up import Converge, Converged, smoke_after
+from mlops_infra.app.up import Converged, smoke_after
 from mlops_infra.app.upgrade.addons import write_addon_versions
 from mlops_infra.app.upgrade.plan import UpgradePlan, plan_upgrade
+from mlops_infra.app.upgrade.state import lost_hosts
 from mlops_infra.core import Phase, StepId
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
@@ -30,6 +32,7 @@ from mlops_infra.model.edit import set_value
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.versions import following
 from mlops_infra.operations.service import Reason
+from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.lifecycle.outage import Outage, ids_of
 from mlops_infra.phases.lifecycle.upgrade import node_phases, prepare_phase
 from mlops_infra.phases.running_versions import CONTAINERD, installed_containerd
@@ -96,25 +99,25 @@ class Upgrade:
     def apply(self, platform: Platform, person: Person, planned: UpgradePlan) -> Upgraded:
         if not self.is_needed(planned):
             return Upgraded(planned, None, {})
+        assert planned.follow_up is not None
         with platform.locked(planned.masters):
-            backup = None
-            if not planned.state.unfinished:
-                backup = take_backup(platform.context, platform.transport, self.steps)
-                person.show(backup)
-            return self._upgrade(platform, person, Upgraded(planned, backup, {}))
+            return self._upgrade(platform, person, planned, planned.follow_up)
 
-    def _upgrade(self, platform: Platform, person: Person, done: Upgraded) -> Upgraded:
-        planned = done.plan
+    def _upgrade(self, platform: Platform, person: Person, planned: UpgradePlan, follow_up: FollowUp) -> Upgraded:
+        done = Upgraded(planned, None if planned.path else self._back_up(platform, person), {})
         for version in planned.path:
-            started, before = time.monotonic(), platform.reread()
+            before = platform.reread()
+            if version == planned.first_backed_up:
+                done = replace(done, backup=self._back_up(before, person))
+            started = time.monotonic()
             if stopped := _release(before, person, version, self.allowed):
                 return replace(done, stopped=stopped, converged=None, smoke=None)
             _write_versions(before.context, person, version)
             # Files on the hosts that name the version, and what depends on it.
-            converged = _converge(platform, person, following(before.context.declared, version))
-            done = Upgraded(
-                planned, done.backup, {**done.finished, version: time.monotonic() - started}, None, converged
-            )
+            parts = frozenset(following(before.context.declared, version))
+            converged = follow_up.apply(platform.reread(upgrade=parts), person)
+            finished = {**done.finished, version: time.monotonic() - started}
+            done = replace(done, finished=finished, converged=converged, smoke=None)
             # After each release: the next one would hide which has broken something.
             if done.left:
                 done = _tested(platform, person, done)
@@ -122,8 +125,12 @@ class Upgrade:
                 return done
         if planned.parts:
             write_addon_versions(platform.context, planned.parts, person.note)
-            done = replace(done, converged=_converge(platform, person, planned.parts))
+            done = replace(done, converged=follow_up.apply(platform.reread(upgrade=frozenset(planned.parts)), person))
         return _tested(platform, person, done)
+
+    def _back_up(self, platform: Platform, person: Person) -> NewBundle:
+        person.show(backup := take_backup(platform.context, platform.transport, self.steps))
+        return backup
 
 
 def _release(platform: Platform, person: Person, version: str, allowed: Allowed) -> RunResult | None:
@@ -132,14 +139,17 @@ def _release(platform: Platform, person: Person, version: str, allowed: Allowed)
     Raises InfraError where a host does not respond, or must not leave service.
     """
     cluster = platform.cluster
-    now = look(platform, more=merged({n.name: frozenset({CONTAINERD}) for n in cluster.nodes}, leader_probes(cluster)))
+    now = look(
+        platform, more=merged({n.name: frozenset({CONTAINERD, JOINED}) for n in cluster.nodes}, leader_probes(cluster))
+    )
     # A failure in the middle would leave more to repair.
-    refuse_problems(now.seen.problems, "Nothing was upgraded")
+    for lost in lost_hosts(now):
+        raise InfraError(f"Nothing was upgraded: {lost.brief}", host=lost.host, cause=lost.cause, remedy=lost.remedy)
     begun = [name for name, node in now.nodes.items() if node.upgrade]
     hosts = sorted((host for host in in_order(now) if host in cluster.nodes), key=lambda host: host.name not in begun)
     context = platform.context.with_version("kubernetes", version)
     platform = platform.with_context(context.with_installed_containerd(installed_containerd(now.seen.facts.values())))
-    inputs, now = platform.phase_inputs(), Situation(platform.cluster, now.seen)
+    inputs, now = platform.phase_inputs(), Situation(platform, now.seen)
     masters = [host.name for host in hosts if host in cluster.hosts.masters]
 
     def work(outage: Outage, left: frozenset[StepId]) -> tuple[Phase, ...]:
@@ -150,7 +160,7 @@ def _release(platform: Platform, person: Person, version: str, allowed: Allowed)
         prepare_phase(platform.cluster, inputs),
         [Leaving(now, [h], Reason.UPGRADE).outage(h) for h in hosts],
     )
-    phases = {outage.host: (*outage.leave(), *work(outage, frozenset())) for outage in outages}
+    phases = {outage.host.name: (*outage.leave(), *work(outage, frozenset())) for outage in outages}
     proposal = platform.plan_only((prepare, *(phase for several in phases.values() for phase in several)))
     proposal.engine.close()
     pending = {step.id for step in proposal.plan.steps}
@@ -159,8 +169,10 @@ def _release(platform: Platform, person: Person, version: str, allowed: Allowed)
     rollout = Rollout(platform, person, Reason.UPGRADE, allowed)
     with rollout.locked(now):
         rollout.apply([prepare])
-        for some in rollout.rounds([host for host in hosts if ids_of(phases[host]) & pending], begun):
-            rollout.take_out(rollout.ask(some), work)
+        for some in rollout.rounds([host for host in hosts if ids_of(phases[host.name]) & pending], begun):
+            leaving = rollout.ask(some)
+            rollout.take_out(leaving, work)
+            rollout.settle(leaving)
     person.show(replace(rollout.runs[-1], results=tuple(one for run in rollout.runs for one in run.results)))
     return rollout.failed
 
@@ -170,10 +182,6 @@ def _tested(platform: Platform, person: Person, done: Upgraded) -> Upgraded:
     if done.exit_code is not ExitCode.DONE:
         return done
     return replace(done, smoke=smoke_after(person, lambda: smoke_test(platform.reread().context, person)))
-
-
-def _converge(platform: Platform, person: Person, upgrade: Iterable[str]) -> Converged:
-    return change(platform.reread(upgrade=frozenset(upgrade)), person, Converge(question=""))
 
 
 def _write_versions(context: SiteContext, person: Person, kubernetes: str) -> None:

@@ -10,61 +10,37 @@ from datetime import datetime
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.downloads.upgrade import download_findings
-from mlops_infra.app.nodes.guards import Allowed, Leaving
+from mlops_infra.app.follow_up import FollowUp, plan_follow_up
+from mlops_infra.app.nodes.guards import obstacles
+from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.rounds import Concurrency, workers_at_once
 from mlops_infra.app.nodes.situation import Situation, situation_probes
-from mlops_infra.app.platform import Platform, merged
+from mlops_infra.app.platform import Platform, ProbesByHost, merged
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.upgrade.addons import prometheus_findings, unsupported_parts
+from mlops_infra.app.upgrade.state import UpgradeState, lost_hosts, state_of
 from mlops_infra.app.upgrade.times import seconds_away
 from mlops_infra.core import API, Facts
 from mlops_infra.doctor.check import Severity
 from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.errors import ExitCode, InfraError, UsageError
-from mlops_infra.kube.node import NODES, nodes_in
-from mlops_infra.model.releases.data import minor_of, parse_version, releases
+from mlops_infra.model.releases.data import minor_of, releases
 from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.operations.service import Reason
 from mlops_infra.phases.adopted import managed_components, not_yet_managed
-from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
+from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.lifecycle.outage import only_node
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.release import judge_releases, release_probe
 from mlops_infra.phases.running_versions import running_versions, version_probes
 
-__all__ = ["UpgradePlan", "UpgradeState", "plan_upgrade", "upgrade_state"]
+__all__ = ["UpgradePlan", "plan_upgrade"]
 
-STOPPING = frozenset({"pdb.blocked", "kubelet.localmode", "plan.drift"})
-"""Checks of the doctor whose warnings stop an upgrade too: a drain would never end, a kubelet would start no pods, and
-the `up` at the end would apply what nobody has confirmed."""
-
-
-@dataclass(frozen=True, slots=True)
-class UpgradeState:
-    """`declared`: in cluster.yaml; `configured`: kubeadm's, empty where no API server responded. `nodes`: kubelets.
-
-    `started`: the version to which a node is being upgraded; empty if none is.
-    """
-
-    declared: str
-    configured: str
-    nodes: Mapping[str, str]
-    started: str = ""
-
-    @property
-    def unfinished(self) -> str:
-        """The version of an upgrade that was interrupted; empty if there is none."""
-        if self.started or not self.configured:
-            return self.started
-        behind = [version for version in self.nodes.values() if version and is_older(version, self.configured)]
-        return self.configured if behind or is_older(self.declared, self.configured) else ""
-
-    @property
-    def oldest(self) -> str:
-        """The oldest version of Kubernetes that runs."""
-        versions = [version for version in (self.configured, *self.nodes.values()) if version]
-        return min(versions, key=lambda version: parse_version(version) or (), default="")
+STOPPING = frozenset({"kubelet.localmode", "plan.drift"})
+"""Checks of the doctor whose warnings stop an upgrade too: a kubelet would start no pods, and other changes
+would be mixed with it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,15 +70,17 @@ class UpgradePlan:
     at_once: Concurrency = Concurrency()
     masters: tuple[str, ...] = ()
     """Those that respond."""
+    follow_up: FollowUp | None = None
+    """What `up` changes besides the versions of Kubernetes."""
+
+    @property
+    def first_backed_up(self) -> str:
+        """The release that a backup precedes: not an unfinished one, whose nodes differ. Empty for none of them."""
+        return next((version for version in self.path if version != self.state.unfinished), "")
 
     @property
     def exit_code(self) -> ExitCode:
         return ExitCode.CHANGES if self.path or self.parts else ExitCode.DONE
-
-
-def upgrade_state(platform: Platform) -> UpgradeState:
-    """Observes the platform; changes nothing."""
-    return _state(platform.context, platform.observe({API: frozenset({CLUSTER_CONFIGURATION, NODES})}).api)
 
 
 def plan_upgrade(
@@ -123,34 +101,24 @@ def plan_upgrade(
         raise UsageError(
             "--to is for Kubernetes", remedy="Change the other versions in cluster.yaml, then run this without --to."
         )
-    queries = {host.name: frozenset({release_probe(platform.cluster, host)}) for host in platform.cluster.nodes}
+    queries: ProbesByHost = {
+        host.name: frozenset({release_probe(platform.cluster, host), JOINED}) for host in platform.cluster.nodes
+    }
     seen = examine(platform, more=merged({**queries, API: version_probes()}, situation_probes(platform.cluster)))
     platform, cluster = seen.platform, seen.platform.cluster
     api = seen.observation.api
-    state = _state(platform.context, api)
+    state = state_of(platform.context, api)
     if not state.configured:
         raise InfraError(
             "No API server responds, so the version of the cluster is unknown",
             cause="The platform is not installed yet, or its control plane is down.",
             remedy="mlops-infra status",
         )
-    now = Situation(cluster, seen.observation)
+    now = Situation(platform, seen.observation)
     masters = tuple(master.name for master in now.responding(cluster.hosts.masters))
+    plan = UpgradePlan(state, (), at_once=workers_at_once(now), masters=masters)
     if state.unfinished:
-        rest = upgrade_path(state.unfinished, wanted) if wanted else ()
-        plan = UpgradePlan(
-            state,
-            (state.unfinished, *rest),
-            only_node=only_node(cluster),
-            seconds_away=_away(platform),
-            at_once=workers_at_once(now),
-            masters=masters,
-        )
-        # Nothing may keep the begun release from being finished; the later ones may not have been checked yet.
-        later = _of_releases(platform.context, rest, seen.observation.facts) if rest else ()
-        begun = download_findings(platform, seen.observation, (state.unfinished,), {})
-        later += download_findings(platform, seen.observation, rest, {})
-        return _with_findings(plan, (*later, *(replace(f, severity="warn") for f in begun)))
+        return _resumed(plan, now, wanted, allowed)
     path: tuple[str, ...] = ()
     if "kubernetes" in chosen:
         newer = state.declared if is_older(state.configured, state.declared) else ""
@@ -166,18 +134,16 @@ def plan_upgrade(
     found += not_yet_managed(cluster) if path else ()
     findings = seen.diagnosis.findings
     backup = newest(cluster, platform.context.site)
-    plan = UpgradePlan(
-        state,
-        path,
-        {name: change for name, change in parts.items() if name in chosen},
-        tuple(f for f in findings if f.severity <= Severity.ERROR or (path and f.check in STOPPING)),
+    plan = replace(
+        plan,
+        path=path,
+        parts={name: change for name, change in parts.items() if name in chosen},
+        obstacles=tuple(f for f in findings if f.severity <= Severity.ERROR or (path and f.check in STOPPING)),
         newest_backup=backup.created if backup else None,
         seconds_away=_away(platform) if path else {},
-        at_once=workers_at_once(now),
-        masters=masters,
     )
     if path:
-        found += (one for host in cluster.nodes for one in Leaving(now, [host], Reason.UPGRADE, allowed).obstacles())
+        found += _drains(now, cluster.nodes, cluster.nodes, allowed)
         count = Counter(pod.workload for pod in now.pods if pod.kind in ("Deployment", "ReplicaSet", "StatefulSet"))
         found += _of_releases(platform.context, path, seen.observation.facts)
         plan = replace(
@@ -188,7 +154,48 @@ def plan_upgrade(
         )
     found += download_findings(platform, seen.observation, path, {n: new for n, (_, new) in plan.parts.items()})
     found += prometheus_findings(platform.context, plan.parts)
+    # What is refused already would stop that plan too.
+    if plan.exit_code and not any(one.severity == "refuse" for one in found):
+        plan = replace(plan, follow_up=(follow_up := _follow_up(platform, plan.parts)))
+        found += follow_up.refusals
     return _with_findings(plan, found)
+
+
+def _resumed(plan: UpgradePlan, now: Situation, wanted: str, allowed: Allowed) -> UpgradePlan:
+    """The plan that finishes an upgrade. Doctor and preflight are not asked: a node may be in the middle of it."""
+    platform, cluster, begun = now.platform, now.cluster, plan.state.unfinished
+    rest = upgrade_path(begun, wanted) if wanted else ()
+    left = [host for host in cluster.nodes if rest or plan.state.nodes[host.name] != begun]
+    out = [host for host in cluster.nodes if host.name in now.nodes and now.nodes[host.name].upgrade]
+    plan = replace(plan, path=(begun, *rest), only_node=only_node(cluster), seconds_away=_away(platform))
+    if lost := tuple(lost_hosts(now)):
+        return _with_findings(plan, lost)
+    follow_up = plan_follow_up(platform)
+    found = (
+        # While a node is out of service, the answer for the others is not known.
+        *_drains(now, left, out or left, allowed),
+        *not_yet_managed(cluster),
+        *(one for one in follow_up.refusals if not one.host),
+        *(_of_releases(platform.context, rest, now.seen.facts) if rest else ()),
+        *download_findings(platform, now.seen, rest, {}),
+        *(replace(one, severity="warn") for one in download_findings(platform, now.seen, (begun,), {})),
+    )
+    return _with_findings(replace(plan, follow_up=follow_up), found)
+
+
+def _drains(
+    now: Situation, hosts: Sequence[Host], asked: Sequence[Host], allowed: Allowed
+) -> tuple[PreflightFinding, ...]:
+    """The warnings about the pods of `hosts`, and what forbids that those in `asked` leave service."""
+    warnings = (one for host in hosts for one in Leaving(now, [host], Reason.UPGRADE, allowed).warnings())
+    return (*warnings, *(one for host in asked for one in obstacles(Leaving(now, [host], Reason.UPGRADE, allowed))))
+
+
+def _follow_up(platform: Platform, parts: Mapping[str, tuple[str, str]]) -> FollowUp:
+    context = platform.context
+    for name, (_, version) in parts.items():
+        context = context.with_version(name, version)
+    return plan_follow_up(platform.with_context(context, upgrade=frozenset(parts)))
 
 
 def _with_findings(plan: UpgradePlan, found: Sequence[PreflightFinding]) -> UpgradePlan:
@@ -227,10 +234,3 @@ def _parts(declared: Versions, api: Facts, kubernetes: str) -> dict[str, tuple[s
     wanted = declared.model_copy(update=following(declared, kubernetes))
     changes = {name: (version, getattr(wanted, name)) for name, version in running_versions(api).items()}
     return {name: change for name, change in changes.items() if name != "kubernetes" and is_older(*change)}
-
-
-def _state(context: SiteContext, api: Facts) -> UpgradeState:
-    nodes = nodes_in(api)
-    kubelets = {host.name: nodes[host.name].kubelet if host.name in nodes else "" for host in context.cluster.nodes}
-    started = max((node.upgrade for node in nodes.values()), default="")
-    return UpgradeState(context.declared.kubernetes, cluster_version(api), kubelets, started)

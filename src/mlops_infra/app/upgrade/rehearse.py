@@ -21,6 +21,7 @@ from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.backup.recover_site import recover_site
 from mlops_infra.app.backup.run_restore import RestoreCluster, Restored
 from mlops_infra.app.change import Person, change
+from mlops_infra.app.nodes.leaving import Allowed
 from mlops_infra.app.platform import Platform, Request, open_platform
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import open_site
@@ -193,7 +194,7 @@ def _upgrade(copy: Site, done: Rehearsed, to: str, person: Person, steps: StepTi
         "ingress": replace(ingress, urls=tuple(url for url in ingress.urls if url not in silent)),
     }
     with polling(clients) as polled, open_platform(whole, person.ask_secret) as platform:
-        upgraded = change(platform, person, Upgrade(to, (), steps, question=""))
+        upgraded = change(platform, person, Upgrade(to, (), steps, Allowed(jobs=True), question=""))
     done = replace(done, upgraded=upgraded, polled=polled, never_ready=tuple(sorted(before)), silent=silent)
     if done.exit_code in (ExitCode.FAILED, ExitCode.INTERRUPTED):
         return done

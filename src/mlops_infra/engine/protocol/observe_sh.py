@@ -278,7 +278,7 @@ q_api_ready() {
 q_api_objects() {
   printf '%s objects -\n' "$N"
   m=$1
-  err=$(printf '%s' "$m" | kc get -f - --ignore-not-found -o json 2>&1 >&3); e=$?
+  err=$(printf '%s' "$m" | kc get -f - --ignore-not-found --show-managed-fields -o json 2>&1 >&3); e=$?
   printf '%s %s\n' "$N" "$e"
   frame objects-said - "$err"
 }
@@ -307,9 +307,9 @@ q_api_get() {
 q_api_list() {
   printf '%s list %s\n' "$N" "$2"
   if [ -n "$3" ]; then
-    err=$(kc get "$1" -A --ignore-not-found -o json -l "$3" 2>&1 >&3); e=$?
+    err=$(kc get "$1" -A --ignore-not-found --show-managed-fields -o json -l "$3" 2>&1 >&3); e=$?
   else
-    err=$(kc get "$1" -A --ignore-not-found -o json 2>&1 >&3); e=$?
+    err=$(kc get "$1" -A --ignore-not-found --show-managed-fields -o json 2>&1 >&3); e=$?
   fi
   printf '%s %s\n' "$N" "$e"
   frame list-said "$2" "$err"

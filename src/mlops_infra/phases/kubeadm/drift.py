@@ -6,13 +6,11 @@ It changes the rest: see `node_settings` and `shared_settings`.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.core import ApiObject, Facts, bracketed
-from mlops_infra.kube.node import nodes_in
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.data import parse_version
 from mlops_infra.model.sections.hosts import MASTER_PORT
 from mlops_infra.phases.kubeadm.comparison import differences, document_in, text_of
 from mlops_infra.phases.kubeadm.config import cluster_configuration
@@ -27,7 +25,8 @@ _REMEDIES: Mapping[str, tuple[Severity, str]] = {
     # Where cluster.yaml names a newer version, only the pending upgrade is reported.
     "kubernetesVersion": (
         "refuse",
-        "an upgrade was interrupted, or made by hand: `mlops-infra upgrade apply` finishes it",
+        "if this file is old: `mlops-infra config pull`. If an upgrade was interrupted, or made by hand: "
+        "`mlops-infra upgrade apply` finishes it",
     ),
     "networking": ("refuse", _FIXED),
     "controlPlaneEndpoint": ("refuse", _FIXED),
@@ -41,7 +40,7 @@ def drift(cluster: Cluster, api: Facts) -> tuple[PreflightFinding, ...]:
     there = read_configuration(api)
     if there is None:
         return ()
-    found, ours = [*_unfinished_upgrade(cluster, api)], cluster_configuration(cluster)
+    found, ours = list[PreflightFinding](), cluster_configuration(cluster)
     for key, (severity, remedy) in _REMEDIES.items():
         found += [
             PreflightFinding(
@@ -85,21 +84,3 @@ def cluster_version(api: Facts) -> str:
     The first step of an upgrade writes the new one.
     """
     return str((read_configuration(api) or {}).get("kubernetesVersion", "")).removeprefix("v")
-
-
-def _unfinished_upgrade(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
-    """`up` would install the new kubelet beside an API server that is a minor release older: it would start no pods."""
-    declared = cluster.versions.kubernetes
-    if cluster_version(api) != declared:
-        return
-    masters = {host.name for host in cluster.hosts.masters}
-    for node in nodes_in(api).values():
-        running = parse_version(node.kubelet)
-        if node.name in masters and running and running[:2] < (parse_version(declared) or ())[:2]:
-            yield PreflightFinding(
-                node.name,
-                "refuse",
-                f"it has Kubernetes {node.kubelet}, and cluster.yaml names {declared}",
-                "an upgrade was interrupted",
-                "mlops-infra upgrade apply",
-            )

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 
 from mlops_infra.core import Facts, FailurePolicy, Operation, Phase, Step, StepId
 from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.operations.service import Deployment, Reason, ServingNode
+from mlops_infra.operations.service import Deployment, Drain, Reason, ServingNode
 from mlops_infra.phases.addons.ingress.entry_points import CONTROLLER_LABELS, NAMESPACE
 from mlops_infra.phases.addons.ingress.nginx import CONTROLLER
 from mlops_infra.phases.addons.ingress.traefik import TRAEFIK
@@ -35,8 +35,7 @@ class Outage:
     reason: Reason
     by: Host
     balancers: tuple[Host, ...]
-    is_only: bool = False
-    deletes_bare_pods: bool = False
+    how: Drain = field(default_factory=Drain)
     inputs: PhaseContext | None = None
     """For maintenance, which has to outlast a reload of HAProxy: it changes its configuration instead of its state."""
 
@@ -46,6 +45,11 @@ class Outage:
         if self.reason is Reason.REBOOT:
             return self.host in self.cluster.nodes and self.by != self.host
         return self.reason is not Reason.RESTART
+
+    def cordon(self) -> Phase:
+        """For the time in which its Jobs finish. It goes on serving."""
+        name = f"{self.host.name}-cordon"
+        return Phase(name, f"No new pods on {self.host.name}", (Step(name, self.by.name, (), (self._node.cordon(),)),))
 
     def leave(self, needs: frozenset[StepId] = frozenset()) -> tuple[Phase, ...]:
         """Out of HAProxy, then the drain."""
@@ -59,7 +63,9 @@ class Outage:
         """The node is checked and gets pods and connections again. `boot`: the ID of the boot that it must be in."""
         _, _, uncordon, rejoin = self._names
         own = self.host.own_api_server if self.host in self.cluster.hosts.masters else ""
-        steps = [Step(uncordon, self.by.name, (), (self._node.give_back(own, boot),), needs)] if self.drains else []
+        steps = []
+        if self.host in self.cluster.nodes and self.reason is not Reason.RESTART:
+            steps.append(Step(uncordon, self.by.name, (), (self._node.give_back(own, boot),), needs))
         before = needs | {step.id for step in steps}
         for step in self._on_balancers(rejoin, is_used=True):
             # Also after a failure, unless it stays in maintenance: HAProxy's health checks decide about connections.
@@ -78,10 +84,7 @@ class Outage:
         if self.drains and cluster.runs_pods(host) and len(cluster.pod_nodes) > 1:
             backends += ("ingress-http", "ingress-https")
         version = cluster.versions.kubernetes if self.reason is Reason.UPGRADE else ""
-        return ServingNode(
-            host.name, self.by.own_api_server, self.reason, backends, moved(cluster), version, self.is_only,
-            self.deletes_bare_pods,
-        )  # fmt: skip
+        return ServingNode(host.name, self.by.own_api_server, self.reason, backends, moved(cluster), version, self.how)
 
     def _on_balancers(self, phase: str, *, is_used: bool) -> list[Step]:
         if self.inputs is not None:
