@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import pytest
+from sick import cluster_of
 from test_kubeadm_operations import Host
 
 from mlops_infra.core import CommandFact, Facts, OperationState, Stat, StatFact
 from mlops_infra.operations.evidence import DATA_GONE, ETCD_DATA, evidence, init_status, join_status, marker
+from mlops_infra.phases.kubeadm.config import init_yaml, join_document
 
 DB = "/var/lib/etcd/member/snap/db"
 MASTER = ("/etc/kubernetes/kubelet.conf", "/etc/kubernetes/manifests/kube-apiserver.yaml")
@@ -41,3 +43,10 @@ def test_init_and_join_say_that_the_data_is_gone():
         assert (status.state, status.brief) == (OperationState.BROKEN, DATA_GONE)
         assert "mlops-infra masters replace m2 --allow-reset" in status.remedy
         assert "mlops-infra backup restore" in status.remedy
+
+
+def test_kubeadm_accepts_a_disk_with_lost_and_found_at_the_place_of_the_data():
+    cluster = cluster_of()
+    first, second, _ = cluster.hosts.masters
+    assert "DirAvailable--var-lib-etcd" in init_yaml(cluster, first)
+    assert "DirAvailable--var-lib-etcd" in join_document(cluster, second)["nodeRegistration"]["ignorePreflightErrors"]
