@@ -16,7 +16,7 @@ from mlops_infra.doctor.probes import CERTIFICATES, output_of, parse_certificate
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode
-from mlops_infra.phases.kubeadm.renewal import BEFORE_END
+from mlops_infra.phases.kubeadm.renewal import BEFORE_END, restart_phases, restart_probes
 from mlops_infra.phases.programs import renewal_phases
 
 __all__ = ["WORKSTATION", "Certificate", "CertificateState", "Renew", "Renewed", "certificates_of", "read_certificates"]
@@ -133,7 +133,9 @@ class Renew(PlatformChange[Proposal, Renewed]):
             ends = [one.end for one in read_certificates(platform).certificates if one.is_renewed and one.end]
             limit = max((limit, *ends)) + timedelta(seconds=1)
         hosts = [host for host in platform.cluster.nodes if not chosen or host.name in chosen]
-        return platform.plan_only(renewal_phases(platform.cluster, hosts, limit))
+        seen = platform.look(restart_probes(platform.cluster, limit))
+        restarts = restart_phases(platform.cluster, hosts, limit, seen.facts)
+        return platform.plan_only((*renewal_phases(platform.cluster, hosts, limit), *restarts))
 
     def is_needed(self, planned: Proposal) -> bool:
         return not planned.plan.is_empty

@@ -141,4 +141,6 @@ def _known_after(step: Step) -> str:
 
 
 def _broken_problem(host: str, operation: Operation, status: OperationStatus) -> HostProblem:
-    return HostProblem(host, f"{operation.title}: incomplete", cause=status.reason, remedy=status.remedy)
+    return HostProblem(
+        host, status.brief or f"{operation.title}: incomplete", cause=status.reason, remedy=status.remedy
+    )

@@ -33,7 +33,11 @@ class OperationsRun:
             try:
                 if not self._due(operation):
                     continue
-                ran = self._attempts(operation)
+                try:
+                    ran = self._attempts(operation)
+                except InfraError:  # also where the host is lost meanwhile
+                    self._clean_up(operation)
+                    raise
             except InfraError as error:
                 self._emit(EventKind.OPERATION_ENDED, f"{operation.title}: {error.brief}", Outcome.FAILED)
                 self.run.group.fail(self.step, error)
@@ -55,9 +59,8 @@ class OperationsRun:
             self._wait_and_observe(operation)
             status = self._status(operation)
         if status.state is OperationState.BROKEN:
-            raise InfraError(
-                f"{operation.title}: incomplete", host=self.step.host, cause=status.reason, remedy=status.remedy
-            )
+            brief = status.brief or f"{operation.title}: incomplete"
+            raise InfraError(brief, host=self.step.host, cause=status.reason, remedy=status.remedy)
         if status.state is OperationState.UNKNOWN:
             raise OperationUnclear(
                 f"{operation.title}: it is unknown whether this is done",
@@ -84,7 +87,6 @@ class OperationsRun:
             except ActionFailed as error:
                 may_help = operation.is_transient is not None and operation.is_transient(error.details)
                 if not may_help or not pauses or time.monotonic() - started > LAST_ATTEMPT * scale:
-                    self._clean_up(operation)
                     raise
                 self._emit(EventKind.NOTE, f"{operation.title} failed, and is tried again: {error.details}")
             time.sleep(pauses.pop(0) * scale)

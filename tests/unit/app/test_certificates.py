@@ -10,9 +10,11 @@ import pytest
 
 from mlops_infra.app import certificates
 from mlops_infra.app.certificates import WORKSTATION, Certificate, CertificateState, Renew
-from mlops_infra.core import Facts, HostProblem, OperationState
+from mlops_infra.core import CommandFact, Facts, HostProblem, OperationState
+from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import ExitCode
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.kubeadm.renewal import restart_phases, restart_probes
 from mlops_infra.ui.certificates import state_shape, state_text
 from mlops_infra.ui.console import Style
 
@@ -76,7 +78,9 @@ def planned(monkeypatch: pytest.MonkeyPatch, kind: Renew, *limit: str) -> Any:
     known = tuple(Certificate("m1", path, now + timedelta(days=days)) for path, days in found)
     monkeypatch.setattr(certificates, "read_certificates", lambda _: CertificateState(now, known, 1))
     request = SimpleNamespace(limit=limit)
-    platform = SimpleNamespace(request=request, cluster=CLUSTER, plan_only=lambda phases, _: phases)
+    platform = SimpleNamespace(
+        request=request, cluster=CLUSTER, look=lambda _: Observation({}), plan_only=lambda phases: phases
+    )
     return kind.plan(platform)  # type: ignore[arg-type]
 
 
@@ -89,14 +93,28 @@ def test_all_means_certificates_that_do_not_end_soon_too(monkeypatch: pytest.Mon
 
 
 def test_one_master_after_the_other_uses_its_certificates_when_all_have_theirs(monkeypatch: pytest.MonkeyPatch) -> None:
-    new, use = planned(monkeypatch, Renew())
+    new, use, _ = planned(monkeypatch, Renew())
     assert not any(step.needs | step.after for step in new.steps)
     made = {step.id for step in new.steps if step.host != "w1"}
     assert [step.after for step in use.steps] == [made | {s.id for s in use.steps[:n]} for n in range(3)]
-    limited = planned(monkeypatch, Renew(), "m2")
+    limited = planned(monkeypatch, Renew(), "m2")[:2]
     assert [[step.host for step in phase.steps] for phase in limited] == [["m2"]] * 2
 
 
 def test_nothing_is_known_of_a_master_that_does_not_respond(monkeypatch: pytest.MonkeyPatch) -> None:
     for operation in planned(monkeypatch, Renew())[0].steps[0].operations:
         assert operation.status(Facts()).state is OperationState.UNKNOWN
+
+
+def test_each_api_server_restarts_outside_of_haproxy_when_all_use_their_certificates() -> None:
+    cluster = CLUSTER.with_hosts(lb=(CLUSTER.hosts.workers[0].model_copy(update={"name": "lb1"}),))
+    due = {"m1": "0 restart\n", "m2": "", "m3": "0 new\n", "lb1": ""}
+    probes = restart_probes(cluster, NOW)
+    facts = {name: Facts(dict.fromkeys(probes[name], CommandFact(0, due[name]))) for name in probes}
+    phases = {phase.name: phase for phase in restart_phases(cluster, cluster.nodes, NOW, facts)}
+    assert [*phases] == ["m1-leave", "m3-leave", "restart-api-servers", "m1-back", "m2-back", "m3-back"]
+    first, _, last = phases["restart-api-servers"].steps
+    assert phases["restart-api-servers"].quorum
+    assert first.operations[0].disruptive
+    assert first.needs == {("m1-leave", "lb1"), *(("use-certificates", name) for name in ("m1", "m2", "m3"))}
+    assert {first.id, ("m1-back", "lb1")} <= phases["m3-leave"].steps[0].needs <= last.needs

@@ -12,9 +12,11 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.operations.evidence import marker
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_join
 from mlops_infra.testing.platform import FakePlatform, FakeWire, ScriptFailed
+from mlops_infra.transport.errors import LinkLost
 
 BUSY = "error execution phase etcd-join: error creating local etcd static pod manifest file: context deadline exceeded"
 SICK = "[kubelet-check] The kubelet is not healthy after 4m0s\nerror execution phase wait: context deadline exceeded"
+DIES = "the host loses its power"
 JOINED = ("kubelet.conf", "admin.conf", "manifests/kube-apiserver.yaml")
 
 
@@ -23,6 +25,7 @@ JOINED = ("kubelet.conf", "admin.conf", "manifests/kube-apiserver.yaml")
     [
         ([BUSY, BUSY], Outcome.CHANGED, "mint join mint join mint join"),
         ([BUSY] * 3, Outcome.FAILED, "mint join mint join mint join drop-learner"),
+        ([DIES], Outcome.IN_DOUBT, "mint join drop-learner"),
         ([SICK], Outcome.FAILED, "mint join drop-learner"),
         (["error execution phase preflight: [ERROR Port-6443]"], Outcome.FAILED, "mint join drop-learner"),
     ],
@@ -34,6 +37,9 @@ def test_a_join_gets_new_inputs_for_each_attempt_and_leaves_no_learner(tmp_path,
     def join(host):
         calls.append("join")
         host.files = {marker("kubeadm-join"): b""}
+        if left == [DIES]:
+            host.down = True
+            raise LinkLost("the link broke", host="m")
         if left:
             raise ScriptFailed(1, left.pop(0))
         host.files = dict.fromkeys([*(f"/etc/kubernetes/{name}" for name in JOINED), "/var/lib/etcd/member"], b"")
