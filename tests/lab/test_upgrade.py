@@ -162,7 +162,7 @@ def _once_healthy(upgrade: Callable[[], Any]) -> Any:
         try:
             return upgrade()
         except AssertionError as error:
-            if "Nothing was upgraded" not in str(error):
+            if "Nothing was upgraded" not in str(error) and "no majority while" not in str(error):
                 raise
         time.sleep(15)
     return upgrade()

@@ -7,9 +7,11 @@ from dataclasses import dataclass, replace
 from mlops_infra.app.change import Person, change
 from mlops_infra.app.object_guards import deletions
 from mlops_infra.app.platform import Platform, Proposal
+from mlops_infra.app.preflight_report import remarks_of
 from mlops_infra.app.up import Converge, Converged
 from mlops_infra.core import Plan, ReadText
 from mlops_infra.engine.errors import PlanMoved
+from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import InfraError
 from mlops_infra.model.loading.tree import parse_tree, read_tree
 from mlops_infra.model.releases.upgrade_path import is_older
@@ -33,6 +35,7 @@ class FollowUp:
     refusals: tuple[PreflightFinding, ...]
     inputs: tuple[object, ...]
     kubernetes: str
+    seen: Observation
 
     def apply(self, platform: Platform, person: Person) -> Converged:
         """`platform`: with cluster.yaml as it is now. Raises PlanMoved if this would do harm that was not shown."""
@@ -72,12 +75,14 @@ def plan_follow_up(platform: Platform, without: str = "") -> FollowUp:
     steps = tuple(step for step in plan.steps if step.id.host != without)
     problems = tuple(one for one in plan.problems if one.host != without and one.unreachable)
     refusals = tuple(one for one in proposal.findings if one.severity == "refuse")
+    notes = remarks_of(one for one in proposal.findings if not one.host)
     running = proposal.platform
     return FollowUp(
-        replace(plan, steps=steps, problems=problems, notes=()),
+        replace(plan, steps=steps, problems=problems, notes=notes),
         refusals,
         _inputs(running),
         running.cluster.versions.kubernetes,
+        proposal.observation,
     )
 
 

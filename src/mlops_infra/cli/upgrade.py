@@ -94,9 +94,13 @@ def rehearse(
 def apply(
     ctx: typer.Context,
     components: list[str] = _COMPONENTS,
+    *,
     to: str = _TO,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
+    allow_data_loss: bool = typer.Option(
+        False, "--allow-data-loss", help="Allow a new release to delete claims, namespaces and CRDs."
+    ),
 ) -> int:
     """Upgrade the cluster without taking it out of service.
 
@@ -120,7 +124,7 @@ def apply(
         raise UsageError("--limit is not possible: an upgrade covers all nodes")
     allowed = Allowed(pods=allow_pod_loss, jobs=evict_jobs)
     terminal = flow.terminal_of(options, upgrade_views(verbose=options.verbose))
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
+    with open_platform(flow.request_of(options, allow_data_loss=allow_data_loss), terminal.ask_secret) as platform:
         done = change(platform, terminal, Upgrade(to, tuple(components or ()), steps_of(terminal.out), allowed))
     terminal.out.answer(upgraded_shape(done))
     return done.exit_code

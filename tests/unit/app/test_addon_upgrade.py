@@ -2,14 +2,10 @@
 
 import pytest
 
-from mlops_infra.app.doctor.diagnose import Examination
-from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.upgrade import plan as upgrade_plan
 from mlops_infra.app.upgrade.addons import write_addon_versions
+from mlops_infra.app.upgrade.apply import Upgrade
 from mlops_infra.core import Facts
-from mlops_infra.doctor.diagnosis import Diagnosis
-from mlops_infra.engine.observation import Observation
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
 from mlops_infra.phases.running_versions import WORKLOADS, lost_metrics
 
@@ -34,13 +30,10 @@ def config(tmp_path):
 
 
 @pytest.fixture
-def planned(config, monkeypatch):
-    def plan(*components):
-        seen = Examination(Diagnosis(()), Observation({}, api(**OLD)))
-        monkeypatch.setattr(upgrade_plan, "examine", lambda *_, **__: seen)
-        return upgrade_plan.plan_upgrade(Platform(open_site(config), Request(config), None), "", components)
-
-    return plan
+def planned(config, make_world):
+    world = make_world(CONFIG)
+    world.api.update(api(**OLD))
+    return lambda *components: world.plan(Upgrade("", components, None))
 
 
 @pytest.mark.parametrize(

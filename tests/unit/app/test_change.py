@@ -45,7 +45,7 @@ WRITES = {
     "mlops_infra.app.nodes.maintenance.EndMaintenance": ["hosts", "maintenance", "off", "w1"],
 }
 """Each kind of change, and a command that makes it."""
-PARTS = {"mlops_infra.app.upgrade.apply.Release"}
+PARTS = {"mlops_infra.app.follow_up._Confirmed", "mlops_infra.app.metallb.set_pool.ApplyPool"}
 """Kinds without a command: parts of a larger change, to which the person has agreed."""
 NOT_ASKED = {"mlops_infra.app.access.kubeconfig.GrantAccess"}
 """The command line names all that they do."""
@@ -67,6 +67,7 @@ RUN_SCRIPTS = {
     "mlops_infra.app.backup.age_metric": "the time of the last backup, for monitoring",
     "mlops_infra.app.backup.copies": "bundles on hosts that are not of the platform",
     "mlops_infra.app.backup.restore_preflight": "nothing",
+    "mlops_infra.app.backup.shared_key": "the public key of the site",
     "mlops_infra.app.doctor.support_bundle": "nothing",
     "mlops_infra.app.logs.from_hosts": "nothing",
     "mlops_infra.app.logs.stored": "nothing",
@@ -152,12 +153,11 @@ def modules(*packages: str) -> Iterator[tuple[str, str]]:
 def kinds() -> set[str]:
     """All classes of the source with the steps of a change."""
     found = set()
-    for module, text in modules("app"):
-        for node in ast.parse(text).body:
-            methods = {n.name for n in getattr(node, "body", ()) if isinstance(n, ast.FunctionDef)}
-            if isinstance(node, ast.ClassDef) and methods >= STEPS:
-                found.add(f"{module}.{node.name}")
-    return found - {"mlops_infra.app.change.PlatformChange"}
+    for name, _ in modules("app"):
+        for one in vars(importlib.import_module(name)).values():
+            is_kind = isinstance(one, type) and one.__module__ == name and all(hasattr(one, step) for step in STEPS)
+            found |= {f"{name}.{one.__name__}"} if is_kind else set()
+    return found - {"mlops_infra.app.change.PlatformChange", "mlops_infra.app.nodes.departure.Departing"}
 
 
 def test_every_kind_of_change_is_tried_below() -> None:
@@ -165,13 +165,13 @@ def test_every_kind_of_change_is_tried_below() -> None:
 
 
 def test_nobody_else_asks_for_a_yes_or_applies_a_plan() -> None:
-    """`hosts trust` pins keys on the workstation, `lab` destroys a lab on it: neither changes a platform."""
+    """`hosts trust`, `config pull` and `lab` change the workstation, not a platform."""
     asks, applies = set(), set()
     for path in SOURCE.rglob("*.py"):
         name, text = str(path.relative_to(SOURCE)), path.read_text()
         asks |= {name} if ".confirm(" in text else set()
         applies |= {name} if "engine.apply(" in text else set()
-    assert asks == {"app/change.py", "ui/terminal.py", "app/trust.py", "cli/lab.py"}
+    assert asks == {"app/change.py", "ui/terminal.py", "app/trust.py", "app/site/pull.py", "cli/lab.py"}
     # A restore makes its own engine, inside a change of its own.
     assert applies == {"app/change.py", "app/backup/restore.py"}
 
@@ -241,7 +241,7 @@ def test_the_up_that_ends_a_restore_obeys_preflight(monkeypatch: pytest.MonkeyPa
     plan = Plan("c", (PlannedStep(StepId("hosts", "m1"), (changed,)),))
     engine = SimpleNamespace(apply=lambda **_: pytest.fail("applied"), interrupt=lambda: None)
     refusal = PreflightFinding("m1", "refuse", "this cluster was built by somebody else")
-    proposal = Proposal(plan, (refusal,), (), Observation({}), 1, engine)  # type: ignore[arg-type]
+    proposal = Proposal(plan, (refusal,), (), Observation({}), 1, engine, None)  # type: ignore[arg-type]
     platform: Any = SimpleNamespace(request=None, plan=lambda: proposal)
     monkeypatch.setattr(run_restore, "open_platform", lambda *_: nullcontext(platform))
     person = Recorded()

@@ -99,20 +99,21 @@ def test_workloads_are_awaited_until_nothing_changes(monkeypatch: pytest.MonkeyP
         ],
     ]
     now = [0.0]
-    monkeypatch.setattr("mlops_infra.app.upgrade.availability.time.monotonic", lambda: now[0])
 
     def sleep(seconds: float) -> None:
         now[0] += seconds
+
+    monkeypatch.setattr("mlops_infra.app.wait.time", SimpleNamespace(monotonic=lambda: now[0], sleep=sleep))
 
     def platform() -> Any:
         left = iter(looks)
         seen = lambda _: SimpleNamespace(api=SimpleNamespace(value=lambda _: next(left, looks[-1])))  # noqa: E731
         return SimpleNamespace(observe=seen, cluster=SimpleNamespace(timeouts=SimpleNamespace(scale=1)))
 
-    assert settled(platform(), sleep=sleep) == {"StatefulSet shop/db"}
+    assert settled(platform()) == {"StatefulSet shop/db"}
     assert 90 < now[0] < 150
     now[0] = 0.0
-    assert settled(platform(), frozenset({"StatefulSet shop/db"}), sleep=sleep) == {"StatefulSet shop/db"}
+    assert settled(platform(), frozenset({"StatefulSet shop/db"})) == {"StatefulSet shop/db"}
     assert now[0] == 20, "what was not ready before is not awaited"
     assert unready([workload("Deployment", "off", 0, 0)]) == frozenset()
 

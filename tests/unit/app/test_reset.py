@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from world import Person
 
 from mlops_infra.app.change import change
 from mlops_infra.app.nodes import reset
@@ -47,21 +48,22 @@ class Site:
         self.more: dict[Any, Any] = {}
         self.nodes: Any = tuple({"metadata": {"name": name}} for name in ("m1", "m2", "m3", "w1"))
         self.members = "1, started, m1, https://m1:2380, https://m1:2379, false"
-        self.locked: list[tuple[str, ...]] = []
         self.platform: Any = Platform(open_site(config), Request(config), None)  # type: ignore[arg-type]
         self.platform.plan_only = self.plan_only
         self.platform.engine_over = self.engine_over
+        self.platform.locked = lambda _: nullcontext()
         self.platform.context.site.directory.mkdir(parents=True)
         self.platform.context.site.kubeconfig.write_text("old")
 
     def plan_only(self, phases: Any, _: object) -> Any:
         hosts = [step.id.host for phase in phases for step in phase.steps]
-        self.locked.append(tuple(host.name for host in self.platform.cluster.hosts.masters))
         found = {"l": BALANCER, "m": MASTER, "w": WORKER}
         facts = {h: Facts({LOOK: CommandFact(0, found[h[0]]), **self.more}) for h in hosts if h not in self.down}
         problems = tuple(HostProblem(h, "no route", unreachable=True) for h in hosts if h in self.down)
         steps = tuple(PlannedStep(step.id) for phase in phases for step in phase.steps)
-        return SimpleNamespace(plan=Plan("site", steps, problems), observation=Observation(facts), phases=phases)
+        return SimpleNamespace(
+            plan=Plan("site", steps, problems), observation=Observation(facts), phases=phases, platform=self.platform
+        )
 
     def engine_over(self, names: Any) -> Any:
         there = {ADMIN_KUBECONFIG: StatFact("file", 0o600, "root", "root", 1), MEMBERS: CommandFact(0, self.members)}
@@ -121,7 +123,6 @@ def test_dead_masters_do_not_stop_a_reset(site: Site) -> None:
     site.down = {"m2", "m3"}
     planned = site.plan()
     assert [problem.host for problem in planned.silent] == ["m2", "m3"]
-    assert site.locked == [("m1", "m2", "m3"), ("m1",)]
     site.down = {"lb-1", "m1", "m2", "m3", "w1", "w2"}
     with pytest.raises(UnreachableError):
         site.plan()
@@ -160,3 +161,18 @@ def test_only_the_name_of_the_platform_is_a_yes(monkeypatch: pytest.MonkeyPatch,
     else:
         with pytest.raises(Declined):
             person.confirm("Reset?", "site")
+
+
+def test_the_lock_needs_no_dead_masters(make_world):
+    world = make_world()
+    world.dies("m2")
+    world.dies("m3")
+    assert world.run(Reset((), None, backs_up=False)).exit_code is ExitCode.PARTLY
+    assert world.locks["uninstall from w1"] == {"m1"}
+
+
+def test_no_volume_is_deleted_that_was_not_shown(make_world):
+    world = make_world()
+    with pytest.raises(InfraError, match="more to delete than was confirmed"):
+        world.run(Reset((), None, loses_volumes=True), Person(lambda: world.has_volume("w1")))
+    assert world.log == []

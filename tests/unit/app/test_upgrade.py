@@ -275,7 +275,7 @@ def test_nothing_is_upgraded_while_something_has_to_be_fixed() -> None:
     ("ends", "smokes", "code", "version", "words"),
     [
         (ExitCode.DONE, [ExitCode.DONE] * 2, 0, "1.33.13", "upgraded to 1.33.13"),
-        (ExitCode.FAILED, [], 3, "1.31.4", "stopped on the way to 1.32.13"),
+        (ExitCode.FAILED, [], 1, "1.31.4", "stopped on the way to 1.32.13"),
         (ExitCode.DONE, [ExitCode.CHANGES], 1, "1.32.13", "stopped before 1.33.13: the smoke test"),
         (ExitCode.DONE, [ExitCode.DONE, ExitCode.CHANGES], 2, "1.33.13", "upgraded to 1.33.13"),
     ],

@@ -1,10 +1,9 @@
 """A platform that runs an earlier default of containerd is not downgraded."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from mlops_infra.app.platform import Platform, Request
+from mlops_infra.app.running import as_running
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.upgrade import apply as upgrade
 from mlops_infra.core import Facts, PackageFact
@@ -27,17 +26,20 @@ def opened(tmp_path, named, installed):
 )
 def test_up_keeps_it_unless_the_file_names_another(tmp_path, named, installed, planned):
     platform, seen = opened(tmp_path, named, installed)
-    assert all(finding.severity == "warn" for finding in platform._keep_versions(seen))
-    assert platform.cluster.versions.containerd == planned
+    context, findings, _ = as_running(platform.context, seen)
+    assert all(finding.severity == "warn" for finding in findings)
+    assert context.cluster.versions.containerd == planned
 
 
-def test_an_upgrade_of_kubernetes_keeps_it(tmp_path, monkeypatch):
-    platform, seen = opened(tmp_path, "", "2.3.8")
-    monkeypatch.setattr(upgrade, "_masters", lambda _: [])
-    monkeypatch.setattr(upgrade, "phase_context", lambda _: None)
-    monkeypatch.setattr(upgrade, "upgrade_phases", lambda cluster, *_: cluster.versions)
-    hosts = SimpleNamespace(
-        context=platform.context, cluster=platform.cluster, observe=lambda _: seen, plan_only=lambda made, _: made
-    )
-    versions = upgrade.Release("1.37.3").plan(hosts)
-    assert (versions.kubernetes, versions.containerd) == ("1.37.3", "2.3.8")
+def test_an_upgrade_of_kubernetes_keeps_it(make_world, monkeypatch):
+    world, planned = make_world(CONFIG + "versions: {kubernetes: 1.36.8}\n"), set()
+    world.hosts["m1"].answers[CONTAINERD] = PackageFact("2.3.8-1~debian.13~trixie", held=True)
+    phases = upgrade.node_phases
+
+    def noted(cluster, *rest):
+        planned.add((cluster.versions.kubernetes, cluster.versions.containerd))
+        return phases(cluster, *rest)
+
+    monkeypatch.setattr(upgrade, "node_phases", noted)
+    world.do("upgrade", to="1.37.3")
+    assert planned == {("1.37.3", "2.3.8")}

@@ -11,8 +11,10 @@ import sys
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
+from kubeadm_manifests import manifest
 from mlops_infra.app import wait
 from mlops_infra.app.change import change
 from mlops_infra.app.nodes.leaving import Allowed
@@ -329,6 +331,7 @@ class World(FakePlatform):
     def join(self, name, version):
         is_master, machine = name[0] == "m", self.hosts[name]
         machine.files |= dict.fromkeys(NODE_FILES + (MASTER_FILES if is_master else []), b"kind: x\n")
+        machine.files |= {path: manifest(Path(path).stem).encode() for path in MASTER_FILES[1:3] if is_master}
         self.members += [name] * is_master
         self.haproxy |= {
             (backend, name): 0 for backend in (("api",) if is_master else ("ingress-http", "ingress-https"))

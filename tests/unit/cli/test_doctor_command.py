@@ -54,7 +54,6 @@ def opened(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Any]:
         yield platform
 
     monkeypatch.setattr(platform_module, "open_platform", open_platform)
-    monkeypatch.setattr(fix_module, "open_platform", open_platform)
     return asked
 
 
@@ -63,7 +62,7 @@ def found(monkeypatch: pytest.MonkeyPatch, diagnosis: Diagnosis) -> list[Any]:
 
     def examine(_: object, only: Any) -> Examination:
         wanted.append(only)
-        return Examination(diagnosis, Observation({}))
+        return Examination(diagnosis, Observation({}), None)
 
     monkeypatch.setattr(use, "examine", examine)
     return wanted
@@ -154,7 +153,7 @@ def test_watching_looks_again_and_goes_on_over_a_look_that_fails(
             raise KeyboardInterrupt
         if isinstance(one, InfraError):
             raise one
-        return Examination(one, Observation({}))
+        return Examination(one, Observation({}), None)
 
     monkeypatch.setattr(use, "examine", examine)
     monkeypatch.setattr("mlops_infra.ui.watch.time.sleep", waits.append)
@@ -180,12 +179,12 @@ def test_in_the_lab_the_doctor_joins_the_labs_network(monkeypatch: pytest.Monkey
 def test_fix_shows_and_asks_and_mends_and_looks_again(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    healthy = Examination(Diagnosis((), hosts=2), Observation({}))
+    healthy = Examination(Diagnosis((), hosts=2), Observation({}), None)
     monkeypatch.setattr(fix_module, "examine", lambda _, only: healthy)
     plan = Plan("c", (PlannedStep(StepId("repair", "m2"), (START,)),))
     repairs = Repairs((), (SICK,), (ADVICE,))
     engine: Any = None
-    planned = FixPlan(Diagnosis((SICK,), hosts=2), repairs, Proposal(plan, (), (), Observation({}), 2, engine))
+    planned = FixPlan(Diagnosis((SICK,), hosts=2), repairs, Proposal(plan, (), (), Observation({}), 2, engine, None))
     monkeypatch.setattr(fix_module.Fix, "plan", lambda self, platform: planned)
     agreed: list[bool] = []
 

@@ -48,13 +48,12 @@ class FakePlatform:
         self.asked: list[Request] = []
         self.agreed: list[Plan | None] = []
         self.context = None
-        self.other_containerd = ""
         self.smoke: SmokeResult | InfraError = SmokeResult("ns", (SmokeCheck("dns", "DNS", Result.OK),), 1.0)
         self.smoked = 0
 
     def plan(self) -> Proposal:
         engine: Any = None
-        return Proposal(self.made, self.findings, (), Observation({}), 1, engine)
+        return Proposal(self.made, self.findings, (), Observation({}), 1, engine, self)
 
     def observe(self) -> Observation:
         return Observation({})
@@ -68,7 +67,7 @@ class FakePlatform:
             raise self.smoke
         return self.smoke
 
-    def apply(self, platform: Any, person: Any, proposal: Proposal, *, exactly: bool) -> RunResult:
+    def apply(self, person: Any, proposal: Proposal, *, exactly: bool) -> RunResult:
         self.agreed.append(proposal.plan if exactly else None)
         # Preflight's part is not in the engine's plan.
         plan = replace(proposal.plan, problems=(), notes=())
@@ -86,7 +85,7 @@ def there(monkeypatch: pytest.MonkeyPatch) -> FakePlatform:
 
     monkeypatch.setattr(platform_module, "open_platform", opened)
     monkeypatch.setattr(up_module, "open_platform", opened)
-    monkeypatch.setattr(up_module, "apply_proposal", fake.apply)
+    monkeypatch.setattr(up_module, "apply_with_restarts", fake.apply)
     monkeypatch.setattr(up_module, "fetch_after", lambda *_: Observation({}))
     monkeypatch.setattr("mlops_infra.app.smoke.run.smoke_test", fake.smoke_test)
     return fake

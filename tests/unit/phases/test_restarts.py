@@ -12,7 +12,7 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import ExitCode
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations import service
-from mlops_infra.operations.service import RestartingServer
+from mlops_infra.operations.service import Reason, ServingNode
 from mlops_infra.phases.host.running_node import JOINED, OnRunningNode, node_rollout, restart_kubelet
 from mlops_infra.phases.kubeadm.node_settings import node_settings
 from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
@@ -20,6 +20,10 @@ from mlops_infra.testing.platform import FakeHost, FakePlatform, FakeWire, Scrip
 
 MASTERS = ("master-1", "master-2")
 CHANGED = {"kubeadm": {"api_server_args": {"goaway-chance": "0.1"}}, "kubelet": {"config": {"maxPods": 50}}}
+
+
+def restarting(name):
+    return ServingNode(name, "", Reason.RESTART, ("api",))
 
 
 class Platform(FakePlatform):
@@ -33,18 +37,18 @@ class Platform(FakePlatform):
             self.hosts[name].files["/etc/kubernetes/manifests/kube-apiserver.yaml"] = (
                 b"    - kube-apiserver\n    - --v=1\n"
             )
-            server = RestartingServer(name)
-            self.scripts[server.leave().script({}).text] = self.told(server, 8)
-            self.scripts[server.rejoin().script({}).text] = self.told(server, 0)
+            server = restarting(name)
+            self.scripts[server.leave_balancer().script({}).text] = self.told(server, 8)
+            self.scripts[server.rejoin_balancer().script({}).text] = self.told(server, 0)
         self.states = dict.fromkeys(MASTERS, 0)
         self.show(self.hosts["lb-1"])
 
-    def told(self, server: RestartingServer, state: int) -> Callable[[FakeHost], None]:
+    def told(self, server: ServingNode, state: int) -> Callable[[FakeHost], None]:
         def tell(host: FakeHost) -> None:
             self.states[server.name] = state
-            host.files.update({server.used: b"api\n"} if state else {})
+            host.files.update({server._used.path: b"api\n"} if state else {})
             if not state:
-                del host.files[server.used]
+                del host.files[server._used.path]
             self.show(host)
 
         return tell
@@ -70,7 +74,7 @@ def cluster(make: Callable[..., Cluster]) -> Cluster:
 
 def phases(cluster: Cluster) -> tuple[Phase, ...]:
     nodes = tuple(Step("runtime", h.name, tuple(map(OnRunningNode, node_settings(cluster, h)))) for h in cluster.nodes)
-    left = tuple(RestartingServer(name).rejoin() for name in MASTERS)
+    left = tuple(restarting(name).rejoin_balancer() for name in MASTERS)
     return (
         Phase("runtime", "", nodes, rollout=node_rollout(cluster)),
         Phase("lb", "", (Step("lb", "lb-1", operations=left),)),
@@ -132,7 +136,7 @@ def test_a_master_that_an_interrupted_run_left_out_is_used_again(cluster: Cluste
     platform = Platform()
     run(cluster, platform, tmp_path)
     platform.sent.clear()
-    platform.told(RestartingServer("master-2"), 8)(platform.hosts["lb-1"])
+    platform.told(restarting("master-2"), 8)(platform.hosts["lb-1"])
     assert run(cluster, platform, tmp_path) is ExitCode.DONE
     assert platform.done == ["lb-1: use master-2 again"]
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra.app.follow_up import plan_follow_up
@@ -29,6 +29,7 @@ from mlops_infra.model.edit import edited_text, set_value
 from mlops_infra.model.load import load_text
 from mlops_infra.operations.evidence import evidence, evidence_probes
 from mlops_infra.operations.removal import members_of
+from mlops_infra.phases.kubeadm.undeclared import undeclared_findings
 
 __all__ = ["ReplaceMaster"]
 
@@ -88,7 +89,12 @@ class ReplaceMaster(Departing):
             raise _in_use(self.name, works=works)
         if edit is not None and (living := self._old_machine(old, now, is_bare=is_bare)):
             now, is_bare = living, False
-        return plan_departure(now, now.cluster.host_named(self.name), self.allowed, edit, resets=not is_bare)
+        planned = plan_departure(now, now.cluster.host_named(self.name), self.allowed, edit, resets=not is_bare)
+        # It joins with what kubeadm knows. A bad edit of its own manifests may be why it is replaced.
+        follow_up = planned.follow_up
+        others = {name: facts for name, facts in follow_up.seen.facts.items() if name != self.name}
+        refusals = (*follow_up.refusals, *undeclared_findings(platform.cluster, others, follow_up.seen.api))
+        return replace(planned, follow_up=replace(follow_up, refusals=tuple(dict.fromkeys(refusals))))
 
     # ------------------------------------------------------------------------------------------------------------
 

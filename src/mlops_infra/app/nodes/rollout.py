@@ -14,8 +14,10 @@ from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.nodes.workloads import wait_for_jobs, wait_for_workloads
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.sigterm import ended_by_sigterm
+from mlops_infra.app.wait import attempts
 from mlops_infra.core import Phase, Plan, StepId
 from mlops_infra.engine.errors import PlanMoved
+from mlops_infra.engine.quorum import PATIENCE
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.kube.node import nodes_in
@@ -80,9 +82,15 @@ class Rollout:
 
     def ask(self, hosts: Sequence[Host], platform: Platform | None = None) -> Leaving:
         """Raises InfraError if these hosts must not leave service now. `platform`: has them, where the runs do not."""
-        leaving = self.look(hosts, platform)
-        refuse_obstacles(obstacles(leaving))
-        return leaving
+        # A master that has just returned, or a busy one, can miss a query.
+        for _ in attempts(PATIENCE * self.platform.cluster.timeouts.scale, 3):
+            try:
+                leaving = self.look(hosts, platform)
+                refuse_obstacles(obstacles(leaving))
+                return leaving
+            except InfraError as error:
+                refusal = error
+        raise refusal
 
     def take_out(self, leaving: Leaving, work: Work | None = None) -> None:
         """Waits for the Jobs on these hosts, takes them out of service, and does the work.

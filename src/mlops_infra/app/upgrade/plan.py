@@ -31,6 +31,7 @@ from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.operations.service import Reason
 from mlops_infra.phases.adopted import managed_components, not_yet_managed
 from mlops_infra.phases.host.running_node import JOINED
+from mlops_infra.phases.kubeadm.undeclared import undeclared_findings
 from mlops_infra.phases.lifecycle.outage import only_node
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.release import judge_releases, release_probe
@@ -131,7 +132,7 @@ def plan_upgrade(
     if path:
         chosen |= {"containerd"}  # changes with the kubelet of each node
     found = [f for f in judge(cluster, {**seen.observation.facts, API: api}) if f.severity == "refuse"]
-    found += not_yet_managed(cluster) if path else ()
+    found += (*not_yet_managed(cluster), *undeclared_findings(cluster, now.seen.facts, api)) if path else ()
     findings = seen.diagnosis.findings
     backup = newest(cluster, platform.context.site)
     plan = replace(
@@ -175,6 +176,7 @@ def _resumed(plan: UpgradePlan, now: Situation, wanted: str, allowed: Allowed) -
         # While a node is out of service, the answer for the others is not known.
         *_drains(now, left, out or left, allowed),
         *not_yet_managed(cluster),
+        *undeclared_findings(cluster, now.seen.facts, now.seen.api),
         *(one for one in follow_up.refusals if not one.host),
         *(_of_releases(platform.context, rest, now.seen.facts) if rest else ()),
         *download_findings(platform, now.seen, rest, {}),
