@@ -210,6 +210,7 @@ security:
   expose_metrics: true            # control-plane metrics on 0.0.0.0; false: on 127.0.0.1
   approve_kubelet_certificates: true
   audit: false                    # true: API servers log who changed what
+  encrypt_secrets: false          # true: Secrets are encrypted in etcd; cannot be switched off again
   firewall: false                 # true: limits access to etcd, kubelets, metrics and node ports
   allow_from: []                  # with the firewall: networks with access, for instance 10.110.191.0/24
 

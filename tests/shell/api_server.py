@@ -46,7 +46,7 @@ END
 """
 
 
-def start_api_server(made: Sandbox) -> str:
+def start_api_server(made: Sandbox, flags: str = "") -> str:
     """Starts both, waits until the API server is ready, and returns the kubectl command for it."""
     made.run("ip link set lo up")
     made.run(f"exec 2>/tmp/openssl.log; {KEYS}")
@@ -62,7 +62,7 @@ def start_api_server(made: Sandbox) -> str:
         f"--bind-address 127.0.0.9 --tls-cert-file {pki}/server.crt --tls-private-key-file {pki}/server.key "
         f"--client-ca-file {pki}/ca.crt --authorization-mode RBAC --service-cluster-ip-range 10.96.0.0/16 "
         f"--service-account-issuer https://one --service-account-key-file {pki}/ca.crt "
-        f"--service-account-signing-key-file {pki}/ca.key --cert-dir /tmp/certs >/tmp/api.log 2>&1 </dev/null"
+        f"--service-account-signing-key-file {pki}/ca.key --cert-dir /tmp/certs {flags} >/tmp/api.log 2>&1 </dev/null"
     )
     assert APISERVER is not None
     made.run(f"ln -sf {APISERVER.parent}/kubectl /usr/local/bin/kubectl")

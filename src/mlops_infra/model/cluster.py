@@ -24,10 +24,13 @@ from mlops_infra.model.sections.timeouts import Timeouts
 from mlops_infra.model.sections.values import Cidr, ClusterName, HostOrAddress
 from mlops_infra.model.sections.versions import Versions
 
-__all__ = ["AUDIT_LOG", "AUDIT_POLICY", "Cluster", "MetalLB", "Security"]
+__all__ = ["AUDIT_LOG", "AUDIT_POLICY", "ENCRYPTION_FILE", "ENCRYPTION_FLAG", "Cluster", "MetalLB", "Security"]
 
 AUDIT_POLICY = "/etc/kubernetes/mlops-infra-audit-policy.yaml"
 AUDIT_LOG = "/var/log/kubernetes/audit/audit.log"
+ENCRYPTION_FLAG = "encryption-provider-config"
+ENCRYPTION_FILE = "/etc/kubernetes/pki/mlops-infra-encryption.yaml"
+"""With the key of `security.encrypt_secrets`. kubeadm mounts this directory, and clears it in a reset."""
 
 
 class Security(Section):
@@ -40,6 +43,9 @@ class Security(Section):
     audit: bool = False
     """True: each API server logs who changed what, without contents, in /var/log/kubernetes/audit; the log store
     collects it."""
+    encrypt_secrets: bool = False
+    """True: Secrets are encrypted in etcd, with a key that is only on the masters and in backups. It cannot be switched
+    off again. Without effect while hosts are `adopted`, or `kubeadm.api_server_args` names another configuration."""
     firewall: bool = False
     """True: a separate nftables table on every host limits access to etcd, kubelets, metrics and node ports to the
     hosts that need them, and to `allow_from`. All other traffic is unaffected, SSH included."""
@@ -104,6 +110,12 @@ class Cluster(Section):
         if not self.security.audit:
             return ()
         return ExtraVolume(path=AUDIT_POLICY), ExtraVolume(path=str(PurePosixPath(AUDIT_LOG).parent), writable=True)
+
+    @property
+    def encrypts_secrets(self) -> bool:
+        """Whether `security.encrypt_secrets` has an effect."""
+        is_own = ENCRYPTION_FLAG in self.kubeadm.api_server_args
+        return self.security.encrypt_secrets and not is_own and not self.is_adopted
 
     @property
     def nodes(self) -> tuple[Host, ...]:

@@ -77,16 +77,19 @@ def kubeadm_init(
     endpoint_port: int,
     port: int = 6443,
     has_balancer: bool = False,
+    encrypts: bool = False,
 ) -> Operation:
     """The operation that creates the first master from `configuration` (kubeadm's YAML, without secrets).
 
-    `has_balancer`: the endpoint is our HAProxy, which listens before any master does.
+    `has_balancer`: the endpoint is our HAProxy, which listens before any master does. `encrypts`: the master makes
+    the key for Secrets.
     """
     path = "/run/mlops-infra/kubeadm-init.yaml"
     text = render(
         "operations/kubeadm-init.sh.j2",
         config=path, marker=marker(INIT), node=node, server=https_url(address, port),
         endpoint=f"{bracketed(endpoint)}:{endpoint_port}", patience=_SETTLING, has_balancer=has_balancer,
+        encrypts=encrypts,
     )  # fmt: skip
     script = Script(text, (PutFile(path, configuration.encode(), mode=0o600, sensitive=True),))
     return Operation(

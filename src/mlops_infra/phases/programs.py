@@ -32,6 +32,7 @@ from mlops_infra.phases.host.phase import hosts_phase
 from mlops_infra.phases.host.runtime import runtime_phase
 from mlops_infra.phases.kubeadm.certificates import certificates_phase
 from mlops_infra.phases.kubeadm.control_plane import control_plane_phase, masters_phase
+from mlops_infra.phases.kubeadm.encryption import encryption_key_phase, encryption_phase
 from mlops_infra.phases.kubeadm.renewal import new_certificates_phase, use_certificates_phase
 from mlops_infra.phases.kubeadm.shared_settings import settings_phase
 from mlops_infra.phases.kubeadm.workers import workers_phase
@@ -49,6 +50,7 @@ __all__ = ["INSTALL", "install_phases", "renewal_phases", "repair_phases", "rest
 
 INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     hosts_phase,  # swap, modules, sysctls, names, time, repositories
+    encryption_key_phase,  # for Secrets, on running masters
     runtime_phase,  # containerd, kubelet, kubeadm, kubectl; images begin to arrive
     lb_phase,  # HAProxy in front of API and ingress
     masters_phase,  # files of ours on masters
@@ -67,6 +69,7 @@ INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     monitoring_phase,  # Prometheus, Alertmanager, Grafana
     logging_phase,  # the log store, and a collector on every node
     journals_phase,  # the journals of all hosts, sent to it
+    encryption_phase,  # of Secrets, when all masters can read them
     backup_phase,  # backups by a timer, without the workstation
     firewall_phase,  # new rules, on trial
     firewall_kept_phase,  # kept after a new connection to the host

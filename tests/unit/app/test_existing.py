@@ -9,11 +9,21 @@ from typing import Any
 
 import pytest
 
+from kubeadm_manifests import manifest
 from mlops_infra.app.existing import read
 from mlops_infra.app.existing.convert import convert
 from mlops_infra.app.existing.haproxy import Entrance, entrances
 from mlops_infra.app.existing.login import Login
-from mlops_infra.app.existing.read import CLASSES, INGRESS, METRICS, SERVICE, WORKLOADS, Existing, read_cluster
+from mlops_infra.app.existing.read import (
+    CLASSES,
+    INGRESS,
+    METRICS,
+    MONITORING,
+    SERVICE,
+    WORKLOADS,
+    Existing,
+    read_cluster,
+)
 from mlops_infra.app.metallb.state import POOLS
 from mlops_infra.app.site.new_config import compose
 from mlops_infra.core import ABSENT, Command, CommandFact, Facts
@@ -24,6 +34,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_text
 from mlops_infra.model.site import Site
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, drift
+from mlops_infra.phases.kubeadm.manifests import manifest_probe
 from mlops_infra.render import render, to_yaml
 from mlops_infra.testing.platform import FakePlatform, FakeWire
 
@@ -213,3 +224,15 @@ def test_a_master_is_asked_twice_and_the_load_balancer_once(tmp_path: Path, monk
     del master.files["/etc/kubernetes/manifests/kube-apiserver.yaml"]
     with pytest.raises(InfraError, match="not a master"):
         read_cluster(Site(tmp_path / "cluster.yaml"), login, person)
+
+
+def test_flags_and_mounts_that_were_added_by_hand_are_carried_over(tmp_path: Path) -> None:
+    flags = ("encryption-provider-config=/srv/enc.yaml", "bind-address=10.0.0.11", "allow-privileged=true")
+    files = Facts({manifest_probe("kube-apiserver"): manifest("kube-apiserver", *flags, mounts=(("/srv", "/srv"),))})
+    answers, notes = convert(existing(api().merged({MONITORING: {}}), files=files), Login("10.0.0.11", "ops"))
+    cluster = load_text(compose(answers), tmp_path / "cluster.yaml").cluster
+    assert cluster.kubeadm.api_server_args == {"encryption-provider-config": "/srv/enc.yaml"}
+    assert [volume.path for volume in cluster.kubeadm.extra_volumes] == ["/srv"]
+    assert any("--bind-address of kube-apiserver" in note.message for note in notes)
+    assert not cluster.security.encrypt_secrets
+    assert not cluster.monitoring.enabled, "the cluster has a namespace of that name"

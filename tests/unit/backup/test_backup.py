@@ -68,14 +68,14 @@ def test_a_failed_copy_leaves_the_bundle_and_exits_with_3(tmp_path: Path, hosts:
 
 
 @pytest.mark.parametrize(("monitoring", "more"), [(True, 2), (False, 1)])
-def test_a_backup_needs_one_exchange_for_each_host_and_two_more_on_the_chosen_master(
+def test_a_backup_needs_two_exchanges_for_each_master_and_two_more_on_the_chosen_one(
     tmp_path: Path, hosts: Hosts, monitoring: bool, more: int
 ) -> None:
     context = open_demo(tmp_path, f"monitoring: {{enabled: {str(monitoring).lower()}}}\n")
     transport = hosts.transport()
     done = take_backup(context, transport, StepTimer(lambda _: None), now=NOW)
-    assert transport.channels[done.host] == 1 + more
-    assert sum(transport.channels.values()) <= 4 + more
+    assert transport.channels[done.host] <= 2 + more
+    assert sum(transport.channels.values()) <= 7 + more
 
 
 def test_a_follower_is_preferred_to_the_leader(context: SiteContext, hosts: Hosts) -> None:

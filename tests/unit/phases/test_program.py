@@ -178,8 +178,9 @@ def test_with_unattended_upgrades_left_alone_our_files_are_removed(
 
 
 def test_the_program_is_one_page() -> None:
-    assert [phase.__name__ for phase in INSTALL][:4] == [
+    assert [phase.__name__ for phase in INSTALL][:5] == [
         "hosts_phase",
+        "encryption_key_phase",
         "runtime_phase",
         "lb_phase",
         "masters_phase",

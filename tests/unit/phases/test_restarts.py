@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeadm_manifests import manifest
 from mlops_infra.core import CommandFact, Phase, Step
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import ExitCode
@@ -34,9 +35,9 @@ class Platform(FakePlatform):
         for name in (*MASTERS, "worker-1"):
             self.hosts[name].files = {JOINED.path: b"", "/var/lib/kubelet/config.yaml": b"maxPods: 110\n"}
         for name in MASTERS:
-            self.hosts[name].files["/etc/kubernetes/manifests/kube-apiserver.yaml"] = (
-                b"    - kube-apiserver\n    - --v=1\n"
-            )
+            self.hosts[name].files["/etc/kubernetes/manifests/kube-apiserver.yaml"] = manifest(
+                "kube-apiserver"
+            ).encode()
             server = restarting(name)
             self.scripts[server.leave_balancer().script({}).text] = self.told(server, 8)
             self.scripts[server.rejoin_balancer().script({}).text] = self.told(server, 0)

@@ -1,5 +1,6 @@
 """Flags and mounts that only the manifests have are found, and the lines that the finding names settle it."""
 
+import json
 import subprocess
 
 import pytest
@@ -12,7 +13,8 @@ from mlops_infra.phases.kubeadm.config import cluster_configuration, init_yaml, 
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
 from mlops_infra.phases.kubeadm.manifests import COMPONENTS, manifest_probe, read_manifest
 from mlops_infra.phases.kubeadm.node_settings import node_settings
-from mlops_infra.phases.kubeadm.undeclared import undeclared_findings
+from mlops_infra.phases.kubeadm.shared_settings import settings_phase
+from mlops_infra.phases.kubeadm.undeclared import arguments_in, undeclared_findings
 from mlops_infra.phases.preflight.checks import judge
 from mlops_infra.render import parse_documents, to_yaml
 
@@ -35,6 +37,8 @@ def adopted(cluster):
 
 @pytest.mark.parametrize("settings", [{}, {"security": {"audit": True, "expose_metrics": False}}])
 def test_what_a_real_kubeadm_writes_is_no_finding(make, kubeadm, tmp_path, settings):
+    version = subprocess.run([kubeadm, "version", "-o", "short"], check=True, capture_output=True, text=True).stdout
+    settings = {**settings, "versions": {"kubernetes": version.strip()[1:]}}
     cluster = make(kubeadm={"etcd_args": {"snapshot-count": "5"}}, network={"dns_domain": "x.example"}, **settings)
     config = tmp_path / "init.yaml"
     config.write_text(init_yaml(cluster, cluster.hosts.masters[0]))
@@ -116,3 +120,17 @@ def test_a_plan_refuses_only_where_a_manifest_is_written(cluster):
     assert severities({manifest_probe(SERVER): OIDC}) == ["warn"]
     assert severities({Stat("/etc/kubernetes/kubelet.conf"): ABSENT}) == ["refuse"]
     assert severities({manifest_probe(SERVER): ""}) == ["refuse"]
+
+
+@pytest.mark.parametrize("version", ["v1beta3", "v1beta4"])
+def test_kubeadm_of_an_adopted_cluster_learns_only_what_runs_and_is_declared(make, context, version):
+    declared = {"oidc-ca-file": "/srv/ca.crt", "oidc-issuer-url": "https://other.example", "profiling": "false"}
+    cluster = adopted(make(kubeadm={"api_server_args": declared, "extra_volumes": [{"path": "/srv"}]}))
+    ((running,),) = (step.resources for step in settings_phase(cluster, context).steps if step.host == "master-1")
+    files = {manifest_probe(SERVER): OIDC}
+    (patch,) = running.diff(api_with({"apiVersion": f"kubeadm.k8s.io/{version}"}).merged(files)).actions
+    (written,) = parse_documents(json.loads(patch.stdin)["data"]["ClusterConfiguration"])
+    assert arguments_in(written["apiServer"]) == {"oidc-ca-file": ("/srv/ca.crt",)}
+    assert isinstance(written["apiServer"]["extraArgs"], dict) is (version == "v1beta3")
+    assert [volume["hostPath"] for volume in written["apiServer"]["extraVolumes"]] == ["/srv"]
+    assert running.diff(api_with(written).merged(files)) is None

@@ -19,12 +19,14 @@ from mlops_infra.app.backup.age_metric import write_age_metric
 from mlops_infra.app.backup.bundle import Identity, Manifest, identity_of, verify
 from mlops_infra.app.backup.copies import CopyResult, copy_to_all
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import KeyState, ensure_key, identities, key_path, key_state, recipients
+from mlops_infra.app.backup.keys import KeyState, ensure_key, identities, key_path, key_state
 from mlops_infra.app.backup.retention import RetentionRule, clocks_differ
+from mlops_infra.app.backup.shared_key import shared_recipients
 from mlops_infra.app.backup.site_files import site_files
 from mlops_infra.app.backup.store import SUFFIX, bundles, directory_of, new_name, remove, staged
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.record import ask_masters
 from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.operations.etcd_snapshot import (
@@ -144,11 +146,12 @@ def take_backup(
     with ended_by_sigterm():
         steps.start("look")
         key_is_new = ensure_key(site)
-        public_keys = recipients(cluster, site)
+        record = ask_masters(context, transport)
+        public_keys = shared_recipients(context, transport, record)
         directory = directory_of(cluster, site)
         with staged(directory) as part:
             observed = _observe(context, transport, source)
-            own = {f"cluster/{name}": content for name, content in site_files(context).items()}
+            own = {f"cluster/{name}": content for name, content in site_files(context, record).items()}
             member, notes = _choose_member(observed, source)
             notes = (*notes, *observed.notes)
             payload = snapshot_payload(

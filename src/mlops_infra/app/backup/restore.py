@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path, PurePosixPath
 from typing import Any
 
@@ -16,6 +17,7 @@ from mlops_infra.app.backup.bundle import KEYS, SNAPSHOT, Manifest, extract, ide
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.data_loss import DataLoss
 from mlops_infra.app.backup.restore_files import master_files
+from mlops_infra.app.backup.restore_key import ENCRYPTION_PATHS, key_for_restore, keys_on
 from mlops_infra.app.backup.restore_preflight import (
     PATIENCE,
     HostState,
@@ -39,7 +41,7 @@ from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.engine.result import RunResult
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import InfraError
-from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
 from mlops_infra.operations.restore import STATE, Master, Restore, emptied_command
 from mlops_infra.phases.kubeadm.config import init_yaml
 from mlops_infra.phases.programs import restore_phases
@@ -77,6 +79,8 @@ class RestorePlan:
     """The private keys that opened the bundle: their files may be pipes, which can be read only once."""
     hosts: Mapping[str, HostState] = field(repr=False)
     sessions: Mapping[str, Session] = field(repr=False)
+    encryption: bytes = field(default=b"", repr=False)
+    """The file with the key for Secrets that bare masters get; empty if there is none."""
 
     @property
     def needs_preparing(self) -> bool:
@@ -114,13 +118,18 @@ def plan_restore(
     rebuilt = tuple(n for n in masters if not hosts[n].is_complete_master(ca))
     files, ignored = master_files(manifest, cluster) if rebuilt else ((), ())
     replaced = any(one.token == token and one.replaced_data for n in masters for one in hosts[n].restores)
-    listed = extract(path, keys, lambda name: name == KEYS).get(KEYS) if KEYS in manifest.files else None
+    of_master = {f"hosts/{manifest.host}{name}": name for name in ENCRYPTION_PATHS}
+    read = extract(path, keys, lambda name: name == KEYS or name in of_master)
+    bundled = {name: read[entry] for entry, name in of_master.items() if entry in read}
+    kept = partial(keys_on, {name: sessions[name] for name in masters if name not in rebuilt})
+    encryption, listed = key_for_restore(cluster, bundled, kept, rebuilds=bool(rebuilt)), read.get(KEYS)
+    files += (ENCRYPTION_FILE,) if encryption and rebuilt else ()
     loss = DataLoss(known=False) if replaced else read_data_loss(hosts, sessions, manifest, listed, steps.start)
     steps.start("")
     return RestorePlan(
         path, digest, manifest, token or new_token(), token is not None, replaced, tuple(masters), rebuilt,
         tuple(h.name for h in cluster.hosts.workers if hosts[h.name].is_bare),
-        _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions,
+        _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions, encryption,
     )  # fmt: skip
 
 
@@ -198,6 +207,11 @@ def _has_snapshot(plan: RestorePlan, master: str) -> bool:
 def phases_of(context: SiteContext, plan: RestorePlan, identity: Mapping[str, bytes]) -> tuple[Phase, ...]:
     """The program of this restore. `identity`: files that make a bare host a master, by path."""
     cluster = context.cluster
+    if not plan.encryption:
+        # The bundle is from before the setting: the `up` that follows turns it on.
+        cluster = cluster.model_copy(
+            update={"security": cluster.security.model_copy(update={"encrypt_secrets": False})}
+        )
     masters = tuple(
         Master(
             host.name,
@@ -219,4 +233,5 @@ def _contents(plan: RestorePlan) -> dict[str, bytes]:
     found = extract(
         plan.bundle, plan.keys, lambda name: name.removeprefix(prefix) in wanted and name.startswith(prefix)
     )
-    return {name.removeprefix(prefix): content for name, content in found.items()}
+    files = {name.removeprefix(prefix): content for name, content in found.items()}
+    return files | ({ENCRYPTION_FILE: plan.encryption} if plan.encryption else {})

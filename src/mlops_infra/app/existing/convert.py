@@ -9,7 +9,7 @@ from typing import Any
 
 from mlops_infra.app.existing.haproxy import entrances
 from mlops_infra.app.existing.login import Login
-from mlops_infra.app.existing.read import CLASSES, INGRESS, METRICS, SERVICE, WORKLOADS, Existing
+from mlops_infra.app.existing.read import CLASSES, INGRESS, METRICS, MONITORING, SERVICE, WORKLOADS, Existing
 from mlops_infra.app.metallb.state import POOLS
 from mlops_infra.app.site.new_config import Answers, NewHost, Part
 from mlops_infra.errors import InfraError
@@ -18,6 +18,8 @@ from mlops_infra.model.loading.problem import Mark, Problem
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, MASTER_PORT
 from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.phases.kubeadm.drift import cluster_version, read_configuration
+from mlops_infra.phases.kubeadm.manifests import COMPONENTS, manifest_of
+from mlops_infra.phases.kubeadm.undeclared import as_settings, extras
 
 __all__ = ["convert"]
 
@@ -71,7 +73,7 @@ def convert(found: Existing, login: Login) -> tuple[Answers, list[Problem]]:
             ),
             *balancer,
             *_addons(found),
-            *_certificate(found, hosts, endpoint),
+            *_kubeadm({**_certificate(found, hosts, endpoint), **_edited_by_hand(found, there, notes)}),
             Part(
                 "security",
                 "The control plane's metrics listen on 127.0.0.1, as kubeadm sets it up.",
@@ -191,14 +193,32 @@ def _addons(found: Existing) -> Iterator[Part]:
         for workload in api.value(kind) or ()
         for container in workload["spec"]["template"]["spec"]["containers"]
     }
-    if any(_MONITORING.search(image) for image in images):
+    if api.value(MONITORING) is not None or any(_MONITORING.search(image) for image in images):
         yield Part("monitoring", "The cluster has monitoring of its own.", {"enabled": False})
 
 
-def _certificate(found: Existing, hosts: list[NewHost], endpoint: str) -> Iterator[Part]:
+def _certificate(found: Existing, hosts: list[NewHost], endpoint: str) -> dict[str, Any]:
     """The names and addresses in the API server's certificate that are not known from the hosts."""
     known = {endpoint, *found.addresses, *found.node_addresses, *(host.name for host in hosts)}
     known |= {*_mapping(_mapping(found.api.value(SERVICE)).get("spec")).get("clusterIPs", ())}
     names = [name for name in dict.fromkeys(found.names) if not _OWN_NAMES.fullmatch(name) and name not in known]
-    if names:
-        yield Part("kubeadm", "More names in the certificate of the API servers.", {"cert_sans": names})
+    return {"cert_sans": names} if names else {}
+
+
+def _edited_by_hand(found: Existing, there: Item, notes: list[tuple[str, str]]) -> dict[str, Any]:
+    """Flags and mounts in the master's manifests that kubeadm's configuration lacks."""
+    manifests = ((component, manifest_of(found.files, component)) for component in COMPONENTS)
+    every = [extra for component, manifest in manifests if manifest for extra in extras(component, manifest, there)]
+    own = [extra for extra in every if any(found.master.address in value for value in extra.values)]
+    settings, rest = as_settings(extra for extra in every if extra not in own)
+    notes += [
+        (f"{extra} of {extra.component} has no place in cluster.yaml", "`mlops-infra plan --adopt` tells what to do")
+        for extra in (*own, *rest)
+    ]
+    return settings
+
+
+def _kubeadm(settings: dict[str, Any]) -> Iterator[Part]:
+    if settings:
+        comment = "What the masters have besides kubeadm's configuration. Masters that join later get it too."
+        yield Part("kubeadm", comment, settings)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pydantic import ValidationError
@@ -27,20 +27,22 @@ from mlops_infra.model.load import Loaded
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.model.site import Site
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, read_configuration
+from mlops_infra.phases.kubeadm.manifests import MANIFESTS, manifest_probe
 from mlops_infra.render import render
 
-__all__ = ["CLASSES", "INGRESS", "METRICS", "SERVICE", "WORKLOADS", "Existing", "read_cluster"]
+__all__ = ["CLASSES", "INGRESS", "METRICS", "MONITORING", "SERVICE", "WORKLOADS", "Existing", "read_cluster"]
 
 INGRESS = ApiList("ingressclasses", api_version="networking.k8s.io/v1")
 CLASSES = ApiList("storageclasses", api_version="storage.k8s.io/v1")
 METRICS = ApiObject("apiregistration.k8s.io/v1", "APIService", "v1beta1.metrics.k8s.io")
+MONITORING = ApiObject("v1", "Namespace", "monitoring")
 SERVICE = ApiObject("v1", "Service", "kubernetes", "default")
 """Its address is in the certificate of every API server."""
 WORKLOADS = tuple(ApiList(kind, api_version="apps/v1") for kind in ("deployments", "daemonsets", "statefulsets"))
-_API_SERVER = ReadText("/etc/kubernetes/manifests/kube-apiserver.yaml")
+_API_SERVER = manifest_probe("kube-apiserver")
 _HAPROXY = ReadText("/etc/haproxy/haproxy.cfg")
 _QUERIES: frozenset[Probe[Any]] = frozenset(
-    {NODES, CLUSTER_CONFIGURATION, INGRESS, CLASSES, METRICS, POOLS, SERVICE, *WORKLOADS}
+    {NODES, CLUSTER_CONFIGURATION, INGRESS, CLASSES, METRICS, MONITORING, POOLS, SERVICE, *WORKLOADS}
 )
 
 
@@ -50,6 +52,7 @@ class Existing:
 
     `endpoint` has the port. `addresses`: what the endpoint's name stands for. `names`: those in the API server's
     certificate. `haproxy`: the file of the endpoint's host; None where it could not be read, for the reason `silent`.
+    `files`: answers of the master, with its manifests.
     """
 
     api: Facts
@@ -59,6 +62,7 @@ class Existing:
     names: tuple[str, ...] = ()
     haproxy: str | None = None
     silent: str = ""
+    files: Facts = field(default_factory=Facts)
 
     @property
     def node_addresses(self) -> frozenset[str]:
@@ -75,7 +79,7 @@ def read_cluster(site: Site, login: Login, person: Person) -> Existing:
     name = context.cluster.hosts.masters[0].name
     look = Command("existing-master", render("hosts/existing-master.sh.j2"))
     with _connected(context, login, person) as connections:
-        on_host = ProbeSet({name: frozenset({_API_SERVER, ADMIN_KUBECONFIG, look})}, frozenset())
+        on_host = ProbeSet({name: MANIFESTS | {ADMIN_KUBECONFIG, look}}, frozenset())
         facts = _facts(observe_all(connections, ShWire(), on_host, (), _quietly))
         manifest = facts.value(_API_SERVER)
         if manifest is None or facts.value(ADMIN_KUBECONFIG) is None:
@@ -99,7 +103,7 @@ def read_cluster(site: Site, login: Login, person: Person) -> Existing:
     lines = [line.partition(" ")[::2] for line in (said.stdout if said else "").splitlines()]
     addresses, names = (tuple(text for kind, text in lines if kind == wanted) for wanted in ("address", "name"))
     endpoint = next((text for kind, text in lines if kind == "endpoint"), "")
-    return _with_haproxy(Existing(api, master, endpoint, addresses, names), context, login, person)
+    return _with_haproxy(Existing(api, master, endpoint, addresses, names, files=facts), context, login, person)
 
 
 def _flag(name: str, pattern: str, manifest: str) -> str:

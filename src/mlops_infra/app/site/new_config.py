@@ -172,6 +172,8 @@ def compose(answers: Answers) -> str:
         "# The logs of all pods and hosts in one place, for `mlops-infra logs --search`. `none`: only on the hosts."
     ]
     lines += ["logging:", "  store: victorialogs", ""]
+    lines += ["# Secrets are encrypted in etcd, with a key that is only on the masters and in backups."]
+    lines += ["security:", "  encrypt_secrets: true", ""]
     lines += ["# Addresses for Services of type LoadBalancer; without a pool these Services stay pending."]
     lines += ["metallb:", "  pool:", f"    - {_text(a.pool)}"] if a.pool else ["# metallb:", "#   pool: [FIRST-LAST]"]
     lines += [

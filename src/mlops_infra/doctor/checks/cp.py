@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Callable
 from datetime import datetime
 from shlex import quote
+from typing import Any
 
-from mlops_infra.core import Absent
+from mlops_infra.core import Absent, Probe
 from mlops_infra.doctor.check import (
     NO_API,
     OK,
@@ -33,17 +35,19 @@ from mlops_infra.doctor.probes import (
     parse_containers,
 )
 from mlops_infra.doctor.view import View
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.host.declared import DECLARED
 from mlops_infra.phases.kubeadm.config import master_json
+from mlops_infra.phases.kubeadm.damaged import KUBEADM_PHASES
+from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, read_configuration
+from mlops_infra.phases.kubeadm.manifests import COMPONENTS, MANIFESTS, manifest_of, manifest_probe
+from mlops_infra.phases.kubeadm.undeclared import undeclared_findings
+from mlops_infra.phases.preflight.finding import PreflightFinding
 
 __all__ = ["CONTROLLERS", "FLAGS", "LEADER", "MANIFEST"]
 
-_PHASES = {
-    "etcd": "etcd local",
-    "kube-apiserver": "control-plane apiserver",
-    "kube-controller-manager": "control-plane controller-manager",
-    "kube-scheduler": "control-plane scheduler",
-}
+Needs = Callable[[Cluster, Host], frozenset[Probe[Any]]]
 
 _LEASE_OLD = 60.0
 """Seconds. Leaders renew their lease every 2 s; another instance takes over 15 s after the last renewal."""
@@ -73,6 +77,19 @@ def _manifests(view: View, host: str) -> Verdict:
                 severity=Severity.ERROR,
             )
         )
+    for name in COMPONENTS:
+        if (manifest := manifest_of(view.facts(host), name)) and manifest.is_damaged:
+            path, size = manifest_probe(name).path, len(view.facts(host).value(manifest_probe(name)) or "")
+            found.append(
+                Finding(
+                    f"the manifest of the static pod {name} is {'damaged' if size else 'empty'}",
+                    f"{path} has {size} characters, and is no complete Pod",
+                    "the disk was full or the power failed while it was written, or an edit went wrong",
+                    "mlops-infra up",
+                    hosts=(host,),
+                    severity=Severity.ERROR,
+                )
+            )
     return tuple(found) if found else OK
 
 
@@ -82,7 +99,7 @@ def new_manifest(host: Host, name: str) -> str:
         f"umask 077; f=/run/mlops-infra-kubeadm.yaml; {{ printf '%s\\n---\\n' {quote(master_json(host))}; kubectl "
         "--kubeconfig /etc/kubernetes/admin.conf -n kube-system get configmap kubeadm-config -o "
         "jsonpath={.data.ClusterConfiguration}; "
-        f"}} >$f && kubeadm init phase {_PHASES[name]} --config $f; rm -f $f"
+        f"}} >$f && kubeadm init phase {KUBEADM_PHASES[name]} --config $f; rm -f $f"
     )
     if name == "etcd":
         # Without data, etcd would start a new cluster, and this master's API server would show an empty one.
@@ -126,6 +143,22 @@ def _flags_of(view: View, host: str) -> dict[str, dict[str, tuple[str, ...]]]:
 
 
 def _flags(view: View, _: str) -> Verdict:
+    """Masters that differ come first: which of their flags are to stay is not known yet."""
+    verdict = _differing(view)
+    if verdict is not OK and not isinstance(verdict, Skipped):
+        return verdict
+    api = view.observation.api
+    found = undeclared_findings(view.cluster, view.observation.facts, api) if read_configuration(api) else ()
+    return tuple(map(_undeclared, found)) or verdict
+
+
+def _undeclared(found: PreflightFinding) -> Finding:
+    """A remedy is one command, so the lines to add are the evidence."""
+    hosts = (found.host,) if found.host else ()
+    return Finding(found.brief, found.remedy, found.cause, "mlops-infra plan", hosts=hosts)
+
+
+def _differing(view: View) -> Verdict:
     by_host = {m.name: flags for m in view.cluster.hosts.masters if (flags := _flags_of(view, m.name))}
     if len(by_host) < 2:
         return OK if len(view.cluster.hosts.masters) == 1 else Skipped("fewer than two masters reported their flags")
@@ -193,15 +226,23 @@ def _leaders(view: View, _: str) -> Verdict:
     )
 
 
+def _with_manifests(needs: Needs) -> Needs:
+    def both(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+        return needs(cluster, host) | (MANIFESTS | {DECLARED} if host in cluster.hosts.masters else frozenset())
+
+    return both
+
+
 MANIFEST = Check(
     "cp.manifest",
     "Do all static pods have their manifests?",
     Severity.ERROR,
     _manifests,
     "The kubelet runs etcd, API server, controller manager and scheduler from manifests in /etc/kubernetes/manifests. "
-    "If one was moved away, the doctor searches for it, so that the remedy can move it back.",
+    "If one was moved away, the doctor searches for it, so that the remedy can move it back. `up` writes "
+    "an empty or damaged one again.",
     roles=MASTER,
-    needs=control_plane_of_masters,
+    needs=_with_manifests(control_plane_of_masters),
     depends_on=("etcd.removed",),
 )
 
@@ -220,13 +261,15 @@ CONTROLLERS = Check(
 
 FLAGS = Check(
     "cp.flags",
-    "Do all masters use the same flags?",
+    "Do all masters use the same flags, and does kubeadm know them?",
     Severity.WARNING,
     _flags,
     "Compares the flags of API server, controller manager and scheduler in the manifests of all masters, except each "
-    "master's own address. If they differ, the API's behaviour depends on which server the load balancer chooses.",
+    "master's own address. If they differ, the API's behaviour depends on which server the load balancer chooses. "
+    "Flags and mounts that kubeadm's configuration lacks would be lost in an upgrade, and on a new master.",
     scope="cluster",
-    needs=master_needs,
+    needs=_with_manifests(master_needs),
+    api=api_probes(CLUSTER_CONFIGURATION),
     depends_on=("cp.manifest",),
 )
 

@@ -76,7 +76,10 @@ def check_masters(cluster: Cluster) -> Iterator[ConfigFinding]:
 def check_pod_nodes(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Without a node for ordinary pods there is nothing that applications and the add-ons could run on."""
     if not cluster.pod_nodes:
-        message = "no node runs ordinary pods, so MetalLB, ingress, storage and other add-ons are not installed"
+        message = (
+            "no node runs ordinary pods, so MetalLB, ingress, storage and other add-ons are not installed, "
+            "and installed ones stay as they are"
+        )
         hint = "add `hosts.workers`, or `taints: []` to the masters that should run applications too"
         yield ConfigFinding(("hosts", "masters"), message, hint, warning=True, at_key=True)
 

@@ -66,6 +66,9 @@ def check_kubeadm(cluster: Cluster) -> Iterator[ConfigFinding]:
             if flag not in _NOT_FILES:
                 yield from _files(cluster, name, flag, value)
     yield from _node_ports(cluster)
+    if cluster.security.encrypt_secrets and cluster.is_adopted:
+        message, hint = "Secrets are not encrypted while hosts are `adopted`", "hand the nodes over first"
+        yield ConfigFinding(("security", "encrypt_secrets"), message, hint, warning=True)
 
 
 def _gates(cluster: Cluster) -> Iterator[ConfigFinding]:

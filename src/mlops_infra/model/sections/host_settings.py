@@ -75,7 +75,8 @@ class ExtraVolume(Section):
     """A file or directory of the masters that flags of the control plane name, such as an audit policy."""
 
     path: RemotePath
-    """The path on the masters and in the pods. You create it on every master before `up`."""
+    """The path on the masters and in the pods. You create it on every master before `up`; one that joins later gets it
+    from the others."""
     writable: bool = False
     """True: a directory for logs. It is created if it is missing."""
 

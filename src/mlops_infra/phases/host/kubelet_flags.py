@@ -51,6 +51,8 @@ class KubeletFlags:
         text, system = facts.value(FLAGS_FILE), facts.value(System())
         if text is None or facts.value(JOINED) is None:
             return None
+        if not re.search(r'(?m)^KUBELET_KUBEADM_ARGS=(".*"|[^"\n]*)\s*$', text):
+            text = 'KUBELET_KUBEADM_ARGS=""\n'  # empty or cut off
         has = dict(re.findall(r'--([\w-]+)=([^\s"]*)', text))
         if system is None or system.hostname.lower() == self.node:
             # The kubelet's default, which kubeadm leaves out.

@@ -32,6 +32,7 @@ from mlops_infra.phases.host.proxy import proxy_environment
 from mlops_infra.phases.host.running_node import JOINED, OnRunningNode, node_health, node_rollout, restart_kubelet
 from mlops_infra.phases.host.toml import deep_merged, to_toml
 from mlops_infra.phases.kubeadm.config import CRI_SOCKET, RESOLV_CONF
+from mlops_infra.phases.kubeadm.damaged import intact_manifests
 from mlops_infra.phases.kubeadm.node_settings import node_settings
 from mlops_infra.phases.kubeadm.releases import pause_image
 from mlops_infra.resources import (
@@ -80,8 +81,7 @@ class PodResolvConf:
 def runtime_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """All nodes in parallel, except changes that restart containerd or the kubelet of a running node: see `rollout`."""
     steps = tuple(
-        Step(NAME, host.name, _resources(cluster, host, context), needs=frozenset({StepId("hosts", host.name)}))
-        for host in cluster.nodes
+        Step(NAME, host.name, _resources(cluster, host, context), needs=_needs(cluster, host)) for host in cluster.nodes
     )
     return Phase(NAME, "Container runtime and Kubernetes packages", steps, quorum=True, rollout=node_rollout(cluster))
 
@@ -121,6 +121,12 @@ def hosts_toml(registry: str, mirror: str, login: Secret | None = None) -> str:
     return "# Written by mlops-infra.\n" + to_toml({**server, "host": {mirror: host}})
 
 
+def _needs(cluster: Cluster, host: Host) -> frozenset[StepId]:
+    """An API server gets its key before the flag that names it."""
+    has_key = cluster.encrypts_secrets and host in cluster.hosts.masters
+    return frozenset({StepId("hosts", host.name), *([StepId("encryption-key", host.name)] if has_key else [])})
+
+
 def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Resource, ...]:
     restart = restart_unit("containerd.service")
     config = File("/etc/containerd/config.toml", containerd_config(cluster), check=_CHECK_CONFIG, notifies=(restart,))
@@ -138,6 +144,7 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
     )
     crictl = f"runtime-endpoint: {CRI_SOCKET}\nimage-endpoint: {CRI_SOCKET}\ntimeout: 10\n"
     return (
+        *intact_manifests(cluster, host),
         node_health(cluster, host, (*runtime, *kubelet)),
         *runtime,
         *kept(

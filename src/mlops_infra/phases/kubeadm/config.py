@@ -8,7 +8,7 @@ from hashlib import sha256
 from typing import Any
 
 from mlops_infra.core import bracketed, https_url
-from mlops_infra.model.cluster import AUDIT_LOG, AUDIT_POLICY, Cluster
+from mlops_infra.model.cluster import AUDIT_LOG, AUDIT_POLICY, ENCRYPTION_FILE, ENCRYPTION_FLAG, Cluster
 from mlops_infra.model.releases.data import etcd_image
 from mlops_infra.model.sections.host_settings import ExtraVolume
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
@@ -19,6 +19,7 @@ from mlops_infra.render import render, to_yaml
 
 __all__ = [
     "CRI_SOCKET",
+    "ENCRYPTION_ARGUMENTS",
     "RESOLV_CONF",
     "accepts_cgroup_v1",
     "api_server",
@@ -47,6 +48,8 @@ _AUDIT = {
     "audit-log-maxage": "30",  # days
 }
 """Flags of the API server with `security.audit`: at most 600 MB on each master."""
+ENCRYPTION_ARGUMENTS = {ENCRYPTION_FLAG: ENCRYPTION_FILE, f"{ENCRYPTION_FLAG}-automatic-reload": "true"}
+"""Flags of the API server with `security.encrypt_secrets`. It begins to encrypt without a second restart."""
 _MINUTES = {
     "controlPlaneComponentHealthCheck": 4,
     "kubeletHealthCheck": 4,
@@ -252,7 +255,8 @@ def _etcd_image(kubernetes: str) -> dict[str, str]:
 
 
 def _api_server_args(cluster: Cluster) -> dict[str, str]:
-    return {**(_AUDIT if cluster.security.audit else {}), **cluster.kubeadm.api_server_args}
+    encryption = ENCRYPTION_ARGUMENTS if cluster.encrypts_secrets else {}
+    return {**(_AUDIT if cluster.security.audit else {}), **cluster.kubeadm.api_server_args, **encryption}
 
 
 def _volumes(volumes: Sequence[ExtraVolume]) -> dict[str, Any]:

@@ -58,6 +58,7 @@ def _seed_step(cluster: Cluster, host: Host) -> Step:
         endpoint_port=cluster.endpoint_port,
         port=MASTER_PORT,
         has_balancer=bool(cluster.hosts.lb),
+        encrypts=cluster.encrypts_secrets,
     )
     return Step(
         NAME,

@@ -14,6 +14,7 @@ from mlops_infra.phases.kubeadm.comparison import document_in
 __all__ = [
     "ARGUMENT_KEYS",
     "COMPONENTS",
+    "DAMAGED",
     "MANIFESTS",
     "Manifest",
     "Mount",
@@ -37,6 +38,7 @@ ARGUMENT_KEYS = {
     "kube-scheduler": "scheduler_args",
 }
 """The key of its flags in the section `kubeadm` of cluster.yaml."""
+DAMAGED = "it is empty or damaged"
 
 
 def manifest_probe(component: str) -> ReadText:

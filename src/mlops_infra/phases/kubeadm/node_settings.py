@@ -9,13 +9,14 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.core import Change, Facts, Kind, Probe, PutFile, ReadText
-from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.host.declared import DECLARED, declared_before
 from mlops_infra.phases.host.running_node import JOINED, restart_kubelet
 from mlops_infra.phases.kubeadm.comparison import described, document_in, revised
-from mlops_infra.phases.kubeadm.config import cluster_configuration, kubelet_configuration
+from mlops_infra.phases.kubeadm.config import ENCRYPTION_ARGUMENTS, cluster_configuration, kubelet_configuration
 from mlops_infra.phases.kubeadm.defaults import default_flags, kubelet_defaults
+from mlops_infra.phases.kubeadm.manifests import COMPONENTS, DAMAGED, manifest_probe, part_of, read_manifest
 from mlops_infra.render import to_yaml
 from mlops_infra.resources.text import transition
 
@@ -49,11 +50,15 @@ class KubeletSettings:
         text = facts.value(_KUBELET)
         if text is None or facts.value(JOINED) is None:
             return None
-        new, found = revised(self.declared, document_in(text), declared_before(facts, self.id), self.defaults)
+        has = document_in(text)
+        is_damaged = "kind" not in has
+        if is_damaged:
+            has = {"apiVersion": self.declared["apiVersion"], "kind": self.declared["kind"], **self.defaults}
+        new, found = revised(self.declared, has, declared_before(facts, self.id), self.defaults)
         if not found:
             return None
         return Change(
-            self.id, self.title, Kind.UPDATE, _reason([path for path, _, _ in found]),
+            self.id, self.title, Kind.UPDATE, DAMAGED if is_damaged else _reason([path for path, _, _ in found]),
             (PutFile(_KUBELET.path, to_yaml(new).encode()),),
             "\n".join(map(described, found)), (restart_kubelet(),),
         )  # fmt: skip
@@ -64,13 +69,15 @@ class StaticPod:
     """A component of the control plane has these flags, and sees these files of its host. Its others stay.
 
     `volumes`: as `extraVolumes` in kubeadm's configuration. `defaults`: as `default_flags`. Not compared before kubeadm
-    has written the manifest.
+    has written the manifest, nor while it is damaged. `encrypts`: it has the flags of `security.encrypt_secrets` too.
+    They are not recorded as declared, so that no cluster.yaml removes them.
     """
 
     component: str
     declared: Mapping[str, str] = field(hash=False)
     volumes: tuple[Mapping[str, Any], ...] = field(hash=False)
     defaults: Mapping[str, str | None] = field(hash=False)
+    encrypts: bool = False
 
     @property
     def id(self) -> str:
@@ -85,23 +92,27 @@ class StaticPod:
 
     @property
     def _manifest(self) -> ReadText:
-        return ReadText(f"/etc/kubernetes/manifests/{self.component}.yaml")
+        return manifest_probe(self.component)
 
     def diff(self, facts: Facts) -> Change | None:
         text = facts.value(self._manifest)
-        if text is None:
+        if text is None or read_manifest(text).is_damaged:
             return None
         lines = text.splitlines()
         has = {line.strip().removeprefix("- ").strip("'\"") for line in lines}
         old = {name: value for line in has if line[:2] == "--" for name, _, value in [line[2:].partition("=")]}
         flags = dict(self._left(declared_before(facts, self.id), old))
-        flags |= {name: value for name, value in self.declared.items() if old.get(name) != value}
+        wanted = {**self.declared, **(ENCRYPTION_ARGUMENTS if self.encrypts else {})}
+        flags |= {name: value for name, value in wanted.items() if old.get(name) != value}
         volumes = [volume for volume in self.volumes if f"path: {volume['hostPath']}" not in has]
         if not flags and not volumes:
             return None
+        content = "\n".join([*self._edited(lines, flags, volumes), ""]).encode()
+        # An API server does not start without its key.
+        check = f"ls {ENCRYPTION_FILE} {{}} >/dev/null" if self.encrypts else ""
         return Change(
             self.id, self.title, Kind.UPDATE, _reason([*flags, *(volume["hostPath"] for volume in volumes)]),
-            (PutFile(self._manifest.path, "\n".join([*self._edited(lines, flags, volumes), ""]).encode(), mode=0o600),),
+            (PutFile(self._manifest.path, content, mode=0o600, check=check),),
             "\n".join([
                 *(transition(f"--{name}", old.get(name, "(none)"), value or "(none)") for name, value in flags.items()),
                 *(transition("file", "(none)", volume["hostPath"]) for volume in volumes),
@@ -147,22 +158,16 @@ def node_settings(cluster: Cluster, host: Host) -> tuple[KubeletSettings | Stati
     kubelet = KubeletSettings(kubelet_configuration(cluster), kubelet_defaults(cluster))
     if cluster.role(host.name) != "master":
         return (kubelet,)
-    shared = cluster_configuration(cluster)
-    parts = {
-        "etcd": shared["etcd"]["local"],
-        "kube-apiserver": shared["apiServer"],
-        "kube-controller-manager": shared["controllerManager"],
-        "kube-scheduler": shared["scheduler"],
-    }
-    pods = (
-        StaticPod(
-            component,
-            {argument["name"]: argument["value"] for argument in part.get("extraArgs", ())},
-            tuple(part.get("extraVolumes", ())),
-            default_flags(cluster, component),
-        )
-        for component, part in parts.items()
-    )
+    shared, pods = cluster_configuration(cluster), []
+    for component in COMPONENTS:
+        part, encrypts = part_of(shared, component), cluster.encrypts_secrets and component == "kube-apiserver"
+        flags = {
+            argument["name"]: argument["value"]
+            for argument in part.get("extraArgs", ())
+            if not (encrypts and argument["name"] in ENCRYPTION_ARGUMENTS)
+        }
+        volumes = tuple(part.get("extraVolumes", ()))
+        pods.append(StaticPod(component, flags, volumes, default_flags(cluster, component), encrypts))
     return (kubelet, *pods)
 
 

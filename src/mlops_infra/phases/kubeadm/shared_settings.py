@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from mlops_infra.core import API, ApiObject, Change, Facts, Kind, Phase, Probe, Resource, Shell, Step, StepId, scaled
+from mlops_infra.core import API, ApiObject, Change, Facts, Kind, Phase, Probe, Resource, Step, StepId, scaled
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.host_settings import Kubeadm, Kubelet
 from mlops_infra.phases.context import PhaseContext
@@ -21,10 +21,11 @@ from mlops_infra.phases.kubeadm.config import (
     kube_proxy_configuration,
     kubelet_configuration,
 )
+from mlops_infra.phases.kubeadm.configmaps import KUBECTL, patch_of
 from mlops_infra.phases.kubeadm.defaults import kubelet_defaults
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, changeable
 from mlops_infra.phases.kubeadm.first_master import seed_of
-from mlops_infra.render import to_yaml
+from mlops_infra.phases.kubeadm.running_settings import RunningSettings
 from mlops_infra.resources import ApiObjects, LeftAlone
 
 __all__ = ["SharedSettings", "settings_phase"]
@@ -32,10 +33,9 @@ __all__ = ["SharedSettings", "settings_phase"]
 NAME = "settings"
 _RECORD = ApiObject("v1", "ConfigMap", "mlops-infra-declared", "kube-system")
 """What cluster.yaml declared when `up` last changed the ConfigMaps; as `phases.host.declared` for a node."""
-_KUBECTL = "kubectl --kubeconfig /etc/kubernetes/admin.conf -n kube-system"
 _RESTART = f"""\
-{_KUBECTL} rollout restart daemonset/kube-proxy
-{_KUBECTL} rollout status daemonset/kube-proxy --timeout={scaled(240)}s
+{KUBECTL} rollout restart daemonset/kube-proxy
+{KUBECTL} rollout status daemonset/kube-proxy --timeout={scaled(240)}s
 """
 
 
@@ -63,18 +63,15 @@ class SharedSettings:
     def diff(self, facts: Facts) -> Change | None:
         """None where the ConfigMap could not be read: kubeadm creates it with these settings."""
         text = (facts.value(self.configmap) or {}).get("data", {}).get(self.key)
-        if not text:
+        if not text or not document_in(text):
             return None
         before = settings_in((facts.value(_RECORD) or {}).get("data", {}).get("settings"), self.key)
         new, found = revised(self.settings, document_in(text), before, self.defaults)
         if not found:
             return None
-        patch = json.dumps({"data": {self.key: to_yaml(new)}}).encode()
-        script = f"{_KUBECTL} patch configmap {self.configmap.name} --type=merge --patch-file=/dev/stdin\n{self.then}"
-        return Change(
-            self.id, self.title, Kind.UPDATE, "it differs from cluster.yaml",
-            (Shell(self.title, script, deadline=300, stdin=patch),), "\n".join(map(described, found)),
-        )  # fmt: skip
+        patch = patch_of(self.title, self.configmap, self.key, new, self.then)
+        diff = "\n".join(map(described, found))
+        return Change(self.id, self.title, Kind.UPDATE, "it differs from cluster.yaml", (patch,), diff)
 
 
 def settings_phase(cluster: Cluster, context: PhaseContext) -> Phase:
@@ -86,7 +83,13 @@ def settings_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     # The seed is the first master that gets changed settings. One that is switched off must not stop the others.
     needs = frozenset({StepId("control-plane", seed_of(cluster, context))})
     after = frozenset(StepId("runtime", host.name) for host in cluster.hosts.masters)
-    return Phase(NAME, "Settings that nodes share", (Step(NAME, API, resources, needs=needs, after=after),))
+    steps: tuple[Step, ...] = ()
+    if cluster.is_adopted:
+        steps = (
+            Step(NAME, seed_of(cluster, context), (RunningSettings(cluster_configuration(cluster)),), needs=needs),
+        )
+    after |= {step.id for step in steps}
+    return Phase(NAME, "Settings that nodes share", (Step(NAME, API, resources, needs=needs, after=after), *steps))
 
 
 def _record(cluster: Cluster, shared: Iterable[SharedSettings]) -> ApiObjects:

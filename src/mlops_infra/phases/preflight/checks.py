@@ -13,6 +13,7 @@ from mlops_infra.phases.host.declared import DECLARED
 from mlops_infra.phases.host.distribution import ARCHITECTURES, SUPPORTED, is_supported
 from mlops_infra.phases.kubeadm.config import accepts_cgroup_v1
 from mlops_infra.phases.kubeadm.drift import drift, read_configuration
+from mlops_infra.phases.kubeadm.encryption import encryption_findings
 from mlops_infra.phases.kubeadm.manifests import MANIFESTS, manifest_of
 from mlops_infra.phases.kubeadm.releases import NO_CGROUP_V1, minor_of
 from mlops_infra.phases.kubeadm.undeclared import judge_undeclared
@@ -81,6 +82,7 @@ def judge(
     found += _clocks(systems)
     found += _clones(systems, cards)
     found += drift(cluster, api)
+    found += encryption_findings(cluster, facts, api)
     found += judge_undeclared(cluster, facts, api)
     foreign = [name for name, report in reports.items() if _is_foreign(report)]
     if adopt and foreign and not has_configuration:
