@@ -10,7 +10,7 @@ import pytest
 from sandbox import Sandbox, needs_root
 from test_apply_packages import INDEX, SITE, installed
 
-from mlops_infra.core import CommandFact, Facts, OperationState, Resource
+from mlops_infra.core import CommandFact, Facts, OperationState, Resource, scaled
 from mlops_infra.operations import patch
 from mlops_infra.operations.patch import Update, Updates, boot_probe, boot_state, reboot
 from mlops_infra.resources import Packages
@@ -29,6 +29,26 @@ printf '#!/bin/sh\\necho "$*" >>/tmp/systemctl.log\\n' >/usr/bin/systemctl; chmo
 """
 
 
+def with_peer(sandbox, address):
+    """Another machine on the same link, in a network namespace of its own."""
+    sandbox.run(f"""
+        touch /run/peer; unshare --net=/run/peer true
+        ip link add here type veth peer name there netns /run/peer
+        ip address add 192.0.2.2/24 dev here; ip link set here up
+        nsenter --net=/run/peer sh -c 'ip address add {address}/24 dev there; ip link set there up'
+    """)
+
+
+@needs_root
+def test_keepalived_runs_again_if_no_peer_takes_the_address(sandbox):
+    sandbox.run(MORE.splitlines()[-1])
+    with_peer(sandbox, "192.0.2.3")
+    script = reboot("lb-1", "1", vip="192.0.2.1").script({}).text.replace(scaled(10), "1")
+    done = sandbox.exchange("sh -eu", script.encode())
+    assert (done.rc, done.stdout) == (1, b"no other load balancer has taken 192.0.2.1: this one has it again\n")
+    assert sandbox.run("cat /tmp/systemctl.log") == "stop keepalived\nstart keepalived\n"
+
+
 @needs_root
 def test_updates_are_installed_and_kubernetes_stays(sandbox: Sandbox) -> None:
     sandbox.run(SITE + INDEX + MORE)
@@ -42,6 +62,7 @@ def test_updates_are_installed_and_kubernetes_stays(sandbox: Sandbox) -> None:
     change = balancer.diff(sandbox.observe(balancer.probes()))
     assert change is not None
     assert "thaproxy: 3.0.1-1 → 3.0.2-1" in change.diff
+    with_peer(sandbox, "192.0.2.1")
     result = sandbox.send(sandbox.batch(change, verify=balancer.probes()))
     assert result.ok, result.failure
     assert balancer.diff(result.facts) is None

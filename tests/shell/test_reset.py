@@ -73,3 +73,12 @@ def test_a_volume_that_is_still_mounted_is_not_emptied(used: Sandbox) -> None:
     assert "/var/lib/kubelet/pods/1/data" in result.operation_output
     assert used.run("cat /srv/nfs/file") == "mine\n"
     assert leftovers(VOLUMES) in operation.probes
+
+
+def test_volumes_below_an_earlier_storage_path_are_counted(used):
+    old = "/var/lib/mlops-infra/volumes/pvc-2_shop_old"
+    used.run(f"mkdir -p {old}")
+    look = leftovers(VOLUMES)
+    assert used.observe({look}).value(look).stdout.splitlines().count(old) == 1
+    look = leftovers("/var/lib/mlops-infra/volumes")
+    assert used.observe({look}).value(look).stdout.splitlines().count(old) == 1

@@ -172,8 +172,8 @@ def test_nobody_else_asks_for_a_yes_or_applies_a_plan() -> None:
         asks |= {name} if ".confirm(" in text else set()
         applies |= {name} if "engine.apply(" in text else set()
     assert asks == {"app/change.py", "ui/terminal.py", "app/trust.py", "app/site/pull.py", "cli/lab.py"}
-    # A restore makes its own engine, inside a change of its own.
-    assert applies == {"app/change.py", "app/backup/restore.py"}
+    # Inside a change of their own, a restore makes its own engine, and a partial `up` brings its record to all masters.
+    assert applies == {"app/change.py", "app/backup/restore.py", "app/up.py"}
 
 
 def test_whoever_runs_scripts_on_hosts_is_a_kind_of_change_or_changes_no_platform() -> None:

@@ -126,7 +126,7 @@ def test_a_single_lost_member_needs_no_restore(context: SiteContext, hosts: Host
     assert planned(context, hosts, roll_back=True).rebuilt == ()
 
 
-def test_an_election_does_not_count_as_a_dead_etcd(hosts: Hosts) -> None:
+def test_an_election_does_not_count_as_a_dead_etcd(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     """On a machine under load, a restore once replaced a working etcd that had just lost its leader."""
     masters = ("m1", "m2", "m3")
     transport = hosts.transport()
@@ -139,21 +139,23 @@ def test_an_election_does_not_count_as_a_dead_etcd(hosts: Hosts) -> None:
         if len(pauses) == 2:
             hosts.lives("m1", "m2")
 
-    settled = wait_for_leader(masters, seen, sessions, patience=60, sleep=elected)
+    monkeypatch.setattr("time.sleep", elected)
+    settled = wait_for_leader(masters, seen, sessions, patience=60)
     assert len(pauses) == 2
     assert [n for n in masters if settled[n].member is not None] == ["m1", "m2"]
 
 
-def test_only_members_with_data_are_waited_for(hosts: Hosts) -> None:
+def test_only_members_with_data_are_waited_for(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     masters = ("m1", "m2", "m3")
     pauses: list[float] = []
     bare = {name: parse_host_state(name, BARE.encode()) for name in masters}
-    assert wait_for_leader(masters, bare, {}, patience=60, sleep=pauses.append) == bare
+    monkeypatch.setattr("time.sleep", pauses.append)
+    assert wait_for_leader(masters, bare, {}, patience=60) == bare
     assert pauses == []
     transport = hosts.transport()
     sessions = {name: transport.connect(Target(name, "10.0.0.1")) for name in masters}
     seen = {name: parse_host_state(name, hosts.said[name].encode()) for name in masters}
-    assert wait_for_leader(masters, seen, sessions, patience=0.05, sleep=pauses.append) == seen
+    assert wait_for_leader(masters, seen, sessions, patience=0.05) == seen
     assert pauses, "they were asked again"
 
 
