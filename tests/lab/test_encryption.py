@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -94,7 +93,7 @@ def test_a_flag_added_by_hand_reaches_a_replaced_master_and_a_repaired_manifest(
     (finding,) = site.json("doctor", "--only", "cp.flags", rc=2)["findings"]
     replace = ("--lab", "masters", "replace", "master-2", "--allow-reset", "--yes")
     assert "encryption-provider-config" in site(*replace[:1], "--json", *replace[1:], rc=1)
-    site.config.write_text(CLUSTER + re.sub(r"\A.*\n", "", finding["evidence"]) + "\n")
+    site.config.write_text(CLUSTER + finding["evidence"].split("`")[1] + "\n")
     up(site)
     site.on("master-2", "rm -r /etc/kubernetes/enc")
     site(*replace, timeout=900)

@@ -485,7 +485,7 @@ def test_an_inventory_becomes_a_valid_cluster(
     assert run(["init", "--from-ansible", str(inventory)]) == 0, capsys.readouterr().err
     lines = (site / "cluster.yaml").read_text().splitlines()
     always = {"versions:", f'  kubernetes: "{releases().newest_platform}"', "ingress:", "  controller: traefik"}
-    always |= {"logging:", "  store: victorialogs"}
+    always |= {"logging:", "  store: victorialogs", "security:", "  encrypt_secrets: true"}
     always |= {f'  {name}: "{version}"' for name, version in supported_addons(releases().newest_platform).items()}
     written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line not in always]
     assert written == dedent(case.written).splitlines()

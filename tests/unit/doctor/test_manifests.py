@@ -19,7 +19,7 @@ def test_a_flag_that_kubeadm_does_not_know_is_reported_with_its_line():
         platform.facts[host.name][SERVER] = manifest("kube-apiserver", "oidc-client-id=k8s")
     (found,) = platform.findings
     assert found.check == "cp.flags"
-    assert '  api_server_args:\n    oidc-client-id: "k8s"' in found.finding.evidence
+    assert 'kubeadm: {"api_server_args": {"oidc-client-id": "k8s"}}' in found.finding.evidence
 
 
 def test_an_empty_manifest_is_reported():

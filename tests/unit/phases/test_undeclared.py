@@ -75,16 +75,16 @@ def test_the_lines_of_the_finding_settle_it(make, is_adopted):
     (finding,) = found(keep(make()), OIDC)
     assert finding.severity == "refuse"
     assert "master-1 have: kube-apiserver has --oidc-issuer-url, --oidc-ca-file, the mount of /srv" in finding.brief
-    (lines,) = parse_documents(finding.remedy.partition("\n")[2])
+    (lines,) = parse_documents(finding.remedy.split("`")[1])
     assert not list(check_kubeadm(make(**lines)))
     assert found(keep(make(**lines)), OIDC, configuration=cluster_configuration(make())) == ()
 
 
 def test_another_value_of_a_default_flag_is_found(cluster):
     (finding,) = found(cluster, manifest(SERVER, "authorization-mode=Node,RBAC,Webhook", "profiling"))
-    assert 'authorization-mode: "Node,RBAC,Webhook"\n    profiling: "true"' in finding.remedy
+    assert '{"authorization-mode": "Node,RBAC,Webhook", "profiling": "true"}' in finding.remedy
     (finding,) = found(cluster, manifest("etcd", "quota-backend-bytes=8589934592"), "etcd")
-    assert "etcd_args:" in finding.remedy
+    assert "etcd_args" in finding.remedy
 
 
 def test_what_kubeadm_knows_or_up_removes_is_no_finding(make):

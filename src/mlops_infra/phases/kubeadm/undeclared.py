@@ -150,28 +150,20 @@ def _gets_manifest(name: str, facts: Facts) -> bool:
 
 
 def _remedy(found: tuple[Extra, ...]) -> str:
+    """In one line, which every view shows as it is."""
     settings, rest = as_settings(found)
-    lines = []
-    if settings:
-        lines += ["add this to cluster.yaml, and run `mlops-infra up`:", "kubeadm:"]
-        for key, value in settings.items():
-            lines.append(f"  {key}:")
-            if isinstance(value, dict):
-                lines += [f"    {flag}: {json.dumps(text)}" for flag, text in value.items()]
-            else:
-                lines += [f"    - {json.dumps(volume)}" for volume in value]
+    parts = [f"add `kubeadm: {json.dumps(settings)}` to cluster.yaml, and run `mlops-infra up`"] if settings else []
     if unshared := [extra.mount.path for extra in rest if extra.mount and extra.component == "etcd"]:
-        lines.append(f"kubeadm cannot mount {', '.join(unshared)} for etcd: use files below /etc/kubernetes/pki/etcd")
-    if others := [extra for extra in rest if not (extra.mount and extra.component == "etcd")]:
-        lines.append("add this with `kubectl -n kube-system edit configmap kubeadm-config`:")
-        lines += [line for extra in others for line in _for_kubeadm(extra)]
-    return "\n".join(lines)
+        parts.append(f"kubeadm cannot mount {', '.join(unshared)} for etcd: use files below /etc/kubernetes/pki/etcd")
+    if items := [item for extra in rest for item in _for_kubeadm(extra)]:
+        parts.append(f"with `kubectl -n kube-system edit configmap kubeadm-config` add {', '.join(items)}")
+    return "; ".join(parts)
 
 
 def _for_kubeadm(extra: Extra) -> Iterator[str]:
     place = ".".join(COMPONENTS[extra.component])
-    if mount := extra.mount:
+    if (mount := extra.mount) and extra.component != "etcd":
         volume = {"name": mount.name, "hostPath": mount.path, "mountPath": mount.inside, "readOnly": not mount.writable}
-        yield f"  to {place}.extraVolumes: {json.dumps(volume)}"
+        yield f"`{json.dumps(volume)}` to {place}.extraVolumes"
     for value in extra.values:
-        yield f"  to {place}.extraArgs: {json.dumps({'name': extra.flag, 'value': value})}"
+        yield f"`{json.dumps({'name': extra.flag, 'value': value})}` to {place}.extraArgs"
