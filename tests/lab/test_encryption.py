@@ -95,7 +95,7 @@ def test_a_flag_added_by_hand_reaches_a_replaced_master_and_a_repaired_manifest(
     assert "encryption-provider-config" in site(*replace[:1], "--json", *replace[1:], rc=1)
     site.config.write_text(CLUSTER + finding["evidence"].split("`")[1] + "\n")
     up(site)
-    site.on("master-2", "rm -r /etc/kubernetes/enc")
+    site.on("master-2", "echo stale >/etc/kubernetes/enc/enc.yaml")
     site(*replace, timeout=900)
     assert readers(site, "password") == [*MASTERS]
 

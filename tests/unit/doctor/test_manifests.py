@@ -1,6 +1,6 @@
 """What `doctor` says of manifests that were edited on all masters alike, or are damaged."""
 
-from sick import Platform
+from sick import Platform, flags
 
 from kubeadm_manifests import manifest
 from mlops_infra.phases.kubeadm.config import cluster_configuration
@@ -27,3 +27,10 @@ def test_an_empty_manifest_is_reported():
     platform.facts[platform.cluster.hosts.masters[1].name][SERVER] = ""
     (found,) = platform.findings
     assert (found.check, found.finding.remedy) == ("cp.manifest", "mlops-infra up")
+
+
+def test_the_only_master_with_a_key_is_not_told_to_drop_it():
+    platform = Platform()
+    platform.of_master("m2", "flag", *flags("m2", encryption_provider_config="/srv/enc.yaml"))
+    (found,) = platform.findings
+    assert found.finding.remedy == "mlops-infra plan"

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 
 from kubeadm_manifests import manifest
-from mlops_infra.core import ABSENT, API, Facts, Stat
+from mlops_infra.core import ABSENT, API, CommandFact, Facts, Stat, StatFact
 from mlops_infra.model.checks.kubeadm import check_kubeadm
 from mlops_infra.phases.host.declared import DECLARED, declared_file
 from mlops_infra.phases.kubeadm.config import cluster_configuration, init_yaml, new_cluster_configuration, volume_name
@@ -15,7 +15,7 @@ from mlops_infra.phases.kubeadm.manifests import COMPONENTS, manifest_probe, rea
 from mlops_infra.phases.kubeadm.node_settings import node_settings
 from mlops_infra.phases.kubeadm.shared_settings import settings_phase
 from mlops_infra.phases.kubeadm.undeclared import arguments_in, undeclared_findings
-from mlops_infra.phases.preflight.checks import judge
+from mlops_infra.phases.preflight.checks import judge, probes
 from mlops_infra.render import parse_documents, to_yaml
 
 SERVER = "kube-apiserver"
@@ -134,3 +134,16 @@ def test_kubeadm_of_an_adopted_cluster_learns_only_what_runs_and_is_declared(mak
     assert isinstance(written["apiServer"]["extraArgs"], dict) is (version == "v1beta3")
     assert [volume["hostPath"] for volume in written["apiServer"]["extraVolumes"]] == ["/srv"]
     assert running.diff(api_with(written).merged(files)) is None
+
+
+def test_a_mounted_file_is_demanded_only_of_masters_that_will_not_get_it(make):
+    cluster = make(kubeadm={"extra_volumes": [{"path": "/srv"}]})
+    runs, lacks = {manifest_probe(SERVER): manifest(SERVER)}, {Stat("/srv"): ABSENT}
+    has = {Stat("/srv"): StatFact("directory", 0o700, "root", "root", 1)}
+    facts = {"master-1": runs | has, "master-2": runs | lacks, "master-3": lacks}
+    for name, known in facts.items():
+        asked = probes(cluster, cluster.host_named(name))
+        known |= {one: CommandFact(0, "prepared yes") for one in asked if getattr(one, "id", "") == "preflight"}
+    (finding,) = judge(cluster, {name: Facts(known) for name, known in facts.items()})
+    assert finding.host == "master-2"
+    assert "ssh master-1 sudo tar -C / -chf - /srv | ssh master-2" in finding.remedy

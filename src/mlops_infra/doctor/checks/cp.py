@@ -35,7 +35,7 @@ from mlops_infra.doctor.probes import (
     parse_containers,
 )
 from mlops_infra.doctor.view import View
-from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.cluster import ENCRYPTION_FLAG, Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.host.declared import DECLARED
 from mlops_infra.phases.kubeadm.config import master_json
@@ -182,7 +182,10 @@ def _differing(view: View) -> Verdict:
                     for host in of
                 ),
                 "its manifest was edited by hand, or the cluster's configuration was not applied to all masters",
-                new_manifest(view.cluster.host_named(odd[0]), component),
+                # A new manifest may take the key from the only API server that reads all Secrets.
+                "mlops-infra plan"
+                if ENCRYPTION_FLAG in differ
+                else new_manifest(view.cluster.host_named(odd[0]), component),
                 hosts=odd,
                 # The component rejects the flag, or does not work with it: then the flag is the cause.
                 severity=Severity.ERROR if down else None,

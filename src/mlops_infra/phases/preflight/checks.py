@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from shlex import quote
 from statistics import median
 from typing import Any
 
@@ -112,16 +113,19 @@ def _mounted(cluster: Cluster, host: Host) -> tuple[Stat, ...]:
 
 def _missing_files(cluster: Cluster, host: Host, facts: Mapping[str, Facts]) -> Iterator[PreflightFinding]:
     """A master that joins gets them from one that runs."""
-    running = [known for known in facts.values() if manifest_of(known, "kube-apiserver")]
-    joins = manifest_of(facts[host.name], "kube-apiserver") is None
+    running = [name for name, known in facts.items() if manifest_of(known, "kube-apiserver")]
     for probe in _mounted(cluster, host):
-        if facts[host.name].answer(probe) is ABSENT and not (joins and any(known.value(probe) for known in running)):
+        source = next((name for name in running if facts[name].value(probe)), "")
+        if facts[host.name].answer(probe) is ABSENT and (host.name in running or not source):
+            pack = f"sudo tar -C / -chf - {quote(probe.path)}"
             yield PreflightFinding(
                 host.name,
                 "refuse",
                 f"{probe.path} does not exist",
                 "`kubeadm.extra_volumes` in cluster.yaml names it, and the control plane would start without it",
-                "create it on every master",
+                f"copy it: ssh {source} {pack} | ssh {host.name} sudo tar -C / -xpf -"
+                if source
+                else "create it on every master",
             )
 
 
