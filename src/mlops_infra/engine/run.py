@@ -177,13 +177,18 @@ class Engine:
         """Handle Ctrl-C or SIGTERM. The first starts no further steps; the second closes the connections."""
         self._interrupts += 1
         self.stop("interrupted")
-        if self._interrupts > 1:
+        if self.is_aborted:
             self._connections.close()
 
     def stop(self, why: str) -> None:
         """Start no further steps. Running steps end normally."""
         self._stop_reason = self._stop_reason or why
         self._wake.set()
+
+    @property
+    def is_aborted(self) -> bool:
+        """Whether a second Ctrl-C has closed the connections: operations may still run on the hosts."""
+        return self._interrupts > 1
 
     @property
     def channels(self) -> int:

@@ -146,6 +146,8 @@ class Rollout:
                 details = "\n".join(sorted(more))
                 raise PlanMoved("There is more to change than was confirmed", details=details, remedy="Run it again.")
             self.runs.append(apply_proposal(self.platform, self.person, proposal, exactly=False))
+        if proposal.engine.is_aborted:
+            raise _StoppedError
         return self.runs[-1]
 
 
