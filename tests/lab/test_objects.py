@@ -23,7 +23,7 @@ hosts:
   masters:
     - {{name: master-1, address: 10.119.21.12, taints: [{{key: node-role.kubernetes.io/control-plane}}]}}
 {WORKER}metallb: {{pool: [10.119.21.100-10.119.21.110]}}
-ingress: {{controller: traefik, replicas: 1}}
+ingress: {{controller: nginx, replicas: 1}}
 security: {{firewall: true}}
 logging: {{store: victorialogs}}
 monitoring: {{enabled: false}}
@@ -91,7 +91,7 @@ def test_parts_are_switched_off_and_what_others_made_stays(lab: PlatformLab) -> 
     lab.kubectl("-n ingress-nginx create cronjob report --image=none --schedule='0 0 1 1 *'")
     up(
         lab,
-        CONFIG.replace("controller: traefik", "controller: none").replace("metallb: {", "metallb: {enabled: false, "),
+        CONFIG.replace("controller: nginx", "controller: none").replace("metallb: {", "metallb: {enabled: false, "),
         "--allow-readdress",
     )
     names = lab.kubectl("get namespaces -o name").replace("namespace/", "").split()

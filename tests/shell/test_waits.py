@@ -83,7 +83,6 @@ def test_a_wait_goes_on_while_an_image_is_pulled_and_says_so(master):
 @pytest.mark.parametrize(
     ("case", "reason", "event"),
     [
-        ("crashes", "CrashLoopBackOff", ("Warning", "BackOff", "Back-off restarting failed container", 9)),
         ("refused", "ImagePullBackOff", ("Warning", "Failed", REFUSED, 9)),
         ("absent-once", "ErrImagePull", ("Warning", "Failed", ABSENT, 1)),
         ("absent-earlier", "ImagePullBackOff", ("Warning", "Failed", ABSENT, 9, "2026-01-01T00:00:00Z")),
@@ -94,6 +93,12 @@ def test_what_may_recover_is_waited_for_but_is_no_progress(master, case, reason,
     master.run("echo 'connection refused' >/tmp/log")
     pod(master, case, reason, event)
     assert wait(master, case)[:2] == (124, "1200: timed out after 240 s without progress: c: 0 of 1 available")
+
+
+def test_a_crash_loop_is_waited_for_and_then_named_as_the_cause(master):
+    master.run("echo 'panic: 100% of $HOME' >/tmp/log")
+    pod(master, "crashes", "CrashLoopBackOff", ("Warning", "BackOff", "Back-off restarting failed container", 9))
+    assert wait(master, "crashes")[:2] == (1, "1200: a container crashes: crashes-a c: panic: 100% of $HOME")
 
 
 def test_the_time_scale_stretches_a_wait(master):

@@ -68,13 +68,16 @@ look_at() { # namespace, selector
     return 0
   printf '%s\n' "$listed" "$events" | awk -v since="$since" '@JUDGE@' | while read -r word first more; do
     if [ "$word" != crashed ]; then printf '%s\n' "$word $first $more"; continue; fi
-    # The only line of a container whose program the kernel refuses, e.g. one for another architecture.
-    k -n "$1" logs --tail=1 "$first" -c "$more" 2>/dev/null </dev/null |
-      sed -n "s/^exec [^ ]*: exec format error$/hopeless $first: &/p" || :
+    last=$(k -n "$1" logs --tail=1 "$first" -c "$more" 2>/dev/null </dev/null | tail -n 1) || :
+    case $last in
+      # The only line of a container whose program the kernel refuses, e.g. one for another architecture.
+      'exec '*': exec format error') printf 'hopeless %s: %s\n' "$first" "$last" ;;
+      *) printf 'crashed %s %s%s\n' "$first" "$more" "${last:+: $last}" ;;
+    esac
   done
 }
 wait_begins() { # seconds without progress
-  quiet=$(($1 * @SCALE@)) began=$(date +%s) seen='' verdict='' status=0
+  quiet=$(($1 * @SCALE@)) began=$(date +%s) seen='' crashed='' verdict='' status=0
   moved=$began looked=$began since=$(date -u +%FT%TZ)
 }
 goes_on() { # what is missing; lines `NAMESPACE SELECTOR` of the pods that it depends on
@@ -86,7 +89,9 @@ goes_on() { # what is missing; lines `NAMESPACE SELECTOR` of the pods that it de
   before=$seen
   seen=$(printf '%s\n' "$seen" "$found" | sed -n '/^state /p' | sort -u)
   busy=$(printf '%s\n' "$found" | sed -n 's/^busy //p' | head -n 1)
-  [ "$seen$busy" = "$before" ] || moved=$looked
+  [ "$seen$busy" = "$before" ] || moved=$looked crashed=''
+  # Between two crashes a container runs: the last one is remembered until there is progress.
+  crashed=$(printf '%s\n' "$found" "crashed $crashed" | sed -n 's/^crashed //p' | head -n 1)
   # A subshell, because the write ends it if the connection is lost.
   (printf 'W waiting: %s\n' "$(printf '%s' "$1${busy:+ ($busy)}" | tr '\n' ' ')" >&7) 2>/dev/null || :
   verdict=$(printf '%s\n' "$found" | sed -n 's/^hopeless /a pod cannot start: /p' | head -n 1) status=1
@@ -95,7 +100,10 @@ goes_on() { # what is missing; lines `NAMESPACE SELECTOR` of the pods that it de
   if [ $((looked - began)) -ge $((@LONGEST@ * @SCALE@)) ]; then verdict="timed out after $((looked - began)) s: $1"
   elif [ $((looked - moved)) -ge "$quiet" ]; then verdict="timed out after $quiet s without progress: $1"
   fi
-  [ -z "$verdict" ]
+  [ -n "$verdict" ] || return 0
+  # More time would not help.
+  [ -z "$crashed" ] || verdict="a container crashes: $crashed" status=1
+  return 1
 }
 """
 
@@ -110,5 +118,5 @@ WAITING = (
 
 Progress is an image that is being pulled, a container that is being created, or a container in a state that it did not
 have before. Every ten seconds `goes_on` looks, and writes a line `W TEXT` to descriptor 7. When it fails, `verdict`
-says why, and `status` is the exit status for it: 124 for a time-out.
+says why, and `status` is the exit status for it: 124 for a time-out, unless a container crashes then.
 """
