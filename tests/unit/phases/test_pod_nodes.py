@@ -6,15 +6,15 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from mlops_infra.phases.lifecycle.serving import only_node
 
 from mlops_infra.core import API, Facts, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.restore import Master, Restore
+from mlops_infra.operations.service import Reason
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import haproxy_config
+from mlops_infra.phases.lifecycle.outage import Outage, only_node
 from mlops_infra.phases.lifecycle.restore import nodes_phase as restored_nodes
-from mlops_infra.phases.lifecycle.upgrade import node_phases
 from mlops_infra.phases.preflight.ports import tcp_targets
 from mlops_infra.phases.preflight.sources import download_servers
 from mlops_infra.phases.programs import install_phases
@@ -93,9 +93,11 @@ def test_preflight_tries_what_the_pods_on_masters_need(make: Make) -> None:
     assert ("quay.io", 443) in download_servers(cluster, master)
 
 
-def test_an_upgraded_master_leaves_all_its_backends_and_its_pods_move(make: Make, context: PhaseContext) -> None:
+def test_an_upgraded_master_leaves_all_its_backends_and_its_pods_move(make: Make) -> None:
     cluster = make(hosts={"lb": BALANCER, "masters": OPEN})
-    steps = {step.id: step for phase in node_phases(cluster, context) for step in phase.steps}
+    second = cluster.hosts.masters[1]
+    outage = Outage(cluster, second, Reason.UPGRADE, by=second, balancers=cluster.hosts.lb)
+    steps = {step.id: step for phase in outage.leave() for step in phase.steps}
     (leave,) = steps[StepId("n2-leave", "lb-1")].operations
     assert "api ingress-http ingress-https" in leave.script({}).text
     (drain,) = steps[StepId("n2-leave", "n2")].operations
