@@ -461,10 +461,11 @@ def test_taking_the_lock_does_not_make_a_stale_file_current(world, first):
 
 def test_pull_brings_the_applied_file_and_keeps_timeouts_and_the_old_one(world, first):
     first.write(NEWER).up()
-    second = world.desk("second", CONFIG + "timeouts: {scale: 3}\n")
+    second = world.desk("second", CONFIG + "\n# slow line\ntimeouts: {scale: 3}\n")
     done = pull_config(open_site(second.config), world.over_ssh(), Person())
     cluster = open_site(second.config).cluster
     assert (cluster.backup.keep, cluster.timeouts.scale, done.applied.who) == (6, 3, "first on laptop")
+    assert second.config.read_text() == NEWER + "\n# slow line\ntimeouts: {scale: 3}\n"
     assert "keep: 5" in done.kept.read_text() and second.said() == ""
     assert second.write(NEWER.replace("keep: 6", "keep: 8")).said() == ""
 

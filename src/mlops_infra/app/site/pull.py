@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,9 +15,7 @@ from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.model.edit import replace_file
-from mlops_infra.model.loading.tree import parse_tree
 from mlops_infra.model.sections.timeouts import without_timeouts
-from mlops_infra.render import to_yaml
 from mlops_infra.transport import Transport
 
 __all__ = ["Pulled", "pull_config"]
@@ -47,9 +46,16 @@ def pull_config(context: SiteContext, transport: Transport, person: Person) -> P
         person.confirm(f"Replace {site.config.name}?")
         kept = site.directory / f"cluster-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime())}-{digest_of(own)[:8]}.yaml"
         keep(site, kept, own)
-        text, timeouts = record.config, parse_tree(own.removeprefix("\ufeff"), site.config).data.get("timeouts")
-        if timeouts:
-            text = text.removesuffix("\n") + "\n\n" + to_yaml({"timeouts": timeouts})
+        timeouts = _timeouts_of(own)
+        text = record.config.removesuffix("\n") + "\n" + timeouts if timeouts else record.config
         replace_file(site.config, text.encode("utf-8", "surrogateescape"))
     note_applied(site, record.config)
     return Pulled(applied, kept)
+
+
+def _timeouts_of(text: str) -> str:
+    """What the masters' copy leaves out, with its comments."""
+    rest = without_timeouts(text)
+    size = len(text) - len(rest)
+    starts = (line.start() for line in re.finditer("^", text, re.MULTILINE))
+    return next((text[at : at + size] for at in starts if text[:at] + text[at + size :] == rest), "")
