@@ -27,7 +27,7 @@ code = 0
 if words[0] == "-n":
     print(f"{words[1]}/{words[4]} belongs to StatefulSet web" if words[5:] else "")
 elif words[:2] == ["get", "pods"]:
-    print(node["pods"])
+    print(node["ending"] if "deletionTimestamp" in words[-1] else node["pods"])
 elif words[:2] == ["get", "node"]:
     wanted = words[-1]
     if "annotations" in wanted:
@@ -45,7 +45,7 @@ elif words[0] == "annotate":
             marks[key] = value
 elif words[0] in ("cordon", "uncordon"):
     node["cordoned"] = words[0] == "cordon"
-elif words[0] == "drain" and node["blocked"]:
+elif words[0] == "drain" and node["blocked"] and "--timeout=1830s" not in words:
     print('error when evicting pods/"web-0" -n "shop": Cannot evict pod', file=sys.stderr)
     code = 1
 json.dump(node, open(path, "w"))
@@ -59,7 +59,15 @@ class Cluster:
         self.root = root
         (root / "kubectl").write_text(KUBECTL)
         (root / "kubectl").chmod(0o755)
-        self.set(annotations={}, cordoned=False, ready="True", blocked=False, asked=[], pods="shop/web-0 StatefulSet")
+        self.set(
+            annotations={},
+            cordoned=False,
+            ready="True",
+            blocked=False,
+            asked=[],
+            pods="shop/web-0 StatefulSet Always",
+            ending="shop/web-0 StatefulSet ",
+        )
 
     def set(self, **parts: object) -> None:
         before = json.loads((self.root / "node.json").read_text()) if (self.root / "node.json").exists() else {}
@@ -119,8 +127,16 @@ def test_a_node_returns_only_when_it_is_well(cluster: Cluster) -> None:
 
 
 def test_a_job_that_started_just_before_the_cordon_is_not_evicted(cluster):
-    cluster.set(pods="shop/web-0 StatefulSet\nml/train-x7 Job")
+    cluster.set(pods="shop/web-0 StatefulSet Always\nml/bare  Never\nml/train-x7 Job Never")
     done = cluster.run(NODE.drain())
     assert (done.returncode, cluster["annotations"], cluster["cordoned"]) == (1, {}, False)
     assert done.stdout.endswith(": ml/train-x7\n")
     assert cluster.run(replace(NODE, how=Drain(evicts_jobs=True)).drain()).returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("deleted", "code"), [("2026-12-21T05:00:00Z", 0), ("", 1)], ids=["ending", "held by a budget"]
+)
+def test_only_a_pod_that_is_ending_gets_its_grace_period(cluster, deleted, code):
+    cluster.set(blocked=True, ending=f"kube-system/kube-proxy-x DaemonSet \nshop/web-0 StatefulSet {deleted}")
+    assert cluster.run(replace(NODE, how=Drain(grace=1800)).drain()).returncode == code

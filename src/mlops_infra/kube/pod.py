@@ -30,8 +30,8 @@ class Pod(Object):
         self.node: str = self.spec.get("nodeName", "")
         # Static pods belong to their Node.
         self.is_movable = self.kind not in ("DaemonSet", "Node")
-        # Also PyTorchJob and its kin.
-        self.is_job = self.kind.endswith("Job")
+        # Whatever runs to its end: also a PyTorchJob, or a step of a pipeline.
+        self.is_job = bool(self.kind) and self.spec.get("restartPolicy", "Always") != "Always"
         self.has_ended = self.status.get("phase") in ("Succeeded", "Failed")
         self.grace_seconds = int(self.spec.get("terminationGracePeriodSeconds") or 0)
         volumes = self.spec.get("volumes") or ()

@@ -46,7 +46,9 @@ class Drain:
     """How the pods of a node are evicted."""
 
     seconds: int = 600
-    """How long disruption budgets and grace periods may delay them."""
+    """How long disruption budgets may delay them."""
+    grace: int = 0
+    """The longest grace period among them, which is waited for too."""
     is_only: bool = False
     """No other node can take them: they are deleted, whatever their disruption budgets say."""
     deletes_bare_pods: bool = False
@@ -129,9 +131,9 @@ class ServingNode:
         how = self.how
         return operation(
             f"{DRAIN}{self.name}", f"drain {self.name}", frozenset({self._node}), status, "operations/drain",
-            deadline=how.seconds + 360, node=self.name, server=self.server, patience=how.seconds, moved=self.moved,
-            is_only=how.is_only, deletes_bare_pods=how.deletes_bare_pods, evicts_jobs=how.evicts_jobs,
-            version=self.version, mark=self.reason.value,
+            deadline=how.seconds + how.grace + 400, node=self.name, server=self.server, patience=how.seconds,
+            grace=how.grace + 30, moved=self.moved, is_only=how.is_only, deletes_bare_pods=how.deletes_bare_pods,
+            evicts_jobs=how.evicts_jobs, version=self.version, mark=self.reason.value,
         )  # fmt: skip
 
     def give_back(self, api_server: str = "", boot: str = "") -> Operation:

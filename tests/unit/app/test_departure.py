@@ -144,3 +144,21 @@ def test_a_master_can_move_to_another_address(site):
     assert site.do("replace", "m2", address=NEW).exit_code is ExitCode.DONE
     with pytest.raises(InfraError):
         site.do("replace", "m2", address="192.0.2.11")
+
+
+def test_a_dead_node_whose_machine_serves_another_platform_is_only_removed(site):
+    site.new_machine("w1")
+    site.belongs_to_another_platform("w1")
+    assert site.do("remove", "w1").exit_code is ExitCode.DONE
+    assert site.did("w1") == ["m1: remove w1 from the cluster"]
+
+
+def test_a_removal_that_stops_after_the_drain_has_a_way_back(site):
+    site.after["drain m1"] = lambda: site.rests("m2")
+    with pytest.raises(InfraError, match="m1 must not leave"):
+        site.do("remove", "m1")
+    site.kill_after("drain w1")
+    with pytest.raises(Killed):
+        site.do("remove", "w1")
+    site.do("maintenance off", "w1")
+    assert site.out_of_service == {"m2"}

@@ -1,5 +1,9 @@
 """What a drain says about the pods of a node, what it waits for, and when it gives the node back."""
 
+import os
+import signal
+import time
+
 import pytest
 from world import Person, budget, pod
 
@@ -10,7 +14,14 @@ pytestmark = pytest.mark.parametrize("command", ["upgrade", "patch", "maintenanc
 
 
 def training():
-    return pod("train-x7", "w1", "Job", terminationGracePeriodSeconds=1800, volumes=[{"name": "c", "emptyDir": {}}])
+    return pod(
+        "train-x7",
+        "w1",
+        "Workflow",
+        restartPolicy="Never",
+        terminationGracePeriodSeconds=1800,
+        volumes=[{"name": "c", "emptyDir": {}}],
+    )
 
 
 def said(world, command, **more):
@@ -20,9 +31,9 @@ def said(world, command, **more):
     return "\n".join(getattr(planned, "notes", None) or getattr(planned, "proposal", planned).plan.notes)
 
 
-def error_of(world, command, **more):
+def error_of(world, command, host="w1", **more):
     try:
-        return world.do(command, "w1", **more).failed
+        return world.do(command, host, **more).failed
     except InfraError as error:
         return error
 
@@ -75,7 +86,7 @@ def test_an_option_evicts_jobs_and_they_get_their_grace_period(site, command):
     site.pods = [training()]
     assert site.do(command, "w1", allowed=Allowed(jobs=True)).exit_code is ExitCode.DONE
     (script,) = (batch.script.text for _, batch in site.sent if batch.title == "drain w1")
-    assert "1860" in script and "no_jobs" not in script
+    assert "1830" in script and "no_jobs" not in script
     assert not site.did("cordon")
 
 
@@ -98,3 +109,28 @@ def test_workloads_that_do_not_come_back_stop_the_command(site, command):
     assert "shop/web has 1 of 2 ready pods" in error.details
     assert site.out_of_service == set()
     assert "w1" in site.nodes and not site.did("drain w2")
+    assert "shop/web has 1 of 2 ready pods, and all of them are on w2" in error_of(site, command, host="w2").details
+
+
+def test_the_wait_for_jobs_ends_when_their_node_dies(site, command):
+    site.pods, site.each_pause = [training()], lambda: site.nodes["w1"]["status"].update(conditions=[])
+    site.fails["drain w1"] = "Jobs have started on w1"
+    site.do(command, "w1")
+    assert site.now < 3600
+
+
+def test_a_lock_that_was_lost_in_the_wait_is_taken_again(site, command):
+    site.pods, site.each_pause = [training()], lambda: [held.close() for held in site.helds]
+    site.config.write_text(site.config.read_text() + "timeouts: {jobs: 5m}\n")
+    assert "Jobs still run" in error_of(site, command).brief
+    assert site.out_of_service == set()
+
+
+def test_ctrl_c_in_a_drain_that_succeeds_gives_the_node_back(site, command):
+    def interrupt():
+        os.kill(os.getpid(), signal.SIGINT)
+        time.sleep(0.3)
+
+    site.after["drain w1"] = interrupt
+    assert site.do(command, "w1").exit_code is ExitCode.INTERRUPTED
+    assert site.out_of_service == set()

@@ -8,6 +8,7 @@ from mlops_infra.app.nodes.leaving import Allowed
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.core import UnitFact
 from mlops_infra.doctor.probes import KEEPALIVED
+from mlops_infra.engine.observation import MANIFEST
 from mlops_infra.errors import ExitCode, InfraError
 
 COMMANDS = ("upgrade", "patch", "maintenance", "remove", "replace", "restart", "reset")
@@ -54,6 +55,7 @@ CASES = {
         "pods of shop/gpu could not run",
         {"maintenance", "remove", "replace"},
     ),
+    "a sick workload": (lambda w: w.pods.append(pod("web-1", "")), "_last_pods", "1 of 2 ready pods", DRAINS),
     "two budgets": (two_budgets, "_budgets", "several disruption budgets", DRAINS),
     "a dead webhook": (lambda w: w.has_dead_webhook(), "_webhooks", 'failed calling webhook "policy"', DRAINS),
 }
@@ -156,3 +158,34 @@ def test_a_load_balancer_keeps_the_address_while_its_peer_has_no_keepalived(make
 
     assert "no other load balancer" in refusal(world, "patch", "lb-1", Person(stop))
     assert world.log == []
+
+
+@pytest.mark.parametrize("selection", [{"phases": frozenset({"runtime"})}, {"limit": ("m1",)}])
+def test_a_partial_up_asks_all_masters_before_a_restart(site, selection):
+    restart = site.command("restart")
+    site.rests("m2")
+    with pytest.raises(InfraError, match="must not leave service"):
+        site.run(restart, **selection)
+    site.do("maintenance off", "m2")
+    assert site.run(restart, **selection).run.changed
+
+
+def test_budgets_are_not_bypassed_while_all_nodes_are_not_ready(site):
+    for name in ("w1", "w2"):
+        site.nodes[name]["status"]["conditions"] = []
+    assert "no other node takes ordinary pods" in refusal(site, "patch", "w1", Person())
+
+
+def test_a_worker_is_patched_while_a_master_is_down(site):
+    site.dies("m2")
+    assert site.do("patch", "w1").exit_code is ExitCode.DONE
+
+
+def test_reset_spares_the_last_working_load_balancer_and_a_cluster_without_our_record(make_world):
+    world = make_world(TWO_BALANCERS)
+    world.dies("lb-2")
+    with pytest.raises(InfraError, match="the cluster uses lb-1"):
+        world.do("reset", "lb-1")
+    other_ca(world)
+    del world.hosts["m1"].files[MANIFEST.path]
+    assert "m1 belongs to another cluster" in refusal(world, "reset", "", Person())

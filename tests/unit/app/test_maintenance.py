@@ -51,3 +51,14 @@ def test_a_node_whose_pods_cannot_move_is_given_back(site):
     site.fails["drain w1"] = "Cannot evict pod"
     done = site.do("maintenance", "w1")
     assert (done.exit_code is ExitCode.DONE, done.is_out, disabled(site)) == (False, False, set())
+
+
+def test_a_change_of_haproxy_that_was_not_confirmed_is_not_made(site):
+    files = site.hosts["lb-1"].files
+
+    def edit():
+        files["/etc/haproxy/haproxy.cfg"] += b"# of a colleague\n"
+
+    with pytest.raises(InfraError, match="more to change than was confirmed"):
+        site.do("maintenance", "w1", Person(edit))
+    assert files["/etc/haproxy/haproxy.cfg"].endswith(b"colleague\n")

@@ -17,7 +17,7 @@ from mlops_infra.app.upgrade import plan as upgrade_plan
 from mlops_infra.app.upgrade.apply import Upgrade
 from mlops_infra.app.upgrade.plan import UpgradePlan
 from mlops_infra.app.upgrade.state import UpgradeState, state_of
-from mlops_infra.core import ApiObject, Facts
+from mlops_infra.core import ApiObject, Facts, Package, PackageFact
 from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.engine.observation import Observation
@@ -296,3 +296,10 @@ def test_a_refusal_is_shown_once_for_all_its_hosts_and_with_its_cause() -> None:
     found = tuple(PreflightFinding(host, "refuse", "no kubelet 1.32.1", "it has 1.32.3") for host in ("m1", "w1"))
     plan = UpgradePlan(UpgradeState("1.31.4", "1.31.4", {"m1": "1.31.4"}), ("1.32.1",), refusals=found)
     assert "fix first: m1 w1: no kubelet 1.32.1\n  why: it has 1.32.3" in upgrade_plan_text(plan, PLAIN)
+
+
+def test_a_worker_that_is_behind_is_upgraded_alone(site):
+    site.nodes["w2"]["status"]["nodeInfo"]["kubeletVersion"] = "v1.31.3"
+    site.hosts["w2"].answers[Package("kubelet")] = PackageFact("1.31.3-1", held=True)
+    assert site.do("upgrade").exit_code is ExitCode.DONE
+    assert site.did("kubeadm upgrade") == ["w2: kubeadm upgrade: configuration of w2"]

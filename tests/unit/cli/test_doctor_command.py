@@ -192,7 +192,7 @@ def test_fix_shows_and_asks_and_mends_and_looks_again(
         agreed.append(exactly)
         return RunResult("r", plan, (StepResult(StepId("repair", "m2"), Outcome.CHANGED, ("unit:x",)),), Path())
 
-    monkeypatch.setattr(fix_module, "apply_proposal", apply)
+    monkeypatch.setattr(fix_module, "apply_with_restarts", apply)
     assert cli.run(["doctor", "--fix"]) == 64, "there is no terminal to ask on"
     assert agreed == []
     assert "unit x" in capsys.readouterr().out

@@ -12,8 +12,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from mlops_infra.app.change import Person, apply_proposal
+from mlops_infra.app.change import Person
 from mlops_infra.app.doctor.diagnose import examine
+from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.core import API, Change, Command, Facts, Kind, Phase, Probe, Shell
@@ -242,6 +243,6 @@ class Fix:
     def apply(self, platform: Platform, person: Person, planned: FixPlan) -> Fixed:
         if planned.proposal is None or planned.proposal.plan.is_empty:
             return Fixed(None, planned.diagnosis)
-        run = apply_proposal(platform, person, planned.proposal, exactly=not person.agreed_before)
+        run = apply_with_restarts(person, planned.proposal, exactly=not person.agreed_before)
         person.show(run)
         return Fixed(run, examine(platform, self.checks).diagnosis)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
-from mlops_infra.app.nodes.guards import obstacles, refuse_obstacles
+from mlops_infra.app.nodes.guards import foreign_hosts, obstacles, refuse_obstacles
 from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.rollout import Rollout
 from mlops_infra.app.nodes.situation import Situation
@@ -87,7 +87,12 @@ class Departing(PlatformChange[Departure, Departed]):
             check_dead(leaving.now, planned.name, "Run this again in a minute.")
             if planned.resets and leaving.now.is_ready(planned.name):
                 rollout.take_out(leaving)
-                leaving = rollout.ask(leaving.hosts, leaving.now.platform)  # a drain can take long
+                with rollout.else_given_back(leaving):  # a drain can take long
+                    leaving = rollout.ask(leaving.hosts, leaving.now.platform)
+            if planned.resets:
+                refuse_obstacles(
+                    one for one in foreign_hosts(leaving.now.cluster, leaving.now.seen) if one.host == planned.name
+                )
             rollout.apply(_removal(leaving, resets=planned.resets))
             for run in rollout.runs:
                 person.show(run)

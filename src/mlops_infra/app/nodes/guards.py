@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
 from mlops_infra.app.nodes.leaving import Leaving, names_of
@@ -21,7 +22,7 @@ from mlops_infra.operations.service import Reason
 from mlops_infra.phases.lifecycle.outage import only_node
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["foreign_hosts", "foreign_platform", "obstacles", "refuse_obstacles"]
+__all__ = ["balances", "foreign_hosts", "foreign_platform", "obstacles", "refuse_obstacles"]
 
 _Found = Iterator[tuple[str, str]]
 """What stands in the way, and the remedy."""
@@ -60,7 +61,9 @@ def foreign_hosts(cluster: Cluster, seen: Observation) -> Iterator[PreflightFind
 
 
 def _ours(leaving: Leaving, host: Host) -> _Found:
-    return foreign_platform(leaving.now.cluster, leaving.now.seen, host.name)
+    # A dead node can be removed whatever has become of its machine, as long as that is not touched.
+    if leaving.reason is not Reason.REMOVAL or leaving.now.is_ready(host.name):
+        yield from foreign_platform(leaving.now.cluster, leaving.now.seen, host.name)
 
 
 def _quorum(leaving: Leaving, host: Host) -> _Found:
@@ -83,15 +86,16 @@ def _quorum(leaving: Leaving, host: Host) -> _Found:
         yield f"etcd has {len(now.voters)} members, and no majority while {host.name} is off{why}", remedy
 
 
+def balances(cluster: Cluster, seen: Observation, lb: Host) -> bool:
+    """Whether this load balancer can serve the shared address."""
+    units = (seen.of(lb.name).answer(unit) for unit in ((HAPROXY, KEEPALIVED) if cluster.lb.vip else (HAPROXY,)))
+    return all(isinstance(unit, UnitFact) and unit.active == "active" for unit in units)
+
+
 def _other_balancer(leaving: Leaving, host: Host) -> _Found:
-    cluster, seen = leaving.now.cluster, leaving.now.seen
-
-    def works(lb: Host) -> bool:
-        units = (seen.of(lb.name).answer(unit) for unit in ((HAPROXY, KEEPALIVED) if cluster.lb.vip else (HAPROXY,)))
-        return all(isinstance(unit, UnitFact) and unit.active == "active" for unit in units)
-
+    cluster = leaving.now.cluster
     others = [lb for lb in cluster.hosts.lb if lb != host]
-    if host in cluster.hosts.lb and others and not any(map(works, others)):
+    if host in cluster.hosts.lb and others and not any(balances(cluster, leaving.now.seen, lb) for lb in others):
         yield "no other load balancer runs both HAProxy and keepalived", "mlops-infra doctor --only lb"
 
 
@@ -102,7 +106,7 @@ def _place_for_pods(leaving: Leaving, host: Host) -> _Found:
         # The only node has to be upgraded and rebooted too: the plan says that its pods are down meanwhile.
         if leaving.reason in (Reason.MAINTENANCE, Reason.REMOVAL):
             yield f"{host.name} is the last node for ordinary pods: none of them could run", "--allow-pod-loss"
-    elif leaving.now.is_ready(host.name):
+    elif leaving.runs(host):
         remedy = "return another node to service (mlops-infra status), or add --allow-pod-loss"
         yield "no other node takes ordinary pods now: none of them could run", remedy
 
@@ -130,6 +134,15 @@ def _other_node(leaving: Leaving, host: Host) -> _Found:
                 )
 
 
+def _last_pods(leaving: Leaving, host: Host) -> _Found:
+    """A workload whose other pods are not ready may be one that did not come back after the last drain."""
+    evicted = [] if leaving.allowed.pods or leaving.is_last_place(host) else leaving.evicted(host)
+    for key, count in Counter((pod.kind, pod.workload) for pod in evicted if pod.is_ready).items():
+        if (one := leaving.now.workloads.get(key)) and count >= one.ready and count < one.wanted:
+            brief = f"{one.full_name} has {one.ready} of {one.wanted} ready pods, and all of them are on {host.name}"
+            yield brief, "repair it (mlops-infra doctor), or add --allow-pod-loss"
+
+
 def _budgets(leaving: Leaving, host: Host) -> _Found:
     for pod in () if leaving.is_last_place(host) else leaving.evicted(host):
         if len(names := [budget.name for budget in leaving.now.budgets if budget.covers(pod)]) > 1:
@@ -153,5 +166,5 @@ def _webhooks(leaving: Leaving, host: Host) -> _Found:
 
 
 GUARDS: tuple[Callable[[Leaving, Host], _Found], ...] = (
-    _ours, _quorum, _other_balancer, _volumes, _place_for_pods, _bare_pods, _other_node, _budgets, _webhooks,
+    _ours, _quorum, _other_balancer, _volumes, _place_for_pods, _bare_pods, _other_node, _last_pods, _budgets, _webhooks,
 )  # fmt: skip

@@ -45,9 +45,10 @@ class Leaving:
         now, cluster = self.now, self.now.cluster
         # Maintenance changes the configuration of HAProxy, which no load balancer may miss.
         balancers = cluster.hosts.lb if self.reason is Reason.MAINTENANCE else now.responding(cluster.hosts.lb)
-        graces = (pod.grace_seconds + 60 for pod in self._movable(host))
-        seconds = max([seconds_of(cluster.timeouts.drain), *graces])
-        how = Drain(seconds, self.is_last_place(host), self.allowed.pods, self.allowed.jobs)
+        grace = max((pod.grace_seconds for pod in self._movable(host)), default=0)
+        how = Drain(
+            seconds_of(cluster.timeouts.drain), grace, self.is_last_place(host), self.allowed.pods, self.allowed.jobs
+        )
         return Outage(cluster, host, self.reason, now.drainer(host, self.hosts.index(host)), balancers, how)
 
     def is_last_place(self, host: Host) -> bool:
@@ -55,18 +56,25 @@ class Leaving:
         return host in (cluster.pod_nodes or cluster.hosts.masters) and not self.now.places(self.hosts)
 
     def drains(self, host: Host) -> bool:
-        """Whether this node has pods to lose. One that an earlier run has drained has none."""
+        """Whether this node has pods to lose."""
+        return host.name in self.now.nodes and self.outage(host).drains and not self.was_drained(host)
+
+    def was_drained(self, host: Host) -> bool:
         node = self.now.nodes.get(host.name)
-        return node is not None and self.outage(host).drains and not (node.is_cordoned and DRAINED in node.annotations)
+        return node is not None and node.is_cordoned and DRAINED in node.annotations
+
+    def runs(self, host: Host) -> bool:
+        """Whether its pods run. A host that is upgraded or rebooted responds, even while its Node is not Ready."""
+        return self.now.is_ready(host.name) or self.reason in (Reason.UPGRADE, Reason.REBOOT)
 
     def evicted(self, host: Host) -> list[Pod]:
         """The pods that its drain evicts. Those of a dead node are gone already."""
-        pods = self._movable(host) if self.drains(host) and self.now.is_ready(host.name) else ()
+        pods = self._movable(host) if self.drains(host) and self.runs(host) else ()
         return [pod for pod in pods if self.allowed.jobs or not pod.is_job]
 
     def jobs(self, host: Host) -> list[Pod]:
         """The pods of Jobs that run there."""
-        is_hit = self.reason is not Reason.RESTART and self.now.is_ready(host.name)
+        is_hit = self.reason is not Reason.RESTART and self.runs(host)
         return [pod for pod in self._movable(host) if pod.is_job and is_hit]
 
     @cached_property

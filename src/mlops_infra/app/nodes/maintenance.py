@@ -14,6 +14,7 @@ from mlops_infra.app.preflight_report import refuse, refuse_problems, remarks_of
 from mlops_infra.app.site.staleness import stale_findings
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.kube.node import REMOVAL
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
@@ -86,7 +87,8 @@ class StartMaintenance(_Maintenance):
             return Maintained(self.name, run, planned.since, is_out=True)
         rollout = Rollout(platform, person, Reason.MAINTENANCE, self.allowed)
         with rollout.locked(planned.leaving.now):
-            rollout.take_out(rollout.ask(planned.leaving.hosts))
+            confirmed = None if person.agreed_before else planned.proposal.plan
+            rollout.take_out(rollout.ask(planned.leaving.hosts), confirmed=confirmed)
         run, last = rollout.failed or rollout.runs[-1], rollout.runs[-1]
         return Maintained(self.name, run, planned.since, not rollout.failed, None if last is run else last)
 
@@ -102,7 +104,10 @@ class EndMaintenance(_Maintenance):
         host = _node_named(platform.cluster, self.name)
         now = look(platform, [host])
         refuse_problems((p for p in now.seen.problems if p.host == self.name), "it stays in maintenance")
-        leaving = Leaving(now, (host,), Reason.MAINTENANCE)
+        # Also the way back for a node whose removal was interrupted after its drain.
+        marks = now.nodes[self.name].annotations if self.name in now.nodes else {}
+        is_removal = REMOVAL in marks and self.name not in now.maintenance
+        leaving = Leaving(now, (host,), Reason.REMOVAL if is_removal else Reason.MAINTENANCE)
         (outage,) = outages(leaving)
         return MaintenancePlan(platform.plan_only(outage.back()), leaving, now.maintenance.get(self.name, ""))
 

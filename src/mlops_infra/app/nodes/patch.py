@@ -246,10 +246,10 @@ def _chosen(cluster: Cluster, names: Iterable[str], now: Situation) -> tuple[Hos
     return tuple(host for host in cluster.all_hosts if host.name in wanted)
 
 
-def _check_answers(now: Situation, hosts: Iterable[Host]) -> None:
+def _check_answers(now: Situation, hosts: Sequence[Host]) -> None:
     """Raises InfraError where a host did not respond, or apt could not read its repositories."""
-    cluster, seen, away = now.cluster, now.seen, now.maintenance
-    refuse_problems((p for p in seen.problems if p.host not in away), "Nothing was installed")
+    cluster, seen, needed = now.cluster, now.seen, {host.name for host in (*hosts, *now.cluster.hosts.lb)}
+    refuse_problems((p for p in seen.problems if p.host in needed), "Nothing was installed")
     for host in hosts:
         answer = seen.of(host.name).value(updates_of(cluster, host).latest())
         if answer is None or answer.rc != 0:

@@ -15,9 +15,9 @@ from mlops_infra.app.nodes.departure import (
     concerns,
     plan_departure,
 )
-from mlops_infra.app.nodes.guards import obstacles, refuse_obstacles
+from mlops_infra.app.nodes.guards import foreign_platform, obstacles, refuse_obstacles
 from mlops_infra.app.nodes.leaving import Allowed, Leaving
-from mlops_infra.app.nodes.situation import look
+from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
 from mlops_infra.kube.node import Node
@@ -59,7 +59,7 @@ class RemoveNode(Departing):
         load_text(edited_text(config, self._edit), config)
         rest = tuple(one for one in getattr(cluster.hosts, self.group) if one != host)
         edit = Edit(cluster.with_hosts(**{self.group: rest}), self._edit, f"{self.name} was removed")
-        return plan_departure(now, host, self.allowed, edit, resets=self.name in now.seen.facts)
+        return plan_departure(now, host, self.allowed, edit, resets=_can_be_reset(now, self.name))
 
     # ------------------------------------------------------------------------------------------------------------
 
@@ -72,7 +72,7 @@ class RemoveNode(Departing):
             check_dead(
                 now, self.name, "Put the host back into cluster.yaml with its `ssh` settings, then run this again."
             )
-            return plan_departure(now, host, self.allowed, None, resets=self.name in now.seen.facts)
+            return plan_departure(now, host, self.allowed, None, resets=_can_be_reset(now, self.name))
         follow_up = plan_follow_up(platform)
         if not concerns(follow_up.plan, self.name):
             names = ", ".join(host.name for host in getattr(platform.cluster.hosts, self.group))
@@ -98,6 +98,11 @@ class RemoveNode(Departing):
         place = self._place(config)
         if place is not None:
             remove_value(config, ("hosts", self.group, place))
+
+
+def _can_be_reset(now: Situation, name: str) -> bool:
+    """Whether its machine responds, and has not become part of another platform."""
+    return name in now.seen.facts and not any(foreign_platform(now.cluster, now.seen, name))
 
 
 def _with_node(cluster: Cluster, node: Node) -> Cluster:

@@ -11,10 +11,13 @@ from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.no_api import no_api
-from mlops_infra.app.nodes.guards import foreign_platform
+from mlops_infra.app.nodes.guards import balances, foreign_platform
 from mlops_infra.app.platform import Platform, Proposal, check_names
+from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.core import API, HostProblem
+from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
 from mlops_infra.engine.errors import PlanMoved
+from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
@@ -130,6 +133,10 @@ class Reset:
             silent,
             backup.created if backup else None,
         )
+        # Where no record names a platform, the CA tells. Our own hosts may differ in it after a failed installation.
+        if any(read_manifest(seen.of(name)) is None for name in found.paths):
+            names = dict.fromkeys((*found.paths, *(master.name for master in platform.cluster.hosts.masters)))
+            seen = platform.look(dict.fromkeys(names, frozenset({CLUSTER_CA})))
         return replace(found, reasons=tuple(self._reasons(cluster, found, seen)))
 
     def is_needed(self, planned: ResetPlan) -> bool:
@@ -162,6 +169,8 @@ class Reset:
     def _reasons(self, cluster: Cluster, found: ResetPlan, seen: Observation) -> Iterator[str]:
         """What forbids it."""
         for host in found.paths:
+            if (manifest := read_manifest(seen.of(host))) is not None and manifest.cluster == cluster.name:
+                continue
             yield from (f"{brief}: {remedy} in cluster.yaml" for brief, remedy in foreign_platform(cluster, seen, host))
         if found.volumes and not self.loses_volumes:
             volumes = ", ".join(found.volumes)
@@ -184,7 +193,8 @@ def _check_left(platform: Platform, hosts: Sequence[Host]) -> None:
     """Raises InfraError while the cluster uses one of these hosts, or may use it."""
     cluster = platform.cluster
     masters = {master.name: frozenset({MEMBERS}) for master in cluster.hosts.masters}
-    seen = platform.look({API: frozenset({NODES}), **masters})
+    balancers = {lb.name: frozenset({HAPROXY, KEEPALIVED}) for lb in cluster.hosts.lb}
+    seen = platform.look({API: frozenset({NODES}), **masters, **balancers})
     if seen.api.value(NODES) is None:
         if any(name not in seen.facts or seen.of(name).value(ADMIN_KUBECONFIG) is not None for name in masters):
             error = no_api(f"whether the cluster uses {', '.join(host.name for host in hosts)}", seen)
@@ -204,7 +214,11 @@ def _way_out(cluster: Cluster, host: Host, hosts: Sequence[Host], seen: Observat
     """How this host leaves the cluster properly; empty if it is not in use."""
     if host in cluster.hosts.lb:
         others = [other for other in cluster.hosts.lb if other not in hosts]
-        return "" if cluster.lb.vip and others else "no other load balancer would take its address over"
+        return (
+            ""
+            if cluster.lb.vip and any(balances(cluster, seen, other) for other in others)
+            else "no other load balancer would take its address over"
+        )
     members = {one.name for master in cluster.hosts.masters for one in members_of(seen.of(master.name)) or ()}
     if host.name not in nodes_in(seen.api).keys() | members:
         return ""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from itertools import chain
 
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.nodes.guards import foreign_hosts, obstacles, refuse_obstacles
@@ -15,7 +16,7 @@ from mlops_infra.app.nodes.workloads import wait_for_jobs, wait_for_workloads
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.wait import attempts
-from mlops_infra.core import Phase, Plan, StepId
+from mlops_infra.core import Outcome, Phase, Plan, StepId
 from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.quorum import PATIENCE
 from mlops_infra.engine.result import RunResult
@@ -29,6 +30,7 @@ __all__ = ["Rollout", "apply_with_restarts", "outages"]
 
 Work = Callable[[Outage, frozenset[StepId]], Iterable[Phase]]
 """The phases for a host that is out of service, from the steps that they have to wait for."""
+_BEGUN = (Outcome.CHANGED, Outcome.FAILED, Outcome.IN_DOUBT, Outcome.UNREACHABLE)
 
 
 class _StoppedError(Exception):
@@ -44,6 +46,7 @@ class Rollout:
     reason: Reason
     allowed: Allowed = field(default_factory=Allowed)
     runs: list[RunResult] = field(default_factory=list)
+    _is_aborted: bool = False
 
     @contextmanager
     def locked(self, planned: Situation) -> Iterator[None]:
@@ -92,26 +95,27 @@ class Rollout:
                 refusal = error
         raise refusal
 
-    def take_out(self, leaving: Leaving, work: Work | None = None) -> None:
+    def take_out(self, leaving: Leaving, work: Work | None = None, confirmed: Plan | None = None) -> None:
         """Waits for the Jobs on these hosts, takes them out of service, and does the work.
 
-        A host whose pods could not move is given back. Without work the hosts stay out, so their workloads must be
-        ready elsewhere. Raises InfraError.
+        After a failure or Ctrl-C, a host whose work has not begun is given back. Without work the hosts stay out, so
+        their workloads must be ready elsewhere. Raises InfraError.
         """
-        if not self.allowed.jobs and any(map(leaving.jobs, leaving.hosts)):
-            with self._else_given_back(leaving):
+        with self.else_given_back(leaving):
+            if not self.allowed.jobs and any(map(leaving.jobs, leaving.hosts)):
                 self.apply(outage.cordon() for outage in outages(leaving))
                 wait_for_jobs(leaving, self.person.note)
                 leaving = self.ask(leaving.hosts)
-        leaves = [(outage, outage.leave()) for outage in outages(leaving)]
-        run = self._run(p for one, out in leaves for p in (*out, *(work(one, ids_of(out)) if work else ())))
-        if run.exit_code is not ExitCode.DONE:
-            failed = {result.id for result in run.failed}
-            self._give_back([outage for outage, out in leaves if ids_of(out) & failed])
-            raise _StoppedError
-        if work is None:
-            with self._else_given_back(leaving):
+            leaves = [(outage, outage.leave()) for outage in outages(leaving)]
+            works = [tuple(work(outage, ids_of(out))) if work else () for outage, out in leaves]
+            run = self._run(chain(*(out for _, out in leaves), *works), confirmed)
+            if work is None and run.exit_code is ExitCode.DONE:
                 wait_for_workloads(leaving, self.person.note, is_back=False)
+        if run.exit_code is not ExitCode.DONE:
+            begun = {one.id for one in run.results if one.outcome in _BEGUN}
+            hosts = [host for host, phases in zip(leaving.hosts, works, strict=True) if not ids_of(phases) & begun]
+            self._give_back(leaving, hosts)
+            raise _StoppedError
 
     def settle(self, leaving: Leaving) -> None:
         """Waits for the workloads of hosts that are in service again. Raises InfraError."""
@@ -123,20 +127,23 @@ class Rollout:
             raise _StoppedError
 
     @contextmanager
-    def _else_given_back(self, leaving: Leaving) -> Iterator[None]:
+    def else_given_back(self, leaving: Leaving) -> Iterator[None]:
         """Returns the hosts to service if the block fails or is interrupted."""
         try:
             with ended_by_sigterm():
                 yield
         except (InfraError, KeyboardInterrupt, _StoppedError):
             with suppress(_StoppedError):
-                self._give_back(outages(leaving))
+                self._give_back(leaving, leaving.hosts if self.runs else ())
             raise
 
-    def _give_back(self, stuck: Iterable[Outage]) -> None:
-        for outage in stuck:
-            self.person.note(f"{outage.host.name} returns to service")
-            self.apply(outage.back())
+    def _give_back(self, leaving: Leaving, hosts: Sequence[Host]) -> None:
+        """One that was drained before this command stays so: it may be switched off, or half upgraded."""
+        for outage in outages(leaving):
+            if outage.host in hosts and not leaving.was_drained(outage.host) and not self._is_aborted:
+                self.renew_lock()
+                self.person.note(f"{outage.host.name} returns to service")
+                self.apply(outage.back())
 
     def _run(self, phases: Iterable[Phase], confirmed: Plan | None = None) -> RunResult:
         proposal = self.platform.plan_only(phases)
@@ -146,8 +153,7 @@ class Rollout:
                 details = "\n".join(sorted(more))
                 raise PlanMoved("There is more to change than was confirmed", details=details, remedy="Run it again.")
             self.runs.append(apply_proposal(self.platform, self.person, proposal, exactly=False))
-        if proposal.engine.is_aborted:
-            raise _StoppedError
+        self._is_aborted = proposal.engine.is_aborted
         return self.runs[-1]
 
 
@@ -170,7 +176,8 @@ def apply_with_restarts(person: Person, proposal: Proposal, *, exactly: bool) ->
     masters = [master for master in platform.cluster.hosts.masters if master.name in names]
     if not masters:
         return apply_proposal(platform, person, proposal, exactly=exactly)
-    with platform.locked([master.name for master in platform.cluster.hosts.masters if master.name in seen.facts]):
-        now = look(platform)
+    whole, silent = platform.with_context(platform.context, limit=(), phases=None), {one.host for one in seen.problems}
+    with whole.locked([master.name for master in platform.cluster.hosts.masters if master.name not in silent]):
+        now = look(whole)
         refuse_obstacles(one for master in masters for one in obstacles(Leaving(now, (master,), Reason.RESTART)))
         return apply_proposal(platform, person, proposal, exactly=exactly)

@@ -12,7 +12,7 @@ from mlops_infra.core import API
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import NODES, nodes_in
-from mlops_infra.kube.pod import BUDGETS, PODS, Budget, Pod
+from mlops_infra.kube.pod import BUDGETS, PODS, WORKLOADS, Budget, Pod, Workload
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.dry_run import WEBHOOKS
@@ -32,6 +32,11 @@ class Situation:
         self.nodes = nodes_in(seen.api)
         self.pods = [pod for pod in map(Pod, seen.api.value(PODS) or ()) if not pod.has_ended]
         self.budgets = [Budget(one) for one in seen.api.value(BUDGETS) or ()]
+        self.workloads = {
+            (kind, one.full_name): one
+            for kind, probe in WORKLOADS.items()
+            for one in map(Workload, seen.api.value(probe) or ())
+        }
         self.claims = state_of(seen.api).claims
         self.maintenance = {name: node.maintenance for name, node in self.nodes.items() if node.maintenance}
         lists = {master.name: found for master in cluster.hosts.masters if (found := members_of(seen.of(master.name)))}
@@ -59,7 +64,7 @@ class Situation:
 
 def situation_probes(cluster: Cluster) -> ProbesByHost:
     return {
-        API: frozenset({NODES, PODS, BUDGETS, CLASSES, CLAIMS, VOLUMES, *WEBHOOKS}),
+        API: frozenset({NODES, PODS, BUDGETS, CLASSES, CLAIMS, VOLUMES, *WEBHOOKS, *WORKLOADS.values()}),
         **{master.name: frozenset({MEMBERS, CLUSTER_CA}) for master in cluster.hosts.masters},
         **{lb.name: frozenset({HAPROXY, KEEPALIVED}) for lb in cluster.hosts.lb},
     }

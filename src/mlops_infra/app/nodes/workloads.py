@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 
 from mlops_infra.app.nodes.leaving import Leaving, names_of
 from mlops_infra.app.wait import attempts
 from mlops_infra.core import API, Facts
+from mlops_infra.engine.errors import NoMajority
 from mlops_infra.errors import InfraError
+from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.kube.pod import PODS, WORKLOADS, Pod, Workload
 from mlops_infra.model.sections.monitoring import seconds_of
 
 __all__ = ["wait_for_jobs", "wait_for_workloads"]
 
 _REMINDER = 30
+_CANNOT_START = ("ImagePullBackOff", "InvalidImageName", "CreateContainerConfigError")
 
 
 def wait_for_jobs(leaving: Leaving, note: Callable[[str], None]) -> None:
@@ -22,8 +26,10 @@ def wait_for_jobs(leaving: Leaving, note: Callable[[str], None]) -> None:
     names, limit = [host.name for host in leaving.hosts], leaving.now.cluster.timeouts.jobs
 
     def running(api: Facts) -> str:
-        pods = map(Pod, api.value(PODS) or ())
-        return names_of(pod for pod in pods if pod.node in names and pod.is_job and not pod.has_ended)
+        # The pods of a dead node stay Running.
+        alive = [name for name, node in nodes_in(api).items() if name in names and node.is_ready]
+        pods = (pod for pod in map(Pod, api.value(PODS) or ()) if pod.node in alive and pod.is_job)
+        return names_of(pod for pod in pods if not pod.has_ended and pod.why_not_ready not in _CANNOT_START)
 
     if left := _wait(leaving, running, limit, 5, lambda text: note(f"waiting for Jobs on {', '.join(names)}: {text}")):
         raise InfraError(
@@ -69,10 +75,14 @@ def _wait(
     leaving: Leaving, missing: Callable[[Facts], str], limit: str, pause: int, note: Callable[[str], None]
 ) -> str:
     """Waits until `missing` names nothing. Returns what it named last."""
-    platform, probes = leaving.now.platform, frozenset({PODS, *WORKLOADS.values()})
+    platform, probes = leaving.now.platform, frozenset({NODES, PODS, *WORKLOADS.values()})
     masters = [leaving.now.drainer(leaving.hosts[0])]
     left, told = "", -float(_REMINDER)
     for waited in attempts(seconds_of(limit) * platform.cluster.timeouts.scale, pause):
+        if platform.lock is not None:
+            # The network of the workstation may come and go in these hours. The next write needs the lock again.
+            with suppress(NoMajority):
+                platform.lock.renew()
         api = platform.look({API: probes, **{master.name: frozenset() for master in masters}}).api
         if any(api.value(probe) is None for probe in probes):
             left, masters = "the API does not respond", list(platform.cluster.hosts.masters)

@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, replace
 
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
@@ -25,7 +25,7 @@ from mlops_infra.app.up import Converged, smoke_after
 from mlops_infra.app.upgrade.addons import write_addon_versions
 from mlops_infra.app.upgrade.plan import UpgradePlan, plan_upgrade
 from mlops_infra.app.upgrade.state import lost_hosts
-from mlops_infra.core import Phase, StepId
+from mlops_infra.core import API, Phase, StepId
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.edit import set_value
@@ -33,6 +33,7 @@ from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.versions import following
 from mlops_infra.operations.service import Reason
 from mlops_infra.phases.host.running_node import JOINED
+from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
 from mlops_infra.phases.lifecycle.outage import Outage, ids_of
 from mlops_infra.phases.lifecycle.upgrade import node_phases, prepare_phase
 from mlops_infra.phases.running_versions import CONTAINERD, installed_containerd
@@ -140,7 +141,11 @@ def _release(platform: Platform, person: Person, version: str, allowed: Allowed)
     """
     cluster = platform.cluster
     now = look(
-        platform, more=merged({n.name: frozenset({CONTAINERD, JOINED}) for n in cluster.nodes}, leader_probes(cluster))
+        platform,
+        more=merged(
+            {n.name: frozenset({CONTAINERD, JOINED}) for n in cluster.nodes},
+            {**leader_probes(cluster), API: frozenset({CLUSTER_CONFIGURATION})},
+        ),
     )
     # A failure in the middle would leave more to repair.
     for lost in lost_hosts(now):
@@ -164,17 +169,39 @@ def _release(platform: Platform, person: Person, version: str, allowed: Allowed)
     proposal = platform.plan_only((prepare, *(phase for several in phases.values() for phase in several)))
     proposal.engine.close()
     pending = {step.id for step in proposal.plan.steps}
-    if pending:
-        person.show(proposal)
+    passed = _passed(now, {step.host for step in pending if step.phase.endswith("-kubeadm")})
     rollout = Rollout(platform, person, Reason.UPGRADE, allowed)
+    steps = tuple(
+        one for one in proposal.plan.steps if one.id not in ids_of(p for name in passed for p in phases[name])
+    )
+    if steps:
+        person.show(replace(proposal, plan=replace(proposal.plan, steps=steps)))
     with rollout.locked(now):
-        rollout.apply([prepare])
-        for some in rollout.rounds([host for host in hosts if ids_of(phases[host.name]) & pending], begun):
+        # A run may have ended just before HAProxy got a node back.
+        rollout.apply([prepare, *(phase for one in outages if one.host.name in passed for phase in one.back())])
+        left = [host for host in hosts if ids_of(phases[host.name]) & pending and host.name not in passed]
+        for some in rollout.rounds(left, begun):
             leaving = rollout.ask(some)
             rollout.take_out(leaving, work)
             rollout.settle(leaving)
     person.show(replace(rollout.runs[-1], results=tuple(one for run in rollout.runs for one in run.results)))
     return rollout.failed
+
+
+def _passed(now: Situation, without_record: Set[str]) -> set[str]:
+    """The nodes that have the new version and are in service. `without_record`: `kubeadm upgrade` has not run there.
+
+    kubeadm upgrades kube-proxy and CoreDNS on the last master. So a master that has joined during an upgrade gets
+    `kubeadm upgrade` too, which restarts nothing there.
+    """
+    version, masters = now.cluster.versions.kubernetes, {master.name for master in now.cluster.hosts.masters}
+    if cluster_version(now.seen.api) != version:
+        return set()
+    names = {host.name for host in now.cluster.nodes}
+    passed = {
+        name for name, node in now.nodes.items() if name in names and node.kubelet == version and not node.upgrade
+    }
+    return passed - (masters & without_record) if masters - without_record else passed
 
 
 def _tested(platform: Platform, person: Person, done: Upgraded) -> Upgraded:
