@@ -162,9 +162,10 @@ def _webhooks(leaving: Leaving, host: Host) -> _Found:
             action == "evict" or not leaving.allowed.pods
         ):
             workloads = ", ".join(dict.fromkeys(one.workload for one in some))
-            yield f"pods of {workloads} could not {what}: {some[0].error}", "mlops-infra doctor --only api"
+            yield f"pods of {workloads} could not {what}: {some[0].error}", "mlops-infra doctor --only extensions"
 
 
 GUARDS: tuple[Callable[[Leaving, Host], _Found], ...] = (
-    _ours, _quorum, _other_balancer, _volumes, _place_for_pods, _bare_pods, _other_node, _last_pods, _budgets, _webhooks,
+    _ours, _quorum, _other_balancer, _volumes,
+    _place_for_pods, _bare_pods, _other_node, _last_pods, _budgets, _webhooks,
 )  # fmt: skip

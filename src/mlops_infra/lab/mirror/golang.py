@@ -267,11 +267,17 @@ def libraries_of(version: str, cache: Cache, toolchain: Toolchain) -> dict[str, 
 def _nearest(name: str, version: str, toolchain: Toolchain, scratch: Path) -> str:
     """This version of a module such as 0.31.4, or its highest lower patch release that is available and verified."""
     minor, _, patch = version.rpartition(".")
+    errors = []
     for number in range(int(patch), -1, -1):
         candidate = f"v{minor}.{number}"
         try:
             toolchain.output("mod", "download", f"{name}@{candidate}", cwd=scratch, what="probe a module")
-        except MirrorError:
+        except MirrorError as error:
+            errors.append(error.details or error.brief)
             continue
         return candidate
-    raise MirrorError(f"the Go module proxy has no release of {name} {minor}")
+    raise MirrorError(
+        f"no release of {name} {minor} could be downloaded from the Go module proxy",
+        details="\n".join(errors),
+        remedy="Run the same command again: it keeps what is built.",
+    )
