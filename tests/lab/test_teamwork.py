@@ -62,6 +62,6 @@ def test_a_rotated_password_works_and_is_no_drift_for_the_other(first, second):
     second.json("secrets", "rotate", "grafana-admin", "--yes")
     new = first.json("secrets", "show", "grafana-admin")["secret"]
     address = first.kubectl("-n monitoring get service grafana -o jsonpath={.spec.clusterIP}:{.spec.ports[0].port}")
-    login = f"curl -s -o /dev/null -w %{{http_code}} --retry 8 --retry-all-errors -u admin:{new} {address.strip()}/api/search"
-    assert new != old and first.on("master-1", login) == "200"
+    curl = f"curl -s -o /dev/null -w %{{http_code}} --retry 8 --retry-all-errors {address.strip()}/api/search"
+    assert [first.on("master-1", f"{curl} -u admin:{password}") for password in (new, old)] == ["200", "401"]
     assert first.json("plan")["empty"]
