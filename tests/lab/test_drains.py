@@ -6,6 +6,8 @@ import signal
 import pytest
 from platform_lab import wait_for
 
+from mlops_infra.model.sections.timeouts import without_timeouts
+
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
 
 ON, OFF = (("hosts", "maintenance", word, "worker-1", "--yes") for word in ("on", "off"))
@@ -64,7 +66,7 @@ def shop(platform):
 
 
 def limit(platform, seconds):
-    platform.config.write_text(platform.config.read_text() + f"\ntimeouts: {{drain: {seconds}s}}\n")
+    platform.config.write_text(without_timeouts(platform.config.read_text()) + f"\ntimeouts: {{drain: {seconds}s}}\n")
 
 
 def test_a_job_is_waited_for_and_ctrl_c_gives_the_node_back(shop):

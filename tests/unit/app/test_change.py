@@ -67,6 +67,7 @@ RUN_SCRIPTS = {
     "mlops_infra.app.backup.age_metric": "the time of the last backup, for monitoring",
     "mlops_infra.app.backup.copies": "bundles on hosts that are not of the platform",
     "mlops_infra.app.backup.restore_preflight": "nothing",
+    "mlops_infra.app.backup.restore_key": "nothing",
     "mlops_infra.app.backup.shared_key": "the public key of the site",
     "mlops_infra.app.doctor.support_bundle": "nothing",
     "mlops_infra.app.logs.from_hosts": "nothing",

@@ -120,7 +120,7 @@ def test_the_reason_for_waiting_is_reported_once(config: Path, monkeypatch: pyte
             platform.facts = api(service("front", "10.0.0.105"))
             platform.said += f"arp 10.0.0.105 {W2}\ntcp 10.0.0.105:80\n"
 
-    monkeypatch.setattr(metallb.time, "sleep", sleep)
+    monkeypatch.setattr("time.sleep", sleep)
     told: list[str] = []
     state = wait_until_answered(platform, told.append, seconds=30)
     assert told == ["waiting: shop/front has no address yet"]

@@ -139,4 +139,4 @@ def test_the_status_of_a_part_has_only_its_lines(cluster: Cluster, site: Site) -
 def test_each_host_gets_only_the_probes_of_its_role(cluster: Cluster) -> None:
     asked = status_probes(cluster)
     assert set(asked) == {"lb1", "m1", "m2", "m3", API}
-    assert sum(map(len, asked.values())) == 10
+    assert asked["m1"] == asked["m2"] and ETCD_MANIFEST in asked["m1"] and asked["m1"].isdisjoint(asked["lb1"])

@@ -16,7 +16,7 @@ from mlops_infra.errors import InfraError
 from mlops_infra.kube.placement import Stranded
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.operations.dry_run import blocked_in, dry_run
+from mlops_infra.operations.admission import admission_probe, blocked_in
 from mlops_infra.operations.removal import peer_url
 from mlops_infra.operations.service import Reason
 from mlops_infra.phases.lifecycle.outage import only_node
@@ -154,7 +154,7 @@ def _budgets(leaving: Leaving, host: Host) -> _Found:
 
 def _webhooks(leaving: Leaving, host: Host) -> _Found:
     now, master = leaving.now, leaving.now.drainer(host)
-    if (probe := dry_run(now.seen.api, leaving.evicted(host), master.own_api_server)) is None:
+    if (probe := admission_probe(now.seen.api, leaving.evicted(host), master.own_api_server)) is None:
         return
     blocked = blocked_in(now.platform.look({master.name: frozenset({probe})}).of(master.name).value(probe))
     for action, what in (("evict", "be evicted"), ("create", "start again")):

@@ -15,7 +15,7 @@ from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.kube.pod import BUDGETS, PODS, WORKLOADS, Budget, Pod, Workload
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.operations.dry_run import WEBHOOKS
+from mlops_infra.operations.admission import WEBHOOKS
 from mlops_infra.operations.removal import MEMBERS, members_of
 
 __all__ = ["Situation", "look", "situation_probes"]

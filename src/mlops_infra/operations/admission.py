@@ -10,7 +10,7 @@ from mlops_infra.core import ApiList, Command, CommandFact, Facts
 from mlops_infra.kube.pod import Pod
 from mlops_infra.render import render
 
-__all__ = ["WEBHOOKS", "Blocked", "blocked_in", "dry_run"]
+__all__ = ["WEBHOOKS", "Blocked", "admission_probe", "blocked_in"]
 
 WEBHOOKS = tuple(
     ApiList(f"{kind}webhookconfigurations", api_version="admissionregistration.k8s.io/v1")
@@ -27,7 +27,7 @@ class Blocked(NamedTuple):
     error: str
 
 
-def dry_run(api: Facts, pods: Iterable[Pod], server: str) -> Command | None:
+def admission_probe(api: Facts, pods: Iterable[Pod], server: str) -> Command | None:
     """The probe for one pod of each workload, on the master with this API server. None if no webhook could block."""
     hooks = (hook for probe in WEBHOOKS for one in api.value(probe) or () for hook in one.get("webhooks") or ())
     rules = (rule for hook in hooks if hook.get("failurePolicy") != "Ignore" for rule in hook.get("rules") or ())
@@ -38,7 +38,7 @@ def dry_run(api: Facts, pods: Iterable[Pod], server: str) -> Command | None:
         return None
     evictions = any(_EVICTION & {*rule["resources"]} or {"DELETE", "*"} & {*rule["operations"]} for rule in ours)
     return Command(
-        "dry-run", render("operations/dry-run.sh.j2", server=server, pods=samples, evictions=evictions), timeout=150
+        "dry-run", render("operations/admission.sh.j2", server=server, pods=samples, evictions=evictions), timeout=150
     )
 
 

@@ -9,7 +9,7 @@ from world import pod
 
 from mlops_infra.core import CommandFact, Facts
 from mlops_infra.kube.pod import Pod
-from mlops_infra.operations.dry_run import WEBHOOKS, Blocked, blocked_in, dry_run
+from mlops_infra.operations.admission import WEBHOOKS, Blocked, admission_probe, blocked_in
 
 KUBECTL = """#!/bin/sh
 printf '%s %s\\n' "$*" "$(cat)" >>"$LOG"
@@ -25,7 +25,7 @@ PODS = [Pod(pod(f"web-{n}", "w1", labels={"note": "it's $(odd)"}, containers=SEC
 
 def probe(resource="pods", operation="CREATE", policy="Fail"):
     rule = {"apiGroups": [""], "resources": [resource], "operations": [operation]}
-    return dry_run(
+    return admission_probe(
         Facts({WEBHOOKS[0]: ({"webhooks": [{"failurePolicy": policy, "rules": [rule]}]},)}), PODS, "https://m1"
     )
 
