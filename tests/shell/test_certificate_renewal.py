@@ -43,7 +43,9 @@ case "$3 $4" in
 'containers ls') name=${6#*container.name?==}; for n in 1 2; do echo "${name%%,*}-$n"; done ;;
 'tasks ls') for name in kube-apiserver kube-controller-manager kube-scheduler; do
   echo "$name-$(cat "/tmp/$name" 2>/dev/null || echo 1)    77    RUNNING"; done ;;
-'tasks kill') echo "stop $5" >>/tmp/calls; echo 2 >"/tmp/${5%-*}" ;;
+'tasks kill')
+  [ "$5" = --signal ] && shift 2 || [ ! -e /tmp/watched ] || exit 0
+  echo "stop $5" >>/tmp/calls; echo 2 >"/tmp/${5%-*}" ;;
 esac
 """,
     "kubectl": "#!/bin/sh\ncase $4 in *other*) [ -e /tmp/other ] ;; *) [ ! -e /tmp/down ] ;; esac\n",
@@ -108,6 +110,12 @@ def test_an_api_server_that_could_not_start_is_tried_at_once(master: Sandbox) ->
     renewal = Renewal("m1", ADDRESS, 6443, datetime.now(UTC) + YEAR)
     assert run(master, renewal.use()) == (0, "")
     assert master.run("head -n 2 /tmp/calls") == f"{API_SERVER}restart kubelet\n"
+
+
+def test_an_api_server_that_waits_for_its_watches_is_killed(master: Sandbox) -> None:
+    master.run("touch /tmp/watched")
+    assert run(master, Renewal("m1", ADDRESS, 6443, datetime.now(UTC)).restart()) == (0, "")
+    assert master.run("cat /tmp/calls") == API_SERVER
 
 
 def test_a_server_with_its_old_certificate_stops_the_run(master: Sandbox) -> None:

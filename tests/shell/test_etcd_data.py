@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pytest
+from api_server import needs_binaries, start_api_server
+from sandbox import Sandbox
 from sick import cluster_of
 from test_kubeadm_operations import Host
 
@@ -50,3 +52,18 @@ def test_kubeadm_accepts_a_disk_with_lost_and_found_at_the_place_of_the_data():
     first, second, _ = cluster.hosts.masters
     assert "DirAvailable--var-lib-etcd" in init_yaml(cluster, first)
     assert "DirAvailable--var-lib-etcd" in join_document(cluster, second)["nodeRegistration"]["ignorePreflightErrors"]
+
+
+@needs_binaries[0]
+@needs_binaries[1]
+def test_the_empty_cluster_of_a_real_etcd_is_told_from_one_that_kubeadm_made():
+    made = Sandbox("dash")
+    try:
+        kubectl = start_api_server(made)
+        made.run(f"mkdir -p /etc/kubernetes/manifests; touch {' '.join(MASTER)}; ln -sT /tmp/etcd /var/lib/etcd")
+        probe = f"sleep 1; set +e\n{ETCD_DATA.script}"
+        assert "is a new database" in made.run(probe)
+        made.run(f"{kubectl} -n kube-system create configmap kubeadm-config")
+        assert made.run(probe) == ""
+    finally:
+        made.close()
