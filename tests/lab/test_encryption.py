@@ -81,7 +81,7 @@ def in_etcd(site: PlatformLab, secret: str) -> str:
     return site.on("master-1", f"crictl exec $(crictl ps -q --name '^etcd$') {get} | tr -cd '[:print:]'")
 
 
-def test_a_flag_added_by_hand_reaches_a_replaced_master(site: PlatformLab) -> None:
+def test_a_flag_added_by_hand_reaches_a_replaced_master_and_a_repaired_manifest(site: PlatformLab) -> None:
     up(site)
     assert "kubeadm's configuration lacks" not in site("--lab", "plan")
     for name in MASTERS:
@@ -98,6 +98,11 @@ def test_a_flag_added_by_hand_reaches_a_replaced_master(site: PlatformLab) -> No
     site.on("master-2", "echo stale >/etc/kubernetes/enc/enc.yaml")
     site(*replace, timeout=900)
     assert readers(site, "password") == [*MASTERS]
+
+    site.on("master-3", f": >{MANIFEST}; : >/etc/kubernetes/manifests/etcd.yaml")
+    assert "is empty" in site.run("--lab", "doctor", "--only", "cp.manifest").stdout
+    up(site)
+    wait_for(lambda: readers(site, "password") == [*MASTERS])
     assert site.json("plan")["empty"] is True
 
 
@@ -128,18 +133,12 @@ def test_a_running_platform_begins_to_encrypt(site: PlatformLab) -> None:
     assert readers(site, "old") == [*MASTERS]
 
 
-def test_a_new_platform_encrypts_also_after_empty_manifests_and_on_bare_hosts(site: PlatformLab) -> None:
+def test_a_new_platform_encrypts_and_returns_on_bare_hosts(site: PlatformLab) -> None:
     site.config.write_text(CLUSTER + ON)
     up(site)
     create(site, "password")
     assert in_etcd(site, "password").startswith("k8s:enc:secretbox:")
     assert readers(site, "password") == [*MASTERS]
-
-    site.on("master-3", f": >{MANIFEST}; : >/etc/kubernetes/manifests/etcd.yaml")
-    assert "is empty" in site.run("--lab", "doctor", "--only", "cp.manifest").stdout
-    up(site)
-    wait_for(lambda: readers(site, "password") == [*MASTERS])
-
     bundle = site.json("backup", "etcd")["bundle"]
     site("--lab", "backup", "drill", bundle)
     site("lab", "reset", "--yes", timeout=900)
