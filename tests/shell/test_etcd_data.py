@@ -8,8 +8,11 @@ from sandbox import Sandbox
 from sick import cluster_of
 from test_kubeadm_operations import Host
 
-from mlops_infra.core import CommandFact, Facts, OperationState, Stat, StatFact
+from mlops_infra.core import CommandFact, Facts, OperationState, Phase, Stat, StatFact, Step
+from mlops_infra.engine.observation import Observation
+from mlops_infra.engine.planner import plan_steps
 from mlops_infra.operations.evidence import DATA_GONE, ETCD_DATA, evidence, init_status, join_status, marker
+from mlops_infra.operations.kubeadm import Joiner, kubeadm_join
 from mlops_infra.phases.kubeadm.config import init_yaml, join_document
 
 DB = "/var/lib/etcd/member/snap/db"
@@ -45,6 +48,9 @@ def test_init_and_join_say_that_the_data_is_gone():
         assert (status.state, status.brief) == (OperationState.BROKEN, DATA_GONE)
         assert "mlops-infra masters replace m2 --allow-reset" in status.remedy
         assert "mlops-infra backup restore" in status.remedy
+    join = kubeadm_join(Joiner("m2", "10.0.0.2", "master", "https://api", {}), seed="m1", kubernetes="1.31.4")
+    plan = plan_steps([Phase("join", "Join", (Step("join", "m2", operations=(join,)),))], Observation({"m2": facts}))
+    assert [problem.brief for problem in plan.problems] == [DATA_GONE]
 
 
 def test_kubeadm_accepts_a_disk_with_lost_and_found_at_the_place_of_the_data():
