@@ -261,6 +261,13 @@ def test_an_interrupted_restore_continues_with_its_token(context: SiteContext, h
     assert anew.token != "20260102T000000Z-t" and not anew.resumes
 
 
+@pytest.fixture
+def no_election(monkeypatch):
+    """Members that do not respond are not waited for."""
+    monkeypatch.setattr("mlops_infra.app.backup.restore_preflight.attempts", lambda *_: [0.0])
+
+
+@pytest.mark.usefixtures("no_election")
 def test_only_the_last_interrupted_restore_continues(context: SiteContext, hosts: Hosts) -> None:
     digest = hashlib.sha256(sealed(context).read_bytes()).hexdigest()
     hosts.said["m1"] += f"restore 20260102T000000Z-t {digest} begun\nrestore 20260103T000000Z-u another begun\n"
@@ -306,6 +313,7 @@ def test_a_bundle_without_the_authorities_is_refused_in_the_plan(context: SiteCo
         planned(context, hosts, bundle_tar())
 
 
+@pytest.mark.usefixtures("no_election")
 def test_private_keys_are_read_once(context: SiteContext, hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     """`--key <(pass show mlops)` is a pipe, and the stick with the key may be removed after the confirmation."""
 
