@@ -84,8 +84,7 @@ class TestRoles:
         warned = kubectl(path, f"{root} -n older")
         assert warned.returncode == 0 and "would violate PodSecurity" in warned.stderr, warned.stderr
         assert people.json("access", "kubeconfig", "--for", "grace", "--role", "operator")["open"] == ["older"]
-        left = {step["phase"] for step in people.json("plan", rc=2)["steps"]}
-        assert left == {"record"}, "the file was changed, and all of it that is ours is so"
+        assert people.json("plan")["empty"], "the file was changed, and all of it that is ours is so"
 
     def test_what_a_namespaces_owner_enforces_stays_and_what_we_enforce_is_mended(self, people: PlatformLab) -> None:
         level = "pod-security.kubernetes.io/enforce"

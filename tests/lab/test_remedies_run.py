@@ -28,6 +28,7 @@ NOT_HERE = {
     "nf_conntrack_max": "the lab shares its kernel",
     "product_uuid": "the lab has no DMI",
     "member add": "test_doctor.py runs it after removing the member",
+    "masters replace": "test_replace_master.py runs it",
 }
 FILLED_IN = {
     f"{ADMIN} certificate approve x",
@@ -38,14 +39,15 @@ FILLED_IN = {
 """Scripts that no test of a check prints."""
 OWN_TESTS = re.compile(
     r"(-c VALUE )?lab|mirror|init|reset|upgrade|masters|access (kubeconfig|revoke)|backup (restore|put-back|cop)"
-    r"|hosts (exec|trust|maintenance)|monitoring alerts"
+    r"|hosts (exec|trust|maintenance)|monitoring alerts|workers remove \{"
 )
 """Commands that need a situation of their own: a new machine, a receiver, a lost platform."""
 SENTENCES = {"access", "doctor may repair it", "logs --search", "plan --out", "plan fetches it again"}
 VALUES = {
     "MASTER": "master-2", "RANGE": "10.110.190.100-110", " ID": " etcd.member", "--limit VALUE": "--limit worker-1",
     "--only VALUE": "--only etcd", "lb.VALUE": "lb.vip", "logs VALUE": "logs kubelet", "--out VALUE": "--out FILE",
-    "verify VALUE": "verify",
+    "verify VALUE": "verify", "up VALUE": "up --allow-data-loss", "show VALUE": "show lb-stats",
+    "patch VALUE": "patch worker-1",
 }  # fmt: skip
 KEEPALIVED = """apt-get install -qy keepalived
 echo 'vrrp_instance x {
