@@ -331,6 +331,14 @@ def test_the_platforms_own_key_is_replaced_by_that_of_the_workstation(world, tex
     assert old not in record.others and first.plan().plan.is_empty
 
 
+def test_the_platforms_own_key_may_leave_the_file_and_stays_a_recipient(world, first):
+    own = world.text(RECIPIENTS).strip()
+    first.write(CONFIG + f"  recipients: [{own}]\n").up()
+    assert first.write(NEWER).said().startswith(f"warn: {own} stays a recipient")
+    first.up()
+    assert world.text(RECIPIENTS).split() == [own]
+
+
 def test_without_a_schedule_a_recipient_is_not_dropped_either(world):
     text, colleague = CONFIG.replace("enabled: true", "enabled: false"), new_key()[0]
     desk = world.desk("first", text + f"  recipients: [{colleague}]\n")

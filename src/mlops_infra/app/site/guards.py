@@ -71,6 +71,9 @@ def recipient_findings(
         if key in dropped:
             successor = f"; {generated.recipient} takes its place" if key == record.recipient else ""
             yield PreflightFinding("", "warn", f"new backups no longer open with the key of {key}{successor}")
+        elif key in record.others and key not in named and key == generated.recipient:
+            brief = f"{key} stays a recipient: it is the platform's own key"
+            yield PreflightFinding("", "warn", brief, "", f"to drop it: mlops-infra up --drop-recipient {key}")
         elif key in record.others and key not in named:
             yield PreflightFinding(
                 "",
