@@ -41,7 +41,8 @@ printf '[Service]\\nCapabilityBoundingSet=~CAP_SYS_TIME\\n' >/etc/systemd/system
 DOCKER_CE = """set -e; cd /var/tmp; apt-get -q download docker.io; dpkg-deb -R docker.io_*.deb ce
 sed -i -e 's/^Package: .*/Package: docker-ce/' -e '/^Conflicts:/d' \\
   -e 's/^Depends: .*/Depends: containerd.io (>= 1.6.24), iptables, tini, adduser/' ce/DEBIAN/control
-dpkg-deb -Znone -b ce ce.deb; apt-get -qy --no-install-recommends install ./ce.deb 'containerd.io=1.7.27*'; rm -r ce ./*.deb"""
+dpkg-deb -Znone -b ce ce.deb
+apt-get -qy --no-install-recommends install ./ce.deb 'containerd.io=1.7.27*'; rm -r ce ./*.deb"""
 OWN_ROOT = """mkdir -p /etc/containerd; echo 'root = "/srv/containerd"' >/etc/containerd/config.toml"""
 
 
