@@ -58,13 +58,6 @@ def read(master: Sandbox, asked: list[Probe[Any]], *, server: str = SERVER) -> M
     return dict(parse_answers(reply.stdout, asked, NONCE))
 
 
-def without_managers(found: Any) -> Any:
-    """kubectl leaves these out."""
-    if not isinstance(found, Mapping):
-        return found
-    return {**found, "metadata": {k: v for k, v in found["metadata"].items() if k != "managedFields"}}
-
-
 def test_curl_and_kubectl_return_the_same_objects(master: Sandbox) -> None:
     probes: list[Probe[Any]] = [*ASKED, NODES, MAPS]
     quick = read(master, probes)
@@ -79,8 +72,8 @@ def test_curl_and_kubectl_return_the_same_objects(master: Sandbox) -> None:
         slow = read(master, probes)
     finally:
         master.run("mv /tmp/curl /usr/bin/curl")
-    assert {p: without_managers(quick[p]) for p in ASKED} == {p: slow[p] for p in ASKED}
-    assert [without_managers(m) for m in quick[MAPS]] == list(slow[MAPS])
+    assert {p: quick[p] for p in ASKED} == {p: slow[p] for p in ASKED}
+    assert quick[MAPS] == slow[MAPS]
 
 
 def test_a_refused_request_never_means_that_an_object_is_absent(master: Sandbox) -> None:

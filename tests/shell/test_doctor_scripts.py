@@ -135,4 +135,6 @@ def test_the_number_of_programs_does_not_grow_with_the_certificates(host: Sandbo
     assert started["openssl"] <= 4, "own API server, endpoint, and two questions to etcd"
     assert started["crictl"] <= 2
     assert started["df"] == 2
-    assert not {"etcdctl", "ctr", "kubectl"} & set(started), "they take a quarter of a second each to start"
+    assert not {"etcdctl", "ctr"} & set(started), "they take a quarter of a second each to start"
+    assert started["kubectl"] == 1, "so does kubectl, which selects the CRDs with a conversion webhook"
+    assert p.conversions(cluster.hosts.masters[1]) not in probes_of(cluster, CHECKS)["m2"], "on one master only"
