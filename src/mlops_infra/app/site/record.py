@@ -19,6 +19,7 @@ from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret
 from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST
 from mlops_infra.engine.protocol.wire import ShWire
+from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.backup import RECIPIENTS
@@ -126,7 +127,7 @@ def ask_masters(context: SiteContext, transport: Transport) -> Record:
         name, found = answers.get()
         if found is not None:
             facts[name] = found
-        if sum(bool(one.value(SECRETS)) for one in facts.values()) > len(masters) / 2:
+        if sum(bool(one.value(SECRETS)) for one in facts.values()) >= majority(len(masters)):
             break
     return record_of(context.cluster, facts)
 
