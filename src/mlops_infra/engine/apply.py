@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from mlops_infra.core import API, Change, Outcome, Probe, Step, StepId, StepResult, Unknown
+from mlops_infra.core import API, Change, Facts, Outcome, Probe, Step, StepId, StepResult, Unknown
 from mlops_infra.engine.errors import InDoubt, VerifyFailed, action_failed
 from mlops_infra.engine.exchange import Exchanges
 from mlops_infra.engine.manifest import manifest_change
@@ -253,22 +253,22 @@ class GroupRun:
         """Observe the host without changing anything."""
         self.exchanges.observe(self.group.host, self.probes(), api=self.group.scope == API)
 
-    def refresh_api(self, probes: Iterable[Probe[Any]]) -> None:
+    def refresh_api(self, probes: Iterable[Probe[Any]]) -> Facts:
         """Query the API probes of a host's step on a master that responds, in a separate exchange.
 
         If no API server has responded in this run they stay unknown, and the files on the host decide.
         """
         queries = frozenset(p for p in probes if is_api_probe(p))
         host = self.exchanges.world.api_host
-        if queries and host and self.group.scope != API:
-            self._ask_masters(host, queries)
+        return self._ask_masters(host, queries) if queries and host and self.group.scope != API else Facts()
 
-    def _ask_masters(self, host: str, queries: frozenset[Probe[Any]]) -> None:
+    def _ask_masters(self, host: str, queries: frozenset[Probe[Any]]) -> Facts:
         # That API server may have stopped since, e.g. because this run has removed its master.
         others = (m for m in self.exchanges.masters if m != host and m in self.exchanges.world.observation.facts)
         for master in (host, *others):
-            if known(self.exchanges.observe(master, queries, api=True), queries):
-                return
+            if known(found := self.exchanges.observe(master, queries, api=True), queries):
+                break
+        return found
 
     def forget_api(self, probes: Iterable[Probe[Any]]) -> None:
         """Mark answers of the API as unknown after an operation. They are queried again when they are needed."""

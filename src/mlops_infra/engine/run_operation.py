@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from dataclasses import replace
 
-from mlops_infra.core import Event, EventKind, Operation, OperationState, OperationStatus, Outcome, Secret, Step
+from mlops_infra.core import Event, EventKind, Facts, Operation, OperationState, OperationStatus, Outcome, Secret, Step
 from mlops_infra.engine.apply import GroupRun
 from mlops_infra.engine.errors import ActionFailed, OperationUnclear, VerifyFailed, action_failed
 from mlops_infra.engine.protocol.payload import BatchBusy, BatchResult
@@ -47,8 +47,9 @@ class OperationsRun:
 
     # ------------------------------------------------------------------------------------------------------------
 
-    def _status(self, operation: Operation) -> OperationStatus:
-        return operation.status(self.exchanges.world.of(self.step.host))
+    def _status(self, operation: Operation, own: Facts | None = None) -> OperationStatus:
+        """`own`: what it has just asked the API. The same operation on another host can void the shared answers."""
+        return operation.status(self.exchanges.world.of(self.step.host).merged(own or {}))
 
     def _due(self, operation: Operation) -> bool:
         """Whether the operation has to run. An unknown state is observed again, and is an error if it stays."""
@@ -56,8 +57,7 @@ class OperationsRun:
         if status.state is OperationState.UNKNOWN or status.in_progress:
             # The operation of a killed run may still be running. New inputs for another attempt, e.g. a certificate
             # key, would invalidate those that it uses.
-            self._wait_and_observe(operation)
-            status = self._status(operation)
+            status = self._status(operation, self._wait_and_observe(operation))
         if status.state is OperationState.BROKEN:
             brief = status.brief or f"{operation.title}: incomplete"
             raise InfraError(brief, host=self.step.host, cause=status.reason, remedy=status.remedy)
@@ -70,13 +70,13 @@ class OperationsRun:
             )
         return status.state is OperationState.PENDING
 
-    def _wait_and_observe(self, operation: Operation) -> None:
+    def _wait_and_observe(self, operation: Operation) -> Facts:
         self.exchanges.wait_until_idle(self.run.group.host, self.step.id)
-        self._observe(operation)
+        return self._observe(operation)
 
-    def _observe(self, operation: Operation) -> None:
+    def _observe(self, operation: Operation) -> Facts:
         self.run.observe_again()
-        self.run.refresh_api(operation.probes)
+        return self.run.refresh_api(operation.probes)
 
     def _attempts(self, operation: Operation) -> bool:
         """Like `_run`; after a transient failure it does what the next run would do."""
@@ -157,8 +157,7 @@ class OperationsRun:
             self.run.forget_api(operation.probes)
         status = OperationStatus(OperationState.UNKNOWN) if failed else self._status(operation)
         if status.state is OperationState.UNKNOWN and failed is None:
-            self.run.refresh_api(operation.probes)
-            status = self._status(operation)
+            status = self._status(operation, self.run.refresh_api(operation.probes))
         if status.state is OperationState.DONE:
             return False
         if result.in_doubt and may_repeat and status.state is OperationState.PENDING:

@@ -3,10 +3,24 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from unittest.mock import patch
 
 import pytest
 
-from mlops_infra.core import ABSENT, API, ApiList, Facts, Outcome, Phase, Step, Unknown
+from mlops_infra.core import (
+    ABSENT,
+    API,
+    ApiList,
+    Facts,
+    Operation,
+    OperationState,
+    OperationStatus,
+    Outcome,
+    Phase,
+    Script,
+    Step,
+    Unknown,
+)
 from mlops_infra.engine import apply
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.latest_facts import LatestFacts
@@ -119,6 +133,39 @@ def test_of_two_writes_at_the_same_time_neither_knows_the_result():
     world.learn(API, {probe: ("second",)}, asked=second, written={probe})
     world.learn(API, {probe: ("first",)}, asked=first, written={probe})
     assert isinstance(world.of(API)[probe], Unknown)
+
+
+def test_an_operation_is_judged_by_its_own_query_when_that_of_another_host_ends_meanwhile(tmp_path):
+    probe, platform, ran = probe_of(MAPS[0]), FakePlatform("m", "lb"), []
+
+    class Overtaken(FakeWire):
+        def observe(self, session, probes, api):
+            if ran and api:
+                world.learn(API, {}, asked=world.now(), written={probe})
+            return super().observe(session, probes, api)
+
+    def status(facts):
+        known = OperationState.DONE if ran else OperationState.PENDING
+        return OperationStatus(known if facts.value(probe) else OperationState.UNKNOWN)
+
+    def remember(self, observation, init=LatestFacts.__init__):
+        nonlocal world
+        world = self
+        init(self, observation)
+
+    world = None
+    platform.api.update(THERE)
+    platform.serving.add("m")
+    platform.hosts["m"].files["/etc/kubernetes/admin.conf"] = b""
+    platform.scripts["leave"] = ran.append
+    leave = Operation("leave", "leave", frozenset({probe}), status, lambda _: Script("leave"))
+    phases = (Phase("leave", "Leave", (Step("leave", "lb", operations=(leave,)),)),)
+    settings = Settings("demo", (Master("m", "192.0.2.1"),), tmp_path)
+    with (
+        patch.object(LatestFacts, "__init__", remember),
+        Engine(platform, platform.targets(), phases, settings, wire=Overtaken(platform)) as engine,
+    ):
+        assert [one.outcome for one in engine.apply().results] == [Outcome.CHANGED]
 
 
 @pytest.mark.parametrize(
