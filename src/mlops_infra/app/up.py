@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from mlops_infra import __version__
 from mlops_infra.app.change import Person, change
 from mlops_infra.app.kubeconfig import fetch_after
 from mlops_infra.app.nodes.rollout import apply_with_restarts
@@ -162,6 +163,9 @@ def _check_saved(plan: Plan, saved: SavedPlan, path: Path) -> None:
         raise ConfigError(f"{path} is a plan for {saved.cluster}, this file describes {plan.cluster}")
     if saved.digest != plan.digest():
         raise InfraError(
-            f"{path} no longer fits: the platform or cluster.yaml has changed since the plan was made",
+            f"{path} no longer fits: `up` would make other changes now",
+            cause="the platform or cluster.yaml has changed since the plan was made"
+            if saved.tool == __version__
+            else f"it was made by mlops-infra {saved.tool}, and this is {__version__}",
             remedy=f"mlops-infra plan --out {path}",
         )

@@ -19,6 +19,7 @@ from mlops_infra.app.backup.keys import ensure_key, identities, key_path, key_st
 from mlops_infra.app.backup.recover_site import is_config_of, recover_generated
 from mlops_infra.app.backup.shared_key import shared_recipients
 from mlops_infra.app.change import change
+from mlops_infra.app.doctor import fix
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.difference import difference
@@ -393,6 +394,25 @@ def test_a_file_that_equals_an_earlier_one_is_refused_until_it_is_overwritten(wo
         second.up()
     second.up(overwrite=True)
     assert "refuse: cluster.yaml is stale: the masters have one that was applied by second" in first.said()
+
+
+def test_doctor_fixes_nothing_from_a_stale_file(world, first, monkeypatch):
+    first.write(NEWER).up()
+    repair = Phase("repair", "", (Step("repair", "w1", (File("/etc/old", "setting"),)),))
+    monkeypatch.setattr(fix, "repairs_of", lambda *_: fix.Repairs((repair,), (), ()))
+    monkeypatch.setattr(fix, "judge", lambda *_: ())
+    with open_platform(Request(world.desk("second").config)) as platform, pytest.raises(InfraError) as refused:
+        change(platform, Person(), fix.Fix(frozenset({"host.sysctl"})))
+    assert "cluster.yaml is stale" in f"{refused.value} {refused.value.details}"
+    assert "/etc/old" not in world.hosts["w1"].files
+
+
+def test_a_saved_plan_that_another_release_would_not_make_names_that_release(world, first):
+    saved = first.config.with_name("plan.json")
+    saved.write_text(json.dumps({"format": 1, "cluster": "site", "digest": "other", "tool": "0.0.9"}))
+    with pytest.raises(InfraError) as refused:
+        first.up(saved)
+    assert "made by mlops-infra 0.0.9" in refused.value.cause
 
 
 def test_the_file_of_a_release_without_a_log_is_part_of_the_history(world, first):

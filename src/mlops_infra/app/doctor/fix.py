@@ -17,6 +17,7 @@ from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import refuse
+from mlops_infra.app.site.staleness import stale_findings
 from mlops_infra.core import API, Change, Command, Facts, Kind, Phase, Probe, Shell
 from mlops_infra.doctor.checks.net import RESTART_FLANNEL
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
@@ -230,8 +231,10 @@ class Fix:
         if not repairs.phases:
             return FixPlan(found, repairs, None)
         # Preflight refuses the same platforms as for `up`, for example a cluster that mlops-infra did not create.
-
-        findings = tuple(judge(platform.cluster, {**observation.facts, API: observation.api}))
+        findings = (
+            *judge(platform.cluster, {**observation.facts, API: observation.api}),
+            *stale_findings(platform.context.site, platform.record(), overwrite=False),
+        )
         return FixPlan(found, repairs, platform.plan_only(repairs.phases, findings))
 
     def is_needed(self, planned: FixPlan) -> bool:
