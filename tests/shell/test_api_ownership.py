@@ -83,7 +83,8 @@ def by_hand(master: Sandbox, verb: str, *objects: dict[str, Any]) -> None:
 
 def test_our_own_objects_are_deleted(master: Sandbox) -> None:
     converge(master, part("own"))
-    master.run(f"{KUBECTL} label namespace own team=a")
+    master.run(f"{KUBECTL} label namespace own team=a; {KUBECTL} -n own create configmap kube-root-ca.crt")
+    master.run(f"{KUBECTL} -n own create secret generic ingress-nginx-admission")
     assert switch_off(master, "own") == set()
 
 
@@ -116,14 +117,23 @@ def test_what_an_earlier_release_took_over_stays(master: Sandbox, name: str, ver
 
 
 CLAIM = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+OTHERS = {
+    "claim": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": CLAIM},
+    "workload": workload("loki", "workload", "loki"),
+    "secret": {"apiVersion": "v1", "kind": "Secret"},
+    "settings": {"apiVersion": "v1", "kind": "ConfigMap"},
+    "ingress": {
+        "apiVersion": "networking.k8s.io/v1",
+        "kind": "Ingress",
+        "spec": {"defaultBackend": {"service": {"name": "loki", "port": {"number": 80}}}},
+    },
+}
 
 
-@pytest.mark.parametrize("name", ["claim", "workload"])
+@pytest.mark.parametrize("name", OTHERS)
 def test_our_namespace_stays_with_what_others_have_put_there(master: Sandbox, name: str) -> None:
     converge(master, part(name))
-    meta = {"name": "loki", "namespace": name}
-    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": meta, "spec": CLAIM}
-    by_hand(master, "create", claim if name == "claim" else workload("loki", name, "loki"))
+    by_hand(master, "create", {**OTHERS[name], "metadata": {"name": "loki", "namespace": name}})
     assert switch_off(master, name) == {"Namespace"}
 
 

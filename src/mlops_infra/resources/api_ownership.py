@@ -23,10 +23,16 @@ _CONTENT = {
     "daemonsets": "apps/v1",
     "cronjobs": "batch/v1",
     "jobs": "batch/v1",
+    "secrets": "v1",
+    "configmaps": "v1",
+    "services": "v1",
+    "ingresses": "networking.k8s.io/v1",
 }
 """What keeps a namespace."""
-_CONTROLLERS = ("ReplicaSet", "DaemonSet", "Job", "CronJob")
+_CONTROLLERS = ("Deployment", "ReplicaSet", "DaemonSet", "Job", "CronJob")
 """What these own does not count: it is being deleted, or its controller counts."""
+_GENERATED = ("kube-root-ca.crt", "ingress-nginx-admission")
+"""These do not count either: the ConfigMap in every namespace, and the certificate that a script of ours makes."""
 
 _VERDICT = (
     '{{define "one"}}{{$made := .metadata.creationTimestamp}}{{$ours := false}}{{$first := false}}'
@@ -39,6 +45,7 @@ _VERDICT = (
 _OCCUPANTS = (
     "{{range .items}}{{$counts := not .metadata.deletionTimestamp}}{{range .metadata.ownerReferences}}"
     '{{if eq .kind "' + '" "'.join(_CONTROLLERS) + '"}}{{$counts = false}}{{end}}{{end}}'
+    '{{if eq .metadata.name "' + '" "'.join(_GENERATED) + '"}}{{$counts = false}}{{end}}'
     "{{if $counts}} {{.kind}}/{{.metadata.name}}{{end}}{{end}}"
 )
 REMOVE = f"""\
@@ -95,12 +102,12 @@ def content_probes(namespace: str) -> tuple[ApiList, ...]:
 
 
 def occupants(namespace: str, facts: Facts, since: str) -> Iterator[str]:
-    """The claims and workloads of others in a namespace, such as `Deployment loki`."""
+    """The objects of others in a namespace, such as `Deployment loki`."""
     for item in (item for probe in content_probes(namespace) for item in facts.value(probe) or ()):
         meta = item["metadata"]
         is_owned = any(owner["kind"] in _CONTROLLERS for owner in meta.get("ownerReferences") or ())
         counts = meta.get("namespace") == namespace and not is_owned and not meta.get("deletionTimestamp")
-        if counts and reason_to_stay(item, since):
+        if counts and meta["name"] not in _GENERATED and reason_to_stay(item, since):
             yield f"{item['kind']} {meta['name']}"
 
 
