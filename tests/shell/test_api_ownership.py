@@ -121,7 +121,7 @@ OTHERS = {
     "claim": {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "spec": CLAIM},
     "workload": workload("loki", "workload", "loki"),
     "secret": {"apiVersion": "v1", "kind": "Secret"},
-    "settings": {"apiVersion": "v1", "kind": "ConfigMap"},
+    "settings": {"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "b"}},
     "ingress": {
         "apiVersion": "networking.k8s.io/v1",
         "kind": "Ingress",
