@@ -45,6 +45,9 @@ elif words[0] == "annotate":
             marks[key] = value
 elif words[0] in ("cordon", "uncordon"):
     node["cordoned"] = words[0] == "cordon"
+elif words[0] == "drain" and node.get("kubelet_is_mute") and not any("--skip-wait" in word for word in words):
+    print('error when waiting for pod "web-0" in namespace "shop" to terminate', file=sys.stderr)
+    code = 1
 elif words[0] == "drain" and node["blocked"] and "--timeout=1830s" not in words:
     print('error when evicting pods/"web-0" -n "shop": Cannot evict pod', file=sys.stderr)
     code = 1
@@ -140,3 +143,9 @@ def test_a_job_that_started_just_before_the_cordon_is_not_evicted(cluster):
 def test_only_a_pod_that_is_ending_gets_its_grace_period(cluster, deleted, code):
     cluster.set(blocked=True, ending=f"kube-system/kube-proxy-x DaemonSet \nshop/web-0 StatefulSet {deleted}")
     assert cluster.run(replace(NODE, how=Drain(grace=1800)).drain()).returncode == code
+
+
+@pytest.mark.parametrize(("reason", "code"), [(Reason.REMOVAL, 0), (Reason.MAINTENANCE, 1)])
+def test_only_a_removal_goes_on_when_the_kubelet_does_not_confirm_that_pods_have_ended(cluster, reason, code):
+    cluster.set(kubelet_is_mute=True)
+    assert cluster.run(replace(NODE, reason=reason).drain()).returncode == code

@@ -134,6 +134,7 @@ class ServingNode:
             deadline=how.seconds + how.grace + 400, node=self.name, server=self.server, patience=how.seconds,
             grace=how.grace + 30, moved=self.moved, is_only=how.is_only, deletes_bare_pods=how.deletes_bare_pods,
             evicts_jobs=how.evicts_jobs, version=self.version, mark=self.reason.value,
+            is_removed=self.reason is Reason.REMOVAL,
         )  # fmt: skip
 
     def give_back(self, api_server: str = "", boot: str = "") -> Operation:
