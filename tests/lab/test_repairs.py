@@ -144,6 +144,6 @@ def test_the_only_master_gets_its_data_from_a_backup(tmp_path):
         lab.kubectl("create configmap kept")
         lab.json("backup", "etcd", "--yes")
         remedy = lose_data(lab, "master-1")
-        assert remedy == "mlops-infra backup restore"
+        assert remedy == "mlops-infra backup restore --roll-back"
         lab("--lab", *remedy.split()[1:], "--yes", timeout=900)
         lab.kubectl("get configmap kept")

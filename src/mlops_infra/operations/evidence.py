@@ -211,7 +211,7 @@ def _data_gone(seen: Evidence, host: str) -> OperationStatus:
     remedy = (
         f"If the disk of /var/lib/etcd is only not mounted: mount it, and reboot {host}. "
         f"If most masters work: mlops-infra masters replace {host} --allow-reset. "
-        "If not, or if it is the only one: mlops-infra backup restore"
+        "If not, or if it is the only one: mlops-infra backup restore --roll-back"
     )
     return OperationStatus(OperationState.BROKEN, seen.lost, remedy, brief=DATA_GONE)
 

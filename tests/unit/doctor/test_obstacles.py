@@ -155,7 +155,8 @@ def test_lost_etcd_data_is_not_an_interrupted_run(sick):
 def test_only_a_restore_helps_where_most_masters_have_lost_their_data(sick):
     sick.etcd_data_is_lost("m1")
     sick.etcd_data_is_lost("m2")
-    assert {one.finding.remedy for one in sick.findings if one.check == "etcd.data"} == {"mlops-infra backup restore"}
+    remedies = {one.finding.remedy for one in sick.findings if one.check == "etcd.data"}
+    assert remedies == {"mlops-infra backup restore --roll-back"}
 
 
 @pytest.mark.parametrize(

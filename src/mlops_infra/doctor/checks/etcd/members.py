@@ -80,7 +80,8 @@ def _data(view: View, host: str) -> Verdict:
         DATA_GONE,
         answer.stdout.strip(),
         "/var/lib/etcd was emptied, or its disk was exchanged; if the disk is only not mounted, mount it and reboot",
-        "mlops-infra backup restore" if is_lost else f"mlops-infra masters replace {host} --allow-reset",
+        # On the first master etcd begins a new, empty cluster, which the restore would take for one that works.
+        "mlops-infra backup restore --roll-back" if is_lost else f"mlops-infra masters replace {host} --allow-reset",
         severity=Severity.CRITICAL if is_lost else None,
         is_root_cause=True,
     )
