@@ -146,12 +146,13 @@ monitoring:
   #            user: alerts, password: {env: MLOPS_MAIL_PASSWORD}}
   #    slack: {url: {file: secrets/slack-url}, channel: "#alerts"}
   #    pagerduty: {routing_key: {env: MLOPS_PAGERDUTY_KEY}}
-  #    webhook: {url: "http://10.110.190.5:9095/alerts"}
+  #    webhook: {url: "http://10.110.190.5:9095/alerts"}   # also msteams, discord, telegram, opsgenie, config
   #  - name: dead-man             # a service that raises an alarm when the Watchdog alert stops
   #    watchdog: true
   #    webhook: {url: {file: secrets/dead-man-url}}
-  rules: []                       # files with additional Prometheus rules
-  dashboards: []                  # files with additional dashboards (JSON)
+  rules: []                       # additional Prometheus rules: files, folders or patterns
+  dashboards: []                  # additional dashboards (JSON), likewise
+  scrape: []                      # targets outside the cluster: [{name: nas, targets: ["10.110.190.5:9100"]}]
   backup_max_age: 36h
   alert_delay: 1.0
 
@@ -225,6 +226,7 @@ backup:
   recipients: []                  # additional public keys (age1…) that can decrypt bundles
   keep: 14                        # bundles
   keep_days: 90                   # a guard against a wrong clock: after a longer gap nothing is removed
+  remove_by_age: false            # true: bundles older than keep_days are removed too, but never the newest
   copies: []                      # copy destinations for each new bundle
   #  - name: vault                # another host, by SSH; bundles and masters contain the key: it must not allow anything else
   #    ssh: {address: 10.110.191.5, user: keeper, port: 22, directory: /srv/backups/mlops, identity: keys/backup,

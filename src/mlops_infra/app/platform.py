@@ -20,6 +20,7 @@ from mlops_infra.app.site.record import Record, record_of
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.app.status import Status, status_of, status_probes
+from mlops_infra.app.user_files.harm import dashboard_findings, file_findings, refuse_new_values
 from mlops_infra.core import API, Emit, Event, Phase, Plan, Secret, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.errors import SelectionRefused
@@ -196,7 +197,11 @@ class Platform:
         return status_of(self.cluster, observation, self.context.site, self._warnings())
 
     def plan(self) -> Proposal:
-        """What `up` would change. Writes nothing."""
+        """What `up` would change. Writes nothing. Raises ConfigProblems for what must not be applied."""
+        checks_files = not self.request.restores and "monitoring" in (self.request.phases or ("monitoring",))
+        doubts = file_findings(self.context) if checks_files else ()
+        if not self.request.restores:
+            refuse_new_values(self.context, self.record)
         if self.request.phases is None:
             self._preconnect()
         queries = merged(status_probes(self.cluster), preflight_probes(self.cluster))
@@ -214,6 +219,7 @@ class Platform:
             engine.close()
             phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
+        doubts += dashboard_findings(running.context, seen.api) if checks_files else ()
         downloads: tuple[PreflightFinding, ...] = ()
         while not plan.is_empty:
             from mlops_infra.app.downloads.check import check_plan  # a run without changes does not pay for the import
@@ -228,7 +234,7 @@ class Platform:
             running, containerd = self.with_context(as_pinned(running.context, other)), other
             phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
-        found = (*self.truth.findings(running.context, self.request, seen), *kept, *downloads)
+        found = (*self.truth.findings(running.context, self.request, seen), *kept, *doubts, *downloads)
         proposal = running._proposal(plan, found, phases, seen, engine)
         return judged(replace(proposal, containerd=containerd, record=self.truth.record), phases, away)
 
@@ -244,6 +250,7 @@ class Platform:
 
         For those who judge by the same answers: one channel a host. Raises InfraError where the phases cannot be made.
         """
+        file_findings(self.context)  # without a broken file the plan would show its rules as removed
         self._preconnect()
         queries = merged(merged(status_probes(self.cluster), preflight_probes(self.cluster)), more or {})
         assumed, (phases, engine) = self.generated, self._phases(None)

@@ -6,6 +6,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.kept import with_earlier_readings
 from mlops_infra.core import Facts
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import nodes_in
@@ -32,7 +33,8 @@ def as_running(
 
     `upgrade`: the components that get the version of cluster.yaml.
     """
-    found, managed = [], managed_components(context.cluster)
+    context, found = with_earlier_readings(context, seen)
+    managed = managed_components(context.cluster)
     # Kubernetes is the first: others follow it.
     for name, version in running_versions(seen.api).items():
         wanted = getattr(context.cluster.versions, name)

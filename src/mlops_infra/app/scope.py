@@ -33,6 +33,7 @@ class Request:
     `overwrite`: a stale cluster.yaml is applied. `allow_downgrade`: components that may get an older version.
     `drop_recipient`: public keys that new backups are not for. `rotate`: generated secrets that get a new value.
     `preview`: plans are only shown. Nothing is created on this machine, and fixed texts stand in for new secrets.
+    `restores`: part of a restore, which no mistake in the file's values, rules or dashboards stops.
     """
 
     config: Path
@@ -50,6 +51,7 @@ class Request:
     drop_recipient: tuple[str, ...] = ()
     rotate: tuple[str, ...] = ()
     preview: bool = False
+    restores: bool = False
 
 
 def check_names(cluster: Cluster, given: Iterable[str], option: str = "") -> None:

@@ -67,10 +67,11 @@ def fetch(
 def prune(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
     """Remove old bundles here and at all copy destinations.
 
-    The newest backup.keep bundles stay, whatever their age. Nothing is removed while a clock may be wrong
-    (backup.keep_days). Asks first. The newest bundle that verifies is kept everywhere; if none verifies, nothing is
-    removed. Files of `backup resources` are counted separately. Exit 3: a destination failed.
+    The newest backup.keep bundles stay; with backup.remove_by_age not those older than backup.keep_days. Nothing is
+    removed while a clock may be wrong. Asks first. The newest bundle that verifies is kept everywhere; if none
+    verifies, nothing is removed. Files of `backup resources` are counted separately. Exit 3: a destination failed.
     """
+    from mlops_infra.app.backup.age_question import ask_about_age
     from mlops_infra.app.backup.prune import Prune, Pruned, Retention
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import open_platform
@@ -79,6 +80,7 @@ def prune(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
 
     options = options_of(ctx)
     terminal = flow.terminal_of(options, {Retention: as_text(retention_text), Pruned: as_text(pruned_text)})
+    ask_about_age(flow.request_of(options), terminal)
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
         done = change(platform, terminal, Prune(keys))
     terminal.out.answer(pruned_shape(done))

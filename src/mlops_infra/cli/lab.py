@@ -169,7 +169,7 @@ def curl(
     from mlops_infra.model.load import load_cluster
 
     lab = current(_named(options_of(ctx)))
-    cluster = load_cluster(lab.config).cluster
+    cluster = load_cluster(lab.config, strict=False).cluster
     _become(curl_command(arguments, cluster.endpoint_name, cluster.endpoint_address))
 
 

@@ -8,7 +8,7 @@ from shlex import quote
 from urllib.parse import quote_plus
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.monitoring import seconds_of
+from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
 

@@ -10,6 +10,7 @@ from typing import Any
 from mlops_infra import __version__
 from mlops_infra.core import Change, Plan, PlannedOperation
 from mlops_infra.errors import ConfigError
+from mlops_infra.model.limits import MIB, PLAN_BYTES
 
 __all__ = ["SavedPlan", "load_saved_plan", "plan_to_dict", "plan_to_json"]
 
@@ -63,7 +64,7 @@ def plan_to_json(plan: Plan) -> str:
 def load_saved_plan(path: Path) -> SavedPlan:
     """Raises ConfigError if the file is not a saved plan."""
     try:
-        saved = json.loads(path.read_text(encoding="utf-8"))
+        saved = json.loads(_text(path))
         if saved["format"] != FORMAT:
             raise ConfigError(
                 f"{path} has plan format {saved['format']}, this version reads format {FORMAT}",
@@ -72,10 +73,18 @@ def load_saved_plan(path: Path) -> SavedPlan:
         return SavedPlan(str(saved["cluster"]), str(saved["digest"]), str(saved["tool"]))
     except FileNotFoundError as error:
         raise ConfigError(f"{path} does not exist", remedy="Make one with `mlops-infra plan --out`.") from error
-    except (OSError, ValueError, KeyError, TypeError) as error:
+    except (OSError, ValueError, KeyError, TypeError, RecursionError) as error:
         raise ConfigError(
             f"{path} is not a saved plan", details=str(error), remedy="Make one with `mlops-infra plan --out`."
         ) from error
+
+
+def _text(path: Path) -> bytes:
+    with path.open("rb") as file:
+        content = file.read(PLAN_BYTES + 1)
+    if len(content) > PLAN_BYTES:
+        raise ValueError(f"it is larger than the limit of {PLAN_BYTES // MIB} MiB")
+    return content
 
 
 def _change(change: Change) -> dict[str, Any]:

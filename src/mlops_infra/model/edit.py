@@ -1,62 +1,73 @@
-"""Edits single values of cluster.yaml; comments, order and quotes are kept."""
+"""Edits single values of cluster.yaml; all other bytes are kept."""
 
 from __future__ import annotations
 
-import io
+import json
 import os
-import re
 import secrets
 import tempfile
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from ruamel.yaml import YAML
-from ruamel.yaml.comments import CommentedMap, CommentedSeq
-from ruamel.yaml.nodes import MappingNode, SequenceNode
-from ruamel.yaml.scalarstring import DoubleQuotedScalarString, ScalarString
-
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.loading.tree import read_tree, spell
+from mlops_infra.model.load import load_text
+from mlops_infra.model.loading.splice import with_value, without_value
+from mlops_infra.model.loading.tree import Keys, parse_tree, read_tree, spell
 
-__all__ = ["edited_text", "remove_value", "replace_file", "set_value"]
+__all__ = ["REMOVED", "changed_text", "edited_text", "exact_text", "remove_value", "replace_file", "set_value"]
+
+REMOVED = object()
+"""The value that removes a key or an item."""
 
 
 def set_value(path: Path, keys: Sequence[str | int], value: Any) -> None:
     """Sets one value, e.g. `("versions", "kubernetes")`. Missing sections are created; a list can grow by one item.
 
-    The file is replaced atomically and keeps its mode. Raises ConfigError if a parent key has a plain value or an index
-    is past the end of a list, ConfigProblems if the file cannot be read. The result is not validated.
+    The file is replaced atomically and keeps its mode. Raises ConfigError like `changed_text`, and ConfigProblems if a
+    valid cluster.yaml would become invalid; nothing is written then.
     """
-    document = _load(path)
-    parent = _walk(document, keys[:-1], path)
-    last = keys[-1]
-    if isinstance(parent, CommentedMap) and isinstance(last, str):
-        parent[last] = _styled(value, parent.get(last))
-    elif isinstance(parent, CommentedSeq) and isinstance(last, int) and last <= len(parent):
-        if last == len(parent):
-            parent.append(_styled(value, None))
-        else:
-            parent[last] = _styled(value, parent[last])
-    else:
-        raise _cannot_set(path, keys)
-    _save(path, document)
+    _edit_file(path, keys, value)
 
 
 def remove_value(path: Path, keys: Sequence[str | int]) -> None:
-    """Removes one key or one item of a list. Raises ConfigError if it does not exist."""
-    document = _load(path)
-    if (text := _without_item(path.read_text("utf-8-sig"), keys)) is not None:
-        replace_file(path, text.encode())
-        return
-    parent: Any = document
+    """Like `set_value`, but removes one key or one item of a list."""
+    _edit_file(path, keys, REMOVED)
+
+
+def exact_text(path: Path) -> str:
+    """With its byte order mark and its line ends. Raises ConfigError."""
+    read_tree(path)
+    return path.read_bytes().decode()
+
+
+def changed_text(text: str, path: Path, keys: Sequence[str | int], value: Any) -> str:
+    """The text with this one value changed. It is not validated.
+
+    Raises ConfigError if a parent has another type, the value to remove does not exist, or other values would change.
+    """
+    tree, at = parse_tree(text, path), tuple(keys)
+    if tree.problems or not isinstance(tree.data, dict):
+        wrong = f"has errors: {tree.problems[0].message}" if tree.problems else "is not a mapping of keys"
+        raise ConfigError(f"{path} {wrong}", remedy="run `mlops-infra validate`")
     try:
-        for key in keys[:-1]:
-            parent = parent[key]
-        del parent[keys[-1]]
-    except (KeyError, IndexError, TypeError):
-        raise ConfigError(f"{path}: `{spell(tuple(keys))}` does not exist") from None
-    _save(path, document)
+        expected = _expected(tree.data, at, value)
+    except LookupError:
+        why = "does not exist" if value is REMOVED else "cannot be set: a parent key has another type of value"
+        raise ConfigError(f"{path}: `{spell(at)}` {why}") from None
+    body = text.removeprefix("\ufeff")
+    new = text[: len(text) - len(body)] + (without_value(body, at) if value is REMOVED else with_value(body, at, value))
+    with suppress(ConfigError):
+        found = parse_tree(new, path)
+        if not found.problems and _settings(found.data, at) == _settings(expected, at):
+            return new
+    has_anchors = "&" in text and "*" in text
+    raise ConfigError(
+        f"{tree.location(at).key}: `{spell(at)}` cannot be changed without changing other values",
+        cause="They may share it through an anchor (`&name`, `*name`, `<<`)." if has_anchors else "",
+        remedy="Write this part of the file out in plain `key: value` lines, then run the command again.",
+    )
 
 
 def edited_text(path: Path, edit: Callable[[Path], None]) -> str:
@@ -92,94 +103,42 @@ def replace_file(path: Path, content: bytes, mode: int = 0o644) -> None:
         raise
 
 
-def _yaml() -> YAML:
-    yaml = YAML(typ="rt")
-    yaml.preserve_quotes = True
-    yaml.width = 4096
-    yaml.indent(mapping=2, sequence=4, offset=2)
-    return yaml
+def _edit_file(path: Path, keys: Sequence[str | int], value: Any) -> None:
+    text = exact_text(path)
+    new = changed_text(text, path, keys, value)
+    if _is_cluster(text, path):  # not an overlay
+        load_text(new, path, strict=False)
+    replace_file(path, new.encode())
 
 
-def _load(path: Path) -> CommentedMap:
-    # This parser reports errors better than ruamel.yaml's round-trip mode.
-    tree = read_tree(path)
-    if tree.problems:
-        raise ConfigError(f"{path} has errors: {tree.problems[0]}", remedy="run `mlops-infra validate`")
-    document = _yaml().load(path.read_text("utf-8-sig"))
-    if not isinstance(document, CommentedMap):
-        raise ConfigError(f"{path} is not a mapping of keys", remedy="run `mlops-infra validate`")
-    return document
+def _is_cluster(text: str, path: Path) -> bool:
+    try:
+        load_text(text, path, strict=False)
+    except ConfigError:
+        return False
+    return True
 
 
-def _save(path: Path, document: CommentedMap) -> None:
-    out = io.StringIO()
-    _yaml().dump(document, out)
-    replace_file(path, out.getvalue().encode())
+def _expected(data: Any, keys: Keys, value: Any) -> Any:
+    """A copy of the values with the change. Raises LookupError where it cannot be made."""
+    if not keys:
+        return value
+    key, rest = keys[0], keys[1:]
+    if data is None and value is not REMOVED:
+        data = [] if isinstance(key, int) else {}
+    if not isinstance(data, list if isinstance(key, int) else dict):
+        raise LookupError(key)
+    copy: Any = data.copy()
+    if value is REMOVED and not rest:
+        del copy[key]
+        return copy
+    if key == len(copy):
+        copy.append(None)
+    copy[key] = _expected(copy[key] if isinstance(key, int) else copy.get(key), rest, value)
+    return copy
 
 
-def _without_item(text: str, keys: Sequence[str | int]) -> str | None:
-    """The text without the lines of a list item; None if it has no lines of its own.
-
-    ruamel.yaml would also remove the comments after the item, which belong to what follows.
-    """
-    node: Any = _yaml().compose(text)
-    parent = name = None
-    for key in keys:
-        parent = node
-        if isinstance(node, SequenceNode) and isinstance(key, int) and key < len(node.value):
-            node = node.value[key]
-        elif isinstance(node, MappingNode):
-            name, node = next((pair for pair in node.value if pair[0].value == key), (None, None))
-        else:
-            return None
-    if not isinstance(parent, SequenceNode) or parent.flow_style or name is None:
-        return None
-    lines = text.splitlines(keepends=True)
-    first, last = node.start_mark.line, _last_line(node)
-    if not re.fullmatch(r" *- +", lines[first][: node.start_mark.column]):
-        return None
-    if len(parent.value) == 1:
-        line, column = name.end_mark.line, name.end_mark.column + 1
-        lines[line] = f"{lines[line][:column]} []{lines[line][column:]}"
-    return "".join(lines[:first] + lines[last + 1 :])
-
-
-def _last_line(node: Any) -> int:
-    """The last line with text of this value. The end of a block itself is after the comments that follow it."""
-    if isinstance(node, SequenceNode | MappingNode) and not node.flow_style and node.value:
-        last = node.value[-1]
-        return _last_line(last[1] if isinstance(last, tuple) else last)
-    end = node.end_mark
-    return int(end.line if end.column or end.line == node.start_mark.line else end.line - 1)
-
-
-def _walk(document: CommentedMap, keys: Sequence[str | int], path: Path) -> CommentedMap | CommentedSeq:
-    current: Any = document
-    for position, key in enumerate(keys):
-        try:
-            following = current[key]
-        except (KeyError, IndexError):
-            following = None
-        if following is None:
-            if not isinstance(current, CommentedMap):
-                raise _cannot_set(path, keys)
-            following = CommentedSeq() if isinstance((*keys, "")[position + 1], int) else CommentedMap()
-            current[key] = following
-        if not isinstance(following, CommentedMap | CommentedSeq):
-            raise _cannot_set(path, keys)
-        current = following
-    return current  # type: ignore[no-any-return]
-
-
-def _styled(value: Any, before: Any) -> Any:
-    """Text with the same quotes as before. ruamel.yaml adds quotes if YAML would read the text as another type."""
-    if isinstance(value, str) and isinstance(before, ScalarString):
-        return type(before)(value)
-    if isinstance(value, str) and value[:1].isdigit() and value.count(".") >= 1:
-        # A version: without quotes YAML would read `1.30` as the number 1.3.
-        return DoubleQuotedScalarString(value) if value.count(".") <= 2 else value
-    return value
-
-
-def _cannot_set(path: Path, keys: Sequence[str | int]) -> ConfigError:
-    return ConfigError(f"{path}: `{spell(tuple(keys))}` cannot be set: a parent key has another type of value")
+def _settings(data: Any, keys: Keys) -> str:
+    """For a comparison: without the keys that only hold anchors, and with NaN equal to itself."""
+    kept = {key: value for key, value in (data or {}).items() if not key.startswith("x-") or key == keys[0]}
+    return json.dumps(kept, sort_keys=True)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from datetime import date
@@ -11,15 +10,16 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from mlops_infra.model.checks.clear_text import secret_places
 from mlops_infra.model.checks.cluster import check
 from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.checks.limits import check_limits
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.explain import explain
+from mlops_infra.model.loading.masking import without_secrets
 from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
-from mlops_infra.model.loading.suggest import suggest_key
+from mlops_infra.model.loading.suggest import section_at, suggest_key
 from mlops_infra.model.loading.tree import Keys, Location, Tree, parse_tree, read_tree, spell
-from mlops_infra.model.sections.secret import MASK
+from mlops_infra.model.sections.values import Reading
 
 __all__ = ["ConfigCheck", "Loaded", "load_cluster", "load_text"]
 
@@ -27,6 +27,8 @@ ConfigCheck = Callable[[Cluster], Iterable[ConfigFinding]]
 
 ROUNDS = 6
 """How often invalid values are removed to find further errors; each round reaches one level deeper."""
+_SHOWN = 100
+"""Errors of values. Finding a suggestion for each of thousands would take minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +36,7 @@ class Loaded:
     """A valid cluster and its source.
 
     `document`: the file with the overlay merged in, as plain values without defaults. `warnings` do not prevent any
-    command.
+    command. `harmful`: errors that an earlier release did not report; they only stop the file from being applied.
     """
 
     cluster: Cluster
@@ -43,50 +45,94 @@ class Loaded:
     warnings: tuple[Problem, ...] = ()
     overlay: Path | None = None
     tree: Tree | None = field(default=None, repr=False, compare=False)
+    harmful: tuple[Problem, ...] = ()
 
     def mark(self, *keys: str | int) -> Mark:
         """The position of a value in its file, e.g. `mark("hosts", "masters", 0)`, for later messages."""
         return self.tree.location(keys).value if self.tree else Mark(self.path)
 
+    def placed(self, findings: Iterable[ConfigFinding]) -> list[Problem]:
+        """Further findings, with their positions."""
+        tree = self.tree or Tree(self.path)
+        return _presented((_placed(finding, tree) for finding in findings), tree)
+
 
 def load_cluster(
-    path: Path, overlay: Path | None = None, *, today: date | None = None, extra_check: ConfigCheck | None = None
+    path: Path,
+    overlay: Path | None = None,
+    *,
+    today: date | None = None,
+    extra_check: ConfigCheck | None = None,
+    strict: bool = True,
 ) -> Loaded:
     """Reads the file, merges the overlay into it, and validates the result.
 
     The overlay merges mappings recursively, replaces lists, and cannot change hosts. `today` is compared with the end
-    of life of versions. `extra_check` is an additional check by a higher layer. Raises ConfigProblems with all errors.
+    of life of versions. `extra_check` is an additional check by a higher layer. Raises ConfigProblems with all errors;
+    unless `strict`, not if all of them are `Loaded.harmful`.
     """
     tree = _document(read_tree(path))
     if overlay is not None:
         tree = merge_trees(tree, _document(read_tree(overlay)))
-    return _loaded(tree, overlay, today, extra_check)
+    return _loaded(tree, overlay, today, extra_check, strict=strict)
 
 
-def load_text(text: str, path: Path, *, today: date | None = None, extra_check: ConfigCheck | None = None) -> Loaded:
+def load_text(
+    text: str, path: Path, *, today: date | None = None, extra_check: ConfigCheck | None = None, strict: bool = True
+) -> Loaded:
     """Like `load_cluster`, for text that is not yet written to `path`."""
-    return _loaded(_document(parse_tree(text, path)), None, today, extra_check)
+    return _loaded(_document(parse_tree(text, path)), None, today, extra_check, strict=strict)
 
 
-def _loaded(tree: Tree, overlay: Path | None, today: date | None, extra_check: ConfigCheck | None) -> Loaded:
-    path = tree.path
-    problems = list(tree.problems)
-    cluster, reported = _validate(tree, problems)
+def _loaded(
+    tree: Tree, overlay: Path | None, today: date | None, extra_check: ConfigCheck | None, *, strict: bool
+) -> Loaded:
+    tree.data = _without_extensions(tree.data, ())
+    errors = [*tree.problems, *(_placed(finding, tree) for finding in check_limits(tree.data))]
+    if len(errors) > len(tree.problems):
+        raise ConfigProblems(_presented(errors, tree), path=tree.path)
+    harmful: list[Problem] = []
     warnings: list[Problem] = []
+    cluster, reported = _validate(tree, harmful)
+    if reported:
+        try:
+            cluster = Cluster.model_validate(tree.data, context=_reading(tree, as_released=True))
+        except ValidationError:
+            errors, harmful = errors + harmful, []
     if cluster is not None:
         findings = [
             *check(cluster, tree.data, today=today or date.today()),
             *(extra_check(cluster) if extra_check else ()),
         ]
+        unread = {problem.path for problem in tree.problems}
         for finding in findings:
-            if not is_within(finding.keys, reported):
-                (warnings if finding.warning else problems).append(_placed(finding, tree))
-    problems, warnings = ([_without_secrets(p, tree) for p in found] for found in (problems, warnings))
-    problems.sort(key=lambda p: (p.mark.file != path, p.mark.line, p.mark.column))
-    warnings.sort(key=lambda p: (p.mark.file != path, p.mark.line, p.mark.column))
-    if problems or cluster is None:
-        raise ConfigProblems(problems, warnings=warnings, path=path)
-    return Loaded(cluster, tree.data, path, tuple(warnings), overlay, tree)
+            if not is_within(finding.keys, reported) and (finding.warning or spell(finding.keys) not in unread):
+                (warnings if finding.warning else harmful if finding.later else errors).append(_placed(finding, tree))
+    if errors or cluster is None or (strict and harmful):
+        raise ConfigProblems(_presented(errors + harmful, tree), warnings=_presented(warnings, tree), path=tree.path)
+    warned, refused = (tuple(_presented(found, tree)) for found in (warnings, harmful))
+    return Loaded(cluster, tree.data, tree.path, warned, overlay, tree, refused)
+
+
+def _presented(problems: Iterable[Problem], tree: Tree) -> list[Problem]:
+    """In the order of the file, without secrets."""
+    ordered = sorted(problems, key=lambda p: (p.mark.file != tree.path, p.mark.file, p.mark.line, p.mark.column))
+    return without_secrets(ordered[: 2 * _SHOWN], tree) if ordered else []
+
+
+def _without_extensions(value: Any, keys: Keys) -> Any:
+    """Without the keys `x-…` of sections, which hold anchors. Where users choose the keys they are ordinary ones."""
+    if isinstance(value, list):
+        return [_without_extensions(item, (*keys, index)) for index, item in enumerate(value)]
+    if not isinstance(value, dict):
+        return value
+    kept = (key for key in value if not (key.startswith("x-") and section_at(keys)))
+    return {key: _without_extensions(value[key], (*keys, key)) for key in kept}
+
+
+def _reading(tree: Tree, *, as_released: bool = False) -> Reading:
+    network = tree.data.get("network")
+    return Reading(as_released, str(network.get("node_cidr") or "") if isinstance(network, dict) else "")
 
 
 def _document(tree: Tree) -> Tree:
@@ -97,32 +143,6 @@ def _document(tree: Tree) -> Tree:
         message = "must be a mapping of keys such as `name:`, `ssh:` and `hosts:`"
         raise ConfigProblems([Problem(mark, message, mark.text.strip())], path=tree.path)
     return tree
-
-
-_URL_LOGIN = re.compile(r"(?<=://)[^/@\s]+(?=@)")
-
-
-def _without_secrets(problem: Problem, tree: Tree) -> Problem:
-    """Masks secrets in clear text, also if the problem is about another value in the same line."""
-    text, offending = (
-        _URL_LOGIN.sub(lambda found: "*" * len(found[0]), t) for t in (problem.mark.text, problem.offending)
-    )
-    problem = replace(problem, mark=replace(problem.mark, text=text), offending=offending)
-    secrets = tuple(secret_places(tree.data))
-    locations = [tree.locations[k] for keys in secrets for k in (keys, (*keys, "value")) if k in tree.locations]
-    for place in locations:
-        raw = place.raw
-        if raw and place.value.file == problem.mark.file and place.value.line == problem.mark.line:
-            # The mask has the same length, so that the caret stays below its character.
-            text, start = problem.mark.text, place.value.column - 1
-            # With escapes such as `\\n` the text in the file differs from the value: mask the rest of the line.
-            text = text.replace(raw, "*" * len(raw)) if raw in text else text[:start] + "*" * len(text[start:])
-            problem = replace(problem, mark=replace(problem.mark, text=text))
-        if problem.path in (spell(keys) for keys in secrets) or problem.path.endswith(".value"):
-            offending = "" if raw and raw in problem.offending else problem.offending
-            message, hint = (t.replace(raw, MASK) if raw else t for t in (problem.message, problem.hint))
-            problem = replace(problem, message=message, hint=hint, offending=offending)
-    return problem
 
 
 def merge_trees(base: Tree, over: Tree) -> Tree:
@@ -152,6 +172,8 @@ def _merge(base: dict[str, Any], over: dict[str, Any], keys: Keys, result: Tree,
 
 
 def _placed(finding: ConfigFinding, tree: Tree) -> Problem:
+    if finding.mark is not None:
+        return Problem(finding.mark, finding.message, "", spell(finding.keys), finding.hint)
     place: Location = tree.location(finding.keys)
     there = finding.keys in tree.locations
     mark = place.value if there and not finding.at_key else place.key
@@ -173,9 +195,9 @@ def _validate(tree: Tree, problems: list[Problem]) -> tuple[Cluster | None, set[
     reported: set[Keys] = set()
     for _ in range(ROUNDS):
         try:
-            return Cluster.model_validate(data), reported
+            return Cluster.model_validate(data, context=_reading(tree)), reported
         except ValidationError as error:
-            errors = error.errors(include_url=False)
+            errors = error.errors(include_url=False)[:_SHOWN]
         wrong = _without_false_empties({tuple(k for k in item["loc"] if k != "[key]"): item for item in errors})
         for keys, item in wrong.items():
             # A value that is missing because it was invalid and removed is already reported.
@@ -184,6 +206,8 @@ def _validate(tree: Tree, problems: list[Problem]) -> tuple[Cluster | None, set[
             ):
                 problems.append(explain(item, keys, tree))
         reported.update(wrong)
+        if len(errors) == _SHOWN:
+            break
         # From the end, so that removing a list item does not shift the remaining ones.
         for keys in sorted(wrong, key=lambda k: [(isinstance(x, str), x) for x in k], reverse=True):
             data = _repaired(data, keys, missing=wrong[keys]["type"] == "missing")

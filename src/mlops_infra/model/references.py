@@ -2,25 +2,33 @@
 
 from __future__ import annotations
 
+import glob
+import os
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from itertools import islice
 from pathlib import Path
 from typing import Any, get_args
 
+from mlops_infra.model.limits import MONITORING_FILES
 from mlops_infra.model.loading.tree import Keys
-from mlops_infra.model.sections.base import LOGIN, FileName, Section, VariableName
+from mlops_infra.model.sections.base import LOGIN, FileName, Section, Several, VariableName
 
 __all__ = ["Reference", "reference_type", "referenced_path", "references_in"]
 
 
 @dataclass(frozen=True, slots=True)
 class Reference:
-    """A file or a variable, and the key that refers to it. `is_login`: it is used to log in to the hosts."""
+    """A file or a variable, and the key that refers to it. `is_login`: it is used to log in to the hosts.
+
+    `several`: the name may be a folder or a pattern.
+    """
 
     keys: Keys
     name: str
     is_file: bool
     is_login: bool
+    several: Several | None = None
 
     @property
     def is_below_config(self) -> bool:
@@ -28,16 +36,30 @@ class Reference:
         path = Path(self.name)
         return self.is_file and not path.is_absolute() and ".." not in path.parts and not self.name.startswith("~")
 
+    def paths(self, base: Path) -> list[Path]:
+        """The files that exist, sorted; at most one more than the limit. `base` is the directory of cluster.yaml."""
+        path = referenced_path(base, FileName(self.name))
+        if os.path.exists(path) and not os.path.isdir(path):
+            return [path]
+        if not self.several:
+            return []
+        # A name that exists is no pattern, whatever characters it has.
+        matched = [path] if os.path.isdir(path) else _matching(base, os.path.expanduser(self.name))
+        files = (file for one in matched for file in (_inside(one, self.several) if one.is_dir() else [one]))
+        return sorted(set(islice(files, MONITORING_FILES + 1)))
+
 
 def referenced_path(base: Path, name: FileName) -> Path:
-    """The path of the file. `base` is the directory of cluster.yaml."""
-    return base / Path(name).expanduser()
+    """The path of the file. `base` is the directory of cluster.yaml. The `~name` of an unknown user stays as it is."""
+    return base / os.path.expanduser(name)
 
 
 def references_in(section: Section, keys: Keys = (), *, is_login: bool = False) -> Iterator[Reference]:
     """All files and variables in the order of the model, found by the types of the fields."""
     for (key, info), (_, value) in zip(type(section).file_keys().items(), section, strict=True):
-        yield from _below(value, info.annotation, (*keys, key), is_login or LOGIN in info.metadata)
+        several = next((one for one in info.metadata if isinstance(one, Several)), None)
+        for found in _below(value, info.annotation, (*keys, key), is_login or LOGIN in info.metadata):
+            yield replace(found, several=several) if several else found
 
 
 def _below(value: Any, annotation: Any, keys: Keys, is_login: bool) -> Iterator[Reference]:
@@ -50,6 +72,17 @@ def _below(value: Any, annotation: Any, keys: Keys, is_login: bool) -> Iterator[
     elif isinstance(value, tuple | Mapping):
         for key, part in value.items() if isinstance(value, Mapping) else enumerate(value):
             yield from _below(part, annotation, (*keys, key), is_login)
+
+
+def _matching(base: Path, pattern: str) -> Iterator[Path]:
+    return (base / name for name in glob.iglob(pattern, root_dir=base, recursive=True))
+
+
+def _inside(folder: Path, several: Several) -> Iterator[Path]:
+    """Also in folders below it, but nothing hidden."""
+    for place, folders, names in os.walk(folder):
+        folders[:] = [name for name in folders if not name.startswith(".")]
+        yield from (Path(place, n) for n in names if n.lower().endswith(several.suffixes) and not n.startswith("."))
 
 
 def reference_type(annotation: Any) -> Any:

@@ -32,6 +32,7 @@ def cluster_schema() -> dict[str, Any]:
         if name not in sections:
             continue
         part["description"] = _doc(sections[name])
+        part["patternProperties"] = {"^x-": {}}
         for key, text in _attribute_docs(sections[name]).items():
             if key in part.get("properties", {}):
                 part["properties"][key]["description"] = text
@@ -58,6 +59,7 @@ def reference_page() -> str:
         "default. `mlops-infra validate` checks the file, `mlops-infra config show` prints it with all defaults.",
         "[`cluster.yaml`](../../cluster.yaml) is a complete, commented example. With",
         "[`cluster.schema.json`](cluster.schema.json) an editor completes and checks keys while you type.",
+        "Keys that begin with `x-` are ignored, and can hold anchors. [How values are read](files.md).",
         "",
         "<!-- Generated from the model: `python -m mlops_infra.model.schema docs/reference`. Do not edit. -->",
         "",

@@ -59,7 +59,15 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
         borrows_etcdutl=cluster.versions.kubernetes in _WITHOUT_ETCDUTL,
     )  # fmt: skip
     window, has_s3 = _window(settings.schedule.delay), any(p.s3 for p in settings.copies)
-    script = scheduled_script(host.name, cluster.name, window, settings.keep, settings.keep_days, has_s3=has_s3)
+    script = scheduled_script(
+        host.name,
+        cluster.name,
+        window,
+        settings.keep,
+        settings.keep_days,
+        has_s3=has_s3,
+        by_age=settings.remove_by_age,
+    )
     return (
         Packages("backup", packages),
         Directory(DIRECTORY, mode=0o700),
@@ -80,12 +88,14 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
     )
 
 
-def scheduled_script(node: str, cluster: str, window: int, keep: int, keep_days: int, *, has_s3: bool = True) -> str:
+def scheduled_script(
+    node: str, cluster: str, window: int, keep: int, keep_days: int, *, has_s3: bool = True, by_age: bool = False
+) -> str:
     """The script that the timer runs. A backup of another master in the last `window` seconds counts as this one."""
     return render(
         "backup/scheduled.sh.j2",
         settings=_SETTINGS, directory=DIRECTORY, metrics=TEXTFILES, node=node, cluster=cluster,
-        window=window, keep=keep, keep_days=keep_days, has_s3=has_s3,
+        window=window, keep=keep, keep_days=keep_days, has_s3=has_s3, by_age=by_age,
         put=PUT, commit=COMMIT, list=LIST, remove=REMOVE,
     )  # fmt: skip
 

@@ -27,13 +27,15 @@ class AptKey:
 class MonitoringInputs:
     """Inputs of monitoring. `rules` and `dashboards`: texts of the user's files by name.
 
-    `secrets`: of receivers, by `phases.addons.monitoring.alertmanager.secret_name`.
+    `secrets`: of receivers and scrape jobs, by `secret_name` and `scrape_secret`. `groups`: the names of the groups in
+    each of `rules`.
     """
 
     grafana_password: Secret = field(default_factory=lambda: Secret(""))
     secrets: Mapping[str, Secret] = field(default_factory=dict)
     rules: Mapping[str, str] = field(default_factory=dict)
     dashboards: Mapping[str, str] = field(default_factory=dict)
+    groups: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

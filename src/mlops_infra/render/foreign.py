@@ -10,28 +10,44 @@ from typing import Any
 
 __all__ = ["evaluate"]
 
+_LEFT, _STEPS, _LONGEST = "templates left", 1000, 100_000
+"""Limits for one value: templates that use each other can take exponential time and memory."""
+
 
 def evaluate(value: Any, variables: Mapping[str, Any]) -> Any:
     """The value with the results of its templates. The values of variables can be templates too.
 
     Raises ValueError with the reason if one cannot be evaluated, for instance because only Ansible has its filter.
     """
+    return _evaluate(value, {**variables, _LEFT: [_STEPS]} if _has_template(value) else variables)
+
+
+def _has_template(value: Any) -> bool:
+    return not isinstance(value, str) or "{{" in value or "{%" in value
+
+
+def _evaluate(value: Any, variables: Mapping[str, Any]) -> Any:
     if isinstance(value, dict):
-        return {key: evaluate(content, variables) for key, content in value.items()}
+        return {key: _evaluate(content, variables) for key, content in value.items()}
     if isinstance(value, list):
-        return [evaluate(item, variables) for item in value]
-    if not isinstance(value, str) or ("{{" not in value and "{%" not in value):
+        return [_evaluate(item, variables) for item in value]
+    if not isinstance(value, str) or not _has_template(value):
         return value
+    variables[_LEFT][0] -= 1
+    if variables[_LEFT][0] < 0:
+        raise ValueError("it needs too many other templates")
     try:
         result: Any = _template(value).render(variables)
     except RecursionError as error:
         raise ValueError("it refers to itself") from error
     except Exception as error:
         raise ValueError(str(error)) from error
+    if len(result) > _LONGEST:
+        raise ValueError("its result is too long")
     if result.startswith(("{", "[")):
-        with suppress(ValueError, SyntaxError):
+        with suppress(ValueError, SyntaxError, TypeError, MemoryError, RecursionError):
             result = ast.literal_eval(result)
-    return evaluate(result, variables)
+    return _evaluate(result, variables)
 
 
 @cache
@@ -49,8 +65,17 @@ def _environment() -> Any:
         def resolve_or_missing(self, key: str) -> Any:
             """Filters need the value of a variable, not its template."""
             value = super().resolve_or_missing(key)
-            return evaluate(value, self.get_all()) if isinstance(value, str) else value
+            return _evaluate(value, self.get_all()) if isinstance(value, str) else value
 
-    environment = SandboxedEnvironment(undefined=StrictUndefined)
+    class Bounded(SandboxedEnvironment):
+        intercepted_binops = frozenset({"*", "**"})
+
+        def call_binop(self, context: Context, operator: str, left: Any, right: Any) -> Any:
+            sizes = [abs(one) if isinstance(one, int | float) else len(one) for one in (left, right)]
+            if max(sizes) > (100 if operator == "**" else _LONGEST) or sizes[0] * sizes[1] > 100 * _LONGEST:
+                raise ValueError("its result is too large")
+            return super().call_binop(context, operator, left, right)
+
+    environment = Bounded(undefined=StrictUndefined)
     environment.context_class = Variables
     return environment

@@ -16,6 +16,7 @@ from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.cli.main import run
 from mlops_infra.model.releases.addons import supported_addons
 from mlops_infra.model.releases.data import releases
+from mlops_infra.render.foreign import evaluate
 
 KUBESPRAY = """\
     all:
@@ -548,10 +549,14 @@ LIKE_ANSIBLE = {
                   typo: {hosts: n9}
             """,
     },
+    "key twice, tabs": {"hosts.yml": "a:\n  hosts:\n    n1:\n      x: 1\n      x: 2\t# later\n"},
+    "quoted group": {"hosts": '"gpu nodes":\n  hosts: {n1: {x: 1}}\n'},
+    "long and empty ranges": {"hosts": "[a]\nn[1:6000]\nm[3:1]\nk x=1\n"},
     "directory": {
         "1-hosts": "[a]\nn1 x=1\n[b]\nn2:23 x=1\n",
         "2.yml": "a: {hosts: {n3: }, vars: {y: 2}}\nb: {hosts: {n2: {x: 3}}}\n",
         "README.md": "not an inventory\n",
+        "below/3": "[b]\nn5 x=5\n",
         ".hidden": "n4\n",
         "group_vars/b.yml": "z: 4\n",
     },
@@ -581,7 +586,13 @@ def test_variables_are_those_of_ansible(files: dict[str, str], tmp_path: Path) -
         ("hosts", "[masters]\na ansible_host\n", "hosts:2: `ansible_host` is not `name=value`"),
         ("hosts", "[masters]\na x='1\n", "hosts:2: "),
         ("hosts", "[masters]\na[1:b]\n", "hosts:2: `[1:b]` is not a range"),
-        ("hosts", "[masters]\na[3:1]\n", "hosts:2: the range `[3:1]` is empty"),
+        ("hosts", "[masters]\na[c:a]\n", "hosts:2: the range `[c:a]` is empty"),
+        ("hosts", "[masters]\na ansible_password=one two\n", "hosts:2: a word is not `name=value`"),
+        ("hosts", "[masters]\na[1:100000000]\n", "hosts:2: it has more than the limit of 10,000 hosts"),
+        ("hosts", "[masters]\na[1:999][1:999][1:999]\n", "limit of 10,000 hosts"),
+        ("hosts", "[a:children]\nb\n[b:children]\na\n", "the group `a` is inside itself"),
+        pytest.param("hosts", "[masters]\n" + "a[1:9999]\n" * 200, "limit of 1,000,000 memberships", id="repeated"),
+        pytest.param("hosts", "[masters]\na b=" + "c" * 100_000, "limit of 100,000 characters", id="long"),
         ("hosts", "[masters:wrong]\na\n", "hosts:1: `[masters:wrong]` is not a valid section"),
         ("hosts", "[masters]\na\n[k8s:children]\nmaster\n", "hosts:4: there is no group `master`"),
         ("hosts", "[workers]\na\n", "name the group of the masters `kube_control_plane`"),
@@ -593,7 +604,6 @@ def test_variables_are_those_of_ansible(files: dict[str, str], tmp_path: Path) -
         ("hosts.yml", "all: {masters: {hosts: a}}\n", "Ansible ignores `masters` in the group `all`"),
         ("hosts", "", "has no group of masters"),
         ("hosts.yml", "all:\n  hosts: [\n", "hosts.yml:3:"),
-        ("hosts.yml", "all: {}\nall: {}\n", "`all` is defined twice"),
         ("hosts.yml", "plugin: amazon.aws.aws_ec2\n", "ansible-inventory -i hosts.yml --list"),
         ("hosts.yml", "apiVersion: v1\nkind: Config\n", "hosts.yml is a `Config` of v1, not an inventory"),
         ("hosts.yml", "nodes: [{role: worker}]\n", "hosts.yml: a node in `nodes` has no address"),
@@ -608,6 +618,19 @@ def test_an_inventory_that_cannot_be_read_writes_nothing(
     assert run(["init", "--from-ansible", name]) == 5
     assert said in capsys.readouterr().err
     assert [p.name for p in site.iterdir()] == [name]
+
+
+def test_groups_with_shared_children_and_comments_in_another_encoding(tmp_path):
+    text = "".join(f"[{group}{n}:children]\na{n + 1}\nb{n + 1}\n" for n in range(60) for group in "ab")
+    (tmp_path / "hosts").write_bytes(f"# Büro\n{text}[a60]\nn1\n[b60]\n[a0:vars]\nx=1\n".encode("latin-1"))
+    assert read_inventory(tmp_path / "hosts").hosts == {"n1": {"x": 1}}
+
+
+@pytest.mark.parametrize("value", ["{{ 9 ** (9 ** 9) }}", "{{ 'a' * 10 ** 10 }}", "{{ a0 }}"])
+def test_a_template_that_would_not_end_is_not_evaluated(value):
+    doubling = {f"{name}{n}": f"{{{{ a{n + 1} }}}}{{{{ b{n + 1} }}}}" for n in range(30) for name in "ab"}
+    with pytest.raises(ValueError, match="too"):
+        evaluate(value, {**doubling, "a30": "", "b30": ""})
 
 
 def test_variables_beside_playbooks_are_named(tmp_path: Path) -> None:

@@ -166,13 +166,20 @@ def test_every_kind_of_change_is_tried_below() -> None:
 
 
 def test_nobody_else_asks_for_a_yes_or_applies_a_plan() -> None:
-    """`hosts trust`, `config pull` and `lab` change the workstation, not a platform."""
+    """`hosts trust`, `config pull`, `lab` and the question on `keep_days` change the workstation, not a platform."""
     asks, applies = set(), set()
     for path in SOURCE.rglob("*.py"):
         name, text = str(path.relative_to(SOURCE)), path.read_text()
         asks |= {name} if ".confirm(" in text else set()
         applies |= {name} if "engine.apply(" in text else set()
-    assert asks == {"app/change.py", "ui/terminal.py", "app/trust.py", "app/site/pull.py", "cli/lab.py"}
+    assert asks == {
+        "app/change.py",
+        "ui/terminal.py",
+        "app/trust.py",
+        "app/site/pull.py",
+        "cli/lab.py",
+        "app/backup/age_question.py",
+    }
     # Inside a change of their own, a restore makes its own engine, and a partial `up` brings its record to all masters.
     assert applies == {"app/change.py", "app/backup/restore.py", "app/up.py"}
 
@@ -224,6 +231,7 @@ def test_no_command_writes_what_is_refused_or_not_confirmed(
     monkeypatch.setattr(found, "apply", lambda self, *_: applied.append(kind))
     monkeypatch.setattr(found, "refuse", lambda self, planned: None)
     monkeypatch.setattr("sys.stdin", Keyboard("n\n"))
+    monkeypatch.setattr("mlops_infra.app.backup.age_question.ask_about_age", lambda *_: None)
     if kind not in NOT_ASKED:
         assert cli.run(line) == 1
         assert "aborted: not confirmed" in capsys.readouterr().err

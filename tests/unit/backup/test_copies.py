@@ -7,11 +7,13 @@ import os
 import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from backup_site import CA, bundle_tar, open_demo
 
 from mlops_infra.app.backup import copies
+from mlops_infra.app.backup.age_question import ask_about_age
 from mlops_infra.app.backup.bundle import BundleError
 from mlops_infra.app.backup.copies import (
     copy_bundle,
@@ -25,8 +27,9 @@ from mlops_infra.app.backup.copies import (
 from mlops_infra.app.backup.encrypt import Encryptor
 from mlops_infra.app.backup.keys import ensure_key, identities, key_path, recipients
 from mlops_infra.app.backup.prune import plan_pruning, prune
-from mlops_infra.app.site.context import SiteContext
-from mlops_infra.errors import ConfigError, ExitCode, InfraError, UsageError
+from mlops_infra.app.scope import Request
+from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.errors import ConfigError, Declined, ExitCode, InfraError, UsageError
 from mlops_infra.operations import copy_commands
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.transport import local_shell
@@ -233,6 +236,32 @@ def test_files_of_older_versions_stay_and_are_reported(
     _, planned = plan_pruning(context, transport, keys(context), now=NOW)
     assert [(len(p.removed), p.kept) for p in planned] == [(0, 2), (0, 5)]
     assert "3 files of older versions" in planned[1].notes[0]
+
+
+def test_older_names_are_pruned_where_their_manifest_shows_this_ca(context, transport):
+    for day in (20, 25):
+        copy_to_all(bundle(context, day), context, transport)
+    for day, ca in ((1, CA), (2, "b2" * 32)):
+        path = context.site.directory / f"backups/demo-2026020{day}T000000Z.tar.age"
+        with Encryptor(path, recipients(context.cluster, context.site)) as encryptor:
+            encryptor.write(bundle_tar(ca=ca))
+            encryptor.finish()
+        copy_to_all(path, context, transport)
+    _, planned = plan_pruning(context, transport, keys(context), now=NOW)
+    assert [[one.path.name for one in place.removed] for place in planned] == [["demo-20260201T000000Z.tar.age"]] * 2
+    assert [(place.kept, place.problem) for place in prune(context, transport, planned)] == [(3, None)] * 2
+
+
+@pytest.mark.parametrize(("error", "answer"), [(None, True), (Declined(), False), (UsageError("no terminal"), None)])
+def test_what_keep_days_means_is_asked_once(context, error, answer):
+    person, before = Mock(agreed_before=False, confirm=Mock(side_effect=error)), context.site.config.read_text()
+    ask_about_age(request := Request(context.site.config), Mock(agreed_before=True))
+    assert context.site.config.read_text() == before, "--yes does not answer it"
+    ask_about_age(request, person)
+    again = open_site(context.site.config)
+    assert again.cluster.backup.remove_by_age == bool(answer) and context.site.config.read_text().startswith(before)
+    ask_about_age(request, person)
+    assert person.confirm.call_count == 1 + (answer is None)
 
 
 def test_files_of_saved_objects_are_counted_separately(context: SiteContext, transport: FakeTransport) -> None:

@@ -327,7 +327,9 @@ def test_private_keys_are_read_once(context: SiteContext, hosts: Hosts, monkeypa
     bundle = sealed(context)
     key = key_path(context.site).rename(context.site.config.parent / "key")
     person: Any = SimpleNamespace(progress=None)
-    platform: Any = SimpleNamespace(context=context, transport=hosts.transport())
+    platform: Any = SimpleNamespace(
+        context=context, transport=hosts.transport(), with_context=lambda *_, **__: platform
+    )
     restore = run_restore.RestoreCluster(str(bundle), StepTimer(lambda step: None), (key,))
     plan = restore.plan(platform)
     key.unlink()

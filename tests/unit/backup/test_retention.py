@@ -22,18 +22,20 @@ def named(days_old: float, ca: str = CA, cluster: str = "demo", nth: int = 0) ->
     return new_name(cluster, ca, NOW - timedelta(days=days_old), nth)
 
 
-def decide(names: list[str], good: str, keep: int = 3, keep_days: int = 30) -> Expired:
+def decide(names: list[str], good: str, keep: int = 3, keep_days: int = 30, by_age: bool = False) -> Expired:
     found: list[Stored] = [one for name in names if (one := stored_of(Path(name), 1))]
-    return RetentionRule("demo", CA, BackupSettings(keep=keep, keep_days=keep_days), NOW).expired(found, good)
+    return RetentionRule("demo", CA, BackupSettings(keep=keep, keep_days=keep_days, remove_by_age=by_age), NOW).expired(
+        found, good
+    )
 
 
 def removed(names: list[str], good: str, keep: int = 3) -> list[str]:
     return [one.path.name for one in decide(names, good, keep).removable]
 
 
-def in_shell(names: list[str], good: str, keep: int, keep_days: int) -> set[str]:
+def in_shell(names: list[str], good: str, keep: int, keep_days: int, by_age: bool) -> set[str]:
     settings = f"cluster=demo ca={CA[:12]} name={good} keep={keep} keep_days={keep_days}\n"
-    script = settings + render("backup/retention.sh.j2") + "expired\n"
+    script = settings + render("backup/retention.sh.j2", by_age=by_age) + "expired\n"
     done = subprocess.run(["sh", "-c", script], input="\n".join(names), capture_output=True, text=True, check=True)
     return set(done.stdout.split())
 
@@ -66,7 +68,16 @@ def test_the_verified_bundle_stays_in_addition_to_the_newest() -> None:
     assert removed(names, names[4]) == [names[3]]
 
 
-def test_the_masters_timer_decides_the_same() -> None:
+def test_age_removes_only_where_that_was_confirmed_and_never_past_the_guard():
+    names = [named(days) for days in (0, 1, 31)]
+    assert decide(names, names[0]).removable == ()
+    assert [one.path.name for one in decide(names, names[0], by_age=True).removable] == names[2:]
+    assert decide(names[::2], names[0], by_age=True).refused
+    assert decide(names[2:], "", by_age=True).removable == ()
+
+
+@pytest.mark.parametrize("by_age", [False, True])
+def test_the_masters_timer_decides_the_same(by_age: bool) -> None:
     chance = random.Random(7)
     strange = ["demo-99999999T999999Z.tar.age", "note", "demo-copy.tar.age", ".demo.part", "demo-2-20200101T000000Z"]
     for _ in range(30):
@@ -76,5 +87,5 @@ def test_the_masters_timer_decides_the_same() -> None:
         ] + strange
         good = named(chance.choice([0, 0, 0, -500, 900]))
         keep = chance.randint(1, 5)
-        expected = {one.path.name for one in decide([*names, good], good, keep).removable}
-        assert in_shell([*names, good], good, keep, 30) == expected, (names, good, keep)
+        expected = {one.path.name for one in decide([*names, good], good, keep, by_age=by_age).removable}
+        assert in_shell([*names, good], good, keep, 30, by_age) == expected, (names, good, keep)

@@ -190,7 +190,9 @@ def test_the_help_names_every_command(capsys: pytest.CaptureFixture[str]) -> Non
 
 def test_the_version_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     assert cli.run(["--version"]) == 0
-    assert capsys.readouterr().out == "mlops-infra 0.1.0\n"
+    assert capsys.readouterr().out == "mlops-infra 0.2.0\n"
+    as_module = subprocess.run([sys.executable, "-m", "mlops_infra", "--version"], capture_output=True, check=True)
+    assert as_module.stdout == b"mlops-infra 0.2.0\n"
 
 
 @pytest.mark.parametrize("name", sorted(cli.COMMANDS))

@@ -11,7 +11,7 @@ import pytest
 from mlops_infra.app.site.effective_config import effective
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems
-from mlops_infra.model.sections.monitoring import seconds_of, size_of
+from mlops_infra.model.sections.units import seconds_of, size_of
 
 HOOK = {"name": "team", "webhook": {"url": "http://10.0.0.9:9095/alerts"}}
 

@@ -178,8 +178,8 @@ def test_a_pool_must_not_contain_hosts_or_overlap_other_networks() -> None:
 @pytest.mark.parametrize(
     ("pool", "path", "message"),
     [
-        (["10.0.9.1-9"], "metallb.pools.web[0]", "is too short: MetalLB needs the whole address, 10.0.9.1-10.0.9.9"),
-        ({"addresses": ["10.0.9.9"]}, "metallb.pools.web.addresses[0]", "is not a range"),
+        ([".1-.9"], "metallb.pools.web[0]", "`network.node_cidr` is not set"),
+        ({"addresses": ["10.0.9"]}, "metallb.pools.web.addresses[0]", "is not a range"),
         ({"addresses": ["10.0.1.0/28"]}, "metallb.pools.web.addresses[0]", "contains the address of m1 (10.0.1.1), m2"),
         (["10.0.1.0/28"], "metallb.pools.web[0]", "contains the address of m1 (10.0.1.1), m2"),
         ("10.0.9.1-10.0.9.9", "metallb.pools.web", "must be a list"),
@@ -205,7 +205,7 @@ def test_a_platform_without_a_node_for_applications_gets_a_warning(masters: int,
     assert ("no node runs ordinary pods" in warnings(document(hosts=hosts))) == warned
 
 
-@pytest.mark.parametrize("pool", ["10.0.9.9-10.0.9.1", "10.0.9.9", "a-b", "10.0.0.0/33", "10.0.0.1-fd00::1", "-"])
+@pytest.mark.parametrize("pool", ["10.0.9.9-10.0.9.1", "10.0.9", "a-b", "10.0.0.0/33", "10.0.0.1-fd00::1", "-"])
 def test_an_invalid_pool_range_is_an_error(pool: str) -> None:
     assert errors(document(metallb={"pool": [pool]}))[0].path == "metallb.pool[0]"
 

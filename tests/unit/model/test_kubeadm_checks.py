@@ -38,8 +38,6 @@ def said(**sections: Any) -> list[str]:
         ({"feature_gates": {"IPv6DualStack": True}}, "kubeadm 1.31 has no feature gate `IPv6DualStack`"),
         ({"cert_sans": ["*.*.example.org"]}, "`*.*.example.org` is neither an IP address nor a DNS name"),
         ({"api_server_args": POLICY}, "add `{path: /etc/kubernetes/audit/policy.yaml}` to `kubeadm.extra_volumes`"),
-        ({"api_server_args": LOG}, "add `{path: /srv/audit, writable: true}` to `kubeadm.extra_volumes`"),
-        ({"api_server_args": LOG, "extra_volumes": [{"path": "/srv/audit"}]}, "not mounted in the pod for writing"),
         ({"api_server_args": {"tls-sni-cert-key": "/etc/ssl/certs/a,/srv/a.key:a.example"}}, "names /srv/a.key"),
         ({"scheduler_args": {"config": "/etc/kubernetes/pki/s.yaml"}}, "names /etc/kubernetes/pki/s.yaml"),
         ({"etcd_args": {"wal-dir": "/srv/wal"}}, "use a path below /etc/kubernetes/pki/etcd or /var/lib/etcd"),
@@ -91,6 +89,20 @@ def test_flags_that_a_component_does_not_have_are_errors(
 ) -> None:
     (found,) = said(versions={"kubernetes": kubernetes}, **sections)
     assert message in found
+
+
+@pytest.mark.parametrize("volumes", [[], [{"path": "/srv/audit"}]])
+def test_an_audit_log_that_stays_in_the_pod_is_a_warning(volumes):
+    kubeadm = {"api_server_args": LOG, "extra_volumes": volumes}
+    text = json.dumps({"name": "demo", "ssh": {"user": "a"}, "hosts": HOSTS, "kubeadm": kubeadm})
+    warnings = load_text(text, Path("cluster.yaml")).warnings
+    assert "add `{path: /srv/audit, writable: true}` to `kubeadm.extra_volumes`" in {one.hint for one in warnings}
+
+
+def test_a_deprecated_flag_that_help_hides_is_accepted_until_it_is_removed():
+    kubeadm = {"api_server_args": {"cloud-provider": "external"}}
+    assert not said(kubeadm=kubeadm)
+    assert "has no flag `cloud-provider`" in said(kubeadm=kubeadm, versions={"kubernetes": "1.34.3"})[0]
 
 
 def test_flags_that_a_component_has_are_accepted() -> None:

@@ -173,7 +173,7 @@ def test_a_misspelled_key_gets_a_correction(line: str, hint: str) -> None:
         ("lb: {ingress: {http_node_port: 80}}", "node ports are between 30000 and 32767"),
         ("lb: {balance: true}", "allowed: `roundrobin` or `leastconn`"),
         ("lb: [1]", "must be a mapping (`key: value` lines), not a list"),
-        ("lb: {timeouts: {client: fast}}", "a time as HAProxy writes it"),
+        ("lb: {timeouts: {client: fast}}", "a time such as 500ms"),
         ("lb:", "`lb` has no value"),
         ("metallb: {pool: 10.0.0.1-10.0.0.2}", "must be a list (lines that begin with `- `), not text"),
         ("security: {expose_metrics: 3}", "must be `true` or `false`"),
@@ -292,7 +292,7 @@ def test_nested_aliases_are_refused_quickly() -> None:
     bomb = "a: &a [x, x, x, x, x, x, x, x, x]\n"
     for one, two in zip("abcdefg", "bcdefgh", strict=True):
         bomb += f"{two}: &{two} [{', '.join([f'*{one}'] * 9)}]\n"
-    assert "expands" in only(bomb).message
+    assert "expanded" in only(bomb).message
 
 
 def test_anchors_and_merge_keys_work() -> None:

@@ -36,6 +36,7 @@ ELSEWHERE = {
     "SshDestination.directory",  # on another host
     "Storage.path",  # on workers
     "Mirrors.files",  # a URL
+    "ScrapeJob.path",  # of a URL
     "Versions.local_path",  # a component's name
 }
 """Fields that are not references to local files."""
@@ -72,7 +73,7 @@ def test_fields_for_files_and_variables_have_a_type() -> None:
 def test_only_one_function_expands_paths() -> None:
     """`referenced_path` accepts only a FileName, which mypy checks."""
     found = {p.name for p in Path(mlops_infra.app.__path__[0]).rglob("*.py") if "expanduser" in p.read_text("utf-8")}
-    assert found == {"store.py"}
+    assert found == set()
 
 
 def test_types_are_found_in_options_and_collections() -> None:

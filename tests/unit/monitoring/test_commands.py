@@ -19,6 +19,7 @@ from mlops_infra.app.site.record import PROBES, SECRETS
 from mlops_infra.app.storage import CLAIMS as ALL_CLAIMS
 from mlops_infra.app.storage import CLASSES, VOLUMES
 from mlops_infra.app.storage import state_of as storage_state
+from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.core import ABSENT, Facts
 from mlops_infra.errors import ConfigError, ExitCode
 from mlops_infra.model.cluster import Cluster
@@ -195,8 +196,8 @@ def test_a_missing_file_or_invalid_dashboard_is_refused_by_name(config: Path, na
     else:
         path.write_text(text)
     with pytest.raises(ConfigError) as wrong:
-        phase_context(open_site(config))
-    assert name in wrong.value.brief
+        validate_site(config)
+    assert name in wrong.value.details
 
 
 def test_the_password_is_the_one_of_the_masters(config: Path) -> None:

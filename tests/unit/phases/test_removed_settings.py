@@ -50,6 +50,7 @@ SETTINGS: Mapping[str, dict[str, Any]] = {
     "backup.copies": {"backup": {"schedule": {"enabled": True}, "copies": COPIES}},
     "backup.copies.s3.ca_file": {"backup": {"schedule": {"enabled": True}, "copies": [{"name": "cloud", "s3": S3}]}},
     "backup.schedule": {"backup": {"schedule": {"enabled": True}}},
+    "backup.remove_by_age": {"backup": {"schedule": {"enabled": True}, "keep_days": 9, "remove_by_age": True}},
     "containerd.max_open_files": {"containerd": {"max_open_files": 1048576}},
     "host.chrony_options": {"host": {"time_sync": "chrony", "chrony_options": "-F 1"}},
     "host.http_proxy": {"host": {"http_proxy": "http://10.0.0.9:3128"}},
@@ -66,6 +67,7 @@ SETTINGS: Mapping[str, dict[str, Any]] = {
     "monitoring.dashboards": {"monitoring": {**WATCH, "dashboards": ["own.json"]}},
     "monitoring.receivers": {"monitoring": {**WATCH, "receivers": [RECEIVER]}},
     "monitoring.rules": {"monitoring": {**WATCH, "rules": ["own.yaml"]}},
+    "monitoring.scrape": {"monitoring": {**WATCH, "scrape": [{"name": "nas", "targets": ["10.0.0.9:9100"]}]}},
     "security": {"security": {"firewall": True}},
 }
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,9 @@ from mlops_infra.app.ansible.document import parse_document
 from mlops_infra.app.ansible.groups import Groups
 from mlops_infra.app.ansible.ini import parse_ini
 from mlops_infra.errors import ConfigError
+from mlops_infra.model.limits import INVENTORY_BYTES, MIB
+from mlops_infra.model.loading.files import Unreadable, decoded, read_bytes
+from mlops_infra.model.loading.masking import without_secrets
 from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
 from mlops_infra.model.loading.tree import parse_tree
 
@@ -23,10 +27,12 @@ __all__ = ["VAULT", "Inventory", "read_inventory"]
 
 VAULT = "$ANSIBLE_VAULT"
 """Begins what Ansible Vault encrypted: a file, or a value."""
-YAML_START = re.compile(r"""---|%YAML|\{|["']?[\w.-]+["']?\s*:(\s|$)""")
+YAML_START = re.compile(r"---|%YAML|%TAG|[{?&!]|[^\[;=][^=]{0,300}?:(\s|$)")
 """The first line of a YAML or JSON file. The name of the file says nothing: many inventories are called `hosts`."""
 SUFFIXES = ("", ".yml", ".yaml", ".json")
-NO_INVENTORY = re.compile(r"\..*|.*(~|\.(pyc|pyo|swp|bak|rpm|md|txt|rst|orig|cfg|retry))")
+NO_INVENTORY = re.compile(
+    r"\..*|group_vars|host_vars|vars_plugins|.*(~|\.(pyc|pyo|swp|bak|rpm|md|txt|rst|orig|cfg|retry))"
+)
 """The files that Ansible ignores in a directory."""
 
 
@@ -53,30 +59,43 @@ def read_inventory(path: Path) -> Inventory:
 
     Raises ConfigError if one of them is not readable.
     """
-    groups = Groups()
-    files = sorted(p for p in path.iterdir() if p.is_file()) if path.is_dir() else [path]
+    groups, files = Groups(), _sources(path) if path.is_dir() else [path]
+    if len(files) > 1 and sum(file.stat().st_size for file in files) > INVENTORY_BYTES:
+        raise ConfigError(f"the files in {path} are larger than the limit of {INVENTORY_BYTES // MIB} MiB")
     for file in files:
-        if file is not path and NO_INVENTORY.fullmatch(file.name):
-            continue
         try:
             _parse(file, path, groups)
         except ConfigError as error:
             if file is not path:
                 error.remedy = error.remedy or f"name the inventory file in {path} if {file.name} is not one"
             raise
-    members = {group: list(dict.fromkeys(groups.members(group))) for group in groups.hosts}
+    try:
+        return _merged(path, groups)
+    except ValueError as error:
+        raise ConfigError(f"{path}: {error}") from error
+
+
+def _sources(folder: Path) -> list[Path]:
+    """The inventories in a directory and below it."""
+    paths = (one for one in sorted(folder.iterdir()) if not NO_INVENTORY.fullmatch(one.name))
+    below = (_sources(one) if one.is_dir() and not one.is_symlink() else [one] for one in paths)
+    return [file for files in below for file in files if file.is_file()]
+
+
+def _merged(path: Path, groups: Groups) -> Inventory:
+    """Raises ValueError beyond a limit."""
+    order = ("all", *groups.by_precedence())
+    members = {group: groups.members(group) for group in groups.hosts}
     inventory = Inventory(path, {}, members, groups.children)
     inventory.notes += [Problem(Mark(path), f"Ansible ignores {skipped}") for skipped in groups.skipped]
     _note_playbooks(inventory)
-    order = groups.by_precedence()
-    variables = {host: dict(groups.variables.get("all", {})) for host in groups.host_variables}
-    for group in order:
-        for host in inventory.groups[group]:
-            variables[host] |= groups.variables[group]
-    for group in ("all", *order):
-        beside = _beside(inventory, "group_vars", group)
-        for host in variables if group == "all" else inventory.groups[group]:
-            variables[host] |= beside
+    variables: dict[str, dict[str, Any]] = {host: {} for host in groups.host_variables}
+    layers = [(group, groups.variables.get(group, {})) for group in order]
+    for group, layer in (*layers, *((group, _beside(inventory, "group_vars", group)) for group in order)):
+        hosts = variables if group == "all" else members[group]
+        groups.count(len(hosts) * len(layer))
+        for host in hosts if layer else ():
+            variables[host] |= layer
     for host, own in groups.host_variables.items():
         inventory.hosts[host] = variables[host] | own | _beside(inventory, "host_vars", host)
     return inventory
@@ -137,7 +156,7 @@ def _beside(inventory: Inventory, folder: str, name: str) -> dict[str, Any]:
     place = inventory.folder / folder
     try:
         # Names of hosts may contain `/` by mistake, or as the path of a chroot.
-        paths = [] if "/" in name else [*_files(place, name)]
+        paths = [] if "/" in name or "\0" in name or len(name) > 200 else [*_files(place, name)]
     except OSError as error:
         raise ConfigError(f"{place} cannot be read: {error.strerror}") from error
     for path in paths:
@@ -171,18 +190,21 @@ def _below(folder: Path) -> Iterator[Path]:
 
 def _text(path: Path) -> str:
     try:
-        return path.read_text("utf-8-sig")
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
-        raise ConfigError(f"{path} cannot be read: {reason}") from error
+        content = read_bytes(path, INVENTORY_BYTES)
+        with suppress(Unreadable):
+            return decoded(content).replace("\r\n", "\n")
+        # Ansible accepts comments in another encoding.
+        return decoded(re.sub(rb"(?m)^[ \t]*+[#;].*", b"#", content)).replace("\r\n", "\n")
+    except Unreadable as error:
+        raise ConfigError(f"{path} {error}") from error
 
 
 def _document(text: str, path: Path) -> dict[str, Any]:
     try:
-        tree = parse_tree(text, path)
         # Values with a tag, such as `!vault`, are read as text.
-        if wrong := [p for p in tree.problems if not p.message.startswith("the tag")]:
-            raise ConfigProblems(wrong, path=path)
+        tree = parse_tree(text, path, as_ansible=True)
+        if tree.problems:
+            raise ConfigProblems(without_secrets(tree.problems[:10], tree), path=path)
     except ConfigProblems as error:
         raise ConfigError(f"{path} is not valid", details=error.details) from error
     if not isinstance(tree.data or {}, dict):

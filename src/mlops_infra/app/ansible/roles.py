@@ -73,9 +73,13 @@ def find_roles(inventory: Inventory) -> Roles:
     if not roles.masters:
         raise _without_masters(inventory)
     known = {*roles.lb, *roles.masters, *roles.workers, *roles.bastion}
+    groups_of = defaultdict[str, list[str]](list)
+    for group, members in inventory.groups.items():
+        for host in members:
+            groups_of[host].append(group)
     for host in inventory.hosts:
         if host not in known:
-            its = [group for group, members in inventory.groups.items() if host in members] or ["ungrouped"]
+            its = groups_of[host] or ["ungrouped"]
             kind = roles.guessed if _is_worker(its) else roles.ignored
             kind.setdefault(min(its, key=lambda group: len(inventory.groups.get(group, ()))), []).append(host)
     roles.workers += [host for members in roles.guessed.values() for host in members]

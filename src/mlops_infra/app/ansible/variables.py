@@ -31,16 +31,16 @@ class Notes:
     """Messages about an inventory, each once, with the hosts that it is about."""
 
     path: Path
-    said: dict[tuple[str, str], list[str]] = field(default_factory=dict)
+    said: dict[tuple[str, str], dict[str, None]] = field(default_factory=dict)
 
     def add(self, message: str, hint: str = "", host: str | None = None) -> None:
-        hosts = self.said.setdefault((message, hint), [])
-        if host and host not in hosts:
-            hosts.append(host)
+        hosts = self.said.setdefault((message, hint), {})
+        if host:
+            hosts[host] = None
 
     def problems(self) -> list[Problem]:
         return [
-            Problem(Mark(self.path), f"{_listed(hosts)}: {message}" if hosts else message, hint=hint)
+            Problem(Mark(self.path), f"{_listed([*hosts])}: {message}" if hosts else message, hint=hint)
             for (message, hint), hosts in self.said.items()
         ]
 

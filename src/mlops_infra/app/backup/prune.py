@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.app.backup.bundle import BundleError, identity_of, verify
+from mlops_infra.app.backup.bundle import BundleError, identity_of, opened, verify
 from mlops_infra.app.backup.chosen import identities_of
 from mlops_infra.app.backup.copies import CopyStore, open_copy_store
 from mlops_infra.app.backup.retention import Expired, RetentionRule
-from mlops_infra.app.backup.store import OBJECTS, Stored, bundles, directory_of, remove, stored_of
+from mlops_infra.app.backup.store import CA_DIGITS, OBJECTS, Stored, bundles, directory_of, remove, staged, stored_of
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
@@ -22,6 +24,7 @@ from mlops_infra.transport import Transport
 __all__ = ["HERE", "Prune", "Pruned", "Pruning", "Retention", "plan_pruning", "prune"]
 
 HERE = "here"
+_LARGEST_MANIFEST = 64 << 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,19 +49,43 @@ def plan_pruning(
     Raises BundleError where no bundle here verifies: then nothing may be removed.
     """
     directory, name = directory_of(context.cluster, context.site), context.cluster.name
-    found = bundles(directory, name)
+    found: Sequence[Stored] = bundles(directory, name)
     good, ca = _good(found, context, identities)
     rule = RetentionRule(name, ca, context.cluster.backup, now or datetime.now(UTC))
-    objects = bundles(directory, name, OBJECTS)
+    found = [_with_ca(one, one.path, identities) for one in found]
+    objects = [_with_ca(one, one.path, identities) for one in bundles(directory, name, OBJECTS)]
     planned = [_pruning(HERE, len(found) + len(objects), rule.expired(found, good.path.name), rule.expired(objects))]
     for place in context.cluster.backup.copies:
         try:
-            names = open_copy_store(place, context, transport).names()
-            there = [one for file, size in names if (one := stored_of(Path(file), size))]
+            store = open_copy_store(place, context, transport)
+            names = store.names()
+            listed = (one for file, size in names if (one := stored_of(Path(file), size)) and one.cluster == name)
+            there = [one if one.ca else _fetched_ca(one, store, directory, identities) for one in listed]
             planned.append(_pruning(place.name, len(names), rule.expired(there, good.path.name)))
         except InfraError as error:
             planned.append(Pruning(place.name, problem=error))
     return good, tuple(planned)
+
+
+def _with_ca(one: Stored, file: Path, identities: Sequence[Any]) -> Stored:
+    """With the CA of its manifest, where the name is an older one without it. `file` has its content."""
+    if one.ca:
+        return one
+    with suppress(BundleError, ValueError, LookupError, TypeError):
+        with opened(file, identities, whole=False) as tar:
+            # Bundles and files of objects both begin with their manifest.
+            first = tar.next()
+            content = first and first.size < _LARGEST_MANIFEST and tar.extractfile(first)
+            cluster = json.load(content)["cluster"] if content else {}
+        return replace(one, ca=cluster["ca_sha256"][:CA_DIGITS])
+    return one
+
+
+def _fetched_ca(one: Stored, store: CopyStore, directory: Path, identities: Sequence[Any]) -> Stored:
+    """The name alone proves nothing: another platform with the same name may use this destination."""
+    with staged(directory) as file:
+        store.get(one.path.name, file)
+        return _with_ca(one, file, identities)
 
 
 def _pruning(place: str, files: int, *parts: Expired) -> Pruning:
@@ -66,8 +93,8 @@ def _pruning(place: str, files: int, *parts: Expired) -> Pruning:
     notes = [f"nothing is removed: {part.refused}; check the clocks" for part in parts if part.refused]
     if unmarked := [one.path.name for part in parts for one in part.unmarked]:
         notes.append(
-            f"{len(unmarked)} files of older versions do not name their CA and are never removed; the oldest is "
-            f"{min(unmarked)}. Remove by hand what you no longer need."
+            f"{len(unmarked)} files of older versions do not name their CA, cannot be opened, and stay; the oldest is "
+            f"{min(unmarked)}. Name their key with --key, or remove them by hand."
         )
     return Pruning(place, removed, files - len(removed), notes=tuple(notes))
 

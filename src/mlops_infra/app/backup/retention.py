@@ -21,7 +21,7 @@ CLOCK_TOLERANCE = timedelta(hours=1)
 @dataclass(frozen=True, slots=True)
 class Expired:
     """`removable`: bundles to remove. `refused`: why none is removed although there are more than `keep`; else empty.
-    `unmarked`: bundles of this cluster's name without a CA in their names, made by older versions: never removed."""
+    `unmarked`: bundles of this cluster's name without a CA in their names, made by older versions: they stay."""
 
     removable: tuple[Stored, ...] = ()
     refused: str = ""
@@ -30,7 +30,8 @@ class Expired:
 
 @dataclass(frozen=True, slots=True)
 class RetentionRule:
-    """The newest `settings.keep` bundles of this cluster and CA stay, whatever their age. `ca`: sha256 of the CA."""
+    """The newest `settings.keep` bundles of this cluster and CA stay; with `remove_by_age` only those of them that
+    are not too old, and the newest. `ca`: sha256 of the CA."""
 
     cluster: str
     ca: str
@@ -46,16 +47,25 @@ class RetentionRule:
         named = newest_first(one for one in found if one.cluster == self.cluster)
         unmarked = tuple(one for one in named if not one.ca)
         ours = [one for one in named if one.ca and one.ca == self.ca[:CA_DIGITS]]
-        removable = tuple(one for one in ours[self.settings.keep :] if one.path.name != good)
+        early = self._early if self.settings.remove_by_age else None
+        over = (
+            one for nth, one in enumerate(ours) if nth >= self.settings.keep or (nth and early and one.created < early)
+        )
+        removable = tuple(one for one in over if one.path.name != good)
         if removable and (refused := self._doubt([one for one in ours if one.path.name != good])):
             return Expired((), refused, unmarked)
         return Expired(removable, "", unmarked)
+
+    @property
+    def _early(self) -> datetime:
+        # Python's dates begin in the year 1.
+        return self.now - timedelta(days=min(self.settings.keep_days, 700_000))
 
     def _doubt(self, others: list[Stored]) -> str:
         newest = others[0]
         if newest.created > self.now + CLOCK_TOLERANCE:
             return f"{newest.path.name} is dated in the future"
-        if newest.created < self.now - timedelta(days=self.settings.keep_days):
+        if newest.created < self._early:
             return f"{newest.path.name}, the newest earlier bundle, is more than {self.settings.keep_days} days old"
         return ""
 

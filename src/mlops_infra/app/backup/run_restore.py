@@ -90,6 +90,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
 
     def apply(self, platform: Platform, person: Person, planned: RestorePlan) -> Restored:
         started, context = time.monotonic(), platform.context
+        platform = platform.with_context(context, restores=True)
         recover_generated(planned.bundle, planned.keys, planned.manifest, context.site)
         if is_config_of(planned.manifest, context.site):
             # The file goes back with the data.

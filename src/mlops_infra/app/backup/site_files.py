@@ -19,8 +19,7 @@ from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import spell
-from mlops_infra.model.references import Reference, referenced_path, references_in
-from mlops_infra.model.sections.base import FileName
+from mlops_infra.model.references import Reference, references_in
 from mlops_infra.operations.packed import tar_of
 from mlops_infra.transport.known_hosts import HostKey, read_known_hosts
 
@@ -67,9 +66,9 @@ def _described(context: SiteContext) -> dict[str, bytes]:
     if site.lab and site.overlay.is_file():
         files["overlay.yaml"] = site.overlay.read_bytes()
     for one in references_in(context.cluster):
-        path = referenced_path(base, FileName(one.name))
-        if one.is_below_config and not one.is_login and path.is_file() and path != key_path(site):
-            files[f"files/{Path(one.name).as_posix()}"] = path.read_bytes()
+        for path in one.paths(base) if one.is_below_config and not one.is_login else ():
+            if path.is_file() and path != key_path(site):
+                files[f"files/{path.relative_to(base).as_posix()}"] = path.read_bytes()
     return files
 
 
@@ -109,7 +108,7 @@ def _missing_files(cluster: Cluster, base: Path) -> Iterator[tuple[str, Referenc
             continue
         if not one.is_file and not os.environ.get(one.name):
             yield f"the environment variable {one.name}", one
-        elif one.is_file and not referenced_path(base, FileName(one.name)).is_file():
+        elif one.is_file and not one.paths(base):
             yield f"the file {one.name}", one
 
 

@@ -13,6 +13,8 @@ from pathlib import Path
 
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.references import referenced_path
+from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.site import Site
 
 __all__ = [
@@ -51,7 +53,7 @@ def directory_of(cluster: Cluster, site: Site) -> Path:
     # The lab has the same names as the platform: keep its bundles in another directory.
     if named is None or site.lab:
         return site.directory / "backups"
-    return site.config.parent / Path(named).expanduser()
+    return referenced_path(site.config.parent, FileName(named))
 
 
 def bundles(directory: Path, cluster: str | None = None, suffix: str = SUFFIX) -> tuple[Stored, ...]:

@@ -10,6 +10,8 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import Generated
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
+from mlops_infra.model.limits import SECRET_BYTES
+from mlops_infra.model.loading.files import Unreadable, read_text
 from mlops_infra.model.references import referenced_path
 from mlops_infra.phases.context import BackupInputs
 
@@ -38,11 +40,10 @@ def scheduled_inputs(context: SiteContext, generated: Generated, known: Mapping[
 
 def _read(path: Path, place: str) -> str:
     try:
-        return path.read_text("utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
+        return read_text(path, SECRET_BYTES)
+    except Unreadable as error:
         raise ConfigError(
-            f"backup.copies[{place}]: {path} cannot be read: {reason}",
+            f"backup.copies[{place}]: {path} {error}",
             cause="The masters' timer needs a copy of this file.",
             remedy="Create the file, or correct cluster.yaml.",
         ) from error

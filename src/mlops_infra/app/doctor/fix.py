@@ -18,6 +18,7 @@ from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.staleness import stale_findings
+from mlops_infra.app.user_files.harm import refuse_new_values
 from mlops_infra.core import API, Change, Command, Facts, Kind, Phase, Probe, Shell
 from mlops_infra.doctor.checks.net import RESTART_FLANNEL
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
@@ -230,6 +231,7 @@ class Fix:
         repairs = repairs_of(platform.cluster, examined.phases, observation, found)
         if not repairs.phases:
             return FixPlan(found, repairs, None)
+        refuse_new_values(platform.context, platform.record)
         # Preflight refuses the same platforms as for `up`, for example a cluster that mlops-infra did not create.
         findings = (
             *judge(platform.cluster, {**observation.facts, API: observation.api}),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ipaddress
-import tempfile
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -18,7 +17,7 @@ from mlops_infra.core import Command
 from mlops_infra.engine.run import Engine
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.edit import remove_value, set_value
+from mlops_infra.model.edit import REMOVED, changed_text, exact_text
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.sections.hosts import Host
@@ -219,25 +218,22 @@ def _prober(cluster: Cluster) -> Host:
 
 def _edited(config: Path, pool: str, ranges: tuple[Range, ...]) -> tuple[str, Cluster | None, list[str]]:
     """The new text of cluster.yaml, with its comments, and the platform it describes, or its problems."""
-    with tempfile.TemporaryDirectory() as directory:
-        copy = Path(directory) / "cluster.yaml"
-        copy.write_bytes(config.read_bytes())
-        loaded = load_text(copy.read_text("utf-8"), config)
-        before, keys = _current(loaded.cluster, pool), keys_of_ranges(loaded.document, pool)
-        if before:
-            # Entry by entry, to keep the comments.
-            for index, one in enumerate(ranges):
-                set_value(copy, (*keys, index), written(one))
-            for index in reversed(range(len(ranges), len(before))):
-                remove_value(copy, (*keys, index))
-        elif pool == DEFAULT_POOL or pool in loaded.cluster.metallb.pools:
-            set_value(copy, keys, [written(one) for one in ranges])
-        else:
-            # A pool with a name is for the Services that request it.
-            set_value(copy, keys, {"addresses": [written(one) for one in ranges], "auto_assign": False})
-        text = copy.read_text("utf-8")
+    text, new = exact_text(config), [written(one) for one in ranges]
+    loaded = load_text(text, config, strict=False)
+    before, keys = _current(loaded.cluster, pool), keys_of_ranges(loaded.document, pool)
+    if before:
+        # Entry by entry, to keep the comments.
+        for index, one in enumerate(new):
+            text = changed_text(text, config, (*keys, index), one)
+        for index in reversed(range(len(ranges), len(before))):
+            text = changed_text(text, config, (*keys, index), REMOVED)
+    elif pool == DEFAULT_POOL or pool in loaded.cluster.metallb.pools:
+        text = changed_text(text, config, keys, new)
+    else:
+        # A pool with a name is for the Services that request it.
+        text = changed_text(text, config, keys, {"addresses": new, "auto_assign": False})
     try:
-        return text, load_text(text, config).cluster, []
+        return text, load_text(text, config, strict=False).cluster, []
     except ConfigProblems as wrong:
         return text, None, [problem.message for problem in wrong.problems]
 

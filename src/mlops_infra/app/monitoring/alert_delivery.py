@@ -10,6 +10,7 @@ import re
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
+from pathlib import Path
 
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.monitoring.prometheus import (
@@ -21,12 +22,15 @@ from mlops_infra.app.monitoring.prometheus import (
 )
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.user_files.monitoring import own_settings
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.loading.files import Unreadable
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.receivers import Receiver
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
-from mlops_infra.phases.addons.monitoring.alertmanager import TEST_PREFIX
+from mlops_infra.phases.addons.monitoring.alertmanager import INTEGRATIONS, TEST_PREFIX
 from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.resources import kubectl_prelude
 from mlops_infra.transport import Session, Transport
@@ -87,7 +91,7 @@ def run_alert_test(
     Raises ConfigError if there is no receiver, UnreachableError if no API server responds.
     """
     cluster = context.cluster
-    deliveries = _deliveries(cluster)
+    deliveries = _deliveries(cluster, context.site.config.parent)
     with ended_by_sigterm():
         report("looking for a master with a ready API server")
         session = _master(context, transport)
@@ -161,15 +165,14 @@ def _updated(
             yield Delivery(delivery.receiver, delivery.integration, delivery.seconds, int(failures))
 
 
-def _deliveries(cluster: Cluster) -> tuple[Delivery, ...]:
+def _deliveries(cluster: Cluster, base: Path) -> tuple[Delivery, ...]:
     if not cluster.monitoring.enabled:
         raise ConfigError("monitoring is off, so there are no alerts", remedy="set `monitoring.enabled: true`")
     deliveries = tuple(
         Delivery(receiver.name, integration)
         for receiver in cluster.monitoring.receivers
         if not receiver.watchdog
-        for integration in ("email", "slack", "pagerduty", "webhook")
-        if getattr(receiver, integration)
+        for integration in _integrations(receiver, base)
     )
     if not deliveries:
         raise ConfigError(
@@ -177,6 +180,14 @@ def _deliveries(cluster: Cluster) -> tuple[Delivery, ...]:
             remedy="add one to `monitoring.receivers` in cluster.yaml, then run `mlops-infra monitoring apply`",
         )
     return deliveries
+
+
+def _integrations(receiver: Receiver, base: Path) -> list[str]:
+    try:
+        own = [key.removesuffix("_configs") for key in own_settings(receiver, base)]
+    except Unreadable as error:
+        raise ConfigError(f"{receiver.config} {error}", remedy="mlops-infra validate") from error
+    return [*(INTEGRATIONS.get(name, name) for name in receiver.channels), *own]
 
 
 def _master(context: SiteContext, transport: Transport) -> Session:

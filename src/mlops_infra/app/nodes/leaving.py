@@ -11,7 +11,7 @@ from mlops_infra.kube.node import DRAINED
 from mlops_infra.kube.placement import Stranded, stranded
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.model.sections.monitoring import seconds_of
+from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.operations.service import Drain, Reason
 from mlops_infra.phases.lifecycle.outage import Outage, moved
 from mlops_infra.phases.preflight.finding import PreflightFinding

@@ -56,7 +56,7 @@ class RemoveNode(Departing):
         if cluster.hosts.masters == (host,):
             refuse_obstacles(obstacles(Leaving(now, [host], Reason.REMOVAL, self.allowed)))
         # Raises ConfigProblems where the rest of the file needs this host.
-        load_text(edited_text(config, self._edit), config)
+        edited_text(config, self._edit)
         rest = tuple(one for one in getattr(cluster.hosts, self.group) if one != host)
         edit = Edit(cluster.with_hosts(**{self.group: rest}), self._edit, f"{self.name} was removed")
         return plan_departure(now, host, self.allowed, edit, resets=_can_be_reset(now, self.name))
@@ -91,7 +91,7 @@ class RemoveNode(Departing):
 
     def _place(self, config: Path) -> int | None:
         """The position in the file."""
-        hosts = getattr(load_text(config.read_text("utf-8-sig"), config).cluster.hosts, self.group)
+        hosts = getattr(load_text(config.read_text("utf-8-sig"), config, strict=False).cluster.hosts, self.group)
         return next((place for place, host in enumerate(hosts) if host.name == self.name), None)
 
     def _edit(self, config: Path) -> None:

@@ -63,7 +63,7 @@ class ReplaceMaster(Departing):
         if self.address not in ("", platform.cluster.host_named(self.name).address):
             # Raises ConfigProblems for an address that cannot be.
             config = platform.context.site.config
-            load_text(edited_text(config, self._edit), config)
+            edited_text(config, self._edit)
             platform = platform.with_cluster(_moved(platform.cluster, self.name, self.address))
             edit = Edit(platform.cluster, self._edit, f"the address of {self.name} is {self.address}")
         self._check_key(platform)
@@ -126,7 +126,7 @@ class ReplaceMaster(Departing):
         return now
 
     def _edit(self, config: Path) -> None:
-        masters = load_text(config.read_text("utf-8-sig"), config).cluster.hosts.masters
+        masters = load_text(config.read_text("utf-8-sig"), config, strict=False).cluster.hosts.masters
         place = next(place for place, host in enumerate(masters) if host.name == self.name)
         set_value(config, ("hosts", "masters", place, "address"), self.address)
 

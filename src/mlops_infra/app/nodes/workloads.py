@@ -13,7 +13,7 @@ from mlops_infra.engine.errors import NoMajority
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.kube.pod import PODS, WORKLOADS, Pod, Workload
-from mlops_infra.model.sections.monitoring import seconds_of
+from mlops_infra.model.sections.units import seconds_of
 
 __all__ = ["wait_for_jobs", "wait_for_workloads"]
 

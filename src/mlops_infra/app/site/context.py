@@ -13,7 +13,7 @@ from mlops_infra.errors import ConfigError
 from mlops_infra.lab.credentials import with_lab_credentials
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.load import Loaded, load_cluster
+from mlops_infra.model.load import ConfigCheck, Loaded, load_cluster
 from mlops_infra.model.loading.problem import Problem
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.sections.versions import Versions, following
@@ -63,9 +63,15 @@ class SiteContext:
         return self.loaded.cluster.versions
 
 
-def open_site(config: Path, lab: bool = False) -> SiteContext:  # noqa: FBT001, FBT002 - `--lab` as it is
+def open_site(
+    config: Path,
+    lab: bool = False,  # noqa: FBT001, FBT002 - `--lab` as it is
+    *,
+    strict_with: ConfigCheck | None = None,
+) -> SiteContext:
     """Reads cluster.yaml, for the lab with its overlay. Writes nothing.
 
+    What only does harm when it is applied is among the warnings. With the further check `strict_with` it is an error.
     Raises ConfigProblems if the file has errors, ConfigError if the lab does not exist.
     """
     config = Path(config).absolute() if not Path(config).is_absolute() else Path(config)
@@ -80,12 +86,14 @@ def open_site(config: Path, lab: bool = False) -> SiteContext:  # noqa: FBT001, 
     def extra_check(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield from check_pinned(cluster)
         yield from check_package_sources(cluster, config.parent)
+        yield from strict_with(cluster) if strict_with else ()
 
-    loaded = load_cluster(_shown(config), _shown(site.overlay) if lab else None, extra_check=extra_check)
+    overlay = _shown(site.overlay) if lab else None
+    loaded = load_cluster(_shown(config), overlay, extra_check=extra_check, strict=strict_with is not None)
     cluster = loaded.cluster
     if lab:
         cluster = with_lab_credentials(cluster)
-    return SiteContext(cluster, site, loaded.warnings, loaded.document, loaded)
+    return SiteContext(cluster, site, (*loaded.harmful, *loaded.warnings), loaded.document, loaded)
 
 
 def _shown(path: Path) -> Path:

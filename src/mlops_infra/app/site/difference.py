@@ -48,7 +48,7 @@ def _shown(key: str, values: dict[str, str]) -> str:
 
 def _values(text: str) -> dict[str, str]:
     try:
-        return dict(_flat(parse_tree(text.removeprefix("\ufeff"), Path("cluster.yaml")).data or {}, ""))
+        return dict(_flat(parse_tree(text, Path("cluster.yaml")).data or {}, ""))
     except ConfigError:
         return {"the file": "not valid YAML"}
 
@@ -57,7 +57,8 @@ def _flat(value: Any, key: str) -> Iterator[tuple[str, str]]:
     """Items of a list go by their name, so that a new host does not move the others."""
     if isinstance(value, dict):
         for name, part in value.items():
-            yield from _flat(part, f"{key}.{name}" if key else str(name))
+            if key or not name.startswith("x-"):  # it only holds an anchor, perhaps that of a password
+                yield from _flat(part, f"{key}.{name}" if key else str(name))
     elif isinstance(value, list) and any(isinstance(item, dict | list) for item in value):
         for place, item in enumerate(value):
             is_named = isinstance(item, dict) and "name" in item and len(item) > 1

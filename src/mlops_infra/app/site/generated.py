@@ -18,6 +18,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.monitoring.alertmanager import secret_name
+from mlops_infra.phases.addons.monitoring.scrape import scrape_secret
 from mlops_infra.transport import Transport
 
 __all__ = [
@@ -30,7 +31,7 @@ __all__ = [
     "Inventor",
     "existing_secret",
     "generated_for",
-    "receiver_sources",
+    "monitoring_sources",
     "secret_sources",
     "source_named",
 ]
@@ -149,7 +150,7 @@ def secret_sources(cluster: Cluster) -> dict[str, SecretSource]:
     """All secrets that `up` brings to the platform, by name."""
     found = {STATS_PASSWORD: cluster.lb.stats.password}
     if cluster.monitoring.enabled:
-        found |= {GRAFANA_PASSWORD: cluster.monitoring.grafana.password, **receiver_sources(cluster)}
+        found |= {GRAFANA_PASSWORD: cluster.monitoring.grafana.password, **monitoring_sources(cluster)}
     if cluster.logging.enabled:
         random = SecretSource(generate=True)
         found |= {LOG_PASSWORD: cluster.logging.password, "log-readers": random, "log-writers": random}
@@ -161,17 +162,12 @@ def secret_sources(cluster: Cluster) -> dict[str, SecretSource]:
     return found
 
 
-def receiver_sources(cluster: Cluster) -> dict[str, SecretSource]:
-    found: dict[str, SecretSource] = {}
-    for receiver in cluster.monitoring.receivers:
-        channels = {
-            "email": receiver.email.password if receiver.email else None,
-            "slack": receiver.slack.url if receiver.slack else None,
-            "webhook": receiver.webhook.url if receiver.webhook else None,
-            "pagerduty": receiver.pagerduty.routing_key if receiver.pagerduty else None,
-        }
-        found |= {secret_name(receiver, channel): source for channel, source in channels.items() if source is not None}
-    return found
+def monitoring_sources(cluster: Cluster) -> dict[str, SecretSource]:
+    """Of receivers and scrape jobs."""
+    settings = cluster.monitoring
+    found = {secret_name(one, name): source for one in settings.receivers for name, source in one.channels.items()}
+    found |= {scrape_secret(job, key): getattr(job, key) for job in settings.scrape for key in ("password", "token")}
+    return {name: source for name, source in found.items() if source is not None}
 
 
 def _known(name: str, site: Site, record: Record | None) -> Secret | None:

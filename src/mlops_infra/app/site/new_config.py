@@ -18,6 +18,7 @@ from mlops_infra.model.releases.addons import supported_addons
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.schema import schema_text
 from mlops_infra.model.sections.network import Network
+from mlops_infra.model.sections.pool_ranges import completed, written
 from mlops_infra.model.sections.ranges import IP
 from mlops_infra.model.sections.values import is_dns_name
 
@@ -175,7 +176,11 @@ def compose(answers: Answers) -> str:
     lines += ["# Secrets are encrypted in etcd, with a key that is only on the masters and in backups."]
     lines += ["security:", "  encrypt_secrets: true", ""]
     lines += ["# Addresses for Services of type LoadBalancer; without a pool these Services stay pending."]
-    lines += ["metallb:", "  pool:", f"    - {_text(a.pool)}"] if a.pool else ["# metallb:", "#   pool: [FIRST-LAST]"]
+    lines += (
+        ["metallb:", "  pool:", *(f"    - {_text(one)}" for one in _pool(a))]
+        if a.pool
+        else ["# metallb:", "#   pool: [FIRST-LAST]"]
+    )
     lines += [
         f"{'  # ' if a.pool else '#   '}pools: {{public: {{addresses: [FIRST-LAST], auto_assign: false}}}}   "
         "# for Services that request this pool",
@@ -228,6 +233,17 @@ def _network_lines(a: Answers) -> list[str]:
         f"  pod_cidr: {pods}",
         f"  service_cidr: {services}",
     ]
+
+
+def _pool(a: Answers) -> list[str]:
+    """Short ranges are completed from the first master's address. Wrong ones get their error in the file."""
+    given = a.pool or ""
+    near = address_of(a.masters[0].internal_address or a.masters[0].address) if a.masters else None
+    try:
+        ranges = completed([given], str(near) if near else None)
+    except ValueError:
+        return [given]
+    return [given] if "/" in given and len(ranges) == 1 else [*map(written, ranges)]
 
 
 def _free(networks: list[str], hosts: list[IP]) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping
 from functools import cache
 from pathlib import Path
@@ -19,14 +18,18 @@ from mlops_infra.app.site.generated import (
     Generated,
     Inventor,
     generated_for,
-    receiver_sources,
+    monitoring_sources,
     secret_sources,
 )
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.signing_keys import signing_key
+from mlops_infra.app.user_files.monitoring import monitoring_files
+from mlops_infra.app.user_files.secrets_and_keys import image_digests
 from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
+from mlops_infra.model.limits import SECRET_BYTES
+from mlops_infra.model.loading.files import Unreadable, read_text
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.timeouts import without_timeouts
@@ -105,26 +108,20 @@ def _image_digests(context: SiteContext) -> dict[str, str]:
         return known
     path = referenced_path(context.site.config.parent, mirrors.image_digests)
     try:
-        found = json.loads(_text(path, "mirrors.image_digests"))
-        valid = all(re.fullmatch(r"sha256:[0-9a-f]{64}", digest) for digest in found.values())
-    except (AttributeError, TypeError, ValueError):
-        valid = False
-    if not valid:
+        return {**known, **image_digests(_text(path, "mirrors.image_digests"))}
+    except Unreadable as error:
         raise ConfigError(
             f"{path} does not contain digests of images",
             remedy="Copy files/image-digests.json from a mirror made with `mlops-infra mirror build --from upstream`.",
-        )
-    return {**known, **found}
+        ) from error
 
 
 def _monitoring(context: SiteContext, secrets: Mapping[str, Secret]) -> MonitoringInputs:
-    """Secrets and the user's files. Raises ConfigError where one is missing or invalid."""
-    settings, site = context.cluster.monitoring, context.site
+    """Secrets and the user's files. Those with errors are left out: `Platform.plan` refuses to apply that."""
+    files = monitoring_files(context.cluster, context.site.config.parent)
+    named = {name: secrets[name] for name in monitoring_sources(context.cluster)}
     return MonitoringInputs(
-        secrets[GRAFANA_PASSWORD],
-        {name: secrets[name] for name in receiver_sources(context.cluster)},
-        {path.name: _text(path, "monitoring.rules") for path in _paths(site, settings.rules)},
-        {path.name: _dashboard(path) for path in _paths(site, settings.dashboards)},
+        secrets[GRAFANA_PASSWORD], named | files.secrets, files.rules, files.dashboards, files.groups
     )
 
 
@@ -134,20 +131,6 @@ def _paths(site: Site, names: tuple[FileName, ...]) -> list[Path]:
 
 def _text(path: Path, key: str) -> str:
     try:
-        return path.read_text("utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
-        raise ConfigError(
-            f"{path} cannot be read: {reason}", remedy=f"Correct `{key}` in cluster.yaml, or create the file."
-        ) from error
-
-
-def _dashboard(path: Path) -> str:
-    text = _text(path, "monitoring.dashboards")
-    try:
-        json.loads(text)
-    except ValueError as error:
-        raise ConfigError(
-            f"{path} is not a dashboard: {error}", remedy="Export it again from Grafana as JSON."
-        ) from error
-    return text
+        return read_text(path, SECRET_BYTES)
+    except Unreadable as error:
+        raise ConfigError(f"{path} {error}", remedy=f"Correct `{key}` in cluster.yaml, or create the file.") from error

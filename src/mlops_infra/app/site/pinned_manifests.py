@@ -30,5 +30,5 @@ def check_pinned(cluster: Cluster) -> Iterator[ConfigFinding]:
         # Suggest the newest version: the most similar one may lack a security fix.
         hint = f"did you mean `{known[-1]}`? {supported}" if nearest(version, known) else supported
         yield ConfigFinding(
-            ("versions", name), f"{title} {version} is not supported by this release of mlops-infra", hint
+            ("versions", name), f"{title} {version} is not supported by this release of mlops-infra", hint, later=True
         )

@@ -9,6 +9,8 @@ from mlops_infra.core.secret import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.checks.text import control_character
 from mlops_infra.model.edit import replace_file
+from mlops_infra.model.limits import SECRET_BYTES
+from mlops_infra.model.loading.files import Unreadable, read_text
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
@@ -55,11 +57,9 @@ def _read(source: SecretSource, name: str, site: Site) -> Secret:
 
 def _from_file(path: Path, name: str) -> Secret:
     try:
-        text = path.read_text("utf-8")
-    except (OSError, UnicodeDecodeError) as error:
-        reason = error.strerror if isinstance(error, OSError) else "it is not UTF-8 text"
-        raise ConfigError(f"the secret `{name}` cannot be read from {path}: {reason}") from error
-    text = text.removesuffix("\n").removesuffix("\r")
+        text = read_text(path, SECRET_BYTES).removesuffix("\n")
+    except Unreadable as error:
+        raise ConfigError(f"the secret `{name}`: {path} {error}") from error
     if not text:
         raise ConfigError(f"the secret `{name}`: {path} is empty", remedy="write the secret into it")
     return Secret(text)

@@ -150,7 +150,7 @@ def _write_site(copy: Site, bundle: Path, keys: Sequence[Any], start: str) -> Cl
     for name in ("copies", "schedule"):  # the copy cannot reach any destination, and would report that
         with suppress(ConfigError):
             remove_value(copy.config, ("backup", name))
-    cluster = load_cluster(copy.config, extra_check=check_pinned).cluster
+    cluster = load_cluster(copy.config, extra_check=check_pinned, strict=False).cluster
     if cluster.lb.external:
         raise InfraError(
             f"The copy would have no load balancer: {cluster.lb.external} (lb.external) is outside cluster.yaml",

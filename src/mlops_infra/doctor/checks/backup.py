@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict, on_host
 from mlops_infra.doctor.probes import control_plane, control_plane_of_masters, output_of
 from mlops_infra.doctor.view import KnownBackup, View
-from mlops_infra.model.sections.monitoring import seconds_of
+from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.backup import DIRECTORY, SCRIPT
 
 __all__ = ["AGE", "KEY", "LOCAL", "NONE", "newest_backup"]

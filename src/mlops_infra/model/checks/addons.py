@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys
-from mlops_infra.model.sections.monitoring import size_of
+from mlops_infra.model.sections.units import size_of
 
-__all__ = ["check_addons", "node_ports"]
+__all__ = ["check_addons", "misdirected", "node_ports"]
+
+_CHATS = {
+    "slack": r"hooks\.slack\.com/services/",
+    "discord": r"(\w+\.)?discord(app)?\.com/api/",
+    "msteams": r"[\w.-]+\.(office\.com|logic\.azure\.com|api\.powerplatform\.com)[:/]",
+    "telegram": r"api\.telegram\.org/",
+    "opsgenie": r"api(\.eu)?\.opsgenie\.com/v2/",
+}
+"""Services that do not understand the JSON of a plain webhook, by the start of their URLs."""
 
 
 def check_addons(cluster: Cluster) -> Iterator[ConfigFinding]:
@@ -36,6 +46,13 @@ def node_ports(cluster: Cluster) -> tuple[tuple[Keys, int], ...]:
     if cluster.logging.enabled:
         ports.append((("logging", "node_port"), cluster.logging.node_port))
     return tuple(ports)
+
+
+def misdirected(keys: Keys, url: str) -> Iterator[ConfigFinding]:
+    """A warning if the URL of a plain webhook is that of a service with a format of its own."""
+    for name in (name for name, start in _CHATS.items() if re.match(f"https://{start}", url)):
+        message = "this service does not accept what `webhook` sends"
+        yield ConfigFinding(keys, message, f"use `{name}` instead", warning=True, at_key=True, secret=True)
 
 
 def _check_metrics(cluster: Cluster) -> Iterator[ConfigFinding]:
@@ -77,7 +94,7 @@ def _check_receivers(cluster: Cluster) -> Iterator[ConfigFinding]:
     receivers = cluster.monitoring.receivers
     if not any(not r.watchdog for r in receivers):
         message = "nobody is notified of alerts: there is no receiver"
-        yield ConfigFinding(("monitoring", "receivers"), message, "add e-mail, Slack, PagerDuty or a webhook",
+        yield ConfigFinding(("monitoring", "receivers"), message, "add e-mail, a chat, a pager or a webhook",
                       warning=True, at_key=True)  # fmt: skip
     seen: set[str] = set()
     for index, receiver in enumerate(receivers):
@@ -86,6 +103,8 @@ def _check_receivers(cluster: Cluster) -> Iterator[ConfigFinding]:
                 ("monitoring", "receivers", index, "name"), f"two receivers have the name `{receiver.name}`"
             )
         seen.add(receiver.name)
+        if receiver.webhook:
+            yield from misdirected(("monitoring", "receivers", index, "webhook"), receiver.webhook.url.value or "")
         if receiver.email and bool(receiver.email.user) != bool(receiver.email.password):
             message = "`user` and `password` must be set together"
             yield ConfigFinding(("monitoring", "receivers", index, "email"), message, at_key=True)

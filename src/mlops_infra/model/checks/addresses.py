@@ -12,7 +12,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys, spell
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.metallb import DEFAULT_POOL, keys_of_ranges
-from mlops_infra.model.sections.ranges import IP, Range
+from mlops_infra.model.sections.ranges import IP, Range, is_address
 
 __all__ = ["check_addresses"]
 
@@ -82,7 +82,9 @@ def check_endpoint(cluster: Cluster) -> Iterator[ConfigFinding]:
     name, address = cluster.endpoint_name, cluster.endpoint_address
     keys: Keys = ("control_plane_endpoint",) if cluster.control_plane_endpoint else ("lb", "external")
     if name.rpartition(".")[2] == "localhost":
-        yield ConfigFinding(keys, f"`{name}` is another machine on each host", f"write {address}" * (name != address))
+        yield ConfigFinding(
+            keys, f"`{name}` is another machine on each host", f"write {address}" * (name != address), later=True
+        )
     for host in cluster.all_hosts:
         if name in (host.name, host.address) and host.node_address != address:
             if name == address:
@@ -90,7 +92,7 @@ def check_endpoint(cluster: Cluster) -> Iterator[ConfigFinding]:
             else:
                 message = f"`{name}` is the host {host.name}, but the API has the address {address}"
                 hint = f"use another name, such as api.{cluster.name}.internal"
-            yield ConfigFinding(keys, message, hint)
+            yield ConfigFinding(keys, message, hint, later=not is_address(name))
     given = _address(cluster.control_plane_endpoint)
     if given is None or str(given) == address:
         return
@@ -194,10 +196,15 @@ def check_sizes(cluster: Cluster) -> Iterator[ConfigFinding]:
     room = 2 ** (block - pods.prefixlen) if pods.prefixlen <= block else 0
     if nodes > room:
         message = f"`network.pod_cidr` {pods} is large enough for {room} nodes (a /{block} each), but there are {nodes}"
-        yield ConfigFinding(("network", "pod_cidr"), message, f"use a larger network, such as a /{max(block - 8, 0)}")
+        yield ConfigFinding(
+            ("network", "pod_cidr"),
+            message,
+            f"use a larger network, such as a /{max(block - 8, 0)}",
+            later=block not in (24, 64),
+        )
     if block - pods.prefixlen > 16:
         message = f"`network.pod_cidr` {pods} is too large: with a /{block} for each node kubeadm accepts 16 bits more"
-        yield ConfigFinding(("network", "pod_cidr"), message, f"use a /{block - 16} or a smaller network")
+        yield ConfigFinding(("network", "pod_cidr"), message, f"use a /{block - 16} or a smaller network", later=True)
     services = ipaddress.ip_network(cluster.network.service_cidr)
     if services.max_prefixlen - services.prefixlen > 20:
         message = f"`network.service_cidr` {services} is too large: the API server accepts at most 20 host bits"
@@ -206,7 +213,7 @@ def check_sizes(cluster: Cluster) -> Iterator[ConfigFinding]:
         )
     if services.num_addresses < 16:
         message = f"`network.service_cidr` {services} is too small: kubeadm needs at least 10 addresses"
-        yield ConfigFinding(("network", "service_cidr"), message, "use a larger network, such as a /16")
+        yield ConfigFinding(("network", "service_cidr"), message, "use a larger network, such as a /16", later=True)
 
 
 def _block(cluster: Cluster, version: int) -> int:

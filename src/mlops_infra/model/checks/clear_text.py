@@ -1,4 +1,4 @@
-"""Secrets in cluster.yaml: clear text gives a warning, and is never shown."""
+"""Secrets in cluster.yaml: clear text gives a warning, and an empty one is an error."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from mlops_infra.model.checks.finding import ConfigFinding
-from mlops_infra.model.loading.tree import Keys
+from mlops_infra.model.loading.tree import Keys, spell
 
-__all__ = ["check_secrets", "secret_places"]
+__all__ = ["check_secrets"]
 
 _EACH = "*"
 _RECEIVER: Keys = ("monitoring", "receivers", _EACH)
@@ -21,16 +21,16 @@ _PLACES: tuple[Keys, ...] = (
     (*_RECEIVER, "email", "password"),
     (*_RECEIVER, "slack", "url"),
     (*_RECEIVER, "pagerduty", "routing_key"),
+    (*_RECEIVER, "msteams", "url"),
+    (*_RECEIVER, "discord", "url"),
+    (*_RECEIVER, "telegram", "bot_token"),
+    (*_RECEIVER, "opsgenie", "api_key"),
+    ("monitoring", "scrape", _EACH, "password"),
+    ("monitoring", "scrape", _EACH, "token"),
     ("backup", "copies", _EACH, "s3", "secret_key"),
     ("mirrors", "credentials", _EACH, "password"),
 )
 _GENERATED = (("lb", "stats"), ("monitoring", "grafana"), ("logging", "password"))
-
-
-def secret_places(document: Mapping[str, Any]) -> Iterator[Keys]:
-    """The keys of all secrets in this document, whatever their value is."""
-    for place in _PLACES:
-        yield from (keys for keys, _ in _found(document, place))
 
 
 def check_secrets(document: Mapping[str, Any]) -> Iterator[ConfigFinding]:
@@ -38,7 +38,10 @@ def check_secrets(document: Mapping[str, Any]) -> Iterator[ConfigFinding]:
     for place in _PLACES:
         for keys, value in _found(document, place):
             where = (*keys, "value") if isinstance(value, Mapping) else keys
-            if (value.get("value") if isinstance(value, Mapping) else value) is not None:
+            text = value.get("value") if isinstance(value, Mapping) else value
+            if text is not None and not str(text).strip():
+                yield ConfigFinding(where, f"`{spell(keys)}` is empty", "set it, or remove the line", later=True)
+            elif text is not None:
                 message = f"`{'.'.join(str(k) for k in keys)}` is in the file in clear text"
                 hint = "use {file: PATH} or {env: NAME}" + (", or {generate: true}" if keys[:2] in _GENERATED else "")
                 # Neither the secret nor its line is shown.

@@ -10,9 +10,12 @@ from urllib.parse import urlsplit
 from mlops_infra.model.checks.addons import check_addons, node_ports
 from mlops_infra.model.checks.addresses import check_addresses
 from mlops_infra.model.checks.clear_text import check_secrets
+from mlops_infra.model.checks.doubts import check_doubts
 from mlops_infra.model.checks.fields import check_fields
-from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.checks.finding import ConfigFinding, added_later
 from mlops_infra.model.checks.kubeadm import check_kubeadm
+from mlops_infra.model.checks.kubelet import check_kubelet
+from mlops_infra.model.checks.programs import check_programs
 from mlops_infra.model.checks.text import check_characters
 from mlops_infra.model.checks.versions import check_versions
 from mlops_infra.model.cluster import Cluster
@@ -34,13 +37,16 @@ def check(cluster: Cluster, document: Mapping[str, Any], *, today: date) -> Iter
     yield from check_versions(cluster, today)
     yield from check_addons(cluster)
     yield from check_access(cluster)
-    yield from check_kubeadm(cluster)
-    yield from check_fields(cluster)
+    yield from added_later(check_kubeadm(cluster))
+    yield from added_later(check_fields(cluster))
+    yield from added_later(check_kubelet(cluster))
+    yield from added_later(check_programs(cluster))
     yield from check_containerd(cluster.containerd.config, ("containerd", "config"))
-    yield from check_mirrors(cluster)
+    yield from added_later(check_mirrors(cluster))
     yield from check_backup(cluster)
     yield from check_secrets(document)
-    yield from check_characters(document)
+    yield from added_later(check_characters(document))
+    yield from check_doubts(cluster, document)
 
 
 def check_names(cluster: Cluster) -> Iterator[ConfigFinding]:
@@ -155,8 +161,9 @@ def check_access(cluster: Cluster) -> Iterator[ConfigFinding]:
     for index, name in enumerate(cluster.access.operator_namespaces):
         if name.startswith(PLATFORM_NAMESPACES):
             message = f"`{name}` is a namespace of the platform: operators could take the permissions of its components"
+            hint = "use a namespace for your own applications"
             yield ConfigFinding(
-                ("access", "operator_namespaces", index), message, "use a namespace for your own applications"
+                ("access", "operator_namespaces", index), message, hint, later=name.startswith("central-")
             )
 
 
@@ -191,6 +198,12 @@ def check_mirrors(cluster: Cluster) -> Iterator[ConfigFinding]:
             yield ConfigFinding(("mirrors", "apt", index, "name"), message, "give each a different `name`")
     urls = [*(mirror.url for mirror in mirrors.apt), *mirrors.registries.values(), mirrors.files or ""]
     hosts = sorted({urlsplit(url).netloc for url in urls} - {""})
+    named: dict[Keys, str] = {("mirrors", "files"): mirrors.files or ""}
+    named |= {("mirrors", "apt", index, "url"): mirror.url for index, mirror in enumerate(mirrors.apt)}
+    named |= {("mirrors", "registries", name): url for name, url in mirrors.registries.items()}
+    for keys in (keys for keys, url in named.items() if "?" in url):
+        message = f"`{spell(keys)}` has a query (`?…`), and the paths of files are appended to it"
+        yield ConfigFinding(keys, message, "a login belongs in `mirrors.credentials`", warning=True, secret=True)
     for name in mirrors.credentials or {}:
         if name not in hosts:
             message = f"no URL in `mirrors` has the host `{name}`"
@@ -199,7 +212,11 @@ def check_mirrors(cluster: Cluster) -> Iterator[ConfigFinding]:
 
 
 def check_backup(cluster: Cluster) -> Iterator[ConfigFinding]:
-    """Scheduled backups need a copy outside the masters."""
+    """Scheduled backups need a copy outside the masters, and `keep_days` one meaning."""
+    if cluster.backup.is_age_undecided:
+        message = "`backup.keep_days` removes no old bundles; in the first release it did"
+        hint = "set `backup.remove_by_age` to `true` or `false`, or answer in `mlops-infra backup prune`"
+        yield ConfigFinding(("backup", "keep_days"), message, hint, warning=True)
     if cluster.backup.schedule.enabled and not cluster.backup.copies:
         message = "scheduled backups are stored on the masters only, and are lost with them"
         yield ConfigFinding(

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 
+from mlops_infra.model.loading.problem import Mark
 from mlops_infra.model.loading.tree import Keys
 
-__all__ = ["ConfigFinding"]
+__all__ = ["ConfigFinding", "added_later"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -14,6 +16,8 @@ class ConfigFinding:
     """An error (or a warning, if `warning`) at `keys` in the document.
 
     `at_key`: the message refers to the key, not to its value. `secret`: neither the value nor its line is ever shown.
+    `later`: an error that the first release did not report. It stops no command that only reads, backs up or restores.
+    `mark`: the place in another file, which the value at `keys` names.
     """
 
     keys: Keys
@@ -22,3 +26,10 @@ class ConfigFinding:
     warning: bool = False
     at_key: bool = False
     secret: bool = False
+    later: bool = False
+    mark: Mark | None = None
+
+
+def added_later(findings: Iterable[ConfigFinding]) -> Iterator[ConfigFinding]:
+    """Marks the findings of a check that the first release did not have."""
+    return (replace(finding, later=True) for finding in findings)

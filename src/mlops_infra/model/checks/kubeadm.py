@@ -139,7 +139,8 @@ def _files(cluster: Cluster, name: str, flag: str, value: str) -> Iterator[Confi
         else:
             hint = f"create it on every master, and add `{{path: {path}}}` to `kubeadm.extra_volumes`"
         message = f"`{flag}` names {path}, which is not mounted in the pod{' for writing' if writes else ''}"
-        yield ConfigFinding(keys, message, hint)
+        # The API server starts, and writes this log into its container.
+        yield ConfigFinding(keys, message + (": the log is lost with the pod" if writes else ""), hint, warning=writes)
 
 
 def _node_ports(cluster: Cluster) -> Iterator[ConfigFinding]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import date
 
 from mlops_infra.model.checks.addon_versions import check_addons
-from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.checks.finding import ConfigFinding, added_later
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.releases.data import Minor, minor_of, parse_version, releases
@@ -34,7 +34,7 @@ def check_versions(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
             yield ConfigFinding(keys, message, _alive(component, today), warning=True)
         yield from _age(component, version, minor, keys, today)
     yield from _pairs(cluster)
-    yield from check_addons(cluster, today)
+    yield from added_later(check_addons(cluster, today))
     if cluster.ingress.controller == "nginx" and cluster.pod_nodes:
         yield from _ingress(cluster)
     if cluster.ingress.controller == "traefik":
@@ -63,7 +63,7 @@ def _traefik(cluster: Cluster) -> Iterator[ConfigFinding]:
 def _patch(component: str, version: str, minor: Minor, keys: Keys) -> Iterator[ConfigFinding]:
     if minor.final and (parse_version(version) or (0,)) > (parse_version(minor.last) or (0,)):
         message = f"{TITLES[component]} {version} does not exist"
-        yield ConfigFinding(keys, message, f"the last release of {minor.name} is {minor.last}")
+        yield ConfigFinding(keys, message, f"the last release of {minor.name} is {minor.last}", later=True)
 
 
 def _age(component: str, version: str, minor: Minor, keys: Keys, today: date) -> Iterator[ConfigFinding]:

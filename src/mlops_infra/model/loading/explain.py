@@ -67,7 +67,7 @@ def explain(item: Mapping[str, Any], keys: Keys, tree: Tree) -> Problem:
     if kind == "extra_forbidden":
         section = spell(keys[:-1])
         message = f"unknown key `{name}`" + (f" in `{section}`" if section else "")
-        return Problem(place.key, message, name, spell(keys), _lookalike(name) or suggest_key(keys))
+        return Problem(place.key, message, name, spell(keys), _lookalike(name) or _glued(name) or suggest_key(keys))
     is_key = item["loc"][-1:] == ("[key]",)
     mark = place.value if there and not is_key else place.key
     offending = name if is_key else place.raw or name
@@ -126,8 +126,16 @@ def _lookalike(text: str) -> str:
     return f"it contains the character U+{ord(found):04X}, which only looks like {LOOKALIKES[found]}" if found else ""
 
 
+def _glued(text: str) -> str:
+    """For `key:value`, which YAML reads as one word."""
+    found = re.match(r"[\w-]+:(?=[^\s/])", text)
+    return f"a key needs a space after its colon: `{found[0]} `" if found else ""
+
+
 def _rewritten(kind: str, keys: Keys, given: Any) -> str:
     """How to write a value of another type, as far as that is clear."""
+    if kind.startswith(("model_", "dict_")) and isinstance(given, str) and (hint := _lookalike(given) or _glued(given)):
+        return hint
     if kind.startswith("model_"):
         section = section_at(keys)
         return f"known here: {', '.join(keys_of(section))}" if section else ""

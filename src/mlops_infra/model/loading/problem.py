@@ -10,6 +10,9 @@ from mlops_infra.errors import ConfigError
 
 __all__ = ["ConfigProblems", "Mark", "Problem"]
 
+_WIDTH = 150
+"""Characters that are shown on each side of a mistake: JSON may have the whole file in one line."""
+
 
 @dataclass(frozen=True, slots=True)
 class Mark:
@@ -60,9 +63,10 @@ class Problem:
             return ""
         number = str(self.mark.line)
         # Tabs are kept, so that the caret has the same column in every terminal.
-        before = self.mark.text[: self.mark.column - 1]
+        start = max(self.mark.column - _WIDTH, 0)
+        line, before = self.mark.text[start : start + 2 * _WIDTH], self.mark.text[start : self.mark.column - 1]
         pad = "".join("\t" if c == "\t" else " " for c in before)
-        return f"  {number} | {self.mark.text.rstrip()}\n  {' ' * len(number)} | {pad}^"
+        return f"  {number} | {line.rstrip()}\n  {' ' * len(number)} | {pad}^"
 
 
 class ConfigProblems(ConfigError):  # noqa: N818 - it contains several errors

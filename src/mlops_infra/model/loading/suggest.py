@@ -5,6 +5,7 @@ from __future__ import annotations
 import types
 from collections.abc import Iterable
 from difflib import get_close_matches
+from functools import cache
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 from mlops_infra.model.cluster import Cluster
@@ -141,6 +142,7 @@ def _element(annotation: Any) -> Any:
     return next((e for part in get_args(annotation) if (e := _element(part))), None)
 
 
+@cache
 def _all_places() -> dict[str, list[str]]:
     """Each key with the sections in which it exists."""
     places: dict[str, list[str]] = {}

@@ -7,26 +7,25 @@ constructor stops at the first), keeps the spelling of `1.30`, and ignores tags 
 
 from __future__ import annotations
 
-import re
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from ruamel.yaml import YAML
-from ruamel.yaml.error import MarkedYAMLError, YAMLError
 from ruamel.yaml.nodes import MappingNode, ScalarNode, SequenceNode
 
 from mlops_infra.errors import ConfigError
+from mlops_infra.model.limits import CONFIG_BYTES, NESTING, VALUES
+from mlops_infra.model.loading.files import TOO_DEEP, Unreadable, decoded, read_bytes
 from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
+from mlops_infra.model.loading.syntax import TOO_MANY, compose
 
-__all__ = ["Keys", "Location", "Tree", "parse_tree", "read_tree", "spell"]
+__all__ = ["Keys", "Location", "Tree", "parse_tree", "parse_trees", "read_tree", "spell"]
 
 Keys = tuple[str | int, ...]
 """The path of a value, e.g. `("hosts", "masters", 1, "address")`."""
 
-MAX_NODES = 100_000
-"""The limit for nested aliases, which can expand to billions of values."""
+_TEXT_PER_VALUE = 100
+"""A long text counts as several values: an alias repeats it."""
 
 TAG = "tag:yaml.org,2002:"
 
@@ -65,93 +64,51 @@ def spell(keys: Keys) -> str:
     return text
 
 
-_AMBIGUOUS = re.compile("[\t\x85\u2028\u2029\ufeff]")
-"""Characters that libyaml and ruamel's own parser treat differently."""
-_SURROGATE = re.compile(r"\\(u|U0000)[dD][89a-fA-F]")
-"""Half a character, escaped as in JSON. libyaml refuses it; ruamel's own parser returns text that cannot be encoded."""
-
-
 def read_tree(path: Path) -> Tree:
     """Reads the file. Raises ConfigError if it does not exist, ConfigProblems if it is not readable or not YAML."""
     try:
-        text = path.read_bytes().decode("utf-8-sig")
-    except OSError as error:
-        raise _unreadable(error, path) from error
-    except UnicodeDecodeError as error:
-        line = error.object.count(b"\n", 0, error.start) + 1
-        message = "is not UTF-8 text: save the file as UTF-8"
-        raise ConfigProblems([Problem(Mark(path, line, 1), message)], path=path) from error
-    return parse_tree(text, path)
+        return parse_tree(decoded(read_bytes(path, CONFIG_BYTES)), path)
+    except Unreadable as error:
+        if isinstance(error.__cause__, FileNotFoundError):
+            remedy = "create it with `mlops-infra init`, or use another file with `--config FILE`"
+            raise ConfigError(f"{path} does not exist", remedy=remedy) from error
+        raise ConfigProblems([Problem(Mark(path, error.line, 1), str(error))], path=path) from error
 
 
-def parse_tree(text: str, path: Path) -> Tree:
-    """Like `read_tree`, for text."""
-    lines = text.split("\n")
-    try:
-        node = _compose(text)
-    except (YAMLError, ValueError) as error:
-        raise ConfigProblems([_syntax_problem(error, path, lines)], path=path) from error
-    builder = _Builder(Tree(path), lines)
-    try:
-        builder.tree.data = builder.build(node, ()) if node is not None else None
-    except _TooLargeError as error:
-        problem = Problem(Mark(path), "expands to too many values: remove the nested aliases")
-        raise ConfigProblems([problem], path=path) from error
-    if node is not None:
-        mark = builder.mark(node)
-        builder.tree.locations[()] = Location(mark, mark)
-    return builder.tree
+def parse_tree(text: str, path: Path, *, as_ansible: bool = False) -> Tree:
+    """Like `read_tree`, for text. `as_ansible`: of two equal keys the last counts, and a value may have any tag."""
+    first, *others = parse_trees(text, path, as_ansible=as_ansible) or [Tree(path)]
+    if others:
+        message, hint = "is not YAML: it has another document", "a file describes one cluster: remove the second `---`"
+        lines = text.split("\n")[: others[0].location(()).value.line]
+        number = max(n for n, line in enumerate(lines, 1) if n == 1 or line.startswith(("---", "...")))
+        raise ConfigProblems([Problem(Mark(path, number, 1, "---"), message, "---", hint=hint)], path=path)
+    return first
 
 
-def _compose(text: str) -> Any:
-    """Parses with libyaml, which is eight times as fast; ruamel's own parser reports errors better."""
-    if _SURROGATE.search(text):
-        return YAML(typ="safe").compose(text)
-    if not _AMBIGUOUS.search(text):
-        with suppress(YAMLError, ValueError):
-            return YAML(typ="safe").compose(text)
-    return YAML(typ="safe", pure=True).compose(text)
-
-
-def _unreadable(error: OSError, path: Path) -> ConfigError:
-    if isinstance(error, FileNotFoundError):
-        remedy = "create it with `mlops-infra init`, or use another file with `--config FILE`"
-        return ConfigError(f"{path} does not exist", remedy=remedy)
-    return ConfigProblems([Problem(Mark(path), f"cannot be read: {error.strerror}")], path=path)
-
-
-def _syntax_problem(error: Exception, path: Path, lines: list[str]) -> Problem:
-    if not isinstance(error, MarkedYAMLError):
-        return Problem(Mark(path), f"is not YAML: {str(error).splitlines()[0]}")
-    place = error.problem_mark or error.context_mark
-    line = place.line if place else 0
-    column = place.column if place else 0
-    if line >= len(lines):
-        line, column = len(lines) - 1, 0
-    text = lines[line]
-    reason = error.problem or "syntax error"
-    hint = ""
-    if "\t" in text[: column + 1]:
-        hint = "indent with spaces: YAML does not allow tabs here"
-    elif "mapping values are not allowed" in reason:
-        hint = "check the indentation, and put text with `: ` in quotes"
-    elif "another document" in reason:
-        hint = "a file describes one cluster: remove the second `---`"
-    elif "could not find expected ':'" in reason:
-        hint = "a key needs a colon and a space after it"
-    return Problem(Mark(path, line + 1, column + 1, text), f"is not YAML: {reason}", text.strip(), hint=hint)
-
-
-class _TooLargeError(Exception):
-    pass
+def parse_trees(text: str, path: Path, *, as_ansible: bool = False) -> list[Tree]:
+    """The documents of a text. Raises ConfigProblems."""
+    text = text.removeprefix("\ufeff")
+    builder, trees = _Builder(text.split("\n"), as_ansible=as_ansible), []
+    for node in compose(text, path):
+        tree = builder.tree = Tree(path)
+        try:
+            tree.data = builder.build(node, ())
+        except Unreadable as error:
+            raise ConfigProblems([Problem(Mark(path), str(error))], path=path) from error
+        tree.locations[()] = Location(builder.mark(node), builder.mark(node))
+        trees.append(tree)
+    return trees
 
 
 class _Builder:
     """Converts nodes to values, positions and problems."""
 
-    def __init__(self, tree: Tree, lines: list[str]) -> None:
-        self.tree = tree
+    tree: Tree
+
+    def __init__(self, lines: list[str], *, as_ansible: bool) -> None:
         self.lines = lines
+        self.as_ansible = as_ansible
         self.count = 0
         self.open: list[int] = []
 
@@ -165,9 +122,11 @@ class _Builder:
         self.tree.problems.append(Problem(self.mark(node), message, offending, spell(keys), hint))
 
     def build(self, node: Any, keys: Keys) -> Any:
-        self.count += 1
-        if self.count > MAX_NODES:
-            raise _TooLargeError
+        self.count += 1 + (len(node.value) // _TEXT_PER_VALUE if isinstance(node, ScalarNode) else 0)
+        if self.count > VALUES:
+            raise Unreadable(f"{TOO_MANY}, with its aliases expanded")
+        if len(self.open) > NESTING:
+            raise Unreadable(TOO_DEEP)
         if isinstance(node, ScalarNode):
             return self.scalar(node, keys)
         if id(node) in self.open:
@@ -198,7 +157,7 @@ class _Builder:
             if _tag(key) == "merge":
                 merged.update(self.merge(value, keys))
                 continue
-            if name in seen:
+            if name in seen and not self.as_ansible:
                 self.report(key, f"`{name}` is defined twice", (*keys, name), f"first in line {seen[name]}")
                 continue
             seen[name] = key.start_mark.line + 1
@@ -224,8 +183,9 @@ class _Builder:
             return text.lower() == "true"
         if tag in ("int", "float"):
             return _number(tag, text)
-        if tag not in ("str", "timestamp", "value"):
-            self.report(node, f"the tag `{tag}` is not supported", keys)
+        if tag not in ("str", "timestamp", "value") and not self.as_ansible:
+            # Not named: it may be a password.
+            self.report(node, "the tag is not supported", keys, "put text that begins with `!` in quotes")
         return text
 
 

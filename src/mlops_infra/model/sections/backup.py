@@ -10,10 +10,10 @@ from pydantic import AfterValidator, Field, model_validator
 
 from mlops_infra.model.sections.base import FileName, Port, Section
 from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.model.sections.units import Delay
 from mlops_infra.model.sections.values import (
     Bucket,
     Calendar,
-    Delay,
     DestinationName,
     HostOrAddress,
     ObjectPrefix,
@@ -155,9 +155,12 @@ class BackupSettings(Section):
     recipients: tuple[Recipient, ...] = ()
     """Public keys of age (`age1…`) that can decrypt bundles, in addition to the key generated at first use."""
     keep: int = Field(default=14, ge=1)
-    """The newest bundles of this cluster that stay, whatever their age; older ones are removed."""
+    """The newest bundles of this cluster that stay; older ones are removed."""
     keep_days: int = Field(default=90, ge=1)
     """Where the newest earlier bundle is older than this many days, the clock may be wrong: nothing is removed."""
+    remove_by_age: bool = False
+    """True: bundles older than `keep_days` are removed even if they are among the newest `keep`; the newest one stays.
+    It needs `keep_days` in the file. Where that is set and this is not, `backup prune` asks once."""
     copies: tuple[CopyDestination, ...] = ()
     """Copy destinations for each new bundle."""
     schedule: Schedule = Schedule()
@@ -167,4 +170,11 @@ class BackupSettings(Section):
         names = [place.name for place in self.copies]
         if len(set(names)) < len(names):
             raise ValueError("two copy destinations have the same name")
+        if self.remove_by_age and "keep_days" not in self.model_fields_set:
+            raise ValueError("`remove_by_age` needs `keep_days`")
         return self
+
+    @property
+    def is_age_undecided(self) -> bool:
+        """Whether the file may mean `keep_days` as the first release did, which removed older bundles."""
+        return self.model_fields_set & {"keep_days", "remove_by_age"} == {"keep_days"}

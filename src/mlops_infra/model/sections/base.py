@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+from dataclasses import dataclass
 from typing import Annotated, NewType
 
 from pydantic import BaseModel, ConfigDict, Field
 from pydantic.fields import FieldInfo
 
-__all__ = ["LOGIN", "FileName", "NodePort", "Port", "Section", "VariableName"]
+__all__ = ["LOGIN", "FileName", "NodePort", "Port", "Section", "Several", "VariableName"]
 
 # pydantic's plugins are not used, and the search for them reads the metadata of every installed package.
 os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
@@ -31,6 +32,14 @@ class _Login:
 
 LOGIN = _Login()
 """Marks what the user logs in with: it stays on the workstation, and is never put into a bundle or on a host."""
+
+
+@dataclass(frozen=True, slots=True)
+class Several:
+    """Marks file names that may also be folders or patterns. `suffixes`: of the files that are taken from a folder."""
+
+    suffixes: tuple[str, ...]
+
 
 FileName = NewType("FileName", str)
 """A file on the workstation: absolute, below `~`, or relative to cluster.yaml; see `model.references`."""

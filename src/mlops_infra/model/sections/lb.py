@@ -8,7 +8,8 @@ from pydantic import Field
 
 from mlops_infra.model.sections.base import NodePort, Port, Section
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.model.sections.values import Address, Duration, HostOrAddress, Interface, LoginName
+from mlops_infra.model.sections.units import Duration
+from mlops_infra.model.sections.values import Address, HostOrAddress, Interface, LoginName
 
 __all__ = ["Ingress", "LoadBalancer", "Stats", "Timeouts", "Vip"]
 
@@ -32,8 +33,9 @@ class Ingress(Section):
 
 
 class Timeouts(Section):
-    """Timeouts in the format of HAProxy. `connect` is short: a server in the same network that needs half a second is
-    down, and HAProxy tries the next one. `tunnel` is long: `kubectl exec` and `logs -f` may be idle for hours."""
+    """Timeouts of HAProxy; a number without a unit means milliseconds. `connect` is short: a server in the same network
+    that needs half a second is down, and HAProxy tries the next one. `tunnel` is long: `kubectl exec` and
+    `logs -f` may be idle for hours."""
 
     connect: Duration = "500ms"
     client: Duration = "1m"

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, Literal
+from typing import Any, Literal
 
 from mlops_infra.model.sections.base import FileName, NodePort, Section
-from mlops_infra.model.sections.monitoring import Size
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.model.sections.values import Cidr, LoginName, example, matches
+from mlops_infra.model.sections.units import Days, Size
+from mlops_infra.model.sections.values import Cidr, LoginName
 
 __all__ = ["LOG_PARTS", "PYTHON", "VMAUTH", "Logging", "log_images"]
 
@@ -16,8 +16,6 @@ VMAUTH = "1.148.0"
 """The version of the proxy that checks passwords for every store."""
 PYTHON = "library/python:3.13-slim"
 """The image on docker.io that runs our own scripts in pods."""
-
-Days = Annotated[str, matches(r"[1-9][0-9]*[dwy]", "a number of days, weeks or years such as 7d or 4w"), example("7d")]
 
 
 class Logging(Section):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from pydantic import Field, TypeAdapter, model_validator
+from pydantic import Field, TypeAdapter, ValidationInfo, model_validator
 
 from mlops_infra.model.sections.base import Section
 from mlops_infra.model.sections.values import AddressRange, DnsName
@@ -15,7 +15,7 @@ __all__ = ["ADDRESS_POOL", "DEFAULT_POOL", "MetalLB", "Pool", "keys_of_ranges"]
 ADDRESS_POOL = "metallb.universe.tf/address-pool"
 """The annotation with which a Service requests an address from a certain pool."""
 DEFAULT_POOL = "default-pool"
-_RANGES = TypeAdapter(tuple[AddressRange, ...])
+_RANGES = TypeAdapter(tuple[AddressRange, ...], config={"coerce_numbers_to_str": True})
 
 
 class Pool(Section):
@@ -34,14 +34,18 @@ class Pool(Section):
 
     @model_validator(mode="before")
     @classmethod
-    def _a_list_has_the_ranges(cls, given: Any) -> Any:
+    def _a_list_has_the_ranges(cls, given: Any, info: ValidationInfo) -> Any:
         # Validated here, so that errors name the place in the list.
-        return given if isinstance(given, Mapping | Pool) else {"addresses": _RANGES.validate_python(given)}
+        return (
+            given
+            if isinstance(given, Mapping | Pool)
+            else {"addresses": _RANGES.validate_python(given, context=info.context)}
+        )
 
 
 class MetalLB(Section):
     pool: tuple[AddressRange, ...] = ()
-    """Address ranges of `default-pool`, e.g. `10.110.190.100-10.110.190.110` or `10.110.190.96/28`. Without a pool
+    """Address ranges of `default-pool`, e.g. `10.110.190.100-110` or `10.110.190.96/28`. Without a pool
     Services of type LoadBalancer stay pending."""
     pools: dict[DnsName, Pool] = Field(default_factory=dict)
     """Additional pools by name. Services request one with the annotation `metallb.universe.tf/address-pool`. They keep

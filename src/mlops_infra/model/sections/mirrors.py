@@ -6,18 +6,20 @@ import re
 from difflib import get_close_matches
 from typing import Annotated
 
-from pydantic import AfterValidator, Field
+from pydantic import Field
 
 from mlops_infra.model.sections.base import FileName, Section
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.values import (
+    ANY_URL,
     AnyText,
     AptName,
     Fingerprint,
+    MirrorUrl,
     Registry,
     Server,
-    Url,
-    check_url,
+    check_mirror_url,
+    checked,
     example,
     matches,
 )
@@ -26,6 +28,7 @@ __all__ = ["AptMirror", "Mirrors"]
 
 
 PLACEHOLDERS = ("os", "codename", "arch")
+_RELEASED_URL = r"(?=([^{}]|\{(os|codename|arch)\})*$)" + ANY_URL
 
 
 def _apt_url(url: str) -> str:
@@ -33,7 +36,7 @@ def _apt_url(url: str) -> str:
     for name in PLACEHOLDERS:
         rest = rest.replace(f"{{{name}}}", name)
     if "{" not in rest and "}" not in rest:
-        check_url(rest)
+        check_mirror_url(rest)
         return url
     unknown = re.search(r"\{[^{}]*\}", rest)
     if unknown is None:
@@ -56,7 +59,7 @@ class AptMirror(Section):
 
     name: AptName = "mlops-infra"
     """The name of its files below /etc/apt."""
-    url: Annotated[str, AfterValidator(_apt_url), example("http://10.110.190.1:8080/apt/{codename}")]
+    url: Annotated[str, checked(_apt_url, _RELEASED_URL), example("http://10.110.190.1:8080/apt/{codename}")]
     key_file: FileName
     """The file with the ASCII-armoured public key, relative to cluster.yaml."""
     fingerprint: Fingerprint | None = None
@@ -72,10 +75,10 @@ class MirrorCredentials(Section):
 
 class Mirrors(Section):
     apt: tuple[AptMirror, ...] = ()
-    registries: dict[Registry, Url] = Field(default_factory=dict)
+    registries: dict[Registry, MirrorUrl] = Field(default_factory=dict)
     """The mirror URL for each registry, e.g. `registry.k8s.io: http://10.0.0.5:5000/v2/registry.k8s.io`. containerd
     gets `override_path` for a URL with a path."""
-    files: Url | None = None
+    files: MirrorUrl | None = None
     """The base URL of release files, which have the path `<component>/<version>/<file>`."""
     image_digests: FileName | None = None
     """`image-digests.json` of a mirror made with `mirror build --from upstream`, relative to cluster.yaml: `up` then

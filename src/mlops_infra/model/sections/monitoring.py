@@ -6,29 +6,14 @@ from typing import Annotated
 
 from pydantic import Field
 
-from mlops_infra.model.sections.base import FileName, NodePort, Section
+from mlops_infra.model.sections.base import FileName, NodePort, Section, Several
 from mlops_infra.model.sections.receivers import Receiver
+from mlops_infra.model.sections.scrape import ScrapeJob
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.model.sections.values import Cidr, LoginName, example, matches
+from mlops_infra.model.sections.units import Size, Span
+from mlops_infra.model.sections.values import Cidr, LoginName
 
-__all__ = ["Grafana", "Monitoring", "Prometheus", "Size", "Span", "seconds_of", "size_of"]
-
-_UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 604800, "y": 31536000}
-_SIZES = {"Mi": 2**20, "Gi": 2**30, "Ti": 2**40}
-
-
-def seconds_of(text: str) -> int:
-    """A time such as 30s, 36h or 15d in seconds."""
-    return int(text[:-1]) * _UNITS[text[-1]]
-
-
-def size_of(text: str) -> int:
-    """A size such as 10Gi in bytes."""
-    return int(text[:-2]) * _SIZES[text[-2:]]
-
-
-Span = Annotated[str, matches(r"[1-9][0-9]*[smhdwy]", "a time such as 30s, 36h or 15d"), example("15d")]
-Size = Annotated[str, matches(r"[1-9][0-9]*(Mi|Gi|Ti)", "a size such as 10Gi"), example("10Gi")]
+__all__ = ["Grafana", "Monitoring", "Prometheus"]
 
 
 class Prometheus(Section):
@@ -58,10 +43,12 @@ class Monitoring(Section):
     grafana: Grafana = Grafana()
     receivers: tuple[Receiver, ...] = ()
     """Receivers of alerts."""
-    rules: tuple[FileName, ...] = ()
-    """Files with additional Prometheus rules, relative to cluster.yaml."""
-    dashboards: tuple[FileName, ...] = ()
-    """Files with additional dashboards (JSON exported by Grafana), relative to cluster.yaml."""
+    rules: Annotated[tuple[FileName, ...], Several((".yaml", ".yml", ".json", ".rules"))] = ()
+    """Additional Prometheus rules or PrometheusRule objects: files, folders or patterns, relative to cluster.yaml."""
+    dashboards: Annotated[tuple[FileName, ...], Several((".json",))] = ()
+    """Additional dashboards (JSON exported by Grafana): files, folders or patterns, relative to cluster.yaml."""
+    scrape: tuple[ScrapeJob, ...] = ()
+    """Targets outside the cluster."""
     backup_max_age: Span = "36h"
     """The alert BackupTooOld fires when the last backup is older."""
     alert_delay: float = Field(default=1.0, gt=0, le=1)

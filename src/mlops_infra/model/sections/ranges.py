@@ -6,7 +6,7 @@ import ipaddress
 import re
 from dataclasses import dataclass
 
-__all__ = ["IP", "Range", "full_end", "is_address", "parse_address", "parse_network"]
+__all__ = ["IP", "Range", "is_address", "parse_address", "parse_network"]
 
 IP = ipaddress.IPv4Address | ipaddress.IPv6Address
 
@@ -47,21 +47,12 @@ def parse_network(text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
     return interface.network
 
 
-def full_end(first: IP, end: str) -> str:
-    """The end of a range where only its last parts are written: `-110` and `-.110`. Any other text is returned as it
-    is."""
+def _completed(first: IP, end: str) -> str:
+    """An address of which only the last parts are written: `110` and `.110`. Any other text is returned as it is."""
     if not re.fullmatch(r"\.?\d+(\.\d+){0,2}", end) or first.version != 4:
         return end
     tail = end.lstrip(".").split(".")
     return ".".join([*str(first).split(".")[: 4 - len(tail)], *tail])
-
-
-def _as_network(text: str) -> str:
-    """One address as a network; for other text an example."""
-    try:
-        return str(ipaddress.ip_network(parse_address(text)))
-    except ValueError:
-        return "10.0.0.96/28"
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,21 +63,23 @@ class Range:
     last: IP
 
     @classmethod
-    def parse(cls, text: str) -> Range:
-        """`10.0.0.0/24` or `10.0.0.1-10.0.0.9`. Raises ValueError with the reason."""
-        if "-" not in text:
-            if "/" not in text:
-                raise ValueError(f"`{text}` is not a range such as 10.0.0.100-10.0.0.110 or {_as_network(text)}")
+    def parse(cls, text: str, network: str | None = None) -> Range:
+        """`10.0.0.0/24`, `10.0.0.1-10.0.0.9`, `10.0.0.1-9`, one address, or `.1-.9` in `network`.
+
+        Raises ValueError with the reason.
+        """
+        if "/" in text and "-" not in text:
             return cls.of_network(text)
-        low, _, high = (part.strip(" ") for part in text.partition("-"))
+        low, dash, high = (part.strip(" \t") for part in text.partition("-"))
+        if re.fullmatch(r"(\.[0-9]+){1,3}", low):
+            if not network:
+                raise ValueError(f"`{text}` has no network part, and `network.node_cidr` is not set")
+            low = _completed(parse_network(network).network_address, low)
         try:
             first = parse_address(low)
-            whole = full_end(first, high)
-            last = parse_address(whole)
+            last = parse_address(_completed(first, high)) if dash else first
         except ValueError:
-            raise ValueError(f"`{text}` is not a range such as 10.0.0.100-10.0.0.110") from None
-        if whole != high:
-            raise ValueError(f"`{text}` is too short: MetalLB needs the whole address, {first}-{last}")
+            raise ValueError(f"`{text}` is not a range such as 10.0.0.100-110, .100-.110 or 10.0.0.96/28") from None
         if first.version != last.version:
             raise ValueError(
                 f"`{text}` starts with an IPv{first.version} address and ends with an IPv{last.version} address"

@@ -3,29 +3,42 @@
 from __future__ import annotations
 
 import re
-from typing import Annotated, Literal
+from collections.abc import Iterable
+from typing import Annotated
 
-from pydantic import AfterValidator, Field, model_validator
+from pydantic import AfterValidator, Field, ValidationInfo, model_validator
 
-from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.base import FileName, Section
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.model.sections.values import DnsName, PlainText, example, matches
+from mlops_infra.model.sections.values import DnsName, PlainText, Url, example, matches
 
-__all__ = ["Email", "PagerDuty", "Receiver", "Slack", "Webhook"]
+__all__ = ["KNOWN_SEVERITIES", "Email", "PagerDuty", "Receiver", "Slack", "Webhook", "others_of"]
 
-Severity = Literal["critical", "warning", "info"]
+Severity = Annotated[
+    str,
+    matches(r"[\w-]+", "a severity such as `critical` or `page`"),
+    # Editors offer the built-in ones.
+    Field(json_schema_extra={"examples": ["page"], "anyOf": [{"enum": ["critical", "warning", "info"]}, {}]}),
+]
+KNOWN_SEVERITIES = ("critical", "warning", "info", "none", "test")
+"""Those of the built-in alerts. `none` is for alerts that notify nobody."""
 
 
-def _url(source: SecretSource) -> SecretSource:
+def _url(source: SecretSource, info: ValidationInfo) -> SecretSource:
+    is_tolerated = info.context and info.context.as_released
     # The text is not repeated: it may contain a key.
-    if source.value is not None and not re.match(r"https?://[^/]", source.value):
+    if source.value is not None and not is_tolerated and not re.match(r"https?://[^/]", source.value):
         raise ValueError("it is not a URL that begins with http:// or https://")
     return source
 
 
 Mailbox = Annotated[
     str,
-    matches(r"[A-Za-z0-9.!#%&'*+/=?^_|~-]+@[A-Za-z0-9][A-Za-z0-9.-]*", "one address such as ops@example.com"),
+    matches(
+        r"[A-Za-z0-9.!#%&'*+/=?^_|~-]+@[A-Za-z0-9][A-Za-z0-9.-]*",
+        "one address such as ops@example.com",
+        r"[^\s,]+@[^\s,]+",
+    ),
     example("ops@example.com"),
 ]
 MailServer = Annotated[
@@ -33,6 +46,7 @@ MailServer = Annotated[
     matches(
         r"([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:]+\]):[0-9]{1,5}",
         "a mail server with its port, such as mail.example.com:587",
+        r".+:[0-9]+",
     ),
     example("mail.example.com:587"),
 ]
@@ -68,6 +82,25 @@ class PagerDuty(Section):
     """The routing key of an integration of type Events API v2."""
 
 
+class Chat(Section):
+    url: SecretUrl
+    """The URL of the channel's webhook. It is a secret: everyone who has it can post there."""
+
+
+class Telegram(Section):
+    bot_token: SecretSource
+    chat_id: int
+    """The number of the chat; that of a group is negative."""
+    api_url: Url | None = None
+    """Default: https://api.telegram.org."""
+
+
+class Opsgenie(Section):
+    api_key: SecretSource
+    api_url: Url | None = None
+    """Default: https://api.opsgenie.com/. Accounts in Europe need https://api.eu.opsgenie.com/."""
+
+
 class Receiver(Section):
     """One or more notification channels. Without a receiver nobody is notified of alerts."""
 
@@ -76,13 +109,46 @@ class Receiver(Section):
     slack: Slack | None = None
     webhook: Webhook | None = None
     pagerduty: PagerDuty | None = None
+    msteams: Chat | None = None
+    """Microsoft Teams, by the webhook of a workflow. It needs Alertmanager 0.28 or later."""
+    discord: Chat | None = None
+    telegram: Telegram | None = None
+    opsgenie: Opsgenie | None = None
+    config: FileName | None = None
+    """Any other channel: a file with Alertmanager's own settings of a receiver, such as `pushover_configs`. It is
+    treated as a secret."""
     severities: tuple[Severity, ...] = ("critical", "warning")
-    """The severities of the alerts that it gets. Test alerts go to every receiver."""
+    """The severities of the alerts that it gets. An alert without one, or with one of your own that no receiver lists,
+    counts as `warning`. Test alerts go to every receiver."""
     watchdog: bool = False
     """True: it gets only the Watchdog alert, every five minutes, for a service that raises an alarm when it stops."""
 
     @model_validator(mode="after")
     def _has_a_channel(self) -> Receiver:
-        if not (self.email or self.slack or self.webhook or self.pagerduty):
-            raise ValueError("a receiver needs at least one of `email`, `slack`, `webhook` and `pagerduty`")
+        if not (self.channels or self.config):
+            known = ", ".join(f"`{name}`" for name in _SECRETS)
+            raise ValueError(f"a receiver needs at least one of {known} and `config`")
         return self
+
+    @property
+    def channels(self) -> dict[str, SecretSource | None]:
+        """The names of those that it has, `config` aside, each with its secret."""
+        return {name: getattr(one, key) for name, key in _SECRETS.items() if (one := getattr(self, name))}
+
+    def gets(self, severity: str, everybody: Iterable[Receiver]) -> bool:
+        """Whether it is notified of an alert with this severity; empty for an alert without one."""
+        if self.watchdog or "warning" not in self.severities:
+            return not self.watchdog and severity in self.severities
+        return severity not in others_of(self, everybody)
+
+
+_SECRETS = {
+    "email": "password", "slack": "url", "pagerduty": "routing_key", "webhook": "url", "msteams": "url",
+    "discord": "url", "telegram": "bot_token", "opsgenie": "api_key",
+}  # fmt: skip
+
+
+def others_of(receiver: Receiver, everybody: Iterable[Receiver]) -> list[str]:
+    """The severities that do not count as `warning`, and that this receiver does not list."""
+    listed = (severity for one in everybody if not one.watchdog for severity in one.severities)
+    return [one for one in dict.fromkeys((*KNOWN_SEVERITIES, *listed)) if one not in receiver.severities]

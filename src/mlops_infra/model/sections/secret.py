@@ -7,14 +7,14 @@ from typing import Annotated, Any
 from pydantic import model_validator
 
 from mlops_infra.model.sections.base import FileName, Section, VariableName
-from mlops_infra.model.sections.values import PlainText, matches
+from mlops_infra.model.sections.values import ANY, PlainText, matches
 
 __all__ = ["MASK", "SecretSource"]
 
 MASK = "********"
 """The same as `core.secret.MASK`; importing that package would make `validate` 20% slower."""
 
-_VARIABLE = matches(r"[A-Za-z_][A-Za-z0-9_]*", "the name of an environment variable")
+_VARIABLE = matches(r"[A-Za-z_][A-Za-z0-9_]*", "the name of an environment variable", ANY)
 
 
 class SecretSource(Section):
@@ -25,7 +25,7 @@ class SecretSource(Section):
     """
 
     file: FileName | None = None
-    """A file with the secret, relative to cluster.yaml. A line break at its end is ignored."""
+    """A file with the secret, relative to cluster.yaml. A byte order mark, and a line break at its end, are ignored."""
     env: Annotated[VariableName, _VARIABLE] | None = None
     """The environment variable with the secret."""
     value: PlainText | None = None

@@ -7,7 +7,7 @@ import re
 from pydantic import Field
 
 from mlops_infra.model.sections.base import Section
-from mlops_infra.model.sections.monitoring import Span
+from mlops_infra.model.sections.units import Span
 
 __all__ = ["Timeouts", "without_timeouts"]
 

@@ -7,14 +7,18 @@ files quote the values; these types refuse text that cannot be what the key asks
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Annotated, Any
 
-from pydantic import AfterValidator, BeforeValidator, Field
+from pydantic import AfterValidator, BeforeValidator, Field, ValidationInfo
 
-from mlops_infra.model.sections.ranges import Range, parse_address, parse_network
+from mlops_infra.model.sections.ranges import Range, is_address, parse_address, parse_network
 
 __all__ = [
+    "ANY",
+    "ANY_URL",
+    "WORD",
     "Address",
     "AddressRange",
     "AnyText",
@@ -24,10 +28,8 @@ __all__ = [
     "CertificateName",
     "Cidr",
     "ClusterName",
-    "Delay",
     "DestinationName",
     "DnsName",
-    "Duration",
     "FeatureGate",
     "Fingerprint",
     "FlagName",
@@ -38,6 +40,7 @@ __all__ = [
     "KernelValue",
     "LabelValue",
     "LoginName",
+    "MirrorUrl",
     "ModuleName",
     "NamespaceName",
     "NodeName",
@@ -48,6 +51,7 @@ __all__ = [
     "PreflightError",
     "ProxyExclusion",
     "QualifiedName",
+    "Reading",
     "Region",
     "Registry",
     "RemotePath",
@@ -59,13 +63,18 @@ __all__ = [
     "Url",
     "UserName",
     "Version",
+    "check_mirror_url",
     "check_url",
+    "checked",
     "example",
     "is_dns_name",
     "matches",
 ]
 
 DNS_LABEL = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
+ANY, WORD, ANY_URL = ".*", r"[^\s:]+", r"https?://([^\s/\[\]]+|\[[0-9A-Fa-f:.]+\](:[0-9]+)?)(/\S*)?"
+_WITH_ZONE = r"[0-9A-Fa-f:]+%[\w.-]+"
+"""Patterns of the first release."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +84,30 @@ class AnyText:
     reason: str
 
 
-def matches(pattern: str, wanted: str) -> AfterValidator:
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """The context of a validation. `as_released`: types accept what they did in the first release. `network`: the
+    hosts' network, which completes short ranges."""
+
+    as_released: bool = False
+    network: str = ""
+
+
+def checked(check: Callable[[str], str], released: str | None = None) -> AfterValidator:
+    """`released`: the pattern of what the first release accepted, if that was more than `check` does."""
+
+    def validate(value: str, info: ValidationInfo) -> str:
+        try:
+            return check(value)
+        except ValueError:
+            if released and info.context and info.context.as_released and re.fullmatch(released, value, re.DOTALL):
+                return value
+            raise
+
+    return AfterValidator(validate)
+
+
+def matches(pattern: str, wanted: str, released: str | None = None) -> AfterValidator:
     """Accepts text that the whole pattern matches; `wanted` completes the message "`x` is not …"."""
     compiled = re.compile(pattern)
 
@@ -84,7 +116,7 @@ def matches(pattern: str, wanted: str) -> AfterValidator:
             raise ValueError(f"`{value}` is not {wanted}")
         return value
 
-    return AfterValidator(validate)
+    return checked(validate, released)
 
 
 def example(text: str) -> Any:
@@ -100,9 +132,11 @@ def _cidr(value: str) -> str:
     return str(parse_network(value))
 
 
-def _address_range(value: str) -> str:
-    Range.parse(value)
-    return value
+def _address_range(value: str, info: ValidationInfo) -> str:
+    """Short forms are completed: MetalLB reads only whole addresses and networks."""
+    found = Range.parse(value, info.context.network if info.context else "")
+    first, _, last = value.partition("-")
+    return value if "/" in value or (is_address(first.strip(" \t")) and is_address(last.strip(" \t"))) else str(found)
 
 
 def is_dns_name(value: str) -> bool:
@@ -195,6 +229,13 @@ def check_url(value: str) -> str:
     return value
 
 
+def check_mirror_url(value: str) -> str:
+    """Like `check_url`, but a query is only a warning."""
+    start, _, query = value.partition("?")
+    check_url(start if re.fullmatch(r"[A-Za-z0-9._~%+@=,:!/&-]*", query) else value)
+    return value
+
+
 def _version(value: str) -> str:
     if value.startswith("v"):
         raise ValueError(f"`{value}` has a leading v: write `{value[1:]}`")
@@ -226,8 +267,8 @@ _AS_TEXT = BeforeValidator(_text, json_schema_input_type=str | float | bool)
 Address = Annotated[str, AfterValidator(_address), example("10.110.190.21")]
 AddressRange = Annotated[str, AfterValidator(_address_range), example("10.110.190.100-10.110.190.110")]
 Cidr = Annotated[str, AfterValidator(_cidr), example("10.244.0.0/16")]
-HostOrAddress = Annotated[str, AfterValidator(_host_or_address), example("api.example.com")]
-CertificateName = Annotated[str, AfterValidator(_certificate_name), example("*.example.com")]
+HostOrAddress = Annotated[str, checked(_host_or_address, _WITH_ZONE), example("api.example.com")]
+CertificateName = Annotated[str, checked(_certificate_name, _WITH_ZONE), example("*.example.com")]
 """Like `HostOrAddress`, and wildcards."""
 DnsName = Annotated[str, AfterValidator(_dns_name), example("cluster.local")]
 """An RFC 1123 subdomain."""
@@ -236,22 +277,27 @@ NodeName = Annotated[str, AfterValidator(_node_name), example("worker-1")]
 NamespaceName = Annotated[str, AfterValidator(_label), example("apps")]
 ClusterName = Annotated[str, AfterValidator(_label), example("mlops")]
 Interface = Annotated[
-    str, matches(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}", "the name of a network interface such as eth0"), example("eth0")
+    str,
+    matches(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}", "the name of a network interface such as eth0", r"[^\s/:]{1,15}"),
+    example("eth0"),
 ]
 UserName = Annotated[
     str,
-    matches(r"[A-Za-z0-9_][A-Za-z0-9_.@+\\-]*", r"a user name such as ubuntu, ops@example.com or EXAMPLE\ops"),
+    matches(r"[A-Za-z0-9_][A-Za-z0-9_.@+\\-]*", r"a user name such as ubuntu, ops@example.com or EXAMPLE\ops", WORD),
     example("ubuntu"),
 ]
 LoginName = Annotated[
-    str, matches(r"[A-Za-z0-9._@+-]+", "a user name of letters, digits and `.` `_` `@` `+` `-`"), example("admin")
+    str, matches(r"[A-Za-z0-9._@+-]+", "a user name of letters, digits and `.` `_` `@` `+` `-`", WORD), example("admin")
 ]
 """A user of a web page."""
-Url = Annotated[str, AfterValidator(check_url), example("https://mirror.example.com/files")]
+Url = Annotated[str, checked(check_url, ANY_URL), example("https://mirror.example.com/files")]
 """http or https, with host, port and path: no credentials, query or fragment."""
+MirrorUrl = Annotated[str, checked(check_mirror_url, ANY_URL), example("https://mirror.example.com/files")]
 Registry = Annotated[
     str,
-    matches(r"_default|([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?", "a registry such as docker.io"),
+    matches(
+        r"_default|([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?", "a registry such as docker.io", ANY
+    ),
     example("registry.k8s.io"),
 ]
 """The first part of image names, with a port where they have one; containerd reads `_default` for all registries."""
@@ -269,6 +315,7 @@ Image = Annotated[
         r"(([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?/)?[a-z0-9][a-z0-9._/-]*"
         r"(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127})?(@sha256:[0-9a-f]+)?",
         "an image such as registry.example.com/name:v1.2.3 or registry.example.com/name@sha256:…",
+        ANY,
     ),
     example("registry.example.com/traefik:v3.7.13"),
 ]
@@ -277,17 +324,18 @@ AptName = Annotated[
     matches(
         r"(?!(debian|ubuntu)$)[A-Za-z0-9][A-Za-z0-9_.-]*",
         "a name of letters, digits, `_`, `.` and `-` (`debian` and `ubuntu` are files of the distribution)",
+        WORD,
     ),
     example("site"),
 ]
 Fingerprint = Annotated[
     str,
-    matches(r"([0-9A-Fa-f] *){40}", "the fingerprint of an OpenPGP key: 40 hexadecimal digits"),
+    matches(r"([0-9A-Fa-f] *){40}", "the fingerprint of an OpenPGP key: 40 hexadecimal digits", ANY),
     example("9DC858229FC7DD38854AE2D88D81803C0EBFCD88"),
 ]
 HostKeyFingerprint = Annotated[
     str,
-    matches(r"(SHA256:)?[A-Za-z0-9+/]+=?", "a fingerprint as `ssh-keygen -lf` prints it: `SHA256:…`"),
+    matches(r"(SHA256:)?[A-Za-z0-9+/]+=?", "a fingerprint as `ssh-keygen -lf` prints it: `SHA256:…`", ANY),
     example("SHA256:2RrAhdzqT5nPHQvX1f3fcH2iRGkoJ5IwZvRrSk2cY0A"),
 ]
 PackageName = Annotated[
@@ -302,36 +350,37 @@ SysctlKey = Annotated[
 ]
 ModuleName = Annotated[str, matches(r"[A-Za-z0-9_-]+", "the name of a kernel module"), example("ip_vs")]
 Options = Annotated[
-    str, matches(r"[A-Za-z0-9 ._/:=,@+-]*", "a list of command-line options such as `-x -F 1`"), example("-x -F 1")
-]
-Duration = Annotated[
-    str,
-    _AS_TEXT,
-    matches(r"[0-9]+(us|ms|s|m|h|d)?", "a time as HAProxy writes it, such as 500ms, 30s or 4h"),
-    example("500ms"),
-]
-Delay = Annotated[
-    str, matches(r"[0-9]+(s|min|m|h)?", "a time as systemd writes it, such as 90s, 15min or 1h"), example("15min")
+    str, matches(r"[A-Za-z0-9 ._/:=,@+-]*", "a list of command-line options such as `-x -F 1`", ANY), example("-x -F 1")
 ]
 Calendar = Annotated[
     str,
-    matches(r"[A-Za-z0-9*][A-Za-z0-9 *,.:/~_+-]*", "a time such as `*-*-* 02:00:00` or `Sun 03:00` (systemd.time(7))"),
+    matches(
+        r"[A-Za-z0-9*][A-Za-z0-9 *,.:/~_+-]*", "a time such as `*-*-* 02:00:00` or `Sun 03:00` (systemd.time(7))", ANY
+    ),
     example("*-*-* 02:00:00"),
 ]
 Region = Annotated[
-    str, matches(r"[A-Za-z0-9][A-Za-z0-9._-]*", "the region of a bucket such as us-east-1"), example("eu-central-1")
+    str,
+    matches(r"[A-Za-z0-9][A-Za-z0-9._-]*", "the region of a bucket such as us-east-1", WORD),
+    example("eu-central-1"),
 ]
 Bucket = Annotated[
-    str, matches(r"[A-Za-z0-9][A-Za-z0-9._-]*", "the name of a bucket: letters, digits, `.` and `-`"), example("vault")
+    str,
+    matches(r"[A-Za-z0-9][A-Za-z0-9._-]*", "the name of a bucket: letters, digits, `.` and `-`", WORD),
+    example("vault"),
 ]
 ObjectPrefix = Annotated[
     str,
-    matches(r"[A-Za-z0-9 ._=+@/-]*", "a prefix of letters, digits, spaces and `.` `_` `=` `+` `@` `/` `-`"),
+    matches(r"[A-Za-z0-9 ._=+@/-]*", "a prefix of letters, digits, spaces and `.` `_` `=` `+` `@` `/` `-`", ANY),
     example("platform/"),
 ]
 RemotePath = Annotated[
     str,
-    matches(r"/[\w./%+@=,:&~-]*", "an absolute path without spaces, quotes and characters special to a shell"),
+    matches(
+        r"/[\w./%+@=,:&~-]*",
+        "an absolute path without spaces, quotes and characters special to a shell",
+        r"/[^\s'\"\\]*",
+    ),
     example("/srv/backups"),
 ]
 StoragePath = Annotated[
@@ -344,13 +393,15 @@ DestinationName = Annotated[
     matches(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?", "a name of lower-case letters, digits and `-`, at most 32"),
     example("vault"),
 ]
-FlagName = Annotated[str, AfterValidator(_flag), example("audit-log-maxage")]
+FlagName = Annotated[str, checked(_flag, ANY), example("audit-log-maxage")]
 """A command-line flag without its dashes."""
 FeatureGate = Annotated[
-    str, matches(r"[A-Za-z0-9]+", "the name of a feature gate"), example("ControlPlaneKubeletLocalMode")
+    str, matches(r"[A-Za-z0-9]+", "the name of a feature gate", ANY), example("ControlPlaneKubeletLocalMode")
 ]
 PreflightError = Annotated[
-    str, matches(r"[A-Za-z0-9._-]+", "the name of one of kubeadm's preflight errors such as `Swap`"), example("Swap")
+    str,
+    matches(r"[A-Za-z0-9._-]+", "the name of one of kubeadm's preflight errors such as `Swap`", ANY),
+    example("Swap"),
 ]
 ProxyExclusion = Annotated[
     str,

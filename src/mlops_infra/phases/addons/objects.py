@@ -14,6 +14,7 @@ __all__ = [
     "cluster_role",
     "cluster_role_binding",
     "config_map",
+    "config_maps",
     "container",
     "daemon_set",
     "deployment",
@@ -34,6 +35,7 @@ Manifest = dict[str, Any]
 NAME_LABEL = "app.kubernetes.io/name"
 NOBODY = 65534
 """The user ID of `nobody`."""
+_CONFIG_MAP_BYTES = 2**20
 _RBAC = "rbac.authorization.k8s.io"
 
 
@@ -96,6 +98,23 @@ def role_binding(name: str, kind: str, role: str, inside: str, who: str) -> Mani
 
 def config_map(name: str, inside: str, files: Mapping[str, str]) -> Manifest:
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata(name, inside), "data": dict(files)}
+
+
+def config_maps(name: str, inside: str, files: Mapping[str, str], volume: str) -> tuple[list[Manifest], Manifest]:
+    """As many ConfigMaps as the files need, each of at most 1 MiB, and the volume that has them all."""
+    parts: list[dict[str, str]] = [{}]
+    free = _CONFIG_MAP_BYTES
+    for key, text in files.items():
+        if (free := free - len(text.encode())) < 0:
+            parts.append({})
+            free = _CONFIG_MAP_BYTES - len(text.encode())
+        parts[-1][key] = text
+    made = [config_map(f"{name}-{n}" if n > 1 else name, inside, part) for n, part in enumerate(parts, 1)]
+    if len(made) == 1:
+        return made, {"name": volume, "configMap": {"name": name}}
+    # Under another name: the API refuses a volume that has what is left of its earlier type.
+    sources = [{"configMap": {"name": one["metadata"]["name"]}} for one in made]
+    return made, {"name": f"{volume}-{len(made)}", "projected": {"sources": sources}}
 
 
 def secret(name: str, inside: str, files: Mapping[str, str]) -> Manifest:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.model.cluster import AUDIT_LOG, Cluster
-from mlops_infra.model.sections.monitoring import size_of
+from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addons.logging.shared import (
     FREE_SHARE,
     NAMESPACE,

@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.core import API, Facts, Phase, Plan, Shell, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.monitoring import seconds_of, size_of
+from mlops_infra.model.sections.units import seconds_of, size_of
 from mlops_infra.phases.access import FOR_VIEWERS
 from mlops_infra.phases.addons.logging import elk, victorialogs
 from mlops_infra.phases.addons.logging.shared import (

@@ -6,7 +6,7 @@ import re
 from collections.abc import Mapping
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.monitoring import seconds_of
+from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.render import plain_templates
 
 __all__ = ["alert_rules", "with_delay"]

@@ -7,7 +7,7 @@ from typing import Any
 
 from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.receivers import Receiver
+from mlops_infra.model.sections.receivers import Receiver, others_of
 from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE, anti_affinity
 from mlops_infra.phases.addons.objects import (
     NOBODY,
@@ -25,6 +25,7 @@ from mlops_infra.render import render
 
 __all__ = [
     "ALERTMANAGER",
+    "INTEGRATIONS",
     "TEST_PREFIX",
     "alertmanager_config",
     "alertmanager_image",
@@ -35,6 +36,8 @@ __all__ = [
 ALERTMANAGER = "alertmanager"
 TEST_PREFIX = "test of "
 """The prefix of receivers that get only test alerts."""
+INTEGRATIONS = {"msteams": "msteamsv2"}
+"""Alertmanager's names of the channels that have another one in cluster.yaml."""
 _PEERS = "alertmanager-peers"
 
 
@@ -43,7 +46,7 @@ def alertmanager_image(cluster: Cluster) -> str:
 
 
 def secret_name(receiver: Receiver, channel: str) -> str:
-    """The name of a receiver's secret. `channel`: `email`, `slack`, `webhook` or `pagerduty`."""
+    """The name of a receiver's secret. `channel`: one of its `channels`, or `config`."""
     return f"receiver-{receiver.name}-{channel}"
 
 
@@ -76,7 +79,7 @@ def alertmanager_config(cluster: Cluster, secrets: Mapping[str, Secret]) -> str:
     found = {
         (receiver.name, channel): secrets[secret_name(receiver, channel)].reveal()
         for receiver in cluster.monitoring.receivers
-        for channel in ("email", "slack", "webhook", "pagerduty")
+        for channel in (*receiver.channels, "config")
         if secret_name(receiver, channel) in secrets
     }
     delay, receivers = cluster.monitoring.alert_delay, cluster.monitoring.receivers
@@ -86,6 +89,7 @@ def alertmanager_config(cluster: Cluster, secrets: Mapping[str, Secret]) -> str:
         named=[(r, r.name) for r in receivers] + [(r, TEST_PREFIX + r.name) for r in receivers if not r.watchdog],
         test_prefix=TEST_PREFIX,
         secrets=found,
+        others={one.name: others_of(one, receivers) for one in receivers},
         group_wait=f"{max(round(30 * delay), 1)}s",
         group_interval=f"{max(round(300 * delay), 1)}s",
     )

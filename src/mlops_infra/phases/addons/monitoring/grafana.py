@@ -15,6 +15,7 @@ from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS, logs_boa
 from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE, anti_affinity
 from mlops_infra.phases.addons.objects import (
     config_map,
+    config_maps,
     container,
     deployment,
     digest,
@@ -85,7 +86,8 @@ def grafana_objects(
     needs a new pod.
     """
     settings = cluster.monitoring.grafana
-    files, shown = provisioning(cluster), dashboards(cluster, own)
+    files = provisioning(cluster)
+    shown, volume = config_maps("grafana-dashboards", NAMESPACE, dashboards(cluster, own), "dashboards")
     logs = {_READER_KEY: reader.reveal()} if _reads_logs(cluster) else {}
     config = digest(*files.values(), *logs.values())  # that password is random
     if mirror_login and _has_pinned_plugin(cluster):
@@ -94,8 +96,8 @@ def grafana_objects(
     return (
         secret(PASSWORD_SECRET, NAMESPACE, {"admin-user": settings.user, PASSWORD_KEY: password.reveal(), **logs}),
         config_map("grafana-provisioning", NAMESPACE, files),
-        config_map("grafana-dashboards", NAMESPACE, shown),
-        _deployment(cluster, notes, has_login=_LOGIN_KEY in logs),
+        *shown,
+        _deployment(cluster, notes, volume, has_login=_LOGIN_KEY in logs),
         service(
             GRAFANA, NAMESPACE, GRAFANA, (port("web", 3000, nodePort=settings.node_port),), type="NodePort"
         ),
@@ -192,7 +194,9 @@ def _latest_plugin(cluster: Cluster) -> dict[str, Any]:
     )  # fmt: skip
 
 
-def _deployment(cluster: Cluster, notes: Mapping[str, str], *, has_login: bool) -> dict[str, Any]:
+def _deployment(
+    cluster: Cluster, notes: Mapping[str, str], boards: dict[str, Any], *, has_login: bool
+) -> dict[str, Any]:
     secrets = {"GF_SECURITY_ADMIN_USER": "admin-user", "GF_SECURITY_ADMIN_PASSWORD": PASSWORD_KEY}
     env: list[dict[str, Any]] = [{"name": name, "value": value} for name, value in _SETTINGS.items()]
     env += [from_secret(name, PASSWORD_SECRET, key) for name, key in secrets.items()]
@@ -210,7 +214,7 @@ def _deployment(cluster: Cluster, notes: Mapping[str, str], *, has_login: bool) 
                 memory="128Mi",
                 mounts={
                     **_WRITABLE,
-                    "/etc/grafana/dashboards": "dashboards",
+                    "/etc/grafana/dashboards": boards["name"],
                     "/etc/grafana/provisioning/datasources": "datasources",
                     "/etc/grafana/provisioning/dashboards": "providers",
                 },
@@ -222,7 +226,7 @@ def _deployment(cluster: Cluster, notes: Mapping[str, str], *, has_login: bool) 
         "volumes": [
             {"name": "data", "emptyDir": {}},
             {"name": "tmp", "emptyDir": {}},
-            {"name": "dashboards", "configMap": {"name": "grafana-dashboards"}},
+            boards,
             _provided("datasources"),
             _provided("dashboards", "providers"),
         ],

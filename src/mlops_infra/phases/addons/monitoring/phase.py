@@ -24,12 +24,14 @@ from mlops_infra.phases.addons.monitoring.exporters import (
 )
 from mlops_infra.phases.addons.monitoring.grafana import grafana_image, grafana_objects
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.monitoring.loaded_rules import LoadedRules
 from mlops_infra.phases.addons.monitoring.prometheus import (
     NAMESPACE,
     prometheus_config,
     prometheus_image,
     prometheus_objects,
 )
+from mlops_infra.phases.addons.monitoring.scrape import scrape_files
 from mlops_infra.phases.addons.objects import namespace
 from mlops_infra.phases.addons.shared import addon_phase, addon_resources
 from mlops_infra.phases.context import PhaseContext
@@ -40,6 +42,11 @@ __all__ = ["monitoring_images", "monitoring_objects", "monitoring_phase"]
 
 NAME = "monitoring"
 _TITLE = "Monitoring"
+_READY = (
+    "{{range .items}}{{$pod := .metadata}}{{range .status.conditions}}"
+    '{{if and (eq .type "Ready") (eq .status "True") (not $pod.deletionTimestamp)}}pod/{{$pod.name}}{{"\\n"}}{{end}}'
+    "{{end}}{{end}}"
+)
 
 
 def monitoring_phase(cluster: Cluster, context: PhaseContext) -> Phase:
@@ -47,6 +54,8 @@ def monitoring_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     objects = monitoring_objects(cluster, context) if is_wanted(cluster) else ()
     before = _checked(cluster, context) if objects else ()
     resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
+    if objects and any(context.monitoring.groups.values()):
+        resources += (LoadedRules(context.monitoring.groups),)
     # Prometheus becomes ready only with its volume.
     needs = frozenset({StepId("storage", API)}) if objects and cluster.storage.is_ours else frozenset()
     return addon_phase(cluster, context, name=NAME, title=_TITLE, resources=resources, needs=needs)
@@ -68,7 +77,7 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
             cluster, given.secrets, mark=_mark(context, alertmanager_config(cluster, given.secrets))
         ),
         # After Alertmanager: an alert that does not reach it is sent again only after a minute.
-        *prometheus_objects(cluster, given.rules),
+        *prometheus_objects(cluster, given.rules, scrape_files(cluster, given.secrets)),
         *grafana_objects(
             cluster,
             given.grafana_password,
@@ -87,7 +96,7 @@ def _checked(cluster: Cluster, context: PhaseContext) -> tuple[Shell, ...]:
     listed.append(("prometheus", "prometheus.yml", prometheus_config(cluster)))
     listed.append(("alertmanager", "alertmanager.yml", alertmanager_config(cluster, given.secrets)))
     script = kubectl_prelude() + render(
-        "monitoring/check-files.sh.j2", namespace=NAMESPACE, image=prometheus_image(cluster)
+        "monitoring/check-files.sh.j2", namespace=NAMESPACE, image=prometheus_image(cluster), ready=_READY
     )
     files = b"".join(f"{len(text.encode())} {kind} {name}\n".encode() + text.encode() for kind, name, text in listed)
     return (Shell("check the files of Prometheus and Alertmanager", script, 60, files),)

@@ -9,10 +9,11 @@ from mlops_infra.core import bracketed
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import metallb_metrics
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.model.sections.monitoring import seconds_of, size_of
+from mlops_infra.model.sections.units import seconds_of, size_of
 from mlops_infra.phases.addons.logging.shared import NAMESPACE as LOGS
 from mlops_infra.phases.addons.logging.shared import has_store
 from mlops_infra.phases.addons.monitoring.alert_rules import alert_rules
+from mlops_infra.phases.addons.monitoring.scrape import MOUNT, scrape_config
 from mlops_infra.phases.addons.objects import (
     NAME_LABEL,
     NOBODY,
@@ -20,12 +21,14 @@ from mlops_infra.phases.addons.objects import (
     cluster_role,
     cluster_role_binding,
     config_map,
+    config_maps,
     container,
     deployment,
     digest,
     pod_security,
     port,
     rule,
+    secret,
     service,
 )
 from mlops_infra.phases.addons.shared import data_volume, evict_early, restricted_service, volume_claim
@@ -43,6 +46,7 @@ __all__ = [
 NAMESPACE = "monitoring"
 PROMETHEUS = "prometheus"
 _CLAIM = "prometheus"
+_LOGINS = "prometheus-scrape"
 _USED_SHARE = 0.8
 """The share of the volume for stored data. The write-ahead log and running compactions need the rest."""
 _SCRAPE_TIMEOUT = 10
@@ -52,9 +56,16 @@ def prometheus_image(cluster: Cluster) -> str:
     return f"quay.io/prometheus/prometheus:v{cluster.versions.prometheus}"
 
 
-def prometheus_objects(cluster: Cluster, own_rules: Mapping[str, str]) -> tuple[dict[str, Any], ...]:
+def prometheus_objects(
+    cluster: Cluster, own_rules: Mapping[str, str], logins: Mapping[str, str] | None = None
+) -> tuple[dict[str, Any], ...]:
+    """`logins`: the files of `monitoring.scrape`. Prometheus reads them for each scrape, so they need no restart."""
     settings, allowed = cluster.monitoring.prometheus, cluster.monitoring.allow_from
     config, rules = prometheus_config(cluster), alert_rules(cluster, own_rules)
+    rule_maps, volume = config_maps("prometheus-rules", NAMESPACE, rules, "rules")
+    volumes = {"/etc/prometheus/rules": volume}
+    if logins:
+        volumes[MOUNT] = {"name": "scrape", "secret": {"secretName": _LOGINS}}
     return (
         account(PROMETHEUS, NAMESPACE),
         cluster_role(
@@ -66,9 +77,10 @@ def prometheus_objects(cluster: Cluster, own_rules: Mapping[str, str]) -> tuple[
         ),
         cluster_role_binding("mlops-infra-prometheus", "mlops-infra-prometheus", NAMESPACE, PROMETHEUS),
         config_map("prometheus", NAMESPACE, {"prometheus.yml": config}),
-        config_map("prometheus-rules", NAMESPACE, rules),
+        *rule_maps,
+        *([secret(_LOGINS, NAMESPACE, logins)] if logins else []),
         *volume_claim(cluster, _CLAIM, NAMESPACE, settings.volume),
-        _deployment(cluster, digest(config, *rules.keys(), *rules.values())),
+        _deployment(cluster, digest(config, *rules.keys(), *rules.values()), volumes),
         service(
             "prometheus-server", NAMESPACE, PROMETHEUS, (port("web", 9090, nodePort=settings.node_port),),
             type="NodePort",
@@ -80,6 +92,7 @@ def prometheus_objects(cluster: Cluster, own_rules: Mapping[str, str]) -> tuple[
 def prometheus_config(cluster: Cluster) -> str:
     """prometheus.yml."""
     interval = cluster.monitoring.prometheus.scrape_interval
+    is_strict = not is_older(cluster.versions.prometheus, "3.13")
     return render(
         "monitoring/prometheus.yml.j2",
         cluster=cluster.name,
@@ -91,7 +104,8 @@ def prometheus_config(cluster: Cluster) -> str:
         stats_port=cluster.lb.stats.port,
         exposed=cluster.security.expose_metrics,
         adopted=cluster.is_adopted,
-        strict=not is_older(cluster.versions.prometheus, "3.13"),
+        strict=is_strict,
+        own_jobs=[scrape_config(job, is_strict=is_strict) for job in cluster.monitoring.scrape],
         ingress=cluster.ingress.controller != "none",
         logging=LOGS if has_store(cluster) else None,
         metallb=metallb_metrics(cluster.versions.metallb) if cluster.metallb.enabled else None,
@@ -123,7 +137,8 @@ def _anti_affinity_term(names: Iterable[str], weight: int) -> dict[str, Any]:
     }
 
 
-def _deployment(cluster: Cluster, config: str) -> dict[str, Any]:
+def _deployment(cluster: Cluster, config: str, volumes: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+    """`volumes`: by their path in the container."""
     settings = cluster.monitoring.prometheus
     kept = int(size_of(settings.volume) * _USED_SHARE) // 2**20
     pod: dict[str, Any] = {
@@ -149,7 +164,7 @@ def _deployment(cluster: Cluster, config: str) -> dict[str, Any]:
                 mounts={
                     "/prometheus": "data",
                     "/etc/prometheus/config": "config",
-                    "/etc/prometheus/rules": "rules",
+                    **{path: volume["name"] for path, volume in volumes.items()},
                 },
                 ready=("/-/ready", "web"),
                 alive=("/-/healthy", "web"),
@@ -165,7 +180,7 @@ def _deployment(cluster: Cluster, config: str) -> dict[str, Any]:
         "volumes": [
             data_volume(cluster, _CLAIM, settings.volume),
             {"name": "config", "configMap": {"name": "prometheus"}},
-            {"name": "rules", "configMap": {"name": "prometheus-rules"}},
+            *volumes.values(),
         ],
     }  # fmt: skip
     evict_early(pod)

@@ -1,0 +1,1 @@
+"""The files that cluster.yaml names: what is read from them, and what is wrong with them."""

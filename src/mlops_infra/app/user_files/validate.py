@@ -1,0 +1,33 @@
+"""`validate`: cluster.yaml and all that it names."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.app.user_files.secrets_and_keys import check_secrets_and_keys
+from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.references import references_in
+
+__all__ = ["validate_site"]
+
+
+def validate_site(config: Path, *, lab: bool = False, secrets: bool = True) -> SiteContext:
+    """Connects to nothing. Without `secrets` they are not opened. Raises ConfigProblems with all errors."""
+    base = config.absolute().parent
+
+    def check_files(cluster: Cluster) -> Iterator[ConfigFinding]:
+        found = list(check_secrets_and_keys(cluster, base, private=secrets))
+        if any(references_in(cluster.monitoring)):
+            from mlops_infra.app.user_files.monitoring import monitoring_files  # slow to import
+
+            files = monitoring_files(cluster, base)
+            known = {one.keys for one in found}
+            found += (one for one in files.findings if one.keys not in known and (secrets or one.keys[-1] != "config"))
+            found += files.refused.values()
+        # The lab has its own login.
+        yield from (one for one in found if not (lab and one.keys[0] in ("ssh", "hosts")))
+
+    return open_site(config, lab, strict_with=check_files)

@@ -1,0 +1,77 @@
+"""Valid values that probably do not mean what was meant. They keep their meaning, and get a warning that names it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.loading.tree import Keys, spell
+from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.secret import SecretSource
+
+__all__ = ["check_doubts", "respelled"]
+
+
+def check_doubts(cluster: Cluster, document: Mapping[str, Any]) -> Iterator[ConfigFinding]:
+    """`document` is the file without defaults, whose numbers have their spelling."""
+    for keys, message, hint in (*_times(cluster), *_numbers(cluster, document)):
+        yield ConfigFinding(keys, message, hint, warning=True)
+
+
+def respelled(cluster: Cluster, document: Mapping[str, Any]) -> dict[Keys, tuple[str, str]]:
+    """Numbers such as `007` where text is wanted, each with its text in the first release and now."""
+    return {
+        keys: (str(int(written)), read)
+        for keys, written, read in _pairs(document, cluster, ())
+        if isinstance(read, str) and isinstance(written, int) and not isinstance(written, bool)
+        if read == str(written) != str(int(written))
+    }
+
+
+def _times(cluster: Cluster) -> Iterator[tuple[Keys, str, str]]:
+    for name, text in cluster.lb.timeouts if cluster.hosts.lb else ():
+        # People who write thousands know that they are milliseconds.
+        if text.isdecimal() and len(text) <= 4 and 0 < int(text) < (10_000 if name == "tunnel" else 1000):
+            message = f"`lb.timeouts.{name}` is {text} milliseconds: it has no unit"
+            yield ("lb", "timeouts", name), message, f"write {text}s or {text}ms"
+    if (delay := cluster.backup.schedule.delay).isdecimal() and delay.strip("0"):
+        message = f"`backup.schedule.delay` is {delay} seconds: it has no unit"
+        yield ("backup", "schedule", "delay"), message, f"write {delay}min or {delay}s"
+    for keys, text in (
+        (("monitoring", "prometheus", "retention"), cluster.monitoring.prometheus.retention),
+        (("monitoring", "backup_max_age"), cluster.monitoring.backup_max_age),
+    ):
+        if re.fullmatch(r"[0-9]{1,2}m", text) and cluster.monitoring.enabled:
+            months = int(text[:-1])
+            yield keys, f"`{spell(keys)}` is {months} minutes, not months", f"for months write {months * 30}d"
+
+
+def _numbers(cluster: Cluster, document: Mapping[str, Any]) -> Iterator[tuple[Keys, str, str]]:
+    for keys, written, read in _pairs(document, cluster, ()):
+        text = str(written)
+        if isinstance(read, int) and re.fullmatch(r"[0-9]{1,3}\.000", text):
+            yield keys, f"`{spell(keys)}` is {read}: the point is a decimal point", f"write {text.replace('.', '')}"
+        elif isinstance(read, int) and not isinstance(read, bool) and re.fullmatch(r"0[0-7]*[1-7][0-7]+", text):
+            yield keys, f"`{spell(keys)}` is {int(read)}, not an octal number", "write it without the leading zero"
+    for keys, (number, text) in respelled(cluster, document).items():
+        message = f"`{spell(keys)}` is the text {text}; a platform that has {number} from the first release keeps that"
+        yield keys, message, f'write "{text}" or {number}'
+
+
+def _pairs(written: Any, read: Any, keys: Keys) -> Iterator[tuple[Keys, Any, Any]]:
+    """Each plain value of the file, and what the model has made of it."""
+    if isinstance(read, SecretSource):
+        return
+    if isinstance(read, Section):
+        read = {key: value for key, (_, value) in zip(type(read).file_keys(), read, strict=True)}
+    if isinstance(written, Mapping):
+        for key in written if isinstance(read, Mapping) else ():
+            yield from _pairs(written[key], read.get(key), (*keys, key))
+    elif isinstance(written, list):
+        for index, pair in enumerate(zip(written, read if isinstance(read, list | tuple) else (), strict=False)):
+            yield from _pairs(*pair, (*keys, index))
+    else:
+        yield keys, written, read

@@ -1,0 +1,110 @@
+"""The syntax of YAML: which parser reads a text, the limits, and what a syntax error means."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from ruamel.yaml import YAML
+from ruamel.yaml.error import MarkedYAMLError, YAMLError
+from ruamel.yaml.events import CollectionEndEvent, CollectionStartEvent
+
+from mlops_infra.model.limits import NESTING, VALUES
+from mlops_infra.model.loading.files import TOO_DEEP, Unreadable
+from mlops_infra.model.loading.masking import masked_line
+from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
+
+__all__ = ["TOO_MANY", "compose", "events"]
+
+TOO_MANY = f"has more than the limit of {VALUES:,} values"
+_AMBIGUOUS = re.compile("[\x85\u2028\u2029\ufeff]")
+"""Characters that libyaml and ruamel's own parser treat differently."""
+_SURROGATE = re.compile(r"\\(u|U0000)[dD][89a-fA-F]")
+"""Half a character, escaped as in JSON. libyaml refuses it; ruamel's own parser returns text that cannot be encoded."""
+_TABS = re.compile(
+    r"""("[^"\n]*+"|'[^'\n]*+')|^ *+(?:-[ \t]++)++|(?<![ \t])[ \t]++(?=#|\r?$)|(?<=[:,\[{])[ \t]++""", re.MULTILINE
+)
+"""Quoted text, and where YAML allows tabs and a parser does not: after a sign, before a comment or line end."""
+
+
+def compose(text: str, path: Path) -> list[Any]:
+    """The nodes of each document. Raises ConfigProblems."""
+    return _read(text, path)[1]
+
+
+def events(text: str, path: Path) -> list[Any]:
+    """The parser's events, which unlike nodes tell where an alias stands. Raises ConfigProblems."""
+    return _read(text, path)[0]
+
+
+def _read(text: str, path: Path) -> tuple[list[Any], list[Any]]:
+    """With libyaml, which is eight times as fast; ruamel's own parser reports errors better."""
+    try:
+        if _SURROGATE.search(text):
+            return _parsed(text, pure=False)
+        spaced = _TABS.sub(lambda found: found[1] or found[0].replace("\t", " "), text) if "\t" in text else text
+        for one in dict.fromkeys((text, spaced)):
+            with suppress(YAMLError):
+                found = _parsed(one, pure=False)
+                if not _AMBIGUOUS.search(text):
+                    return found
+        with suppress(YAMLError):
+            return _parsed(text, pure=True)
+        return _parsed(spaced, pure=True)
+    except Unreadable as error:
+        raise ConfigProblems([Problem(Mark(path, error.line, 1), str(error))], path=path) from error
+    # ruamel.yaml asserts the version in `%YAML`, and converts escapes without a check.
+    except (YAMLError, ValueError, AssertionError, OverflowError) as error:
+        raise ConfigProblems([_syntax_problem(error, path, text.split("\n"))], path=path) from None
+
+
+def _parsed(text: str, *, pure: bool) -> tuple[list[Any], list[Any]]:
+    # The events first: libyaml's composer is recursive, and crashes on deep nesting.
+    found = list(_limited(YAML(typ="safe", pure=pure).parse(text)))
+    yaml = YAML(typ="safe", pure=pure)
+    if pure:
+        yaml.composer.warn_double_anchors = False
+    return found, list(yaml.compose_all(text))
+
+
+def _limited(stream: Iterator[Any]) -> Iterator[Any]:
+    depth = 0
+    for count, event in enumerate(stream):
+        depth += isinstance(event, CollectionStartEvent) - isinstance(event, CollectionEndEvent)
+        if depth > NESTING:
+            raise Unreadable(TOO_DEEP, event.start_mark.line + 1)
+        # A value in a mapping has an event for its key too, and a collection one for its end.
+        if count > 2 * VALUES:
+            raise Unreadable(TOO_MANY)
+        yield event
+
+
+def _syntax_problem(error: Exception, path: Path, lines: list[str]) -> Problem:
+    if not isinstance(error, MarkedYAMLError):
+        return Problem(Mark(path), f"is not YAML: {str(error).splitlines()[0]}")
+    place = error.problem_mark or error.context_mark
+    line = place.line if place else 0
+    column = place.column if place else 0
+    if line >= len(lines):
+        line, column = len(lines) - 1, 0
+    text, shown = lines[line], masked_line(lines, line)
+    reason = error.problem or "syntax error"
+    hint = ""
+    if "\t" in text[: column + 1] and not text[:column].strip():
+        hint = "indent with spaces: YAML does not allow tabs here"
+    elif odd := next((one for one in (text, lines[max(line - 1, 0)]) if "\u00a0" in one), ""):
+        where = "it" if odd == text else "the line before"
+        hint = f"{where} contains the character U+00A0, which only looks like a space"
+    elif shown != text:
+        hint = "put a password with special characters in single quotes"
+    elif "mapping values are not allowed" in reason:
+        hint = "check the indentation and the space after each colon, and put text with `: ` in quotes"
+    elif "could not find expected ':'" in reason:
+        hint = "a key needs a colon and a space after it"
+    if shown != text:
+        # The parser quotes what it found.
+        reason = re.split(r",? (?:but )?(?:found|got) |\s*['\"]", reason)[0]
+    return Problem(Mark(path, line + 1, column + 1, shown), f"is not YAML: {reason}", shown.strip(), hint=hint)

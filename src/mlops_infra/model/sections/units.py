@@ -1,0 +1,103 @@
+"""Times and sizes in cluster.yaml, each in the spelling of the program that reads it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import Annotated
+
+from pydantic import AfterValidator
+
+from mlops_infra.model.sections.values import example
+
+__all__ = ["Days", "Delay", "Duration", "Size", "Span", "milliseconds_of", "quantity_of", "seconds_of", "size_of"]
+
+_SECONDS = {"y": 31536000, "w": 604800, "d": 86400, "h": 3600, "min": 60, "m": 60, "s": 1}
+_MICROSECONDS = {**{unit: n * 10**6 for unit, n in _SECONDS.items()}, "ms": 1000, "us": 1}
+_PART = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,9})?) ?([a-z]{1,3}) ?")
+_FACTORS = {
+    **{f"{prefix}i": Decimal(1024) ** n for n, prefix in enumerate("KMGTPE", 1)},
+    **{prefix: Decimal(1000) ** n for n, prefix in enumerate(("n", "u", "m", "", "k", "M", "G", "T", "P", "E"), -3)},
+}
+_QUANTITY = re.compile(r"\+?([0-9]{1,20}(?:\.[0-9]*)?|\.[0-9]+)(?:([KMGTPE]i|[numkMGTPE]|)|[eE]([+-]?[0-9]{1,2}))")
+
+
+def seconds_of(text: str) -> int:
+    """A time such as 30s, 15d or 1h30m in seconds."""
+    return int(_total(text, _SECONDS) or 0)
+
+
+def milliseconds_of(text: str) -> Decimal:
+    """A `Duration`. Without a unit HAProxy reads milliseconds."""
+    return Decimal(text) if text.isdecimal() else (_total(text, _MICROSECONDS) or Decimal(0)) / 1000
+
+
+def quantity_of(text: str) -> Decimal | None:
+    """A quantity of Kubernetes such as 10Gi, 1.5G or 500m; None for other text."""
+    found = _QUANTITY.fullmatch(text)
+    if found is None:
+        return None
+    return Decimal(found[1]) * (Decimal(10) ** int(found[3]) if found[3] else _FACTORS[found[2]])
+
+
+def size_of(text: str) -> int:
+    """A size such as 10Gi in bytes."""
+    return int(quantity_of(text) or 0)
+
+
+def _total(text: str, units: Mapping[str, int]) -> Decimal | None:
+    parts = _PART.findall(text)
+    if not parts or _PART.sub("", text) or any(unit not in units for _, unit in parts):
+        return None
+    return sum((Decimal(number) * units[unit] for number, unit in parts), Decimal(0))
+
+
+def _time(plain: str, units: Mapping[str, int], written: str, wanted: str) -> AfterValidator:
+    """A time that matches `plain` stays as it is. Any other, such as 1h30m or 1.5h, is converted to the largest of the
+    units `written` that gives a whole number."""
+
+    def validate(value: str) -> str:
+        if re.fullmatch(plain, value):
+            return value
+        total = _total(value, units)
+        for unit in written.split() if total else ():
+            if total and total % units[unit] == 0:
+                return f"{int(total // units[unit])}{unit}"
+        raise ValueError(f"`{value}` is not {wanted}")
+
+    return AfterValidator(validate)
+
+
+def _size(value: str) -> str:
+    size = quantity_of(value)
+    if size is None:
+        found = re.fullmatch(r"([0-9.]+) ?([mgt])(i?)b?", value, re.IGNORECASE)
+        meant = f": write {found[1]}{found[2].upper()}{found[3].lower()}" if found else ""
+        raise ValueError(f"`{value}` is not a size such as 10Gi or 1.5G{meant}")
+    if size < 2**20:
+        why = "`m` means thousandths" if value.endswith("m") else "a number without a unit means bytes"
+        raise ValueError(f"`{value}` is less than 1Mi" + (f": {why}" if value[-1] in "m0123456789" else ""))
+    # Kubernetes rounds a fraction of a byte up, and the claim would differ from the file.
+    return value if size % 1 == 0 else f"{int(size) // 2**20}Mi"
+
+
+Span = Annotated[
+    str, _time(r"[1-9][0-9]{0,19}[smhdwy]", _SECONDS, "d h m s", "a time such as 30s, 1h30m or 15d"), example("15d")
+]
+Days = Annotated[
+    str,
+    _time(r"[1-9][0-9]{0,19}[dwy]", _SECONDS, "d", "a number of days, weeks or years such as 7d or 4w"),
+    example("7d"),
+]
+Duration = Annotated[
+    str,
+    _time(r"[0-9]+(us|ms|s|m|h|d)?", _MICROSECONDS, "d h m s ms", "a time such as 500ms, 30s or 1h30m"),
+    example("500ms"),
+]
+"""For HAProxy."""
+Delay = Annotated[
+    str, _time(r"[0-9]+(s|min|m|h)?", _SECONDS, "h min s", "a time such as 90s, 15min or 1h30min"), example("15min")
+]
+"""For systemd."""
+Size = Annotated[str, AfterValidator(_size), example("10Gi")]
