@@ -26,6 +26,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             out.write(self.path.encode() + b" " + body.replace(b"\\n", b"") + b"\\n")
         self.send_response(200)
         self.end_headers()
+        self.wfile.write(b'{"ok": true, "result": {"message_id": 1, "chat": {"id": 1}}}')  # as Telegram answers
     def log_message(self, *words):
         pass
 http.server.ThreadingHTTPServer((sys.argv[2], int(sys.argv[3])), Handler).serve_forever()

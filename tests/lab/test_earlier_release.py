@@ -1,0 +1,79 @@
+"""A platform and a bundle of an earlier release: today's code carries the one on, and restores the other."""
+
+import subprocess
+import tarfile
+from dataclasses import dataclass
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+from instances import free_instance
+from platform_lab import PlatformLab
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.usefixtures("can_have_a_lab")]
+
+RELEASE = "ae928e7"
+CONFIG = """\
+name: earlier
+ssh: {user: ubuntu}
+hosts:
+  lb: [{name: lb-1, address: 10.119.31.11}]
+  masters: [{name: master-1, address: 10.119.31.12}]
+  workers: [{name: worker-1, address: 10.119.31.13, labels: {rack: 007}}]
+metallb: {pool: [10.119.31.100-10.119.31.110]}
+ingress: {replicas: 1}
+monitoring: {rules: [shop.yaml], dashboards: [shop.json]}
+kubelet: {config: {evictionHard: {memory.available: 100Mi}}}
+backup: {keep_days: 30, schedule: {enabled: true}}
+"""
+STATE = """\
+kubectl() { command kubectl --kubeconfig /etc/kubernetes/admin.conf "$@"; }
+kubectl get pods -A -o 'jsonpath={range .items[*]}{.metadata.name} {..restartCount}{"\\n"}{end}'
+kubectl get node worker-1 -o 'jsonpath={.metadata.labels.rack}'
+cat /var/lib/mlops-infra/secrets.json /etc/mlops-infra/backup/recipients
+"""
+
+
+@dataclass(frozen=True)
+class Earlier(PlatformLab):
+    """Runs the source of that release, with today's libraries."""
+
+    source: Path = Path()
+
+    @property
+    def environment(self):
+        return {**super().environment, "PYTHONPATH": str(self.source / "src")}
+
+
+def test_it_is_carried_on_and_restored(tmp_path, root):
+    archive = subprocess.run(
+        ["git", "archive", RELEASE, "src", "templates"], cwd=root, capture_output=True, check=False
+    )
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks the commit {RELEASE}")
+    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
+        tar.extractall(tmp_path / "source", filter="data")
+    lab = PlatformLab(tmp_path / "cluster.yaml", free_instance("l"))
+    earlier = Earlier(lab.config, lab.instance, tmp_path / "source")
+    lab.config.write_text(CONFIG)
+    (tmp_path / "shop.yaml").write_text("groups: [{name: shop, rules: [{record: shop:one, expr: vector(1)}]}]\n")
+    (tmp_path / "shop.json").write_text('{"uid": "shop", "title": "Shop", "panels": []}\n')
+    assert earlier("--version") == "mlops-infra 0.1.0\n"
+    try:
+        lab("lab", "up", "--install", "--yes", timeout=3000)
+        earlier.json("up", "--yes", "--no-smoke", timeout=1300)
+        lab.kubectl("create configmap kept --from-literal=word=before")
+        bundle = earlier.json("backup", "etcd")["bundle"]
+        before = lab.on("master-1", STATE)
+
+        lab.json("up", "--yes", "--no-smoke")
+        assert lab.on("master-1", STATE) == before, "nothing restarts, and the secrets stay"
+        assert lab.json("plan")["empty"]
+
+        lab("lab", "reset", "--yes", timeout=900)
+        done = lab.run("--lab", "backup", "restore", bundle, "--yes", timeout=1800)
+        assert done.returncode in (0, 2), done.stdout[-3000:] + done.stderr[-3000:]
+        assert lab.kubectl("get configmap kept -o jsonpath={.data.word}") == "before"
+        assert lab.json("plan")["empty"] and lab.json("smoke")["ok"]
+    finally:
+        lab.run("lab", "down", "--yes")
