@@ -50,8 +50,8 @@ def rule(name, more=""):
     return f"groups: [{{name: {name}, rules: [{{alert: {name}, expr: vector(1), labels: {labels}, {more}}}]}}]\n"
 
 
-WRONG = rule("Wrong", "annotations: {summary: '{{ nonsense }}'}")
-"""Only Prometheus itself checks templates."""
+WRONG = rule("Wrong", "annotations: {summary: '{{ $nonsense }}'}")
+"""Only Prometheus itself checks the variables of templates."""
 FILES = {
     "key": "word\n",
     "victorops.yaml": VICTOROPS,

@@ -20,7 +20,7 @@ from mlops_infra.app.site.record import Record, record_of
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.app.status import Status, status_of, status_probes
-from mlops_infra.app.user_files.harm import dashboard_findings, file_findings, refuse_new_values
+from mlops_infra.app.user_files.harm import dashboard_findings, file_findings, judge_files, without_broken_monitoring
 from mlops_infra.core import API, Emit, Event, Phase, Plan, Secret, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.errors import SelectionRefused
@@ -198,10 +198,7 @@ class Platform:
 
     def plan(self) -> Proposal:
         """What `up` would change. Writes nothing. Raises ConfigProblems for what must not be applied."""
-        checks_files = not self.request.restores and "monitoring" in (self.request.phases or ("monitoring",))
-        doubts = file_findings(self.context) if checks_files else ()
-        if not self.request.restores:
-            refuse_new_values(self.context, self.record)
+        doubts = judge_files(self.context, self.request, self.record)
         if self.request.phases is None:
             self._preconnect()
         queries = merged(status_probes(self.cluster), preflight_probes(self.cluster))
@@ -219,7 +216,7 @@ class Platform:
             engine.close()
             phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
-        doubts += dashboard_findings(running.context, seen.api) if checks_files else ()
+        doubts += dashboard_findings(running.context, self.request, seen.api)
         downloads: tuple[PreflightFinding, ...] = ()
         while not plan.is_empty:
             from mlops_infra.app.downloads.check import check_plan  # a run without changes does not pay for the import
@@ -326,7 +323,8 @@ class Platform:
 
     def _install_phases(self, seed: str | None) -> tuple[Phase, ...]:
         inputs = phase_context(self.context, seed, self.generated)
-        return without_runtime(install_phases(self.cluster, inputs), self.context.held)
+        phases = without_runtime(install_phases(self.cluster, inputs), self.context.held)
+        return without_broken_monitoring(phases, self.context) if self.request.restores else phases
 
     def _phases(
         self, seed: str | None, before: Observation | None = None, restarts: Plan | None = None

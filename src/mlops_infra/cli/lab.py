@@ -40,15 +40,14 @@ def up(
 
     Examples:  mlops-infra lab up --install  |  mlops-infra lab up --no-mirror --debian12 worker-1
     """
-    from mlops_infra.app.site.pinned_manifests import check_pinned
+    from mlops_infra.app.site.pinned_manifests import load_for_mirror
     from mlops_infra.lab.lifecycle import up as boot
-    from mlops_infra.model.load import load_cluster
 
     if debian12 and no_debian12:
         raise UsageError("--debian12 and --no-debian12 exclude each other")
     options = options_of(ctx)
     chosen: list[str] | None = [] if no_debian12 else (debian12 or None)
-    cluster = load_cluster(options.config, extra_check=check_pinned).cluster
+    cluster = load_for_mirror(options.config)
     boot(cluster, options.config, ui.progress(), debian12=chosen, install=install, mirror=not no_mirror)
     _show_status(options)
 

@@ -125,8 +125,7 @@ def _interrupt(_number: int, _frame: Any) -> None:
 
 
 def _plan(config: Path) -> MirrorPlan:
-    from mlops_infra.app.site.pinned_manifests import check_pinned
+    from mlops_infra.app.site.pinned_manifests import load_for_mirror
     from mlops_infra.lab.mirror import MirrorPlan
-    from mlops_infra.model.load import load_cluster
 
-    return MirrorPlan.of(load_cluster(config, extra_check=check_pinned).cluster) if config.exists() else MirrorPlan()
+    return MirrorPlan.of(load_for_mirror(config)) if config.exists() else MirrorPlan()

@@ -550,6 +550,7 @@ LIKE_ANSIBLE = {
             """,
     },
     "key twice, tabs": {"hosts.yml": "a:\n  hosts:\n    n1:\n      x: 1\n      x: 2\t# later\n"},
+    "colon in a comment": {"hosts": "n1 # note: first\n[a]\nn1 x=1\n"},
     "quoted group": {"hosts": '"gpu nodes":\n  hosts: {n1: {x: 1}}\n'},
     "long and empty ranges": {"hosts": "[a]\nn[1:6000]\nm[3:1]\nk x=1\n"},
     "directory": {

@@ -8,8 +8,8 @@ from mlops_infra.app.running import as_running
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.record import _CONFIG
 from mlops_infra.app.up import Converge
-from mlops_infra.app.user_files.harm import dashboard_findings
-from mlops_infra.core import ApiObject, Facts
+from mlops_infra.app.user_files.harm import dashboard_findings, without_broken_monitoring
+from mlops_infra.core import ApiObject, Facts, Phase, Step
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import NODES
 from mlops_infra.model.loading.problem import ConfigProblems
@@ -17,6 +17,7 @@ from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT
 from mlops_infra.phases.host.kubelet_flags import FLAGS_FILE
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
 from mlops_infra.phases.record import CONFIG_COPY
+from mlops_infra.resources import File
 
 HARMFUL = "host: {sysctls: {vm.swappiness: 300}}\n"
 SINGLE = "name: x\nssh: {user: u}\nhosts:\n  masters: [{name: m, address: 10.0.0.2}]\n"
@@ -31,7 +32,7 @@ def test_it_stops_up_and_neither_a_look_nor_a_restore(tmp_path, monkeypatch, mor
     assert not world.log
     with open_platform(Request(world.config)) as platform:
         assert platform.status(platform.observe()).nodes
-    assert world.run(Converge(), restores=True).exit_code == 0
+    assert world.run(Converge(), restores=True, overwrite=True).exit_code == 0
 
 
 def test_a_value_that_the_platform_has_is_a_warning(tmp_path, monkeypatch):
@@ -55,9 +56,16 @@ def test_a_dashboard_that_grafana_has_already_is_a_warning(tmp_path):
     (tmp_path / "d.json").write_text(text := '{"title": "New", "elements": {}}')
     context = context_of(tmp_path, SINGLE + "monitoring: {dashboards: [d.json]}")
     with pytest.raises(ConfigProblems):
-        dashboard_findings(context, Facts())
+        dashboard_findings(context, Request(tmp_path), Facts())
     api = Facts({ApiObject("v1", "ConfigMap", "grafana-dashboards", "monitoring"): {"data": {"own-d.json": text}}})
-    assert [one.severity for one in dashboard_findings(context, api)] == ["warn"]
+    assert [one.severity for one in dashboard_findings(context, Request(tmp_path), api)] == ["warn"]
+
+
+def test_a_restore_leaves_monitoring_alone_rather_than_remove_the_rules_of_a_broken_file(tmp_path):
+    phases = tuple(Phase(name, "", (Step(name, "m", (File("/a", ""),)),)) for name in ("lb", "monitoring"))
+    assert without_broken_monitoring(phases, context_of(tmp_path, SINGLE)) == phases
+    broken = context_of(tmp_path, SINGLE + "monitoring: {rules: [missing.yaml]}")
+    assert [len(one.steps[0].resources) for one in without_broken_monitoring(phases, broken)] == [1, 0]
 
 
 def running(context, node, host=None, configuration=""):

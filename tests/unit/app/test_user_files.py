@@ -139,6 +139,9 @@ def test_up_waits_until_prometheus_lists_each_group(site):
         (rules("A", "annotations: {summary: {{a}}}"), "a key must be plain text"),
         ("groups: [{name: a}, {name: a}]", "two groups have the name `a`"),
         ("- alert: A\n  expr: up\n", "a rule file must be a mapping with `groups`"),
+        (rules("A", "annotations: {a: '{{ $value | humanise }}'}"), "did you mean `humanize`?"),
+        (rules("A", "annotations: {a: '{{ $value }'}"), "without `}}`"),
+        ("groups: [{name: a, limit: many}]", "must be a whole number"),
         ("groups: [", "is not YAML"),
         ("[" * 5000, "limit of 100 levels"),
     ],
@@ -146,6 +149,12 @@ def test_up_waits_until_prometheus_lists_each_group(site):
 )
 def test_a_broken_rule_is_reported_offline(site, text, said):
     assert said in site.write("{rules: [r.yaml]}", {"r.yaml": text}).errors()
+
+
+def test_prometheus_3_may_know_more_functions_but_no_open_bracket(site):
+    newer = "versions: {prometheus: 3.13.5}"
+    assert "unknown function" in site.write("{rules: [r]}", {"r": rules("A", expr="new(a)")}, newer).warnings()
+    assert "not a valid query" in site.write("{rules: [r]}", {"r": rules("A", expr="sum(a")}, newer).errors()
 
 
 def test_queries_that_only_the_parser_does_not_know_pass(site):
@@ -194,7 +203,7 @@ INPUTS = [
 
 def test_a_dashboard_for_sharing_is_bound_to_our_data_source(site):
     shared = {"id": 2, "gridPos": {"x": 1}, "libraryPanel": {"uid": "l", "name": "L"}}
-    panels = [panel({**OURS, "uid": "${DS_METRICS}"}), panel("${DS_METRICS}"), shared]
+    panels = [panel({**OURS, "uid": "${DS_METRICS}"}), panel("$DS_METRICS"), shared]
     library = {"l": {"uid": "l", "model": panel({**OURS, "uid": "${DS_METRICS}"})}}
     made = site.board(board("a", __inputs=INPUTS, __elements=library, panels=panels))
     assert [one["datasource"] for one in made["panels"]] == [OURS, "prometheus", OURS]
@@ -257,7 +266,7 @@ def test_grafana_13_gets_schema_v2_as_a_resource(site):
 
 
 def test_single_panels_that_stay_empty_are_warnings(site):
-    site.board(board("a", panels=[panel(OURS), panel({"type": "loki", "uid": "x"}), {"type": "grafana-clock-panel"}]))
+    site.board(board("a", panels=[panel(None), panel({"type": "loki", "uid": "x"}), {"type": "grafana-clock-panel"}]))
     assert "no data source loki" in site.warnings() and "plugin grafana-clock-panel" in site.warnings()
 
 

@@ -72,7 +72,10 @@ def test_age_removes_only_where_that_was_confirmed_and_never_past_the_guard():
     names = [named(days) for days in (0, 1, 31)]
     assert decide(names, names[0]).removable == ()
     assert [one.path.name for one in decide(names, names[0], by_age=True).removable] == names[2:]
-    assert decide(names[::2], names[0], by_age=True).refused
+    assert decide(names[::2], names[0], by_age=True).removable == ()
+    after_a_jump = [named(days) for days in (0, 1, 365, 366)]
+    assert decide(after_a_jump, after_a_jump[0], keep=9, by_age=True).removable == ()
+    assert in_shell(after_a_jump, after_a_jump[0], 9, 30, by_age=True) == set()
     assert decide(names[2:], "", by_age=True).removable == ()
 
 

@@ -44,6 +44,9 @@ def new_warnings(more):
     [
         ("lb: {timeouts: {client: 60}}", "is 60 milliseconds: it has no unit (write 60s or 60ms)"),
         ('lb: {timeouts: {tunnel: "3600"}}', "is 3600 milliseconds"),
+        ("lb: {timeouts: {server: 1800}}", "is 1800 milliseconds"),
+        ("kubelet: {extra_args: {eviction-hard: memory.available<1Gi}}", "no pod is evicted for nodefs.available"),
+        ("monitoring: {receivers: [{name: a, severities: [page], webhook: {url: 'http://a'}}]}", "gets critical"),
         ("lb: {max_connections: 8.000}", "is 8: the point is a decimal point (write 8000)"),
         ("kubelet: {config: {maxPods: 0110}}", "is 110, not an octal number"),
         ("monitoring: {prometheus: {retention: 6m}}", "is 6 minutes, not months (for months write 180d)"),
@@ -93,6 +96,7 @@ def test_it_keeps_its_meaning():
         ("kubeadm: {api_server_args: {no-such-flag: a}}", "has no flag"),
         ("versions: {kubernetes: 1.31.99}", "does not exist"),
         ("mirrors: {files: 'http://ops:word@mirror/files'}", "mirrors.credentials"),
+        ("monitoring: {receivers: [{name: a, severities: [critcal], webhook: {url: 'http://a'}}]}", "`critical`?"),
         ("host: {time_servers: ['fe80::1%eth0']}", "has a zone"),
         ("host: {chrony_options: '-f \"/etc/my chrony\"'}", "command-line options"),
         ("network: {interface: 'eth0@1', service_cidr: 10.96.0.0/29}", "is too small"),
@@ -140,7 +144,9 @@ def test_sizes_of_kubernetes(text, size):
     assert size_of(load(f"monitoring: {{prometheus: {{volume: {text}}}}}").cluster.monitoring.prometheus.volume) == size
 
 
-@pytest.mark.parametrize(("text", "said"), [("10GB", "write 10G"), ("10", "means bytes"), ("500m", "thousandths")])
+@pytest.mark.parametrize(
+    ("text", "said"), [("10GB", "write 10G"), ("10", "means bytes"), ("1e99", "can count"), ("500m", "thousandths")]
+)
 def test_a_size_that_cannot_be_meant(text, said):
     assert said in refusal(f"logging: {{volume: {text}}}").details
 
@@ -195,6 +201,23 @@ def test_no_error_prints_a_password(written):
     assert "hunter2" not in "".join(f"{one}{one.excerpt()}{one.as_object()}" for one in found)
 
 
+@pytest.mark.parametrize(
+    "more",
+    [
+        "receivers: [{name: a, pagerduty: hunter2}]",
+        "receivers: [{name: a, slack: 'https://hooks.example/hunter2'}]",
+        "receivers: [{name: a, opsgenie: {key: hunter2}}]",
+        "receivers: [{name: a, msteams: {webhook: 'https://a/hunter2'}}]",
+        "scrape: [{name: a, targets: ['u:hunter2@nas:9100']}]",
+        "grafana:\n    password hunter2",
+        "grafana:\n    password:\n      # a\n      value: @hunter2",
+    ],
+)
+def test_nor_a_secret_in_the_wrong_place(more):
+    refused = refusal(f"monitoring:\n  {more}")
+    assert "hunter2" not in refused.details + str([one.as_object() for one in refused.problems])
+
+
 FREE = "containerd:\n  config:\n    a: "
 
 
@@ -230,10 +253,10 @@ def test_the_reference_has_every_limit(root):
 def test_calendars_are_judged_as_systemd_does():
     assert shutil.which("systemd-analyze"), "this test needs it: apt-get install systemd"
     chance = random.Random(3)
-    days = ["", "", "Mon", "mon..fri", "Sat,Sun", "Mon-Wed", "Mo", "daily", "weekly", "every day"]
+    days = ["", "", "Mon", "mon..fri", "Sat,Sun", "Mon-Wed", "Mo", "Sat..Mon", "daily", "weekly", "every day"]
     dates = ["", "", "*-*-*", "*-*-01", "*-1,7-1", "2030-02-03", "*-*~1", "*-13-1", "*-*-32", "1/2-1", "*-*-1..7", "1"]
     times = ["", "2:00", "02:00:00", "*:0/15", "0/6:00", "24:00", "2", "2:60", "*/6:00", "8..18:00", "2:00:00.5", "2am"]
-    zones = ["", "", "", "UTC", "berlin"]
+    zones = ["", "", "", "UTC", "berlin", "PM", "Europe/Berln"]
     texts = {" ".join(" ".join(map(chance.choice, (days, dates, times, zones))).split()) for _ in range(250)}
     texts |= {*days, *dates, *times, *map(from_cron, ("0 2 * * *", "30 */6 * * 0", "5 * * * *"))}
     for text in texts - {""}:

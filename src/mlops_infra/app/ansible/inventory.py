@@ -27,7 +27,7 @@ __all__ = ["VAULT", "Inventory", "read_inventory"]
 
 VAULT = "$ANSIBLE_VAULT"
 """Begins what Ansible Vault encrypted: a file, or a value."""
-YAML_START = re.compile(r"---|%YAML|%TAG|[{?&!]|[^\[;=][^=]{0,300}?:(\s|$)")
+YAML_START = re.compile(r"---|%YAML|%TAG|[{?&!]|[^\[;=][^=#]{0,300}?:(\s|$)")
 """The first line of a YAML or JSON file. The name of the file says nothing: many inventories are called `hosts`."""
 SUFFIXES = ("", ".yml", ".yaml", ".json")
 NO_INVENTORY = re.compile(

@@ -26,6 +26,6 @@ def ask_about_age(request: Request, person: Person) -> None:
         answer = False
     except UsageError:  # no terminal
         return
-    set_value(context.site.config, ("backup", "remove_by_age"), answer)
+    set_value(context.site.overlay if context.site.lab else context.site.config, ("backup", "remove_by_age"), answer)
     timer = "; `mlops-infra up` tells the masters' timer" if answer and settings.schedule.enabled else ""
     person.note(f"{context.site.config.name}: backup.remove_by_age is {str(answer).lower()}{timer}")

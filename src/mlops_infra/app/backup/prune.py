@@ -51,7 +51,7 @@ def plan_pruning(
     directory, name = directory_of(context.cluster, context.site), context.cluster.name
     found: Sequence[Stored] = bundles(directory, name)
     good, ca = _good(found, context, identities)
-    rule = RetentionRule(name, ca, context.cluster.backup, now or datetime.now(UTC))
+    rule = RetentionRule(name, ca, context.cluster.backup, now or datetime.now(UTC), is_confirmed=True)
     found = [_with_ca(one, one.path, identities) for one in found]
     objects = [_with_ca(one, one.path, identities) for one in bundles(directory, name, OBJECTS)]
     planned = [_pruning(HERE, len(found) + len(objects), rule.expired(found, good.path.name), rule.expired(objects))]
@@ -83,9 +83,10 @@ def _with_ca(one: Stored, file: Path, identities: Sequence[Any]) -> Stored:
 
 def _fetched_ca(one: Stored, store: CopyStore, directory: Path, identities: Sequence[Any]) -> Stored:
     """The name alone proves nothing: another platform with the same name may use this destination."""
-    with staged(directory) as file:
+    with suppress(InfraError), staged(directory) as file:
         store.get(one.path.name, file)
         return _with_ca(one, file, identities)
+    return one
 
 
 def _pruning(place: str, files: int, *parts: Expired) -> Pruning:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from itertools import pairwise
 
 from mlops_infra.app.backup.store import CA_DIGITS, Stored, newest_first
 from mlops_infra.model.sections.backup import BackupSettings
@@ -37,6 +38,8 @@ class RetentionRule:
     ca: str
     settings: BackupSettings
     now: datetime
+    is_confirmed: bool = False
+    """A person sees the list before anything is removed."""
 
     def expired(self, found: Iterable[Stored], good: str = "") -> Expired:
         """`good`: the file name of a bundle that was verified; it stays too.
@@ -47,14 +50,21 @@ class RetentionRule:
         named = newest_first(one for one in found if one.cluster == self.cluster)
         unmarked = tuple(one for one in named if not one.ca)
         ours = [one for one in named if one.ca and one.ca == self.ca[:CA_DIGITS]]
-        early = self._early if self.settings.remove_by_age else None
-        over = (
-            one for nth, one in enumerate(ours) if nth >= self.settings.keep or (nth and early and one.created < early)
-        )
+        old = self._too_old(ours) if self.settings.remove_by_age else []
+        over = (one for nth, one in enumerate(ours) if nth >= self.settings.keep or one in old)
         removable = tuple(one for one in over if one.path.name != good)
         if removable and (refused := self._doubt([one for one in ours if one.path.name != good])):
             return Expired((), refused, unmarked)
         return Expired(removable, "", unmarked)
+
+    def _too_old(self, ours: list[Stored]) -> list[Stored]:
+        """A gap of more than `keep_days` may be a jump of the clock: only a person removes what is before it."""
+        old = []
+        for newer, one in pairwise(ours):
+            if newer.created - one.created > self.now - self._early and not self.is_confirmed:
+                break
+            old += [one] if one.created < self._early else []
+        return old
 
     @property
     def _early(self) -> datetime:

@@ -153,25 +153,33 @@ class _Binder:
     def _source(self, source: Any) -> Any:
         """A plain export has the `uid` of a data source in the Grafana that it came from."""
         if isinstance(source, str):
-            source = self._value(source, "")
-            is_open = (named := _VARIABLE.fullmatch(source)) and named[1] not in self.variables
-            if source in ("Prometheus", "Logs", "default", *self.sources.values()) or source.startswith(("-- ", "$")):
-                return "prometheus" if is_open and "PROM" in source.upper() else source
-            if "prom" in source.lower():
-                return self._uid("prometheus")
-            self.found.gaps += [f"this Grafana has no data source `{source}`"] if source else []
-            return source
+            return self._named(source)
         if not isinstance(source, dict) or not isinstance(uid := source.get("uid"), str):
             return source
-        named, kind = _VARIABLE.fullmatch(uid), str(source.get("type") or "datasource")
-        if named and "type" not in source:
-            return {**source, "uid": self._source(uid)}
-        ours = self._uid(kind) if "$" not in kind else ""
+        kind = str(source.get("type") or "")
+        if not kind or "$" in kind:
+            return {**source, "uid": self._named(uid)}
+        ours, named = self._uid(kind), _VARIABLE.fullmatch(uid)
         if named and named[1] in self.variables and named[1] not in self.inputs:
             return source
-        return {**source, "uid": ours if ours and kind in self.sources else self._value(uid, "")}
+        return {**source, "uid": ours if kind in self.sources else self._value(uid, "")}
+
+    def _named(self, name: str) -> str:
+        """A data source of which only its name or `uid`, or a variable for it, is known."""
+        if named := _VARIABLE.fullmatch(name):
+            if named[1] in self.inputs or named[1] in self.variables:
+                return self.inputs.get(named[1], name)
+        elif name in ("", "Prometheus", "Logs", "default", *_OWN, *self.sources.values()) or name.startswith("-- "):
+            self.is_bound |= name.lower() in ("prometheus", "default")
+            return name
+        if "prom" in name.lower():
+            return self._uid("prometheus")
+        self.found.gaps.append(f"this Grafana has no data source `{name}`")
+        return name
 
     def _panel(self, panel: dict[str, Any]) -> dict[str, Any]:
+        # Without a data source it uses the default one.
+        self.is_bound |= bool(panel.get("targets")) and not panel.get("datasource")
         if shared := _mapping(panel.get("libraryPanel")):
             if model := _mapping(self.library.get(str(shared.get("uid")))):
                 own: dict[str, Any] = {key: panel[key] for key in ("id", "gridPos") if key in panel}

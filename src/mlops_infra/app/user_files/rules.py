@@ -22,6 +22,16 @@ _RULE = ("alert", "record", "expr", "for", "keep_firing_for", "labels", "annotat
 _OF_THANOS = "partial_response_strategy"
 """The operator leaves it out for Prometheus."""
 _TIME = re.compile(r"0|(?=.)([0-9]+y)?([0-9]+w)?([0-9]+d)?([0-9]+h)?([0-9]+m)?([0-9]+s)?([0-9]+ms)?")
+_CERTAIN = ("unclosed", "unexpected end", "unterminated", "expected type")
+"""Errors of a query in every release."""
+_FUNCTIONS = (
+    "humanize", "humanize1024", "humanizeDuration", "humanizePercentage", "humanizeTimestamp", "toTime", "toDuration",
+    "parseDuration", "query", "first", "label", "value", "strvalue", "sortByLabel", "title", "toUpper", "toLower",
+    "stripPort", "stripDomain", "match", "reReplaceAll", "graphLink", "tableLink", "safeHtml", "urlQueryEscape", "args",
+    "print", "printf", "println", "urlquery", "html", "js", "len", "index", "slice", "call", "not", "and", "or", "eq",
+    "ne", "lt", "le", "gt", "ge",
+)  # fmt: skip
+"""Of templates: those of Prometheus (template/template.go) and of Go."""
 _LONGEST_QUERY = 5_000
 """The parser is recursive. Prometheus itself checks longer ones."""
 
@@ -51,7 +61,8 @@ def read_rules(text: str, path: Path, version: str) -> RuleFile:
         reader = _Reader(tree, found, is_old=is_older(version, "3"))
         for keys, holder in reader.holders((), tree.data):
             names = reader.groups(keys, holder)
-            is_plain = not keys and len(trees) == 1
+            # Its parser refuses a tab in some places where YAML allows one.
+            is_plain = not keys and len(trees) == 1 and not re.search(r"(?m)^ *-\t|^ *\t\s*$", text)
             found.parts.append((text if is_plain else to_yaml({"groups": _plain(holder.get("groups"), 0)}), names))
     if not trees:
         found.parts.append((text, ()))
@@ -106,6 +117,8 @@ class _Reader:
                 self._report((*at, "name"), f"two groups have the name `{name}`" if name else "a group has no name")
             names[name] = None
             self._values(at, group)
+            if not isinstance(group.get("limit") or 0, int):
+                self._report((*at, "limit"), "`limit` must be a whole number")
             for place, rule in enumerate(self._list(at, group, "rules")):
                 if self._has((*at, "rules", place), rule, _RULE, "a rule"):
                     self._rule((*at, "rules", place), rule, group)
@@ -121,11 +134,28 @@ class _Reader:
             severity = next((_text(one["severity"]) for one in labels if "severity" in one), "")
             self.found.alerts.append((self.tree.location(keys).value, _text(rule["alert"]), severity))
         self._values(keys, rule)
+        for key in ("labels", "annotations") if rule.get("alert") else ():
+            for name, text in rule[key].items() if isinstance(rule.get(key), Mapping) else ():
+                self._template((*keys, key, name), _text(text))
         if not (query := _text(rule.get("expr")).strip()):
             self._report(keys, "a rule needs `expr`")
         elif error := _query_error(query, is_old=self.is_old):
             # The language of Prometheus 3 still grows, and may be ahead of the parser.
-            self._report((*keys, "expr"), f"this is not a valid query: {error}", warning=not self.is_old)
+            self._report(
+                (*keys, "expr"),
+                f"this is not a valid query: {error}",
+                warning=not (self.is_old or error.startswith(_CERTAIN)),
+            )
+
+    def _template(self, keys: Keys, text: str) -> None:
+        """The two usual mistakes. Prometheus itself finds the others."""
+        _, *actions = text.split("{{")
+        if actions and "}}" not in actions[-1] and not re.search(r"[\"`]", "".join(actions)):
+            self._report(keys, "the template has `{{` without `}}`")
+        for name in re.findall(r"\|\s*([A-Za-z]\w*)[^{}\"`]{0,200}\}\}", re.sub(r'"[^"]*"|`[^`]*`', '""', text)):
+            if name not in _FUNCTIONS and (near := nearest(name, _FUNCTIONS)):
+                hint = f"did you mean `{near}`?"
+                self._report(keys, f"templates have no function `{name}`", hint, warning=not self.is_old)
 
     def _values(self, keys: Keys, part: Mapping[str, Any]) -> None:
         for key in ("interval", "query_offset", "for", "keep_firing_for"):

@@ -7,7 +7,9 @@ from collections.abc import Iterator
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.loading.tree import Keys
+from mlops_infra.model.sections.receivers import KNOWN_SEVERITIES
 from mlops_infra.model.sections.units import size_of
 
 __all__ = ["check_addons", "misdirected", "node_ports"]
@@ -96,6 +98,11 @@ def _check_receivers(cluster: Cluster) -> Iterator[ConfigFinding]:
         message = "nobody is notified of alerts: there is no receiver"
         yield ConfigFinding(("monitoring", "receivers"), message, "add e-mail, a chat, a pager or a webhook",
                       warning=True, at_key=True)  # fmt: skip
+    elif not any(one.gets("critical", receivers) for one in receivers):
+        hint = "add `critical` to the `severities` of one"
+        yield ConfigFinding(
+            ("monitoring", "receivers"), "no receiver gets critical alerts", hint, warning=True, at_key=True
+        )
     seen: set[str] = set()
     for index, receiver in enumerate(receivers):
         if receiver.name in seen:
@@ -103,6 +110,13 @@ def _check_receivers(cluster: Cluster) -> Iterator[ConfigFinding]:
                 ("monitoring", "receivers", index, "name"), f"two receivers have the name `{receiver.name}`"
             )
         seen.add(receiver.name)
+        for place, severity in enumerate(receiver.severities):
+            if severity not in KNOWN_SEVERITIES and (near := nearest(severity, KNOWN_SEVERITIES[:3], cutoff=0.7)):
+                keys: Keys = ("monitoring", "receivers", index, "severities", place)
+                message = f"no built-in alert has the severity `{severity}`"
+                # The user's own rules may have it.
+                is_possible = bool(cluster.monitoring.rules)
+                yield ConfigFinding(keys, message, f"did you mean `{near}`?", warning=is_possible, later=True)
         if receiver.webhook:
             yield from misdirected(("monitoring", "receivers", index, "webhook"), receiver.webhook.url.value or "")
         if receiver.email and bool(receiver.email.user) != bool(receiver.email.password):

@@ -9,20 +9,19 @@ __all__ = ["from_cron", "is_calendar"]
 _NAMED = "minutely|hourly|daily|weekly|monthly|quarterly|yearly|annually|semi-?annually|bi-?annually"
 _DAY = "(?:mon(?:day)?|tue(?:sday)?|wed(?:nesday)?|thu(?:rsday)?|fri(?:day)?|sat(?:urday)?|sun(?:day)?)"
 _DAYS = re.compile(rf"{_DAY}((\.\.|-){_DAY})?(,{_DAY}((\.\.|-){_DAY})?)*,?", re.IGNORECASE)
-_ZONE = re.compile(r"[A-Z][A-Za-z_]+(/[\w+-]+){1,2}|[A-Z]{2,5}[0-9A-Z+-]*|utc")
 _ITEM = re.compile(r"([0-9]{1,4})(?:\.\.([0-9]{1,4}))?(?:/([0-9]{1,4}))?")
 _WEEK = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 
 
 def is_calendar(text: str) -> bool:
-    """Whether systemd reads it as `OnCalendar`. Names of time zones are not looked up."""
+    """Whether systemd reads it as `OnCalendar`."""
     words = text.split()
-    if len(words) > 1 and _ZONE.fullmatch(words[-1]):
+    if len(words) > 1 and _is_zone(words[-1]):
         words.pop()
     if len(words) == 1 and re.fullmatch(_NAMED, words[0], re.IGNORECASE):
         return True
     given = len(words)
-    for is_part in (_DAYS.fullmatch, _is_date, _is_time):
+    for is_part in (_is_days, _is_date, _is_time):
         if words and is_part(words[0]):
             words.pop(0)
     return given > 0 and not words
@@ -36,6 +35,28 @@ def from_cron(text: str) -> str:
     day = "" if found[3] == "*" else f"{_WEEK[int(found[3])]} "
     hour = found[2].zfill(2) if found[2].isdecimal() else found[2].replace("*/", "00/")
     return f"{day}*-*-* {hour}:{found[1].zfill(2)}:00"
+
+
+def _is_zone(word: str) -> bool:
+    if not word[0].isalpha() or re.fullmatch(_NAMED, word):
+        return False
+    import zoneinfo  # seldom needed
+
+    known = zoneinfo.available_timezones()
+    # systemd also takes the abbreviation of the host's own zone, such as CEST.
+    if word.upper() == "UTC" or word in known or re.fullmatch(r"[A-Z]{2,4}T", word):
+        return True
+    return not known and "/" in word
+
+
+def _is_days(word: str) -> bool:
+    """A range cannot pass the end of the week, which begins on Monday."""
+    if not _DAYS.fullmatch(word):
+        return False
+    ranges = (
+        [(_WEEK.index(day[:3].title()) - 1) % 7 for day in re.findall("[A-Za-z]+", one)] for one in word.split(",")
+    )
+    return all(days == sorted(days) for days in ranges)
 
 
 def _is_date(word: str) -> bool:

@@ -33,8 +33,9 @@ def respelled(cluster: Cluster, document: Mapping[str, Any]) -> dict[Keys, tuple
 
 def _times(cluster: Cluster) -> Iterator[tuple[Keys, str, str]]:
     for name, text in cluster.lb.timeouts if cluster.hosts.lb else ():
-        # People who write thousands know that they are milliseconds.
-        if text.isdecimal() and len(text) <= 4 and 0 < int(text) < (10_000 if name == "tunnel" else 1000):
+        # The usual 5000 and 50000 are milliseconds; whole hours are seconds.
+        is_short = text.isdecimal() and 0 < float(text) < (1000 if name in ("connect", "check") else 10_000)
+        if is_short or (text.isdecimal() and 0 < float(text) <= 86400 and float(text) % 3600 == 0):
             message = f"`lb.timeouts.{name}` is {text} milliseconds: it has no unit"
             yield ("lb", "timeouts", name), message, f"write {text}s or {text}ms"
     if (delay := cluster.backup.schedule.delay).isdecimal() and delay.strip("0"):

@@ -50,10 +50,9 @@ Config = Mapping[str, Any]
 
 def check_kubelet(cluster: Cluster) -> Iterator[ConfigFinding]:
     config, flags = cluster.kubelet.config, cluster.kubelet.extra_args
-    for check in (_numbers, _quantities, _eviction):
-        yield from check(config)
-    yield from _needs(config, flags)
-    yield from _enforced(config, flags)
+    yield from _quantities(config)
+    for check in (_numbers, _eviction, _needs, _enforced):
+        yield from check(config, flags)
     is_systemd = "SystemdCgroup" not in str(cluster.containerd.config) and not cluster.is_adopted
     if config.get("cgroupDriver") == "cgroupfs" and is_systemd:
         message = "the kubelet would use the cgroup driver `cgroupfs`, and containerd uses `systemd`"
@@ -69,13 +68,15 @@ def _typed(config: Config, name: str, default: Any) -> Any:
     return config[name] if isinstance(config.get(name), type(default)) else default
 
 
-def _numbers(config: Config) -> Iterator[ConfigFinding]:
+def _numbers(config: Config, flags: Mapping[str, str]) -> Iterator[ConfigFinding]:
     for name, (least, most) in _RANGES.items():
         if not least <= _typed(config, name, least) <= most:
             allowed = f"at least {least}" if most == _MOST else f"between {least} and {most}"
             yield ConfigFinding((*_AT, name), f"{_STOPS} unless `{name}` is {allowed}")
     low, high = "imageGCLowThresholdPercent", "imageGCHighThresholdPercent"
-    if (first := _typed(config, low, 80)) >= (second := _typed(config, high, 85)):
+    if (first := _typed(config, low, 80)) >= (second := _typed(config, high, 85)) and not any(
+        "image-gc" in f for f in flags
+    ):
         message = f"{_STOPS} unless `{low}` ({first}) is less than `{high}` ({second})"
         yield ConfigFinding((*_AT, low if low in config else high), message, "set both")
     part, whole = "shutdownGracePeriodCriticalPods", "shutdownGracePeriod"
@@ -109,19 +110,22 @@ def _quantity(keys: Keys, value: str, *, takes_share: bool) -> Iterator[ConfigFi
         yield ConfigFinding(keys, message, f"did you mean {value[:-1]}Mi?", warning=True)
 
 
-def _eviction(config: Config) -> Iterator[ConfigFinding]:
+def _eviction(config: Config, flags: Mapping[str, str]) -> Iterator[ConfigFinding]:
     for signal in _typed(config, "evictionSoft", {}):
         if signal not in _typed(config, "evictionSoftGracePeriod", {}):
             message = f"{_STOPS} without a grace period for `{signal}`"
             yield ConfigFinding((*_AT, "evictionSoft", signal), message, "add it to `evictionSoftGracePeriod`")
-    hard = config.get("evictionHard")
+    hard, keys = config.get("evictionHard"), (*_AT, "evictionHard")
+    if "eviction-hard" in flags:
+        hard = dict.fromkeys(one.partition("<")[0].strip() for one in flags["eviction-hard"].split(","))
+        keys = ("kubelet", "extra_args", "eviction-hard")
     if isinstance(hard, dict) and hard and not config.get("mergeDefaultEvictionSettings"):
         # Inodes are often left out, also by Kubernetes' own examples: they are named, but are no reason to warn.
         off = {name: value for name, value in _DEFAULT_EVICTION.items() if name not in hard}
         if any(name.endswith(".available") for name in off):
-            message = f"`evictionHard` replaces all defaults: no pod is evicted for {', '.join(off)}"
+            message = f"`{keys[-1]}` replaces all defaults: no pod is evicted for {', '.join(off)}"
             hint = "add " + ", ".join(f'`{name}: "{value}"`' for name, value in off.items())
-            yield ConfigFinding((*_AT, "evictionHard"), message, hint, warning=True, at_key=True)
+            yield ConfigFinding(keys, message, hint, warning=True, at_key=True)
 
 
 def _needs(config: Config, flags: Mapping[str, str]) -> Iterator[ConfigFinding]:

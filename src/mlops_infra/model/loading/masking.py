@@ -18,12 +18,17 @@ __all__ = ["masked_line", "without_secrets"]
 _NAME = (
     r"pas{1,3}w|pass(?![a-z])|passphrase|pwd|secret(?!s)|token|(?:routing|api|access)[_-]?key|(?<![a-z])url(?![a-z])"
 )
-_KEY = re.compile(rf"(?:{_NAME})[\w-]{{0,30}}+['\"]?[ \t]*+(?:[:=]|(?<=[ \t]))[ \t]*+", re.IGNORECASE)
+_KEY = re.compile(
+    rf"(?:{_NAME}|slack|pagerduty|discord|msteams)[\w-]{{0,30}}+['\"]?[ \t]*+(?:[:=]|(?<=[ \t]))[ \t]*+", re.IGNORECASE
+)
 _SOURCE = re.compile(r"\{\s*(file|env|generate)\s*:[^{}]*\}?")
 _ITS_SOURCE = re.compile(r"\{?\s*(file|env|generate):\s")
 _SECRET = re.compile(_NAME, re.IGNORECASE)
-_URL_LOGIN = re.compile(r"(?<=://)\S{1,500}(?=@)")
+_URL_LOGIN = re.compile(r"(?<=://)\S{1,500}(?=@)|(?<=\w:)[^\s/:@'\"]{1,500}(?=@[\w.-]+:[0-9])")
 _SOURCES = ("file", "env", "generate")
+_CHANNELS = ("slack", "webhook", "pagerduty", "msteams", "discord", "telegram", "opsgenie")
+_PUBLIC = ("channel", "chat_id")
+"""The keys of channels that hold no secret."""
 _LONGEST = 600
 """Characters of a message: it may repeat a value of any length."""
 
@@ -31,7 +36,7 @@ _LONGEST = 600
 def masked_line(lines: Sequence[str], number: int) -> str:
     """This line of a text that cannot be parsed, with stars for all that may be a secret. Its length stays."""
     line = _without_logins(lines[number])
-    before = next((one for one in reversed(lines[:number]) if one.strip()), "")
+    before = next((one for one in reversed(lines[:number]) if one.strip()[:1] not in "#"), "")
     # A value can begin or go on in the line after its key.
     if _KEY.search(before) and _indent(line) > _indent(before) and not re.match(r"\s*(file|env|generate):", line):
         return _stars(line, _indent(line))
@@ -70,8 +75,12 @@ def _secrets_at(keys: Keys, raw: str) -> Iterable[tuple[str, str]]:
         yield "key", names[-1]  # `password: {hunter2}`
     elif _is_secret(keys) or (len(names) > 1 and _is_secret(keys[:-1])):
         yield "value", raw
-    elif glued := _KEY.search(raw):
-        yield "value", raw[glued.end() :] if glued[0].rstrip()[-1] in ":=" else ""  # `password:hunter2` in a block
+    elif raw and names[-1] in _CHANNELS:
+        yield "value", raw  # `slack: URL`
+    elif raw and len(names) > 1 and names[-2] in _CHANNELS and names[-1] not in _PUBLIC:
+        yield "value", raw
+    elif (glued := _KEY.search(raw)) and (glued[0].rstrip()[-1] in ":=" or " " not in raw[: glued.start()]):
+        yield "value", raw[glued.end() :]  # `password:hunter2` in a block
 
 
 def _is_secret(keys: Keys) -> bool:

@@ -60,6 +60,8 @@ def _time(plain: str, units: Mapping[str, int], written: str, wanted: str) -> Af
     def validate(value: str) -> str:
         if re.fullmatch(plain, value):
             return value
+        if re.search(r"y ?[0-9]{1,2} ?m$", value):
+            raise ValueError(f"in `{value}` the `m` means minutes, not months: write days")
         total = _total(value, units)
         for unit in written.split() if total else ():
             if total and total % units[unit] == 0:
@@ -75,6 +77,8 @@ def _size(value: str) -> str:
         found = re.fullmatch(r"([0-9.]+) ?([mgt])(i?)b?", value, re.IGNORECASE)
         meant = f": write {found[1]}{found[2].upper()}{found[3].lower()}" if found else ""
         raise ValueError(f"`{value}` is not a size such as 10Gi or 1.5G{meant}")
+    if size >= 2**63:
+        raise ValueError(f"`{value}` is more than Kubernetes can count")
     if size < 2**20:
         why = "`m` means thousandths" if value.endswith("m") else "a number without a unit means bytes"
         raise ValueError(f"`{value}` is less than 1Mi" + (f": {why}" if value[-1] in "m0123456789" else ""))
