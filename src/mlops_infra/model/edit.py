@@ -8,11 +8,13 @@ import secrets
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.load import load_text
+from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.splice import with_value, without_value
 from mlops_infra.model.loading.tree import Keys, parse_tree, read_tree, spell
 
@@ -71,11 +73,18 @@ def changed_text(text: str, path: Path, keys: Sequence[str | int], value: Any) -
 
 
 def edited_text(path: Path, edit: Callable[[Path], None]) -> str:
-    """The text that the file would have after `edit`, which gets a copy. The file does not change."""
+    """The text that the file would have after `edit`, which gets a copy. The file does not change; errors name it."""
     with tempfile.TemporaryDirectory() as directory:
         copy = Path(directory) / path.name
         copy.write_bytes(path.read_bytes())
-        edit(copy)
+        try:
+            edit(copy)
+        except ConfigProblems as error:
+            named = (replace(one, mark=replace(one.mark, file=path)) for one in error.problems)
+            raise ConfigProblems(named, path=path) from None
+        except ConfigError as error:
+            error.brief = error.brief.replace(str(copy), str(path))
+            raise
         return copy.read_text("utf-8")
 
 

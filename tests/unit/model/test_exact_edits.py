@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.edit import REMOVED, changed_text, remove_value, set_value
+from mlops_infra.model.edit import REMOVED, changed_text, edited_text, remove_value, set_value
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.tree import parse_tree
 
@@ -134,3 +134,12 @@ def test_a_valid_file_stays_valid(tmp_path, root):
     assert file.read_bytes() == before
     set_value(file, ("versions", "kubernetes"), "1.32.3")
     assert file.read_bytes() == before.replace(b'"1.31.4"', b'"1.32.3"')
+
+
+@pytest.mark.parametrize("keys", [("hosts", "workers", 0, "address"), ("name", "below")])
+def test_an_edit_that_is_only_tried_names_the_file_and_not_its_copy(root, keys):
+    file = root / "cluster.yaml"
+    with pytest.raises(ConfigError) as raised:
+        edited_text(file, lambda copy: set_value(copy, keys, "10.110.190.22"))
+    assert raised.value.brief.startswith(str(file))
+    assert "/tmp" not in raised.value.details.replace(str(file), "")
