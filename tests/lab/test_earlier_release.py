@@ -61,6 +61,8 @@ def test_it_is_carried_on_and_restored(tmp_path, root):
     assert earlier("--version") == "mlops-infra 0.1.0\n"
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)
+        for host in ("lb-1", "master-1", "worker-1"):  # that release fails on the lab's stale package lists
+            lab.on(host, "apt-get update -q")
         earlier.json("up", "--yes", "--no-smoke", timeout=1300)
         lab.kubectl("create configmap kept --from-literal=word=before")
         bundle = earlier.json("backup", "etcd")["bundle"]

@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.core import Facts, Shell
+from mlops_infra.core import CommandFact, Facts, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.monitoring.alertmanager import alertmanager_config
+from mlops_infra.phases.addons.monitoring.loaded_rules import LoadedRules
 from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
 from mlops_infra.phases.addons.monitoring.prometheus import prometheus_config
 from mlops_infra.phases.context import MonitoringInputs, PhaseContext
@@ -88,3 +89,10 @@ def test_good_rules_and_a_platform_without_prometheus_continue(
     bad = check_of(make(), context, {"bad.yaml": "nonsense\n"})
     assert bad is not None
     assert run(bad, home, "dash").returncode == 0
+
+
+@pytest.mark.parametrize("printed", ["", "\n", '"name":"shop"\n', "error: no API\n"])
+def test_groups_are_missing_while_prometheus_lists_none(printed):
+    rules = LoadedRules({"shop.yaml": ("shop",)})
+    (probe,) = rules.probes()
+    assert rules.diff(Facts({probe: CommandFact(0, printed)})).reason == "not listed: shop (shop.yaml)"

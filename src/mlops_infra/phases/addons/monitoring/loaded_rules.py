@@ -35,8 +35,8 @@ class LoadedRules:
 
     def diff(self, facts: Facts) -> Change | None:
         answer, listed = facts.value(self._probe), set()
-        for line in answer.stdout.splitlines() if answer else ():
-            with suppress(ValueError):
+        for line in answer.stdout.split("\n") if answer else ():
+            with suppress(KeyError, ValueError):
                 group = json.loads(f"{{{line}}}")
                 listed.add((group["file"].rpartition("/")[2].removeprefix("own-"), group["name"]))
         wanted = [(file, name) for file, names in self.groups.items() for name in names]
