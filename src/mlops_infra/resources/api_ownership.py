@@ -31,8 +31,9 @@ _CONTENT = {
 """What keeps a namespace."""
 _CONTROLLERS = ("Deployment", "ReplicaSet", "DaemonSet", "Job", "CronJob")
 """What these own does not count: it is being deleted, or its controller counts."""
-_GENERATED = ("kube-root-ca.crt", "ingress-nginx-admission")
-"""These do not count either: the ConfigMap in every namespace, and the certificate that a script of ours makes."""
+_GENERATED = ("kube-root-ca.crt", "ingress-nginx-admission", "metallb-webhook-cert")
+"""These do not count either: the ConfigMap in every namespace, and certificates that our scripts or add-ons make.
+MetalLB's Secret is empty in its manifest, so the API records no field of it as ours."""
 
 _VERDICT = (
     '{{define "one"}}{{$made := .metadata.creationTimestamp}}{{$ours := false}}{{$first := false}}'
