@@ -39,6 +39,10 @@ left() {
   elif [ "$5" -lt $(($3 - off)) ]; then echo "$name: $5 of $3 available"
   fi
 }
+last_words() { # the last four lines, and errors before them: Prometheus names a wrong rule, then logs its shutdown
+  awk '{ line[NR] = $0 } END { for (n = 1; n <= NR; n++)
+    if (n > NR - 4 || (tolower(line[n]) ~ /level=error/ && errors++ < 2)) print line[n] }'
+}
 why() {
   t='{{range .items}}{{$p := .metadata.name}}{{$n := or .spec.nodeName "no node"}}{{range .status.conditions}}'
   t="$t"'{{if and (eq .type "PodScheduled") (ne .status "True")}}{{$p}}: {{or .reason ""}}: {{or .message ""}}{{"\n"}}'
@@ -48,8 +52,8 @@ why() {
   k -n "$1" get pods -l "$2" -o go-template="$t" 2>&1 | head -n 12
   for pod in $(k -n "$1" get pods -l "$2" --no-headers 2>/dev/null |
     awk '{ split($2, n, "/"); if (n[1] != n[2]) print $1 }' | head -n 2); do
-    said=$(k -n "$1" logs --tail=4 --all-containers "$pod" 2>/dev/null)
-    [ -n "$said" ] || said=$(k -n "$1" logs --tail=4 --all-containers --previous "$pod" 2>/dev/null)
+    said=$(k -n "$1" logs --tail=40 --all-containers "$pod" 2>/dev/null | last_words)
+    [ -n "$said" ] || said=$(k -n "$1" logs --tail=40 --all-containers --previous "$pod" 2>/dev/null | last_words)
     [ -z "$said" ] || printf 'log of %s:\n%s\n' "$pod" "$said"
     k -n "$1" get events --field-selector "type=Warning,involvedObject.name=$pod" --sort-by=.lastTimestamp \
       -o go-template='{{range .items}}event: {{.reason}}: {{.message}}{{"\n"}}{{end}}' 2>/dev/null | tail -n 3
