@@ -75,6 +75,7 @@ def test_the_add_ons_and_their_data_outlast_the_last_worker(lab: PlatformLab) ->
     lab.on("worker-1", "for one in /var/lib/mlops-infra/volumes/pvc-*; do echo kept >$one/mark; done")
     lab.json("workers", "remove", "worker-1", "--yes", "--allow-pod-loss", "--allow-volume-loss")
     assert lab.nodes() == {"master-1": True}
+    assert not lab.on("worker-1", "ls /run/flannel", check=False)
     assert lab.json("plan")["empty"]
     lab.json("up", "--yes")
     assert lab.kubectl(IDS) == before
