@@ -120,7 +120,7 @@ def test_every_alert_arrives(hook):
 
 def test_the_test_alert_counts_every_channel(lab, hook):
     done = lab.json("monitoring", "alerts", "test")
-    assert done["ok"] and len(done["deliveries"]) == 6
+    assert done["ok"] and len(done["ways"]) == 6
 
 
 def test_a_target_outside_is_scraped(lab):
