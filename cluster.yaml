@@ -87,6 +87,9 @@ lb:
     https_port: 443
     http_node_port: 32624
     https_node_port: 31316
+    proxy_protocol: false         # true: the ingress controller gets the address of each client, at these node ports:
+    proxy_http_node_port: 30062
+    proxy_https_node_port: 30063
   balance: roundrobin             # roundrobin | leastconn
   timeouts:
     connect: 500ms
@@ -115,6 +118,8 @@ ingress:
   replicas: 2
   # image: registry.example/ingress-nginx:v1.11.5-patched   # for nginx
   # traefik_image: registry.example/traefik@sha256:…
+  # domain: ml.example.com        # HTTPS for all names below it, also for Grafana, Prometheus, Alertmanager and the logs
+  # tls: {certificate: keys/wildcard.crt, key: keys/wildcard.key}   # default: from a CA of the platform
 
 # Persistent volumes. With local-path a volume is a directory on the node where its pod first ran: the pod cannot move to
 # another node, the requested size is not enforced, and the data is lost with the disk.
@@ -130,6 +135,11 @@ metrics:
 monitoring:
   enabled: true
   allow_from: []                  # networks that may use their LoadBalancer addresses; default: network.node_cidr
+  replicas: 2                     # site: a second Prometheus and a standby Grafana on other nodes; default: 1
+  login:                          # of Prometheus and Alertmanager
+    # enabled: true               # default: if ingress.domain is set
+    user: admin
+    password: {generate: true}
   prometheus:
     node_port: 30900
     retention: 15d
@@ -139,6 +149,7 @@ monitoring:
     node_port: 30300
     user: admin
     password: {generate: true}
+    # volume: 1Gi                 # keeps dashboards and users that are made in its web page
   receivers: []                   # without a receiver nobody is notified of alerts
   #  - name: team
   #    severities: [critical, warning]
@@ -238,6 +249,11 @@ backup:
     enabled: false
     calendar: "*-*-* 02:00:00"    # format: systemd.time(7), in the time zone of the masters
     delay: 15min                  # maximum random delay
+  volumes:                        # local-path volumes, with restic, to the destinations of `copies`
+    enabled: false
+    claims: []                    # such as shop/database or "ml/*"; without this and labels: all but metrics and logs
+    labels: {}
+    password: {generate: true}
 
 timeouts:
   scale: 1                        # multiplies all time limits, also kubeadm's: for slow machines and slow lines

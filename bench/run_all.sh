@@ -29,7 +29,10 @@ for bench in "help.py" "fleet.py" "fresh.py bare" "noop.py" "failover.py" "fresh
 done
 # Other hosts, so another lab.
 (cd "$MLOPS_INFRA_BENCH_SITE" && "$program" lab down)
-timeout 3000 "$PYTHON" bench/machines.py || failed+=("machines.py")
+for bench in machines.py survival.py volumes.py; do
+  timeout 3000 "$PYTHON" bench/$bench || failed+=("$bench")
+  (cd "$MLOPS_INFRA_BENCH_SITE" && "$program" lab down)
+done
 echo "== $(date +%H:%M:%S)"
 if [ ${#failed[@]} -gt 0 ]; then
   printf 'failed, or missed the target: %s\n' "${failed[@]}"

@@ -160,9 +160,9 @@ class TestWhatUpBuilt:
         assert targets.keys() >= {"coredns", "ingress", "metallb", "kube-proxy", "kube-scheduler", "cadvisor"}
 
     def test_prometheus_keeps_its_samples_on_a_volume(self, watched: PlatformLab) -> None:
-        (claim,) = [c for c in watched.json("storage", "status")["claims"] if c["namespace"] == "monitoring"]
-        assert (claim["phase"], claim["class"]) == ("Bound", "local-path")
-        assert claim["node"].startswith("worker-")
+        claims = [c for c in watched.json("storage", "status")["claims"] if c["namespace"] == "monitoring"]
+        assert [(claim["phase"], claim["class"]) for claim in claims] == [("Bound", "local-path")] * 2
+        assert len({claim["node"] for claim in claims}) == 2
 
     def test_top_knows_every_node(self, watched: PlatformLab) -> None:
         wait_for(lambda: watched.on("master-1", _TOP, check=False).count("\n") == 6, 120, 3)

@@ -340,8 +340,8 @@ def test_bare_hosts_and_an_empty_workstation_become_the_platform_again(
         workstation.killed("backup", "restore", *words, when=begun(operation), timeout=1200)
     answer = restore(workstation, *words)
     print_times("bare hosts, from the last kill on", answer)
-    (empty,) = answer["empty_volumes"]
-    assert empty.startswith("monitoring/prometheus on worker-")
+    empty = {text.partition(" on worker-")[0] for text in answer["empty_volumes"]}
+    assert empty == {"monitoring/prometheus", "monitoring/prometheus-2"}
     same(platform, kept)
     assert (workstation.state / "kubeconfig").exists()
 

@@ -2,27 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from base64 import b64decode
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from typing import Any
 
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.kubeconfig import Fetched, fetch_kubeconfig
+from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.nodes.rollout import apply_with_restarts
-from mlops_infra.app.platform import Platform, Proposal
+from mlops_infra.app.platform import Platform, ProbesByHost, Proposal
 from mlops_infra.app.site.kubeconfig import end_of
-from mlops_infra.core import HostProblem
+from mlops_infra.core import API, Absent, ApiObject, HostProblem
 from mlops_infra.doctor.probes import CERTIFICATES, output_of, parse_certificates
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
-from mlops_infra.errors import ExitCode
+from mlops_infra.errors import ConfigError, ExitCode, InfraError
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress.wildcard import CERTIFICATE, authority
 from mlops_infra.phases.kubeadm.renewal import BEFORE_END, restart_phases, restart_probes
 from mlops_infra.phases.programs import renewal_phases
+from mlops_infra.phases.x509 import expiry_of
 
-__all__ = ["WORKSTATION", "Certificate", "CertificateState", "Renew", "Renewed", "certificates_of", "read_certificates"]
+__all__ = [
+    "WORKSTATION",
+    "Certificate",
+    "CertificateState",
+    "Renew",
+    "Renewed",
+    "certificates_of",
+    "ingress_ca",
+    "read_certificates",
+]
 
 WORKSTATION = "workstation"
 """In place of a host: the computer on which this program runs."""
+CLUSTER = "cluster"
+"""In place of a host: a Secret."""
 _KUBERNETES, _KUBELET = "/etc/kubernetes/", "/var/lib/kubelet/pki/"
 _RENEWED = {
     "pki/apiserver.crt": "API server",
@@ -59,6 +76,8 @@ class Certificate:
     def purpose(self) -> str:
         if self.host == WORKSTATION:
             return "administrator"
+        if self.host == CLUSTER:
+            return "names below ingress.domain" if self.path.endswith(CERTIFICATE.name) else "CA of ingress.domain"
         return _OTHERS.get(self.path) or _RENEWED.get(self.path.removeprefix(_KUBERNETES), "")
 
     @property
@@ -94,14 +113,49 @@ def certificates_of(seen: Observation) -> tuple[Certificate, ...]:
 
 
 def read_certificates(platform: Platform) -> CertificateState:
-    """Of the nodes, and the administrator's on this workstation. Works without the API."""
+    """Of the nodes, the administrator's on this workstation, and those for `ingress.domain` if the API responds."""
     limit, kubeconfig = platform.request.limit, platform.context.site.kubeconfig
     nodes = [host.name for host in platform.cluster.nodes if not limit or host.name in limit]
-    seen = platform.look({name: frozenset({CERTIFICATES}) for name in nodes})
-    found = certificates_of(seen)
+    secrets = () if limit else _ingress_secrets(platform.cluster)
+    probes: ProbesByHost = {name: frozenset({CERTIFICATES}) for name in nodes}
+    seen = platform.look({**probes, API: frozenset(secrets)} if secrets else probes)
+    stored = ((probe, one) for probe in secrets if (one := seen.api.value(probe)))
+    found = _by_end((*certificates_of(seen), *(_in_secret(probe, one) for probe, one in stored)))
     if kubeconfig.is_file() and not limit:
         found = _by_end((*found, Certificate(WORKSTATION, str(kubeconfig), end_of(kubeconfig.read_text("utf-8")))))
     return CertificateState(datetime.now(UTC), found, len(nodes), seen.problems)
+
+
+def ingress_ca(platform: Platform) -> str:
+    """The certificate of the platform's CA, in PEM. Raises InfraError if there is none."""
+    cluster = platform.cluster
+    if cluster.ingress.domain is None or cluster.ingress.tls:
+        why = "the certificate is the site's own (`ingress.tls`)" if cluster.ingress.tls else "no domain is set"
+        raise ConfigError(
+            f"The platform has no CA: {why}", remedy="For one, set `ingress.domain` without `ingress.tls`."
+        )
+    probe = authority(cluster)
+    with platform.engine_over(host.name for host in cluster.hosts.masters) as engine:
+        answer = engine.observe({API: frozenset({probe})}).api.answer(probe)
+    if isinstance(answer, Absent):
+        raise InfraError(f"The CA for {cluster.ingress.domain} does not exist yet", remedy="mlops-infra up")
+    if not isinstance(answer, Mapping):
+        raise api_unreachable("the certificate of the CA")
+    return b64decode(answer["data"]["tls.crt"]).decode()
+
+
+def _ingress_secrets(cluster: Cluster) -> tuple[ApiObject, ...]:
+    if cluster.ingress.domain is None:
+        return ()
+    return (CERTIFICATE,) if cluster.ingress.tls else (CERTIFICATE, authority(cluster))
+
+
+def _in_secret(probe: ApiObject, secret: Mapping[str, Any]) -> Certificate:
+    try:
+        end = expiry_of(secret["data"]["tls.crt"])
+    except (KeyError, ValueError):
+        end = None
+    return Certificate(CLUSTER, f"Secret {probe.namespace}/{probe.name}", end)
 
 
 @dataclass(frozen=True, slots=True)

@@ -106,5 +106,11 @@ def _inputs(platform: Platform) -> tuple[object, ...]:
     document = (read_tree(config) if edited is None else parse_tree(edited, config)).data
     settings = {key: value for key, value in document.items() if key not in ("versions", "timeouts")}
     monitoring, backup = inputs.monitoring, inputs.backup
-    secrets = (monitoring.grafana_password, monitoring.secrets, backup.secrets, inputs.mirror_logins)
+    secrets: tuple[object, ...] = (
+        monitoring.grafana_password,
+        monitoring.secrets,
+        backup.secrets,
+        inputs.mirror_logins,
+    )
+    secrets += (monitoring.login, backup.volumes_password, inputs.tls)
     return settings, inputs.stats_password, inputs.logging, *secrets

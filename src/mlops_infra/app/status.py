@@ -26,7 +26,8 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.kube import node as kube
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
-from mlops_infra.phases.lb.phase import BACKENDS, DISABLED
+from mlops_infra.phases.addons.ingress.names import web_url
+from mlops_infra.phases.lb.phase import BACKENDS, DISABLED, PROXIED
 from mlops_infra.phases.lifecycle.outage import maintained
 
 __all__ = ["Backend", "Balancer", "Member", "Node", "Status", "orphans_of", "status_of", "status_probes"]
@@ -91,7 +92,7 @@ class Status:
     stats_user: str = ""
     stats_password_in: str = ""
     grafana_url: str = ""
-    """The URL at a node port, which works without LoadBalancer addresses; empty if monitoring is off."""
+    """The URL below `ingress.domain`, or at a node port, or empty if monitoring is off."""
     prometheus_url: str = ""
     logs_url: str = ""
     problems: tuple[HostProblem, ...] = ()
@@ -110,7 +111,7 @@ def status_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
 def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tuple[str, ...] = ()) -> Status:
     """The state from an observation. Also checks whether the kubeconfig file exists."""
     by_name = None if observation.api.value(kube.NODES) is None else kube.nodes_in(observation.api)
-    versions = cluster.versions
+    versions, monitoring = cluster.versions, cluster.monitoring
     away = maintained(cluster, observation.facts, observation.api)
     return Status(
         cluster=cluster.name,
@@ -128,8 +129,8 @@ def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tup
         kubeconfig=str(site.kubeconfig) if site.kubeconfig.is_file() else None,
         stats_user=cluster.lb.stats.user if cluster.hosts.lb else "",
         stats_password_in=_password_source(cluster, site, observation) if cluster.hosts.lb else "",
-        grafana_url=_page(cluster, cluster.monitoring.grafana.node_port) if cluster.monitoring.enabled else "",
-        prometheus_url=_page(cluster, cluster.monitoring.prometheus.node_port) if cluster.monitoring.enabled else "",
+        grafana_url=_page(cluster, "grafana", monitoring.grafana.node_port) if monitoring.enabled else "",
+        prometheus_url=_page(cluster, "prometheus", monitoring.prometheus.node_port) if monitoring.enabled else "",
         logs_url=_logs_page(cluster),
         problems=tuple(p for p in observation.problems if not (p.unreachable and p.host in away)),
         notes=(*notes, *_firewall_note(cluster)),
@@ -138,7 +139,7 @@ def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tup
 
 def _logs_page(cluster: Cluster) -> str:
     path = "" if cluster.logging.is_elk else "/select/vmui/"
-    return _page(cluster, cluster.logging.node_port) + path if cluster.logging.enabled else ""
+    return _page(cluster, "logs", cluster.logging.node_port) + path if cluster.logging.enabled else ""
 
 
 def orphans_of(cluster: Cluster, api: Facts) -> dict[str, kube.Node]:
@@ -182,7 +183,7 @@ def _balancer(cluster: Cluster, name: str, address: str, facts: Facts) -> Balanc
     )
     answer = facts.value(BACKENDS)
     servers = parse_backends(answer.stdout) if answer is not None and answer.rc == 0 else ()
-    backends = tuple(Backend(s.backend, s.server, s.status) for s in servers)
+    backends = tuple(Backend(s.backend, s.server, s.status) for s in servers if not s.backend.startswith(PROXIED))
     return Balancer(name, address, haproxy, f"http://{address}:{cluster.lb.stats.port}/stats", backends)
 
 
@@ -193,9 +194,9 @@ def _is_member(facts: Facts) -> bool | None:
     return False if isinstance(answer, Absent) else None
 
 
-def _page(cluster: Cluster, node_port: int) -> str:
+def _page(cluster: Cluster, name: str, node_port: int) -> str:
     first = (cluster.pod_nodes or cluster.hosts.masters)[0]
-    return f"http://{first.node_address}:{node_port}"
+    return web_url(cluster, name) or f"http://{first.node_address}:{node_port}"
 
 
 def _password_source(cluster: Cluster, site: Site, seen: Observation) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
 from mlops_infra.core import API, ApiList, Facts
+from mlops_infra.kube.objects import node_of_volume
 
 __all__ = ["Claim", "StorageClass", "StorageState", "read_state", "state_of"]
 
@@ -84,14 +85,5 @@ def _claim(item: Mapping[str, Any], volumes: Mapping[str, Mapping[str, Any]]) ->
     volume = volumes.get(spec.get("volumeName", ""), {})
     return Claim(
         meta["namespace"], meta["name"], status.get("phase", "Pending"), spec.get("storageClassName", ""), size,
-        _node(volume),
+        node_of_volume(volume),
     )  # fmt: skip
-
-
-def _node(volume: Mapping[str, Any]) -> str:
-    terms = volume.get("spec", {}).get("nodeAffinity", {}).get("required", {}).get("nodeSelectorTerms") or ()
-    for term in terms:
-        for one in term.get("matchExpressions") or ():
-            if one.get("key") == "kubernetes.io/hostname" and one.get("values"):
-                return str(one["values"][0])
-    return ""

@@ -14,13 +14,15 @@ from mlops_infra.cli.backup_drill import drill
 from mlops_infra.cli.backup_resources import put_back, resources
 from mlops_infra.cli.backup_restore import restore
 from mlops_infra.cli.backup_schedule import schedule
+from mlops_infra.cli.backup_volumes import restore_volume, volumes
 from mlops_infra.cli.options import AllHosts, options_of
+from mlops_infra.errors import ExitCode, InfraError
 
 if TYPE_CHECKING:
     from mlops_infra.app.site.context import SiteContext
     from mlops_infra.ui.output import Output
 
-app = typer.Typer(help="Encrypted backups of etcd, certificates and configuration.")
+app = typer.Typer(help="Encrypted backups of etcd, certificates, configuration and volumes.")
 key = typer.Typer(help="The private key that decrypts backups.")
 app.add_typer(key, name="key")
 
@@ -35,8 +37,8 @@ def etcd(
     """Back up etcd, certificates and configuration, encrypted.
 
     A snapshot is taken and verified by a trial restore. The bundle also holds certificates, keys, the configuration of
-    all parts and cluster.yaml, but no persistent volumes. Works while the API is down. Copies go to backup.copies of
-    cluster.yaml.
+    all parts and cluster.yaml, but no persistent volumes (see `backup volumes`). Works while the API is down. Copies go
+    to backup.copies of cluster.yaml.
 
     Exit 3: the bundle is good, but files of a load balancer are missing, or a copy failed.
 
@@ -55,10 +57,10 @@ def etcd(
 
 
 @app.command("list")
-def list_(ctx: typer.Context, keys: list[Path] = _KEYS) -> None:
-    """List bundles and saved objects, newest first.
+def list_(ctx: typer.Context, keys: list[Path] = _KEYS) -> int:
+    """List bundles, saved objects and backups of volumes.
 
-    Their contents are not verified.
+    Newest first; their contents are not verified. Those of volumes are listed by a node. Exit 3: it could not.
     """
     from mlops_infra.app.backup.listing import list_backups
     from mlops_infra.ui.backup import list_shape, list_text
@@ -66,7 +68,21 @@ def list_(ctx: typer.Context, keys: list[Path] = _KEYS) -> None:
     out, context = _opened(ctx)
     found = list_backups(context, keys)
     out.text(list_text(found, out.style))
-    out.answer(list_shape(found))
+    if not context.cluster.backup.saves_volumes:
+        out.answer(list_shape(found))
+        return ExitCode.DONE
+    from mlops_infra.app.platform import open_platform
+    from mlops_infra.app.volumes.restic import Line, Restic, Snapshots
+    from mlops_infra.ui.volumes import snapshots_shape, snapshots_text
+
+    try:
+        with open_platform(flow.request_of(options_of(ctx)), out.ask_secret) as platform:
+            listed = Restic(platform).snapshots()
+    except InfraError as error:
+        listed = Snapshots((), (Line("", "failed", "", "", f"backups of volumes cannot be listed: {error.brief}"),))
+    out.text(f"\n{snapshots_text(listed, out.style)}")
+    out.answer({**list_shape(found), **snapshots_shape(listed)})
+    return ExitCode.PARTLY if listed.failures else ExitCode.DONE
 
 
 @app.command()
@@ -117,6 +133,8 @@ def verify(
 
 
 app.command(cls=AllHosts)(restore)
+app.command()(volumes)
+app.command("restore-volume", cls=AllHosts)(restore_volume)
 app.command()(resources)
 app.command("put-back")(put_back)
 app.command()(copy)

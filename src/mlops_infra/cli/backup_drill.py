@@ -8,6 +8,7 @@ import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.options import options_of
+from mlops_infra.errors import ExitCode
 
 __all__ = ["drill"]
 
@@ -17,12 +18,13 @@ def drill(
     bundle: str = typer.Argument("last", help="A path, a file name, or `last`."),
     on: str = typer.Option("", "--on", metavar="MASTER", help="Run on this master. Default: the last in cluster.yaml."),
     keys: list[Path] = typer.Option([], "--key", metavar="FILE", help="A private age key. Default: the site's."),
+    volume: str = typer.Option("", "--volume", metavar="NAMESPACE/CLAIM", help="The volume. Default: a random one."),
 ) -> int:
     """Restore a bundle into a temporary cluster, and compare.
 
     An etcd and an API server run in containers on a master, without network and with limited memory and CPU; the
-    cluster is not touched, and everything is removed. Reports the time it took and the age of the data. Exit 2:
-    something of the bundle did not come back.
+    cluster is not touched, and everything is removed. Reports the time it took and the age of the data. With
+    backup.volumes, one volume is restored beside itself and compared. Exit 2: something did not come back.
 
     Example:  mlops-infra backup drill
     """
@@ -35,5 +37,16 @@ def drill(
         path, opened = bundle_named(context, bundle), identities_of(context, keys)
         done = run_drill(context, transport, path, opened, steps_of(out), on=on or None)
     out.text(drill_text(done, out.style))
-    out.answer(drill_shape(done))
-    return done.exit_code
+    if not (context.cluster.backup.saves_volumes or volume):
+        out.answer(drill_shape(done))
+        return done.exit_code
+    from mlops_infra.app.platform import open_platform
+    from mlops_infra.app.volumes.drill import drill_volume
+    from mlops_infra.ui import volumes
+
+    with open_platform(flow.request_of(options_of(ctx)), out.ask_secret) as platform:
+        tried = drill_volume(platform, volume)
+    is_ok = done.ok and not (tried and tried.different)
+    out.text(volumes.drill_text(tried, out.style))
+    out.answer({**drill_shape(done), "ok": is_ok, "volume": volumes.drill_shape(tried)})
+    return ExitCode.DONE if is_ok else ExitCode.CHANGES

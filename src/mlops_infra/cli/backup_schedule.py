@@ -40,4 +40,4 @@ def schedule(
         raise UsageError(
             "backup.schedule.enabled is still true in cluster.yaml", remedy="Set it to false, then run this again."
         )
-    return converge(options, part=Part(frozenset({"backup"})))
+    return converge(options, part=Part(frozenset({"backup", "volumes"})))

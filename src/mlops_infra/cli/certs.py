@@ -16,8 +16,8 @@ app = typer.Typer(help="Certificates: check expiry dates, renew.")
 def status(ctx: typer.Context) -> int:
     """Show all certificates, sorted by expiry.
 
-    Those of control plane, kubelets and CAs, and the kubeconfigs of the administrator. Changes nothing, and works
-    without the API. Exit codes: 0 shown, 3 some hosts did not respond, 4 none did.
+    Those of control plane, kubelets, CAs and ingress.domain, and the kubeconfigs of the administrator. Changes nothing;
+    only ingress.domain needs the API. Exit codes: 0 shown, 3 some hosts did not respond, 4 none did.
     """
     from mlops_infra.app.certificates import read_certificates
     from mlops_infra.ui.certificates import state_shape, state_text

@@ -6,7 +6,7 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.cli.part import group
-from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS, VOLUME_LOSS, check_limit
+from mlops_infra.cli.remove import EVICT_JOBS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS, check_limit
 from mlops_infra.cli.remove import remove as remove_node
 
 app = group(
@@ -21,9 +21,11 @@ app = group(
 def remove(
     ctx: typer.Context,
     name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
+    *,
     allow_volume_loss: bool = VOLUME_LOSS,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
+    move_volumes_to: str = MOVE_VOLUMES,
 ) -> int:
     """Remove a master from the cluster and from cluster.yaml.
 
@@ -32,7 +34,15 @@ def remove(
 
     Exit codes: as `up`.
     """
-    return remove_node(ctx, name, "masters", volumes=allow_volume_loss, pods=allow_pod_loss, jobs=evict_jobs)
+    return remove_node(
+        ctx,
+        name,
+        "masters",
+        volumes=allow_volume_loss,
+        pods=allow_pod_loss,
+        jobs=evict_jobs,
+        volumes_to=move_volumes_to,
+    )
 
 
 @app.command(

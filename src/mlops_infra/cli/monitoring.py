@@ -6,6 +6,7 @@ import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.flow import Part
+from mlops_infra.cli.ingress import PHASES as INGRESS
 from mlops_infra.cli.options import options_of
 from mlops_infra.cli.part import group
 from mlops_infra.errors import ExitCode
@@ -13,7 +14,7 @@ from mlops_infra.errors import ExitCode
 __all__ = ["app"]
 
 # Exporters on load balancers and masters are part of those phases.
-PART = Part(frozenset({"monitoring", "storage", "lb", "masters", "ingress"}), ("nodes",))
+PART = Part(frozenset({"monitoring", "storage", "lb", "masters", *INGRESS}), ("nodes",))
 
 app = group("Prometheus, Alertmanager, Grafana", PART, has_status=False)
 alerts = typer.Typer(help="Test the delivery of alerts.")
@@ -35,13 +36,20 @@ def status(ctx: typer.Context) -> int:
 
 @app.command(epilog="Example:  mlops-infra monitoring password")
 def password(ctx: typer.Context) -> int:
-    """Print Grafana's user and password."""
+    """Print the logins of Grafana, and of Prometheus and Alertmanager."""
     from mlops_infra.app.monitoring.state import grafana_password
+    from mlops_infra.app.site.generated import LOGIN_PASSWORD, existing_secret
 
     with flow.connected(options_of(ctx)) as (out, context, transport):
         user, secret = context.cluster.monitoring.grafana.user, grafana_password(context, transport)
+        login = None
+        if context.cluster.has_monitoring_login:
+            other = existing_secret(context, transport, LOGIN_PASSWORD).reveal()
+            login = {"user": context.cluster.monitoring.login.user, "password": other}
     out.text(f"user      {user}\npassword  {secret.reveal()}")
-    out.answer({"user": user, "password": secret.reveal()})
+    if login:
+        out.text(f"\nThat is Grafana's. For Prometheus and Alertmanager:\nuser      {login['user']}\npassword  {other}")
+    out.answer({"user": user, "password": secret.reveal(), **({"login": login} if login else {})})
     return ExitCode.DONE
 
 

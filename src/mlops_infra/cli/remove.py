@@ -10,17 +10,27 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
 
-__all__ = ["EVICT_JOBS", "POD_LOSS", "VOLUME_LOSS", "check_limit", "remove"]
+__all__ = ["EVICT_JOBS", "MOVE_VOLUMES", "POD_LOSS", "VOLUME_LOSS", "check_limit", "remove"]
 
 VOLUME_LOSS = typer.Option(False, "--allow-volume-loss", help="Accept that the data of local volumes is lost.")
 POD_LOSS = typer.Option(
     False, "--allow-pod-loss", help="Delete pods without a controller, and those that no other node can run."
 )
+MOVE_VOLUMES = typer.Option(
+    "", "--move-volumes-to", metavar="NODE", help="Move its local volumes to this node, by way of their backups."
+)
 EVICT_JOBS = typer.Option(False, "--evict-jobs", help="Evict running Jobs instead of waiting for them.")
 
 
 def remove(
-    ctx: typer.Context, name: str, group: Literal["masters", "workers"], *, volumes: bool, pods: bool, jobs: bool
+    ctx: typer.Context,
+    name: str,
+    group: Literal["masters", "workers"],
+    *,
+    volumes: bool,
+    pods: bool,
+    jobs: bool,
+    volumes_to: str,
 ) -> int:
     """Removes a node and returns the exit code."""
     from mlops_infra.app.change import change
@@ -34,7 +44,7 @@ def remove(
     after = f"cluster.yaml loses {name}, and load balancer, firewall, monitoring and certificates follow."
     terminal = flow.terminal_of(options, departure_views(after))
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, RemoveNode(name, group, Allowed(volumes, pods, jobs)))
+        done = change(platform, terminal, RemoveNode(name, group, Allowed(volumes, pods, jobs), volumes_to))
     terminal.out.answer(departed_shape(done))
     return done.exit_code
 

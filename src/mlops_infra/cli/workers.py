@@ -5,7 +5,7 @@ import typer
 from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import AllHosts
 from mlops_infra.cli.part import group
-from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS, VOLUME_LOSS
+from mlops_infra.cli.remove import EVICT_JOBS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS
 from mlops_infra.cli.remove import remove as remove_node
 
 app = group("Worker nodes", Part(frozenset({"workers"}), ("nodes",), ("worker",)))
@@ -18,9 +18,11 @@ app.info.epilog = "To add a worker, enter it in cluster.yaml, then run `hosts tr
 def remove(
     ctx: typer.Context,
     name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
+    *,
     allow_volume_loss: bool = VOLUME_LOSS,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
+    move_volumes_to: str = MOVE_VOLUMES,
 ) -> int:
     """Remove a worker from the cluster and from cluster.yaml.
 
@@ -30,4 +32,12 @@ def remove(
 
     Exit codes: as `up`.
     """
-    return remove_node(ctx, name, "workers", volumes=allow_volume_loss, pods=allow_pod_loss, jobs=evict_jobs)
+    return remove_node(
+        ctx,
+        name,
+        "workers",
+        volumes=allow_volume_loss,
+        pods=allow_pod_loss,
+        jobs=evict_jobs,
+        volumes_to=move_volumes_to,
+    )

@@ -135,6 +135,7 @@ _OWN: tuple[Check, ...] = (
     dns.ANSWER,
     ingress.NODEPORTS,
     ingress.PROXYPROTO,
+    ingress.ALLOWLISTS,
     metallb.WAITING,
     lb.INGRESS,
     storage.PROVISIONER,
@@ -142,6 +143,9 @@ _OWN: tuple[Check, ...] = (
     monitoring.PROMETHEUS,
     monitoring.ALERTMANAGER,
     monitoring.GRAFANA,
+    monitoring.SECOND,
+    monitoring.STANDBY,
+    monitoring.FAILOVER,
     monitoring.TARGETS,
     monitoring.WATCHDOG,
     logging.STORE,
@@ -163,6 +167,7 @@ _OWN: tuple[Check, ...] = (
     plan.plan_drift(_is_claimed),
     cluster.CONFIG,
     backup.AGE,
+    backup.VOLUMES,
 )
 
 _CONNECTION = tuple(check.id for check in (*_REACH, *_BUILT))
@@ -180,6 +185,7 @@ CHECKS: tuple[Check, ...] = (
     backup.NONE,
     backup.LOCAL,
     backup.KEY,
+    backup.UNSAVED,
     node.MAINTENANCE,
     version.EOL,
     file.WARNINGS,
@@ -194,6 +200,7 @@ CHECKS: tuple[Check, ...] = (
     capacity.SPARE,
     rbac.ADMINS,
     monitoring.RECEIVERS,
+    monitoring.REPLICAS,
     exposure.MONITORING,
     api.DEPRECATED,
     host.REBOOT,

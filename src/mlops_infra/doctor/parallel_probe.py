@@ -10,6 +10,7 @@ from urllib.parse import quote_plus
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.monitoring.login import HEADER_FILE
 from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
 
 __all__ = ["PROGRAM", "dns_address", "from_masters", "from_nodes"]
@@ -33,9 +34,10 @@ PROGRAM = r"""
 # get:NAME:ADDRESS:PORT:PATH sends an HTTP request; own: does so at the address that this host uses towards ADDRESS.
 # way:ADDRESS:PORT tries a TCP port. dns:ADDRESS:PORT:NAME resolves a name. vxlan tries kube-proxy on the other nodes
 # through the tunnel, by HTTP without TLS, so that no server logs a broken handshake. peers are the nodes it leads to.
+# login:FILE names the header for later queries to Prometheus.
 use Socket; use Fcntl;
 $SIG{PIPE} = "IGNORE";
-my ($started, %jobs, $ways) = (time);
+my ($started, $login, %jobs, $ways) = (time, "");
 sub start {
   my %j = @_;
   my $how = $j{kind} eq "dns" ? SOCK_DGRAM : SOCK_STREAM;
@@ -75,9 +77,12 @@ for (@ARGV) {
     # Nothing is sent: connect on UDP only makes the kernel choose the local address.
     connect($s, pack_sockaddr_in(9, $to)) and $w[1] = inet_ntoa((unpack_sockaddr_in(getsockname $s))[1]);
     $kind = "get";
+  } elsif ($kind eq "login") {
+    if (open my $file, "<", $w[0]) { ($login = <$file>) =~ s/\n/\r\n/ }
+    next;
   }
   if ($kind eq "get") {
-    my $out = "GET $w[3] HTTP/1.0\r\nHost: $w[1]\r\n\r\n";
+    my $out = "GET $w[3] HTTP/1.0\r\nHost: $w[1]\r\n" . ($w[3] =~ /^.api.v1/ ? $login : "") . "\r\n";
     start(kind => $kind, name => $w[0], to => $w[1], port => $w[2], out => $out);
   } elsif ($kind eq "way") { start(kind => $kind, to => $w[0], port => $w[1]) }
   elsif ($kind eq "dns") {
@@ -153,6 +158,7 @@ def _masters(cluster: Cluster) -> Iterator[str]:
         address = cluster.hosts.masters[0].node_address
         asked = f"{address}:{cluster.monitoring.prometheus.node_port}"
         if is_ipv4(address):
+            yield f"login:{HEADER_FILE}"
             # Node ports listen on every node's address, so each master queries its own.
             down = DOWN_TARGETS.format(2 * seconds_of(cluster.monitoring.prometheus.scrape_interval))
             queries = {"targets": down, "deprecated": DEPRECATED_CALLS, "watchdog": NO_WATCHDOG}

@@ -45,6 +45,7 @@ __all__ = [
     "ENDPOINT_SLICES",
     "FLANNEL",
     "HAPROXY",
+    "INGRESSES",
     "INGRESS_CONFIG",
     "INGRESS_LB",
     "KEEPALIVED",
@@ -111,6 +112,7 @@ WEBHOOKS = tuple(
 )
 API_SERVICES = ApiList("apiservices", api_version="apiregistration.k8s.io/v1")
 ENDPOINT_SLICES = ApiList("endpointslices", api_version="discovery.k8s.io/v1")
+INGRESSES = ApiList("ingresses", api_version="networking.k8s.io/v1")
 NAMESPACES = ApiList("namespaces", api_version="v1")
 LEASES = tuple(
     ApiObject("coordination.k8s.io/v1", "Lease", name, "kube-system")

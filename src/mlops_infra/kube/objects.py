@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Any
 
-__all__ = ["Object", "all_hold", "quantity", "selects"]
+__all__ = ["Object", "all_hold", "node_of_volume", "quantity", "selects"]
 
 _UNITS = {"m": Decimal("0.001"), "k": Decimal(10**3), "M": Decimal(10**6), "G": Decimal(10**9), "T": Decimal(10**12)}
 _UNITS |= {"Ki": Decimal(2**10), "Mi": Decimal(2**20), "Gi": Decimal(2**30), "Ti": Decimal(2**40)}
@@ -48,6 +48,16 @@ def all_hold(expressions: Iterable[Mapping[str, Any]], labels: Mapping[str, str]
         return (labels.get(key) in values if values else key in labels) is (operator in ("In", "Exists"))
 
     return all(holds(one["key"], one["operator"], one.get("values") or ()) for one in expressions)
+
+
+def node_of_volume(volume: Mapping[str, Any]) -> str:
+    """The node of a local PersistentVolume; empty for one that any node can use."""
+    terms = volume.get("spec", {}).get("nodeAffinity", {}).get("required", {}).get("nodeSelectorTerms") or ()
+    for term in terms:
+        for one in term.get("matchExpressions") or ():
+            if one.get("key") == "kubernetes.io/hostname" and one.get("values"):
+                return str(one["values"][0])
+    return ""
 
 
 def quantity(text: object) -> Decimal:

@@ -118,6 +118,17 @@ class Cluster(Section):
         return self.security.encrypt_secrets and not is_own and not self.is_adopted
 
     @property
+    def has_monitoring_login(self) -> bool:
+        """Whether Prometheus and Alertmanager ask for a login."""
+        chosen = self.monitoring.login.enabled
+        return self.monitoring.enabled and (self.ingress.domain is not None if chosen is None else chosen)
+
+    @property
+    def has_monitoring_standby(self) -> bool:
+        """Whether a second Prometheus and a second Grafana run."""
+        return self.monitoring.enabled and self.monitoring.replicas > 1 and len(self.pod_nodes) > 1
+
+    @property
     def nodes(self) -> tuple[Host, ...]:
         """Masters, then workers, in file order."""
         return self.hosts.masters + self.hosts.workers

@@ -17,7 +17,20 @@ from mlops_infra.phases.context import BackupInputs, PhaseContext
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload
 
-__all__ = ["DIRECTORY", "RECIPIENTS", "SCRIPT", "UNIT", "backup_phase", "scheduled_script", "ssh_settings"]
+__all__ = [
+    "DIRECTORY",
+    "RECIPIENTS",
+    "SCRIPT",
+    "UNIT",
+    "assignments",
+    "backup_phase",
+    "backup_timer",
+    "bucket_url",
+    "known_host",
+    "scheduled_script",
+    "ssh_settings",
+    "window_of",
+]
 
 NAME = "backup"
 UNIT = "mlops-infra-backup"
@@ -58,7 +71,7 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
         node=host.name, address=host.node_address, cluster=cluster.name, tool="mlops-infra, on a master",
         borrows_etcdutl=cluster.versions.kubernetes in _WITHOUT_ETCDUTL,
     )  # fmt: skip
-    window, has_s3 = _window(settings.schedule.delay), any(p.s3 for p in settings.copies)
+    window, has_s3 = window_of(settings.schedule.delay), any(p.s3 for p in settings.copies)
     script = scheduled_script(
         host.name,
         cluster.name,
@@ -78,13 +91,20 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
         *(resource for place in settings.copies for resource in _place(place, given)),
         File(SCRIPT, script, mode=0o755),
         File(_SERVICE, render("backup/backup.service.j2", script=SCRIPT), notifies=reload),
+        *backup_timer(cluster, UNIT),
+    )
+
+
+def backup_timer(cluster: Cluster, unit: str) -> tuple[Resource, ...]:
+    """The timer of `backup.schedule` for this service."""
+    schedule, name = cluster.backup.schedule, f"{unit}.timer"
+    text = render("backup/backup.timer.j2", calendar=schedule.calendar, delay=schedule.delay, of_volumes=unit != UNIT)
+    restart = Handler(f"restart:{name}", f"systemctl restart {name}\n", order=60)
+    return (
         File(
-            _TIMER,
-            render("backup/backup.timer.j2", calendar=settings.schedule.calendar, delay=settings.schedule.delay),
-            check="grep -q '^OnCalendar=' {}",
-            notifies=(*reload, Handler(f"restart:{UNIT}.timer", f"systemctl restart {UNIT}.timer\n", order=60)),
+            f"/etc/systemd/system/{name}", text, check="grep -q '^OnCalendar=' {}", notifies=(daemon_reload(), restart)
         ),
-        UnitState(f"{UNIT}.timer", enabled=True, active=True),
+        UnitState(name, enabled=True, active=True),
     )
 
 
@@ -111,22 +131,30 @@ def _place(place: CopyDestination, given: BackupInputs) -> tuple[Resource, ...]:
 
 
 def _ssh(where: str, place: SshDestination, identity: str) -> tuple[Resource, ...]:
-    name = place.address if place.port == 22 else f"[{place.address}]:{place.port}"
     return (
         Directory(where, mode=0o700),
-        File(f"{where}/known_hosts", f"{name} {place.host_key}\n", mode=0o600),
+        File(f"{where}/known_hosts", known_host(place), mode=0o600),
         File(f"{where}/key", identity if identity.endswith("\n") else identity + "\n", mode=0o600, sensitive=True),
         File(f"{where}/settings", ssh_settings(place), mode=0o600),
     )
 
 
+def known_host(place: SshDestination) -> str:
+    name = place.address if place.port == 22 else f"[{place.address}]:{place.port}"
+    return f"{name} {place.host_key}\n"
+
+
+def bucket_url(place: S3Destination) -> str:
+    return f"{(place.endpoint or f'https://s3.{place.region}.amazonaws.com').rstrip('/')}/{place.bucket}"
+
+
 def ssh_settings(place: SshDestination) -> str:
     """What `scheduled.sh.j2` reads of an SSH destination: assignments of sh."""
-    return _assignments(kind="ssh", address=place.address, port=str(place.port), user=place.user, there=place.directory)
+    return assignments(kind="ssh", address=place.address, port=str(place.port), user=place.user, there=place.directory)
 
 
 def _s3(where: str, place: S3Destination, access: str, secret: str, ca: str | None) -> tuple[Resource, ...]:
-    bucket = f"{(place.endpoint or f'https://s3.{place.region}.amazonaws.com').rstrip('/')}/{place.bucket}"
+    bucket = bucket_url(place)
     # Escaped as curl(1) describes for `--config`: a line break would start another option.
     escaped = f"{access}:{secret}".translate({ord(c): f"\\{e}" for c, e in zip('\\"\n\r', '\\"nr', strict=True)})
     options = f'user = "{escaped}"\n' + (f'cacert = "{where}/ca.crt"\n' if ca else "")
@@ -136,7 +164,7 @@ def _s3(where: str, place: S3Destination, access: str, secret: str, ca: str | No
         *((File(f"{where}/ca.crt", ca),) if ca else ()),
         File(
             f"{where}/settings",
-            _assignments(
+            assignments(
                 kind="s3",
                 region=place.region,
                 bucket=bucket,
@@ -148,7 +176,7 @@ def _s3(where: str, place: S3Destination, access: str, secret: str, ca: str | No
     )
 
 
-def _assignments(**values: str) -> str:
+def assignments(**values: str) -> str:
     return "".join(f"{name}={quote(value)}\n" for name, value in values.items())
 
 
@@ -161,7 +189,7 @@ def _gone() -> tuple[Resource, ...]:
     )
 
 
-def _window(delay: str) -> int:
+def window_of(delay: str) -> int:
     """Seconds in which the timers of two masters can start for the same backup."""
     number, unit = re.fullmatch(r"([0-9]+)(.*)", delay).groups()  # type: ignore[union-attr]
     return int(number) * _SECONDS[unit] + _SLACK

@@ -28,7 +28,7 @@ class MonitoringInputs:
     """Inputs of monitoring. `rules` and `dashboards`: texts of the user's files by name.
 
     `secrets`: of receivers and scrape jobs, by `secret_name` and `scrape_secret`. `groups`: the names of the groups in
-    each of `rules`.
+    each of `rules`. `login`: the password of Prometheus and Alertmanager; empty without a login.
     """
 
     grafana_password: Secret = field(default_factory=lambda: Secret(""))
@@ -36,6 +36,7 @@ class MonitoringInputs:
     rules: Mapping[str, str] = field(default_factory=dict)
     dashboards: Mapping[str, str] = field(default_factory=dict)
     groups: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    login: Secret = field(default_factory=lambda: Secret(""))
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +51,7 @@ class LoggingInputs:
 
 @dataclass(frozen=True, slots=True)
 class BackupInputs:
-    """Inputs of scheduled backups. `recipients`: public keys of age. `secrets` and `texts`: by `DESTINATION/what`.
+    """Inputs of backups by hosts. `recipients`: public keys of age. `secrets` and `texts`: by `DESTINATION/what`.
 
     `site`: a tar of cluster.yaml and the files that it names, for bundles that are made without the workstation.
     `own`: the platform's own public key, also without a schedule; empty if it has none.
@@ -61,6 +62,7 @@ class BackupInputs:
     texts: Mapping[str, str] = field(default_factory=dict)
     site: bytes = field(default=b"", repr=False)
     own: str = ""
+    volumes_password: Secret = field(default_factory=lambda: Secret(""))
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,3 +87,5 @@ class PhaseContext:
     logging: LoggingInputs = field(default_factory=LoggingInputs)
     maintenance: frozenset[str] = frozenset()
     """Nodes whose machine is in maintenance: HAProxy does not use them."""
+    tls: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """`tls.crt` and `tls.key` of `ingress.tls`; empty without it."""

@@ -36,7 +36,7 @@ from mlops_infra.phases.kubeadm.encryption import encryption_key_phase, encrypti
 from mlops_infra.phases.kubeadm.renewal import new_certificates_phase, use_certificates_phase
 from mlops_infra.phases.kubeadm.shared_settings import settings_phase
 from mlops_infra.phases.kubeadm.workers import workers_phase
-from mlops_infra.phases.lb.phase import lb_phase
+from mlops_infra.phases.lb.phase import client_address_phase, lb_phase
 from mlops_infra.phases.lifecycle import restore as restoring
 from mlops_infra.phases.nodes import nodes_phase
 from mlops_infra.phases.passes.image_digests import with_digests
@@ -45,6 +45,7 @@ from mlops_infra.phases.passes.stale_files import with_removals
 from mlops_infra.phases.passes.waits import waits_last
 from mlops_infra.phases.ready import ready_phase
 from mlops_infra.phases.record import record_phase
+from mlops_infra.phases.volumes import restic_phase, volumes_phase
 
 __all__ = ["INSTALL", "install_phases", "renewal_phases", "repair_phases", "restore_phases"]
 
@@ -68,9 +69,12 @@ INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     metallb_phase,  # addresses for Services of type LoadBalancer
     monitoring_phase,  # Prometheus, Alertmanager, Grafana
     logging_phase,  # the log store, and a collector on every node
+    client_address_phase,  # the PROXY protocol, when the controller accepts it
     journals_phase,  # the journals of all hosts, sent to it
     encryption_phase,  # of Secrets, when all masters can read them
     backup_phase,  # backups by a timer, without the workstation
+    restic_phase,
+    volumes_phase,  # backups of volumes
     firewall_phase,  # new rules, on trial
     firewall_kept_phase,  # kept after a new connection to the host
     record_phase,  # a copy of the configuration on every master

@@ -31,7 +31,7 @@ _CONTENT = {
 """What keeps a namespace."""
 _CONTROLLERS = ("Deployment", "ReplicaSet", "DaemonSet", "Job", "CronJob")
 """What these own does not count: it is being deleted, or its controller counts."""
-_GENERATED = ("kube-root-ca.crt", "ingress-nginx-admission", "metallb-webhook-cert")
+_GENERATED = ("kube-root-ca.crt", "ingress-nginx-admission", "metallb-webhook-cert", "mlops-infra-wildcard")
 """These do not count either: the ConfigMap in every namespace, and certificates that our scripts or add-ons make.
 MetalLB's Secret is empty in its manifest, so the API records no field of it as ours."""
 
@@ -49,6 +49,8 @@ _OCCUPANTS = (
     '{{if eq .metadata.name "' + '" "'.join(_GENERATED) + '"}}{{$counts = false}}{{end}}'
     "{{if $counts}} {{.kind}}/{{.metadata.name}}{{end}}{{end}}"
 )
+_OBSTACLES = '{range .status.conditions[?(@.status=="True")]}{.message}{"\\n"}{end}'
+"""Of a namespace: what its deletion waits for."""
 REMOVE = f"""\
 while IFS= read -r doc; do
   verdict=$(printf '%s' "$doc" | kubectl get -f - --ignore-not-found -o go-template='{_VERDICT}' 2>&1) || {{
@@ -65,7 +67,8 @@ while IFS= read -r doc; do
     left=$(kubectl -n "$name" get {",".join(_CONTENT)} -o go-template='{_OCCUPANTS}' </dev/null)
     [ -z "$left" ] || {{ echo "not deleted, because it contains$left: $doc"; continue; }} ;;
   esac
-  printf '%s' "$doc" | kubectl delete -f - --ignore-not-found --timeout=@SECONDS@s
+  printf '%s' "$doc" | kubectl delete -f - --ignore-not-found --timeout=@SECONDS@s ||
+    {{ printf '%s' "$doc" | kubectl get -f - -o jsonpath='{_OBSTACLES}'; exit 1; }}
 done
 """
 """Deletes the objects on standard input, one a line. @SINCE@: see `reason_to_stay`."""

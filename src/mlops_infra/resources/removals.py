@@ -45,6 +45,7 @@ rm -f {EARLIER_SYSCTLS.path}
 _PLACES: tuple[tuple[str, tuple[Handler, ...]], ...] = (
     (r"/etc/mlops-infra/.+", ()),
     (r"/usr/local/lib/mlops-infra/.+", ()),
+    (r"/var/lib/prometheus/node-exporter/backup-volumes-enabled\.prom", ()),
     (r"/etc/containerd/certs\.d/[^/]+/[^/]+", ()),
     (r"/etc/apt/(apt\.conf|auth\.conf|sources\.list)\.d/[^/]+", ()),
     (r"/etc/apt/keyrings/[^/]+", ()),

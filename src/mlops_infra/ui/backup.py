@@ -29,6 +29,7 @@ STEPS = {
     "verify": "decrypting the bundle and comparing every file",
     "keys": "listing changes since the snapshot",
     "prepare": "preparing the bare hosts",
+    "volumes": "restoring the volumes that are missing",
     "upload": "uploading the snapshot",
     "cluster": "restoring the cluster",
     "etcd": "restoring into a temporary etcd",

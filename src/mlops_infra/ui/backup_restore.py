@@ -23,6 +23,7 @@ from mlops_infra.ui.report import results_text
 from mlops_infra.ui.smoke import smoke_shape, smoke_text
 from mlops_infra.ui.terminal import View, as_note, as_text
 from mlops_infra.ui.up import run_views
+from mlops_infra.ui.volumes import snapshot_shape
 
 __all__ = ["loss_text", "plan_shape", "restore_plan_text", "restore_views", "restored_shape"]
 
@@ -68,7 +69,11 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
         lines.append(f"  join       {', '.join(plan.rejoined)}: under the same names, with their labels and pods")
     lines.append("  check      up, smoke, doctor")
     lines += ["", "Persistent volumes are not in a bundle: their contents stay as they are now."]
-    if plan.rejoined:
+    if plan.has_volumes:
+        lines.append(
+            "local-path volumes that are missing on their nodes get their newest backup first, if they have one."
+        )
+    elif plan.rejoined:
         lines.append(f"local-path volumes that are not on the disks of {', '.join(plan.rejoined)} will be empty.")
     return joined(lines)
 
@@ -160,6 +165,8 @@ def restore_views(*, verbose: int) -> dict[type, View]:
 def _result(out: Output, done: Restored) -> None:
     if done.proof is not None:
         out.text("\n" + restore_text(done.plan, done.steps, done.seconds, done.empty_volumes, out.style))
+        for one in done.volumes.snapshots:
+            out.text(f"volume     {one.claim} on {one.node}, as of {one.time:%Y-%m-%d %H:%M} UTC")
         return
     out.text("\n" + results_text(done.run.results, out.style))
     out.aside(f"full log: {done.run.directory}; the same command continues from here")
@@ -172,4 +179,5 @@ def restored_shape(done: Restored) -> dict[str, Any]:
     smoke, diagnosis = done.proof.smoke, diagnosis_shape(done.proof.diagnosis)
     smoked = {"ok": False, **error_shape(smoke)} if isinstance(smoke, InfraError) else smoke_shape(smoke)
     whole = {"empty_volumes": list(done.empty_volumes), "exit_code": int(done.exit_code)}
+    whole |= {"volumes": list(map(snapshot_shape, done.volumes.snapshots))} if done.plan.has_volumes else {}
     return {**shape, **whole, "smoke": smoked, "doctor": diagnosis}

@@ -12,7 +12,7 @@ from mlops_infra.ui.report import table
 __all__ = ["alert_test_shape", "alert_test_text", "state_shape", "state_text"]
 
 
-_OPEN = "everyone who can reach a node can use the node ports, and Prometheus has no login"
+_OPEN = "everyone who can reach a node can use the node ports, and Prometheus has no login (`monitoring.login`)"
 
 
 def state_text(state: MonitoringState, style: Style) -> str:
@@ -33,13 +33,14 @@ def state_text(state: MonitoringState, style: Style) -> str:
             lines += [*table(alerts, style), ""]
         else:
             lines += ["no alert is firing", ""]
+    lines += [f"{name.capitalize():<12} {url}" for name, url in state.names.items()]
     lines += [f"{name:<12} {url}" for name, url in (state.addresses or {}).items()]
     if state.node_ports:
         lines += [f"{'node ports':<12} {', '.join(state.node_ports)}"]
     lines += [f"{'volume':<12} {state.volume or style.warn('none: metrics are lost when the pod ends')}"]
     receivers = ", ".join(state.receivers) or style.warn("none (set `monitoring.receivers`)")
     lines += [f"{'receivers':<12} {receivers}"]
-    if state.node_ports:
+    if state.node_ports and not state.has_login:
         lines += [f"{style.note('note:')} {_OPEN}"]
     return "\n".join(lines)
 
@@ -56,6 +57,8 @@ def state_shape(state: MonitoringState) -> dict[str, Any]:
         "firing": [{"alert": a.name, "severity": a.severity, "about": a.about} for a in state.firing],
         "addresses": dict(state.addresses or {}),
         "node_ports": list(state.node_ports),
+        "names": dict(state.names),
+        "login": state.has_login,
         "volume": state.volume,
         "receivers": list(state.receivers),
     }

@@ -489,7 +489,11 @@ def test_an_inventory_becomes_a_valid_cluster(
     always |= {"logging:", "  store: victorialogs", "security:", "  encrypt_secrets: true"}
     always |= {f'  {name}: "{version}"' for name, version in supported_addons(releases().newest_platform).items()}
     written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line not in always]
-    assert written == dedent(case.written).splitlines()
+    expected = dedent(case.written).splitlines()
+    if "  lb:" in expected:
+        expected += [*["lb:"] * ("lb:" not in expected), "  ingress: {proxy_protocol: true}"]
+    expected += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
+    assert written == [*expected, "backup:", "  volumes: {enabled: true}"]
     said = capsys.readouterr().err
     assert [note for note in case.notes if said.count(note) != 1] == []
     assert said.count(str(inventory.parent)) == len(case.notes)

@@ -34,6 +34,7 @@ WRITES = {
     "mlops_infra.app.backup.put_back.PutBack": ["backup", "put-back", "--all"],
     "mlops_infra.app.backup.prune.Prune": ["backup", "prune"],
     "mlops_infra.app.backup.run_restore.RestoreCluster": ["backup", "restore"],
+    "mlops_infra.app.volumes.restore.RestoreVolume": ["backup", "restore-volume", "shop/db"],
     "mlops_infra.app.doctor.fix.Fix": ["doctor", "--fix"],
     "mlops_infra.app.upgrade.apply.Upgrade": ["upgrade", "apply"],
     "mlops_infra.app.certificates.Renew": ["certs", "renew"],
@@ -54,6 +55,7 @@ WRITERS = {
     "mlops_infra.app.access.grant.revoke",
     "mlops_infra.app.backup.resources.put_back",
     "mlops_infra.app.backup.restore.apply_restore",
+    "mlops_infra.app.volumes.restore.put_volume",
 }
 """Functions that change a platform by scripts of their own."""
 RUN_SCRIPTS = {
@@ -66,6 +68,7 @@ RUN_SCRIPTS = {
     "mlops_infra.app.backup.create": "temporary files",
     "mlops_infra.app.backup.age_metric": "the time of the last backup, for monitoring",
     "mlops_infra.app.backup.copies": "bundles on hosts that are not of the platform",
+    "mlops_infra.app.volumes.restic": "snapshots at the destinations; restored data for the kinds of change above",
     "mlops_infra.app.backup.restore_preflight": "nothing",
     "mlops_infra.app.backup.restore_key": "nothing",
     "mlops_infra.app.backup.shared_key": "the public key of the site",
@@ -196,7 +199,9 @@ def test_whoever_runs_scripts_on_hosts_is_a_kind_of_change_or_changes_no_platfor
         if isinstance(node, ast.ImportFrom)
         and {f"{node.module}.{name.name}" for name in node.names} & (WRITERS | theirs)
     }
-    assert callers <= {kind.rpartition(".")[0] for kind in kinds()}
+    # Parts of a removal and of a restore.
+    parts = {f"mlops_infra.app.{name}" for name in ("nodes.departure", "volumes.move", "volumes.missing")}
+    assert callers <= {kind.rpartition(".")[0] for kind in kinds()} | parts
 
 
 class Keyboard(io.StringIO):

@@ -47,9 +47,7 @@ def test_the_comments_of_the_written_file_are_valid_settings() -> None:
     two = [NewHost("l1", "10.0.0.8"), NewHost("l2", "10.0.0.9")]
     text = compose(answers(lb=two))
     assert "without a pool these Services stay pending" in text
-    text = text.replace("# lb:", "lb:").replace(
-        "#   vip: {address: ADDRESS, interface: NAME}", "  vip: {address: 10.0.0.7, interface: eth0}"
-    )
+    text = text.replace("# vip: {address: ADDRESS, interface: NAME}", "vip: {address: 10.0.0.7, interface: eth0}")
     assert load_text(text, Path("c.yaml")).cluster.endpoint_address == "10.0.0.7"
 
 

@@ -249,6 +249,7 @@ class Platform:
                 for name in ("default", "kube-system", "shop")
             ),
             p.INGRESS_CONFIG: {"data": {}},
+            p.INGRESSES: (),
             **dict.fromkeys(p.LEASES, lease()),
             p.METALLB_CONTROLLER: deployment(1, 1),
             p.METALLB_SPEAKER: daemon(),

@@ -99,6 +99,7 @@ def old_backup(s: Platform) -> None:
 
 ADDONS = {"storage.provisioner", "metrics.server", "monitoring.prometheus"}
 ADDONS |= {"monitoring.alertmanager", "monitoring.grafana", "logging.store"}
+ADDONS |= {"monitoring.second", "monitoring.standby", "monitoring.failover"}
 
 Case = tuple[str, str, Callable[[Platform], object], str]
 
@@ -556,7 +557,7 @@ class TestWhatIsSwitchedOn:
     ON: ClassVar[dict[str, object]] = {
         "storage": {"class": "local-path"},
         "metrics": {"enabled": True},
-        "monitoring": {"enabled": True},
+        "monitoring": {"enabled": True, "replicas": 2},
         "logging": {"store": "victorialogs"},
     }
 
@@ -564,7 +565,7 @@ class TestWhatIsSwitchedOn:
         made = Platform(cluster=cluster_of(**self.ON))
         for check in CHECKS:
             if check.id in ADDONS:
-                (probe,) = check.api(made.cluster)
+                (probe,) = check.api(made.cluster) - {p.OBJECTS}
                 made.api[probe] = deployment(0, 1) if check.id in down else deployment(1, 1)
         return made
 

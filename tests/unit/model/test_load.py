@@ -80,7 +80,7 @@ def test_defaults_in_the_example_are_correct() -> None:
     """Except for values that depend on the site."""
     cluster = load_cluster(EXAMPLE).cluster
     bare = load(
-        "name: mlops\nssh: {user: ubuntu}\n"
+        "name: mlops\nssh: {user: ubuntu}\nmonitoring: {replicas: 2}\n"
         "hosts:\n  lb: [{name: lb-1, address: 10.110.190.21}]\n  masters: [{name: m1, address: 10.110.190.22}]\n"
     ).cluster
     site = {"hosts", "metallb", "network", "control_plane_endpoint"}

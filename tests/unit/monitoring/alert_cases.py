@@ -26,6 +26,8 @@ class Case:
     at: str = "30m"
     severity: str = ""
     window: str = ""
+    file: str = ""
+    """Where alerts of two files have one name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -450,7 +452,17 @@ CASES: tuple[Case, ...] = (
         # The newest counts, whichever master knows of it.
         {'mlops_infra_backup_last_success_timestamp_seconds{node="m1"}': "0x90",
          'mlops_infra_backup_last_success_timestamp_seconds{node="m2"}': "3000x90", _ALLOWED: "3600x90"},
-        at="75m",
+        at="75m", file="platform",
+    ),
+    *(
+        Case("BackupTooOld", {**old, _ALLOWED: "3600x90"}, {**old, **new, _ALLOWED: "3600x90"}, at="75m", file="volume-backups")
+        for old in [{'node_textfile_mtime_seconds{node="w1",file="/host/a/backup-volumes-enabled.prom"}': "0x90"}]
+        for new in [{'mlops_infra_volume_backup_last_success_timestamp_seconds{node="w1"}': "3000x90"}]
+    ),
+    Case("VolumeBackupFailed", *_both('mlops_infra_volume_backup_failures{node="w1"}', "1x60", "0x60")),
+    *(
+        Case("IngressCertificateExpiration", *_both("mlops_infra_ingress_certificate_expiry_timestamp_seconds", f"{days * 86400}x60", f"{(days + 1) * 86400}x60"), severity=severity)
+        for days, severity in ((30, "warning"), (7, "critical"))
     ),
     Case(
         "BackupMissing",

@@ -34,6 +34,9 @@ def cluster() -> Cluster:
         "workers": [{"name": "w1", "address": "10.0.2.1"}],
     }
     on = {"monitoring": {"enabled": True}, "logging": {"store": "victorialogs"}}
+    bucket = {"bucket": "backups", "access_key": "a", "secret_key": "s"}
+    on |= {"backup": {"copies": [{"name": "s3", "s3": bucket}], "volumes": {"enabled": True}}}
+    on |= {"ingress": {"domain": "ml.example.org"}}
     return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **on})
 
 
@@ -87,7 +90,7 @@ def test_prometheus_accepts_every_file_of_rules(rule_files: list[Path]) -> None:
 @pytest.mark.tools
 def test_every_alert_fires_when_it_should_and_not_when_it_should_not(tmp_path: Path, name: str) -> None:
     here = {rule["alert"] for rule in alerts(name)}
-    cases = [case for case in CASES if case.alert in here]
+    cases = [case for case in CASES if case.alert in here and (case.file or name) == name]
     tests = [as_test(c, dict(series), wanted) for c in cases for series, wanted in ((c.fires, 1), (c.quiet, 0))]
     if ALWAYS_FIRES in here:
         tests.append(as_test(Case(ALWAYS_FIRES, {}, {}), {"anything": "1x60"}, 1))

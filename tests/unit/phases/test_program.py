@@ -143,6 +143,7 @@ def test_without_a_load_balancer_the_only_master_is_the_endpoint(
     assert {s.phase.removesuffix("-ready") for s in steps} == {
         "hosts",
         "runtime",
+        "volumes",
         "logging",
         "masters",
         "control-plane",

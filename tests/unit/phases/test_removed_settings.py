@@ -50,6 +50,10 @@ SETTINGS: Mapping[str, dict[str, Any]] = {
     "backup.copies": {"backup": {"schedule": {"enabled": True}, "copies": COPIES}},
     "backup.copies.s3.ca_file": {"backup": {"schedule": {"enabled": True}, "copies": [{"name": "cloud", "s3": S3}]}},
     "backup.schedule": {"backup": {"schedule": {"enabled": True}}},
+    "backup.volumes": {"backup": {"schedule": {"enabled": True}, "copies": COPIES, "volumes": {"enabled": True}}},
+    "monitoring.login": {"monitoring": {**WATCH, "login": {"enabled": True}}},
+    "monitoring.grafana.volume": {"monitoring": {**WATCH, "grafana": {"volume": "1Gi"}}},
+    "ingress.domain": {"ingress": {"domain": "ml.example.org"}, "monitoring": {"login": {"enabled": True}}},
     "backup.remove_by_age": {"backup": {"schedule": {"enabled": True}, "keep_days": 9, "remove_by_age": True}},
     "containerd.max_open_files": {"containerd": {"max_open_files": 1048576}},
     "host.chrony_options": {"host": {"time_sync": "chrony", "chrony_options": "-F 1"}},
@@ -128,7 +132,7 @@ OFF: Mapping[str, dict[str, Any]] = {
 
 STAYS = (
     "host.extra_packages", "host.modules", "hosts.labels", "hosts.taints", "kubeadm.cert_sans", "kubeadm.etcd_args",
-    "kubeadm.extra_volumes",
+    "kubeadm.extra_volumes", "lb.ingress.proxy_protocol",
 )  # fmt: skip
 """What a host or the cluster keeps, at least for a while: the page about resources gives the reasons."""
 

@@ -49,7 +49,7 @@ from mlops_infra.transport import Session, Transport
 
 __all__ = ["BARE_PHASES", "RestorePlan", "apply_restore", "emptied", "phases_of", "plan_restore"]
 
-BARE_PHASES = frozenset({"hosts", "runtime", "lb", "masters"})
+BARE_PHASES = frozenset({"hosts", "runtime", "lb", "masters", "restic"})
 """What `up` installs on bare hosts before a cluster can be restored to them."""
 
 
@@ -81,6 +81,8 @@ class RestorePlan:
     sessions: Mapping[str, Session] = field(repr=False)
     encryption: bytes = field(default=b"", repr=False)
     """The file with the key for Secrets that bare masters get; empty if there is none."""
+    has_volumes: bool = False
+    """Whether volumes have backups of their own."""
 
     @property
     def needs_preparing(self) -> bool:
@@ -130,6 +132,7 @@ def plan_restore(
         path, digest, manifest, token or new_token(), token is not None, replaced, tuple(masters), rebuilt,
         tuple(h.name for h in cluster.hosts.workers if hosts[h.name].is_bare),
         _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions, encryption,
+        cluster.backup.saves_volumes,
     )  # fmt: skip
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
@@ -18,6 +18,7 @@ from mlops_infra.app.platform import Platform, open_platform
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
 from mlops_infra.app.up import Converge, Converged, smoke_after
+from mlops_infra.app.volumes.missing import Refilled, restore_emptied, restore_missing
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
@@ -66,10 +67,13 @@ class Restored:
     seconds: float
     empty_volumes: tuple[str, ...] = ()
     proof: Proof | None = None
+    volumes: Refilled = field(default_factory=Refilled)
 
     @property
     def exit_code(self) -> ExitCode:
-        return self.proof.exit_code if self.proof else self.run.exit_code
+        code = self.proof.exit_code if self.proof else self.run.exit_code
+        is_partly = self.volumes.errors and self.empty_volumes and code in (ExitCode.DONE, ExitCode.CHANGES)
+        return ExitCode.PARTLY if is_partly else code
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,15 +102,21 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         if planned.needs_preparing:
             self.steps.start("prepare")
             _prepare(platform, person)
+        volumes = Refilled()
+        if planned.has_volumes:
+            self.steps.start("volumes")
+            volumes = restore_missing(platform, planned, person.note)
         run = apply_restore(
             context, platform.transport, planned, self.steps, progress=person.progress,
             report=lambda done, size: person.show(Uploaded(done, size)),
         )  # fmt: skip
         if run.exit_code is not ExitCode.DONE:
             return Restored(planned, run, self.steps.seconds, time.monotonic() - started)
-        empty = emptied(context, planned)
+        volumes, empty = restore_emptied(platform, volumes, emptied(context, planned))
+        for error in volumes.errors:
+            person.show(error)
         proof = _prove(platform, person, self.steps)
-        return Restored(planned, run, self.steps.seconds, time.monotonic() - started, empty, proof)
+        return Restored(planned, run, self.steps.seconds, time.monotonic() - started, empty, proof, volumes)
 
 
 def recover_missing_site(config: Path, bundle: str, keys: Sequence[Path], person: Person, *, lab: bool) -> None:

@@ -118,4 +118,4 @@ def _is_off(cluster: Cluster, one: Reference) -> bool:
         return not cluster.monitoring.enabled
     if one.keys[0] == "logging":
         return not cluster.logging.enabled
-    return one.keys[:2] == ("backup", "copies") and not cluster.backup.schedule.enabled
+    return one.keys[:2] == ("backup", "copies") and not cluster.backup.hosts_reach_copies

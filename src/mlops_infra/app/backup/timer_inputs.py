@@ -7,7 +7,7 @@ from pathlib import Path
 
 from mlops_infra.app.backup.site_files import site_archive
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.generated import Generated
+from mlops_infra.app.site.generated import VOLUMES_PASSWORD, Generated
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.limits import SECRET_BYTES
@@ -35,7 +35,8 @@ def scheduled_inputs(context: SiteContext, generated: Generated, known: Mapping[
                 secrets[f"{place.name}/{kind}"] = known[f"backup-{place.name}-{kind}"]
             if place.s3.ca_file:
                 texts[f"{place.name}/ca"] = _read(referenced_path(base, place.s3.ca_file), place.name)
-    return BackupInputs(recipients, secrets, texts, site_archive(context, generated.secrets), generated.recipient)
+    site = site_archive(context, generated.secrets) if cluster.backup.schedule.enabled else b""
+    return BackupInputs(recipients, secrets, texts, site, generated.recipient, known.get(VOLUMES_PASSWORD, Secret("")))
 
 
 def _read(path: Path, place: str) -> str:
@@ -44,6 +45,6 @@ def _read(path: Path, place: str) -> str:
     except Unreadable as error:
         raise ConfigError(
             f"backup.copies[{place}]: {path} {error}",
-            cause="The masters' timer needs a copy of this file.",
+            cause="The hosts need a copy of this file.",
             remedy="Create the file, or correct cluster.yaml.",
         ) from error

@@ -31,6 +31,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.receivers import Receiver
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.addons.monitoring.alertmanager import INTEGRATIONS, TEST_PREFIX
+from mlops_infra.phases.addons.monitoring.login import asking_prelude
 from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.resources import kubectl_prelude
 from mlops_infra.transport import Session, Transport
@@ -221,10 +222,9 @@ def create_script() -> str:
 
 
 def metrics_script() -> str:
-    pods = f"/api/v1/namespaces/{NAMESPACE}/pods"
-    return kubectl_prelude() + (
+    return asking_prelude() + (
         f"for pod in $(kubectl -n {NAMESPACE} get pods -l app.kubernetes.io/name=alertmanager -o name); do\n"
-        f'  kubectl get --request-timeout=10s --raw "{pods}/${{pod#pod/}}:9093/proxy/metrics" 2>/dev/null |\n'
+        '  ask "pods/${pod#pod/}" 9093 /metrics 2>/dev/null |\n'
         "    grep '^alertmanager_notifications_\\(total\\|failed_total\\)' || :\n"
         "done\n"
     )

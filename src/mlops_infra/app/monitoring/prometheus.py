@@ -1,17 +1,16 @@
-"""Queries to Prometheus and Alertmanager through a master and the API server's proxy, which needs no open port."""
+"""Queries to Prometheus and Alertmanager through a master, which needs no open port."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from shlex import quote
+from shlex import join
 from typing import Any
 from urllib.parse import quote as escaped
 
-from mlops_infra.core import Command, CommandFact, Facts, scaled
-from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
-from mlops_infra.resources import kubectl_prelude
+from mlops_infra.core import Command, CommandFact, Facts
+from mlops_infra.phases.addons.monitoring.login import asking_prelude
 
 __all__ = [
     "ACTIVE_TARGETS",
@@ -27,13 +26,14 @@ __all__ = [
     "samples",
 ]
 
-_SERVICES = f"/api/v1/namespaces/{NAMESPACE}/services"
+_PROMETHEUS, _ALERTMANAGER = "prometheus-server:9090", "alertmanager:9093"
 _MARK = "@@@"
 _SECONDS = 10
 ACTIVE_TARGETS = "/api/v1/targets?state=active"
 """What Prometheus scrapes at present. The series `up` keeps a target that vanished while Prometheus was restarted for
 five more minutes."""
-TARGETS_PATH = f"{_SERVICES}/prometheus-server:web/proxy{ACTIVE_TARGETS}"
+TARGETS_PATH = f"{_PROMETHEUS}{ACTIVE_TARGETS}"
+"""Paths begin with Service and port here."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,21 +46,18 @@ class Sample:
 
 def prometheus_path(query: str) -> str:
     """The path of an instant query (https://prometheus.io/docs/prometheus/latest/querying/api/)."""
-    return f"{_SERVICES}/prometheus-server:web/proxy/api/v1/query?query={escaped(query, safe='')}"
+    return f"{_PROMETHEUS}/api/v1/query?query={escaped(query, safe='')}"
 
 
 def alertmanager_path(path: str) -> str:
     """The path of an Alertmanager resource, `/api/v2/…`."""
-    return f"{_SERVICES}/alertmanager:web/proxy{path}"
+    return f"{_ALERTMANAGER}{path}"
 
 
 def query_script(paths: Sequence[str]) -> str:
     """Prints the response for each path; an empty one for a failed request."""
-    calls = "".join(
-        f"echo {_MARK}\nkubectl get --request-timeout={scaled(_SECONDS)}s --raw {quote(path)} 2>/dev/null || :; echo\n"
-        for path in paths
-    )
-    return kubectl_prelude() + calls
+    calls = (f"echo {_MARK}\nask {_words(path)} 2>/dev/null || :; echo\n" for path in paths)
+    return asking_prelude() + "".join(calls)
 
 
 def query_command(name: str, paths: Sequence[str]) -> Command:
@@ -97,6 +94,13 @@ def active_targets(response: Any) -> tuple[Sample, ...] | None:
         return None
     found = response.get("data", {}).get("activeTargets") or ()
     return tuple(Sample(one["labels"], float(one["health"] == "up")) for one in found if one["health"] != "unknown")
+
+
+def _words(path: str) -> str:
+    """The arguments of `ask`."""
+    place, _, rest = path.partition("/")
+    service, port = place.split(":")
+    return join((f"services/{service}", port, f"/{rest}"))
 
 
 def _json(text: str) -> Any:

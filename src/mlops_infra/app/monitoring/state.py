@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.app.monitoring.prometheus import (
@@ -22,6 +22,7 @@ from mlops_infra.app.site.generated import GRAFANA_PASSWORD, existing_secret
 from mlops_infra.core import API, ApiList, Facts, Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress.names import web_url
 from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.transport import Transport
 
@@ -83,6 +84,9 @@ class MonitoringState:
     jobs: tuple[Job, ...] | None = None
     firing: Firing = ()
     receivers: tuple[str, ...] = ()
+    names: Mapping[str, str] = field(default_factory=dict)
+    """The HTTPS URLs below `ingress.domain`."""
+    has_login: bool = False
 
     @property
     def is_well(self) -> bool:
@@ -123,6 +127,8 @@ def state_of(cluster: Cluster, facts: Facts, responses: tuple[Any, ...]) -> Moni
         parts=parts,
         addresses=_addresses(ours),
         node_ports=tuple(f"http://{nodes[0].node_address}:{port}" for port in sorted(ports, reverse=True) if nodes),
+        names={name: url for name in ("prometheus", "grafana", "alertmanager") if (url := web_url(cluster, name))},
+        has_login=cluster.has_monitoring_login,
         volume=_volume(facts),
         jobs=None if up is None else _jobs(up),
         firing=tuple(map(_alert, firing or ())),
@@ -162,7 +168,7 @@ def _addresses(services: Iterable[Item]) -> dict[str, str]:
 def _volume(facts: Facts) -> str:
     for item in facts.value(CLAIMS) or ():
         meta, spec = item["metadata"], item["spec"]
-        if meta["namespace"] == NAMESPACE:
+        if (meta["namespace"], meta["name"]) == (NAMESPACE, "prometheus"):
             phase = item.get("status", {}).get("phase", "Pending")
             return f"{spec['resources']['requests']['storage']} of {spec.get('storageClassName', '')}, {phase}"
     return ""

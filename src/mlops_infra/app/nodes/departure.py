@@ -15,6 +15,7 @@ from mlops_infra.app.nodes.situation import Situation
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse, remarks_of
 from mlops_infra.app.up import Converged
+from mlops_infra.app.volumes.move import Moves, discard_own_claims, plan_moves
 from mlops_infra.core import Phase, Plan
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
@@ -53,6 +54,7 @@ class Departure:
     leaving: Leaving | None = None
     resets: bool = False
     obstacles: tuple[PreflightFinding, ...] = ()
+    moves: Moves | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +74,9 @@ class Departed:
 
 class Departing(PlatformChange[Departure, Departed]):
     """What removal and replacement share."""
+
+    is_for_good = False
+    """No node of this name takes its place."""
 
     def refuse(self, planned: Departure) -> None:
         refuse_obstacles(planned.obstacles)
@@ -93,7 +98,14 @@ class Departing(PlatformChange[Departure, Departed]):
                 refuse_obstacles(
                     one for one in foreign_hosts(leaving.now.cluster, leaving.now.seen) if one.host == planned.name
                 )
+            if planned.moves:
+                with rollout.else_given_back(leaving):
+                    planned.moves.apply(leaving.now, person.note)
+                    leaving = rollout.ask(leaving.hosts, leaving.now.platform)
             rollout.apply(_removal(leaving, resets=planned.resets))
+            # Without another node nothing could use new claims, and the machine may return with its volumes.
+            if self.is_for_good and leaving.now.places(leaving.hosts):
+                discard_own_claims(leaving.now, planned.name, planned.platform)
             for run in rollout.runs:
                 person.show(run)
             converged = _follow(platform, person, planned)
@@ -119,8 +131,12 @@ def check_dead(now: Situation, name: str, remedy: str) -> None:
         )
 
 
-def plan_departure(now: Situation, host: Host, allowed: Allowed, edit: Edit | None, *, resets: bool) -> Departure:
-    """`now`: of a platform that has this host."""
+def plan_departure(
+    now: Situation, host: Host, allowed: Allowed, edit: Edit | None, *, resets: bool, volumes_to: str = ""
+) -> Departure:
+    """`now`: of a platform that has this host. `volumes_to`: the node that gets its volumes."""
+    moves = plan_moves(now, host.name, volumes_to, responds=resets) if volumes_to else None
+    allowed = replace(allowed, moved=frozenset(moves.claims if moves else ()))
     platform, leaving = now.platform, Leaving(now, (host,), Reason.REMOVAL, allowed)
     after = platform.reread()
     if edit is not None:
@@ -132,8 +148,8 @@ def plan_departure(now: Situation, host: Host, allowed: Allowed, edit: Edit | No
     out = leaving.outage(host).leave() if resets and now.is_ready(host.name) else ()
     plan = platform.plan_only((*out, *_removal(leaving, resets=resets))).plan
     follow_up = plan_follow_up(after, without=host.name)
-    plan = replace(plan, notes=remarks_of(leaving.warnings()))
-    return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, obstacles(leaving))
+    plan = replace(plan, notes=remarks_of((*leaving.warnings(), *(moves.warnings() if moves else ()))))
+    return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, obstacles(leaving), moves)
 
 
 def _follow(platform: Platform, person: Person, planned: Departure) -> Converged:

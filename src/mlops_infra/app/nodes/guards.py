@@ -119,8 +119,15 @@ def _bare_pods(leaving: Leaving, host: Host) -> _Found:
 
 def _volumes(leaving: Leaving, host: Host) -> _Found:
     claims = [f"{claim.namespace}/{claim.name}" for claim in leaving.now.claims if claim.node == host.name]
+    claims = [name for name in claims if name not in leaving.allowed.moved]
     if claims and leaving.reason is Reason.REMOVAL and not leaving.allowed.volumes:
-        yield f"volumes on its disk would be lost: {', '.join(claims)}", "copy their data, and add --allow-volume-loss"
+        now, remedy = leaving.now, "copy their data, and add --allow-volume-loss"
+        if (others := now.places(leaving.hosts)) and not leaving.allowed.moved:
+            emptiest = now.emptiest([one.name for one in others], {name.partition("/")[0] for name in claims})
+            remedy += "; or move them" + ("" if now.cluster.backup.saves_volumes else ", with `backup.volumes` on")
+            remedy += f": mlops-infra {now.cluster.role(host.name)}s remove {host.name} "
+            remedy += f"--move-volumes-to {emptiest}"
+        yield f"volumes on its disk would be lost: {', '.join(claims)}", remedy
 
 
 def _other_node(leaving: Leaving, host: Host) -> _Found:

@@ -30,6 +30,8 @@ class Allowed:
     volumes: bool = False
     pods: bool = False
     jobs: bool = False
+    moved: frozenset[str] = frozenset()
+    """The claims whose volumes go to another node before the removal."""
 
 
 @dataclass(frozen=True)
@@ -107,7 +109,7 @@ class Leaving:
         if self.is_last_place(host):
             return
         for why in Stranded:
-            if left := [pod for pod in pods if self.stranded.get(pod) is why]:
+            if left := [pod for pod in pods if self.stranded.get(pod) is why and not pod.claims & self.allowed.moved]:
                 yield f"pods of {names_of(left)} cannot move: {why.value}"
         ours = {f"{one.namespace}/{one.name}" for one in moved(self.now.cluster)}
         for budget in self.now.budgets:

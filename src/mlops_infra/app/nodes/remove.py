@@ -37,6 +37,8 @@ class RemoveNode(Departing):
     name: str
     group: Literal["masters", "workers"]
     allowed: Allowed
+    volumes_to: str = ""
+    is_for_good = True
 
     @property
     def question(self) -> str:
@@ -59,9 +61,13 @@ class RemoveNode(Departing):
         edited_text(config, self._edit)
         rest = tuple(one for one in getattr(cluster.hosts, self.group) if one != host)
         edit = Edit(cluster.with_hosts(**{self.group: rest}), self._edit, f"{self.name} was removed")
-        return plan_departure(now, host, self.allowed, edit, resets=_can_be_reset(now, self.name))
+        return self._departure(now, host, edit)
 
     # ------------------------------------------------------------------------------------------------------------
+
+    def _departure(self, now: Situation, host: Host, edit: Edit | None) -> Departure:
+        resets = _can_be_reset(now, self.name)
+        return plan_departure(now, host, self.allowed, edit, resets=resets, volumes_to=self.volumes_to)
 
     def _undeclared(self, platform: Platform) -> Departure:
         """A node that is in the cluster only, or one of which an interrupted run has left settings on other hosts."""
@@ -72,7 +78,7 @@ class RemoveNode(Departing):
             check_dead(
                 now, self.name, "Put the host back into cluster.yaml with its `ssh` settings, then run this again."
             )
-            return plan_departure(now, host, self.allowed, None, resets=_can_be_reset(now, self.name))
+            return self._departure(now, host, None)
         follow_up = plan_follow_up(platform)
         if not concerns(follow_up.plan, self.name):
             names = ", ".join(host.name for host in getattr(platform.cluster.hosts, self.group))

@@ -55,6 +55,15 @@ class Situation:
         others = (host for host in self.cluster.pod_nodes or self.cluster.hosts.masters if host not in leaving)
         return [host for host in others if self.is_ready(host.name) and not self.nodes[host.name].is_cordoned]
 
+    def emptiest(self, nodes: Iterable[str], namespaces: Collection[str]) -> str:
+        """The node with the fewest volumes: of these namespaces, so that replicas stay apart, then of all."""
+
+        def load(node: str) -> tuple[int, int]:
+            there = [one for one in self.claims if one.node == node]
+            return sum(one.namespace in namespaces for one in there), len(there)
+
+        return min(nodes, key=load)
+
     def drainer(self, host: Host, turn: int = 0) -> Host:
         """The master that drains this node: another one if there is one. `turn` spreads a round over the masters."""
         others = [master for master in self.working if master != host]

@@ -23,10 +23,12 @@ from mlops_infra.transport import Transport
 
 __all__ = [
     "GRAFANA_PASSWORD",
+    "LOGIN_PASSWORD",
     "LOG_PASSWORD",
     "NEW_KEY",
     "RECORDED",
     "STATS_PASSWORD",
+    "VOLUMES_PASSWORD",
     "Generated",
     "Inventor",
     "existing_secret",
@@ -39,7 +41,9 @@ __all__ = [
 STATS_PASSWORD = "lb-stats"  # noqa: S105 - the name of the secret, and of its file
 GRAFANA_PASSWORD = "grafana-admin"  # noqa: S105 - as above
 LOG_PASSWORD = "log-store"  # noqa: S105 - as above
-RECORDED = (STATS_PASSWORD, GRAFANA_PASSWORD, LOG_PASSWORD, "log-readers", "log-writers")
+LOGIN_PASSWORD = "monitoring-login"  # noqa: S105 - as above
+VOLUMES_PASSWORD = "backup-volumes"  # noqa: S105 - as above
+RECORDED = (STATS_PASSWORD, GRAFANA_PASSWORD, LOG_PASSWORD, "log-readers", "log-writers", VOLUMES_PASSWORD)
 """The secrets that the masters record whatever their source is. They also record every generated one."""
 NEW_KEY = "the backup key"
 _BYTES = 24
@@ -108,6 +112,9 @@ def generated_for(
             known = None if name in rotate else _known(name, site, record)
             secrets[name] = known or inventor.secret(name)
             new += [] if known else [name]
+    # The repositories stay when backups of volumes are switched off.
+    if not cluster.backup.saves_volumes and (earlier := _known(VOLUMES_PASSWORD, site, record)):
+        secrets[VOLUMES_PASSWORD] = earlier
     own, recorded = key_state(cluster, site).public, _recorded_key(site, record)
     is_dropped = recorded in dropped
     recipient = own if is_dropped or not recorded else recorded
@@ -151,11 +158,15 @@ def secret_sources(cluster: Cluster) -> dict[str, SecretSource]:
     found = {STATS_PASSWORD: cluster.lb.stats.password}
     if cluster.monitoring.enabled:
         found |= {GRAFANA_PASSWORD: cluster.monitoring.grafana.password, **monitoring_sources(cluster)}
+    if cluster.has_monitoring_login:
+        found[LOGIN_PASSWORD] = cluster.monitoring.login.password
+    if cluster.backup.saves_volumes:
+        found[VOLUMES_PASSWORD] = cluster.backup.volumes.password
     if cluster.logging.enabled:
         random = SecretSource(generate=True)
         found |= {LOG_PASSWORD: cluster.logging.password, "log-readers": random, "log-writers": random}
     found |= {f"mirror-{host}": one.password for host, one in (cluster.mirrors.credentials or {}).items()}
-    for place in cluster.backup.copies if cluster.backup.schedule.enabled else ():
+    for place in cluster.backup.copies if cluster.backup.hosts_reach_copies else ():
         if place.s3 is not None:
             found[f"backup-{place.name}-access-key"] = place.s3.access_key
             found[f"backup-{place.name}-secret-key"] = place.s3.secret_key

@@ -159,16 +159,17 @@ def compose(answers: Answers) -> str:
         lines += [*(f"  {key}: {_flow(value)}" for key, value in part.settings.items()), ""]
     if a.parts:
         return "\n".join(lines[:-1]) + "\n"
-    if a.lb_settings:
-        lines += ["lb:", *(f"  {key}: {_flow(value)}" for key, value in a.lb_settings.items()), ""]
-    else:
-        lines += [
-            "# lb:",
-            "#   api_port: 6443",
-            "#   vip: {address: ADDRESS, interface: NAME}   # with two or more load balancers",
-            "",
-        ]
-    lines += ["ingress:", "  controller: traefik", ""]
+    lines += [*_lb_lines(a), ""]
+    lines += [
+        "ingress:",
+        "  controller: traefik",
+        "  # domain: ml.example.com        # HTTPS for all names below it",
+        "",
+    ]
+    lines += ["# Monitoring outlives any one node, Prometheus and Alertmanager have a login, Grafana keeps its data."]
+    lines += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}", ""]
+    lines += ["# All volumes but those of metrics and logs are backed up, once `copies` has a destination."]
+    lines += ["backup:", "  volumes: {enabled: true}", ""]
     lines += [
         "# The logs of all pods and hosts in one place, for `mlops-infra logs --search`. `none`: only on the hosts."
     ]
@@ -186,6 +187,15 @@ def compose(answers: Answers) -> str:
         "# for Services that request this pool",
     ]
     return "\n".join(lines) + "\n"
+
+
+def _lb_lines(a: Answers) -> list[str]:
+    settings = dict(a.lb_settings)
+    if a.lb:
+        settings["ingress"] = {**settings.get("ingress", {}), "proxy_protocol": True}
+    vip = "# vip: {address: ADDRESS, interface: NAME}   # with two or more load balancers"
+    lines = [f"  {key}: {_flow(value)}" for key, value in settings.items()] + [f"  {vip}"] * (not a.lb_settings)
+    return ["lb:" if settings else "# lb:", *lines]
 
 
 def _host_line(host: NewHost, *, runs_pods: bool) -> str:

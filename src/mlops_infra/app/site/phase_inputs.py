@@ -13,6 +13,7 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import (
     GRAFANA_PASSWORD,
     LOG_PASSWORD,
+    LOGIN_PASSWORD,
     RECORDED,
     STATS_PASSWORD,
     Generated,
@@ -25,6 +26,7 @@ from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.signing_keys import signing_key
 from mlops_infra.app.user_files.monitoring import monitoring_files
 from mlops_infra.app.user_files.secrets_and_keys import image_digests
+from mlops_infra.app.user_files.tls import site_certificate
 from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
@@ -72,17 +74,19 @@ def phase_context(context: SiteContext, seed: str | None = None, generated: Gene
     if cluster.logging.enabled:
         pipelines = tuple(_text(path, "logging.pipelines") for path in _paths(site, cluster.logging.pipelines))
         logging = LoggingInputs(secrets[LOG_PASSWORD], secrets["log-readers"], secrets["log-writers"], pipelines)
-    kept = {name: one.reveal() for name, one in secrets.items() if name in RECORDED or name in generated.secrets}
+    known = {**secrets, **generated.secrets}
+    kept = {name: one.reveal() for name, one in known.items() if name in RECORDED or name in generated.secrets}
     copies = {"cluster.yaml": Secret(config_copy(context)), "secrets.json": Secret(json.dumps(kept) + "\n")}
     if generated.replaces_key:
         copies["recipient"] = Secret(generated.recipient + "\n")
     backup = BackupInputs(own=generated.recipient)
-    if cluster.backup.schedule.enabled:
+    if cluster.backup.hosts_reach_copies:
         backup = scheduled_inputs(context, generated, secrets)
     password, digests = secrets[STATS_PASSWORD], _image_digests(context)
     return PhaseContext(
-        password, manifest, apt_key, copies, seed, monitoring, backup, logins, digests, logging, context.maintenance
-    )
+        password, manifest, apt_key, copies, seed, monitoring, backup, logins, digests, logging, context.maintenance,
+        site_certificate(cluster, site.config.parent),
+    )  # fmt: skip
 
 
 def config_copy(context: SiteContext) -> str:
@@ -121,8 +125,9 @@ def _monitoring(context: SiteContext, secrets: Mapping[str, Secret]) -> Monitori
     files = monitoring_files(context.cluster, context.site.config.parent)
     named = {name: secrets[name] for name in monitoring_sources(context.cluster)}
     return MonitoringInputs(
-        secrets[GRAFANA_PASSWORD], named | files.secrets, files.rules, files.dashboards, files.groups
-    )
+        secrets[GRAFANA_PASSWORD], named | files.secrets, files.rules, files.dashboards, files.groups,
+        secrets.get(LOGIN_PASSWORD, Secret("")),
+    )  # fmt: skip
 
 
 def _paths(site: Site, names: tuple[FileName, ...]) -> list[Path]:

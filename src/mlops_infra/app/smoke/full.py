@@ -37,6 +37,7 @@ from mlops_infra.app.smoke.full_checks import (
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import InfraError
+from mlops_infra.phases.addons.monitoring.login import asking_prelude
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
 from mlops_infra.resources.api_wait import LONGEST_WAIT
@@ -285,7 +286,7 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
         ("targets", "prometheus-server:9090", ACTIVE_TARGETS),
         ("alerts", "alertmanager:9093", f"/api/v2/alerts?filter={url_quote('alertname=Watchdog')}"),
     ]
-    script = render("smoke/full-platform.sh.j2", server=run.server(master), queries=queries)
+    script = asking_prelude() + render("smoke/full-platform.sh.j2", server=run.server(master), queries=queries)
     told = 0.0
     for now in attempts(run.here(SCRAPED), 3):
         try:

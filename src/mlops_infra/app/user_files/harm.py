@@ -12,6 +12,7 @@ from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.user_files.monitoring import monitoring_files
 from mlops_infra.app.user_files.secrets_and_keys import secret_doubts
+from mlops_infra.app.user_files.tls import check_tls
 from mlops_infra.core import ApiObject, Facts, Phase
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.load import load_text
@@ -31,8 +32,10 @@ def judge_files(context: SiteContext, request: Request, record: Callable[[], Rec
     # A restore applies the file of its bundle with `overwrite`, and before that only the phases for bare hosts.
     if not (request.restores and (request.overwrite or request.phases)):
         refuse_new_values(context, record)
+    tls = list(check_tls(context.cluster, context.site.config.parent))
+    _refuse(context, context.loaded.placed(one for one in tls if not one.warning))
     try:
-        return file_findings(context) if _has_monitoring(request) else ()
+        return (*_warnings(context.loaded.placed(tls)), *(file_findings(context) if _has_monitoring(request) else ()))
     except ConfigProblems as error:
         if not request.restores:
             raise

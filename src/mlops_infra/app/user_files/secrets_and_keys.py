@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from mlops_infra.app.user_files.tls import check_tls
 from mlops_infra.errors import InfraError
 from mlops_infra.model.checks.addons import misdirected
 from mlops_infra.model.checks.finding import ConfigFinding
@@ -21,7 +22,7 @@ from mlops_infra.phases.host.openpgp import check_key
 
 __all__ = ["check_secrets_and_keys", "image_digests", "secret_doubts"]
 
-_PRIVATE = ("file", "env", "identity")
+_PRIVATE = ("file", "env", "identity", "key")
 """The keys that name what a pipeline for merge requests must not have."""
 
 
@@ -43,7 +44,7 @@ def check_secrets_and_keys(cluster: Cluster, base: Path, *, private: bool = True
                 "`validate --no-secrets` skips it" if is_absent and one.keys[-1] in _PRIVATE and not is_personal else ""
             )
             yield ConfigFinding(one.keys, f"{_named(one)} {error}", hint, warning=is_personal)
-    yield from secret_doubts(cluster, base) if private else ()
+    yield from (*secret_doubts(cluster, base), *check_tls(cluster, base)) if private else ()
 
 
 def secret_doubts(cluster: Cluster, base: Path) -> Iterator[ConfigFinding]:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict, on_host
-from mlops_infra.doctor.probes import control_plane, control_plane_of_masters, output_of
+from mlops_infra.core import Command
+from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, on_host
+from mlops_infra.doctor.evidence.objects import volume_nodes
+from mlops_infra.doctor.probes import OBJECTS, control_plane, control_plane_of_masters, output_of
 from mlops_infra.doctor.view import KnownBackup, View
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.backup import DIRECTORY, SCRIPT
+from mlops_infra.phases.volumes import LEFT_OUT, METRICS, SINCE, UNIT
 
-__all__ = ["AGE", "KEY", "LOCAL", "NONE", "newest_backup"]
+__all__ = ["AGE", "KEY", "LOCAL", "NONE", "UNSAVED", "VOLUMES", "newest_backup"]
 
 _SUCCESS, _FAILURE, _MISSING = "last_success_timestamp_seconds", "last_failure_timestamp_seconds", "missing_copies"
 
@@ -128,6 +131,72 @@ def _lone_key(view: View, _: str) -> Verdict:
         "if the workstation is lost, no backup can be read",
         "mlops-infra backup key export FILE   # store it elsewhere; or use a second `backup.recipients`",
     )
+
+
+_REPORTED = Command("doctor-volume-backups", f"stat -c 'since %Y' {SINCE}; cat {METRICS}; :")
+
+
+def _volumes(view: View, host: str) -> Verdict:
+    if not view.cluster.backup.saves_volumes:
+        return OK
+    answer = view.facts(host).value(_REPORTED)
+    lines = (
+        (line.removeprefix("mlops_infra_volume_backup_").split() for line in answer.stdout.splitlines())
+        if answer
+        else ()
+    )
+    numbers = {words[0]: int(words[1]) for words in lines if len(words) == 2 and words[1].isdigit()}
+    if "since" not in numbers:
+        return Skipped("`up` has not installed the backups of volumes there")
+    age = view.now - datetime.fromtimestamp(numbers.get(_SUCCESS, numbers["since"]), UTC)
+    is_old = age > timedelta(seconds=seconds_of(view.cluster.monitoring.backup_max_age))
+    if not is_old and not numbers.get("failures"):
+        return OK
+    return Finding(
+        f"its volumes have had no backup for {_span(age)}" if is_old else "the last backup of its volumes has failed",
+        f"journalctl -u {UNIT}" if view.cluster.backup.schedule.enabled else "there is no schedule (`backup.schedule`)",
+        remedy=f"mlops-infra backup volumes --limit {host}",
+        is_root_cause=True,
+    )
+
+
+def _unsaved(view: View, _: str) -> Verdict:
+    claims = sorted(volume_nodes(view).keys() - {*LEFT_OUT})
+    if view.cluster.backup.saves_volumes or not claims:
+        return OK
+    steps = ["`backup.volumes.enabled: true`"] * (not view.cluster.backup.volumes.enabled)
+    steps += ["a destination below `backup.copies`"] * (not view.cluster.backup.copies)
+    return Finding(
+        f"no backup has the data of local volumes: {', '.join(claims[:4])}{', …' * (len(claims) > 4)}",
+        cause="it is lost with the disk of its node",
+        remedy=f"{' and '.join(steps)} in cluster.yaml, then mlops-infra up",
+    )
+
+
+VOLUMES = Check(
+    "backup.volumes",
+    "Do the volumes of this node have a recent backup?",
+    Severity.WARNING,
+    _volumes,
+    "With `backup.volumes`: compares the node's last complete backup with `monitoring.backup_max_age`, and reports a "
+    "last run in which a volume or a destination failed.",
+    roles=NODES,
+    needs=lambda cluster, host: frozenset(
+        {_REPORTED} if cluster.backup.saves_volumes and host in cluster.nodes else ()
+    ),
+)
+
+
+UNSAVED = Check(
+    "backup.unsaved",
+    "Are local volumes in the backups?",
+    Severity.WARNING,
+    _unsaved,
+    "Advice while there are local volumes besides those of metrics and logs, and no backups of volumes.",
+    scope="cluster",
+    api=api_probes(OBJECTS),
+    advice=True,
+)
 
 
 AGE = Check(

@@ -54,14 +54,14 @@ def _exposure(view: View, _: str) -> Verdict:
 
 
 def _open(view: View, _: str) -> Verdict:
-    if not is_wanted(view.cluster) or view.cluster.security.firewall:
+    if not is_wanted(view.cluster) or view.cluster.security.firewall or view.cluster.has_monitoring_login:
         return OK
     port = view.cluster.monitoring.prometheus.node_port
     return Finding(
         f"all metrics are readable without a login at Prometheus' node port {port} on every node",
         "",
         "node ports accept every client; Prometheus has no login, Grafana has one",
-        "`security.firewall: true` in cluster.yaml, then mlops-infra up",
+        "`monitoring.login.enabled: true` or `security.firewall: true` in cluster.yaml, then mlops-infra up",
     )
 
 
@@ -115,7 +115,7 @@ MONITORING = Check(
     "Who can read Prometheus?",
     Severity.WARNING,
     _open,
-    "Prometheus has no login, and its node port is open to everyone who can reach a node.",
+    "Without `monitoring.login`, Prometheus' node port is open to everyone who can reach a node.",
     scope="cluster",
     advice=True,
 )

@@ -3,15 +3,29 @@
 from __future__ import annotations
 
 from mlops_infra.core import Absent
-from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, kubectl
+from mlops_infra.doctor.check import (
+    NO_API,
+    OK,
+    Check,
+    Finding,
+    Severity,
+    Skipped,
+    Verdict,
+    api_probes,
+    first_lines,
+    kubectl,
+)
 from mlops_infra.doctor.evidence.objects import Item, name_of, of_objects
 from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, deployment_runs, if_installed
-from mlops_infra.doctor.probes import INGRESS_CONFIG, INGRESS_LB, OBJECTS, ingress
+from mlops_infra.doctor.probes import INGRESS_CONFIG, INGRESS_LB, INGRESSES, OBJECTS, ingress
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.objects import Object
+from mlops_infra.model.cluster import Cluster
 
-__all__ = ["ADDRESS", "NODEPORTS", "PROXYPROTO", "UP"]
+__all__ = ["ADDRESS", "ALLOWLISTS", "NODEPORTS", "PROXYPROTO", "UP"]
 
 _INGRESS = "ingress-nginx/ingress-nginx-controller"
+_RANGES = tuple(f"ingress.kubernetes.io/{kind}-source-range" for kind in ("whitelist", "allowlist", "denylist"))
 
 
 @of_objects("Service")
@@ -44,9 +58,9 @@ def _proxy_protocol(view: View, _: str) -> Verdict:
     if (config.get("data") or {}).get("use-proxy-protocol") != "true":
         return OK
     return Finding(
-        "the ingress controller expects the PROXY protocol, which HAProxy does not send: every request fails",
+        "the ingress controller expects the PROXY protocol, which HAProxy does not send there: requests fail",
         f"ConfigMap {_INGRESS}: use-proxy-protocol: true",
-        "it was enabled to get the clients' addresses; the ingress controller's LoadBalancer address keeps them",
+        "it was enabled to get the clients' addresses; `lb.ingress.proxy_protocol` in cluster.yaml does that",
         kubectl(
             view.a_master,
             "-n ingress-nginx patch configmap ingress-nginx-controller --type merge -p "
@@ -54,6 +68,29 @@ def _proxy_protocol(view: View, _: str) -> Verdict:
         ),
         is_root_cause=True,
     )
+
+
+def _allow_lists(view: View, _: str) -> Verdict:
+    if not _hides_clients(view.cluster):
+        return OK
+    listed = view.api(INGRESSES)
+    if listed is None or isinstance(listed, Absent):
+        return NO_API
+    names = [one.full_name for one in map(Object, listed) if any(k.endswith(_RANGES) for k in one.annotations)]
+    if not names:
+        return OK
+    return Finding(
+        f"{names[0] if len(names) == 1 else f'{len(names)} Ingresses'}: allow-lists see the address of a node, not of "
+        "the client",
+        first_lines(names, 6),
+        "through HAProxy allowed clients are refused, and a list of internal networks admits everybody",
+        "`lb.ingress.proxy_protocol: true` in cluster.yaml, then mlops-infra up",
+        is_root_cause=True,
+    )
+
+
+def _hides_clients(cluster: Cluster) -> bool:
+    return bool(cluster.hosts.lb) and cluster.ingress.controller != "none" and not cluster.lb.ingress.proxy_protocol
 
 
 def _ingress(view: View) -> Verdict:
@@ -92,9 +129,21 @@ PROXYPROTO = Check(
     "Do HAProxy and the ingress controller use the same protocol?",
     Severity.ERROR,
     _proxy_protocol,
-    "HAProxy sends no PROXY protocol header here; a controller that expects one rejects every request.",
+    "HAProxy sends no PROXY protocol header to the plain node ports; a controller that expects one rejects requests.",
     scope="cluster",
     api=api_probes(INGRESS_CONFIG),
+)
+
+
+ALLOWLISTS = Check(
+    "ingress.allowlists",
+    "Do the allow-lists of Ingresses see the client's address?",
+    Severity.WARNING,
+    _allow_lists,
+    "Without the PROXY protocol, requests through HAProxy seem to come from the pod network. Reports Ingresses that "
+    "allow or deny by address.",
+    scope="cluster",
+    api=lambda cluster: frozenset({INGRESSES} if _hides_clients(cluster) else ()),
 )
 
 

@@ -2,15 +2,28 @@
 
 from __future__ import annotations
 
-from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, first_lines
+from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, api_probes, first_lines, kubectl
 from mlops_infra.doctor.evidence.addons import addon_check, deployment
+from mlops_infra.doctor.evidence.objects import pods_of, volume_nodes
 from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
-from mlops_infra.doctor.probes import kubelet_of_masters
+from mlops_infra.doctor.probes import OBJECTS, kubelet_of_masters
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 
-__all__ = ["ALERTMANAGER", "GRAFANA", "PROMETHEUS", "RECEIVERS", "TARGETS", "WATCHDOG"]
+__all__ = [
+    "ALERTMANAGER",
+    "FAILOVER",
+    "GRAFANA",
+    "PROMETHEUS",
+    "RECEIVERS",
+    "REPLICAS",
+    "SECOND",
+    "STANDBY",
+    "TARGETS",
+    "WATCHDOG",
+]
 
 _SHOWN = 8
 
@@ -66,6 +79,36 @@ def _receivers(view: View, _: str) -> Verdict:
     )
 
 
+def _has_standby(cluster: Cluster) -> bool:
+    return cluster.has_monitoring_standby
+
+
+def _replicas(view: View, _: str) -> Verdict:
+    cluster = view.cluster
+    if not is_wanted(cluster) or len(cluster.pod_nodes) < 2:
+        return OK
+    if not cluster.has_monitoring_standby:
+        return Finding(
+            "there is one Prometheus: while its node is down, no alert is sent",
+            remedy="`monitoring.replicas: 2` in cluster.yaml, then mlops-infra up",
+        )
+    pods = [
+        pod for pod in map(Pod, pods_of(view) or ()) if pod.namespace in ("monitoring", "kube-system") and pod.is_ready
+    ]
+    found = []
+    for name in ("prometheus", "grafana", "alertmanager", "failover", "coredns"):
+        pair = sorted((pod for pod in pods if pod.owner in (name, f"{name}-2")), key=lambda pod: pod.owner)
+        if len(pair) == 2 and pair[0].node == pair[1].node:
+            # The second Prometheus cannot leave a local volume.
+            volume = " pvc/prometheus-2" if volume_nodes(view).keys() & pair[1].claims else ""
+            words = f"-n {pair[1].namespace} delete pod/{pair[1].name}{volume}"
+            brief = f"both pods of {name} run on {pair[0].node}, and would fail together"
+            again = " && mlops-infra up   # deletes the metrics of the second one" if volume else ""
+            cause = "no other node took the pod when it was started"
+            found.append(Finding(brief, "", cause, kubectl(view.a_master, words) + again))
+    return tuple(found) or OK
+
+
 PROMETHEUS = addon_check(
     "monitoring.prometheus",
     "Does Prometheus run?",
@@ -90,6 +133,51 @@ GRAFANA = addon_check(
     "It shows the dashboards; nothing else depends on it.",
     deployment("grafana", "monitoring"),
     _monitoring,
+)
+
+
+_ONE = "`monitoring.replicas` is 1, or only one node runs ordinary pods"
+
+SECOND = addon_check(
+    "monitoring.second",
+    "Does the second Prometheus run?",
+    "It sends alerts while the first one is down.",
+    deployment("prometheus-2", "monitoring"),
+    _has_standby,
+    off=_ONE,
+)
+
+
+STANDBY = addon_check(
+    "monitoring.standby",
+    "Does the standby Grafana run?",
+    "It shows the provisioned dashboards while the first one is down.",
+    deployment("grafana-2", "monitoring"),
+    _has_standby,
+    off=_ONE,
+)
+
+
+FAILOVER = addon_check(
+    "monitoring.failover",
+    "Does the proxy in front of Prometheus and Grafana run?",
+    "It leads to the first of each, or else to the second. Alerts do not depend on it.",
+    deployment("failover", "monitoring"),
+    _has_standby,
+    off=_ONE,
+)
+
+
+REPLICAS = Check(
+    "monitoring.replicas",
+    "Does monitoring survive the loss of a node?",
+    Severity.WARNING,
+    _replicas,
+    "Advice while two nodes run ordinary pods and there is one Prometheus, or both pods of a pair share a "
+    "node. CoreDNS counts too: without it Alertmanager finds no receiver.",
+    scope="cluster",
+    api=api_probes(OBJECTS),
+    advice=True,
 )
 
 

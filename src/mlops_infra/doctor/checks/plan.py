@@ -60,6 +60,8 @@ def plan_drift(claimed: Callable[[Change], bool]) -> Check:
             "monitoring.prometheus",
             "monitoring.alertmanager",
             "monitoring.grafana",
+            "monitoring.second",
+            "monitoring.standby",
         ),
     )
 

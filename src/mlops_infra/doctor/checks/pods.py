@@ -6,9 +6,19 @@ from collections.abc import Iterator
 from datetime import timedelta
 
 from mlops_infra.doctor.check import Check, Severity, Verdict, api_probes
-from mlops_infra.doctor.evidence.objects import Item, Pod, age, name_of, nodes_of, objects_finding, of_objects
+from mlops_infra.doctor.evidence.objects import (
+    Item,
+    Pod,
+    age,
+    name_of,
+    nodes_of,
+    objects_finding,
+    of_objects,
+    volume_nodes,
+)
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.pod import Pod as TypedPod
 
 __all__ = ["CRASH", "EVICTED", "IMAGE", "OOM", "PENDING", "TERMINATING"]
 
@@ -80,7 +90,7 @@ def _images(view: View, pods: tuple[Pod, ...]) -> Verdict:
 
 @of_objects("Pod")
 def _pending(view: View, pods: tuple[Pod, ...]) -> Verdict:
-    found = {}
+    found, homes = {}, volume_nodes(view)
     for pod in pods:
         if pod.get("status", {}).get("phase") != "Pending" or pod.get("spec", {}).get("nodeName"):
             continue
@@ -90,7 +100,8 @@ def _pending(view: View, pods: tuple[Pod, ...]) -> Verdict:
     return objects_finding(
         view,
         found,
-        {},
+        # A pod can run only where its local volume is.
+        {pod.full_name: homes[claim] for pod in map(TypedPod, pods) for claim in pod.claims if claim in homes},
         brief="{who} cannot be scheduled",
         cause="no node has enough resources or matches (taints, selectors, cordons), or a volume claim is not bound",
         remedy="-n {space} describe pod {name}",

@@ -11,6 +11,7 @@ from typing import Any
 from mlops_infra.doctor.check import NO_API, OK, Finding, Verdict, first_lines, kubectl
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.objects import node_of_volume
 
 __all__ = [
     "Item",
@@ -22,6 +23,7 @@ __all__ = [
     "of_objects",
     "pods_of",
     "ready_addresses",
+    "volume_nodes",
 ]
 
 _SHOWN = 6
@@ -104,6 +106,16 @@ def objects_finding(
 def nodes_of(pods: tuple[Pod, ...]) -> dict[str, str]:
     """Pod (`namespace/name`) → its node."""
     return {name_of(p): p.get("spec", {}).get("nodeName", "") for p in pods}
+
+
+def volume_nodes(view: View) -> dict[str, str]:
+    """Claim (`namespace/name`) → the node of its volume, for local volumes."""
+    volumes = (
+        (one["spec"].get("claimRef"), node_of_volume(one))
+        for one in view.objects(OBJECTS, "PersistentVolume") or ()
+        if "spec" in one
+    )
+    return {f"{claim['namespace']}/{claim['name']}": node for claim, node in volumes if claim and node}
 
 
 def ready_addresses(endpoints: Mapping[str, Any]) -> list[str]:

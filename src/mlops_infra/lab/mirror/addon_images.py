@@ -98,7 +98,8 @@ class AddonImages:
                 yield self._compiled(reference, home, tuple(programs.values()))
         grafana = f"docker.io/grafana/grafana:{versions.grafana}"
         self.say(f"image {grafana} (substitute)")
-        layer = layer_of_files([LayerFile(self._grafana(toolchain), "/run.sh")], self.cache, "grafana")
+        programs_at = [LayerFile(self._grafana(toolchain), path) for path in ("/run.sh", "/usr/bin/grafana")]
+        layer = layer_of_files(programs_at, self.cache, "grafana")
         yield Image(grafana, (layer,))
 
     def _bare(self, reference: str, component: str, binary: str, path: str) -> Image:

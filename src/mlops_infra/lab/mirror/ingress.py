@@ -50,6 +50,9 @@ stream {
         preread_timeout 2s;
         return "";
     }
+    {{ range $snippet := .StreamSnippets }}
+    {{ $snippet }}
+    {{ end }}
 }
 """
 

@@ -26,6 +26,9 @@ _CHATS = {
 
 def check_addons(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Checks of the add-ons that involve more than one key; disabled add-ons are skipped."""
+    if cluster.lb.ingress.proxy_protocol and (not cluster.hosts.lb or cluster.ingress.controller == "none"):
+        message = "the PROXY protocol needs a host in `hosts.lb` and an ingress controller of this program"
+        yield ConfigFinding(("lb", "ingress", "proxy_protocol"), message, "remove it")
     if cluster.metrics.enabled:
         yield from _check_metrics(cluster)
     if cluster.monitoring.enabled:
@@ -42,6 +45,7 @@ def node_ports(cluster: Cluster) -> tuple[tuple[Keys, int], ...]:
         (("lb", "ingress", "http_node_port"), ingress.http_node_port),
         (("lb", "ingress", "https_node_port"), ingress.https_node_port),
     ]
+    ports += ((("lb", "ingress", f"proxy_{name}_node_port"), port) for name, port in ingress.proxy_node_ports.items())
     if monitoring.enabled:
         ports.append((("monitoring", "prometheus", "node_port"), monitoring.prometheus.node_port))
         ports.append((("monitoring", "grafana", "node_port"), monitoring.grafana.node_port))

@@ -16,7 +16,9 @@ _PLACES: tuple[Keys, ...] = (
     ("ssh", "sudo_password"),
     ("lb", "stats", "password"),
     ("monitoring", "grafana", "password"),
+    ("monitoring", "login", "password"),
     ("logging", "password"),
+    ("backup", "volumes", "password"),
     # Most webhook URLs contain no key, so clear text is fine for them.
     (*_RECEIVER, "email", "password"),
     (*_RECEIVER, "slack", "url"),
@@ -30,7 +32,9 @@ _PLACES: tuple[Keys, ...] = (
     ("backup", "copies", _EACH, "s3", "secret_key"),
     ("mirrors", "credentials", _EACH, "password"),
 )
-_GENERATED = (("lb", "stats"), ("monitoring", "grafana"), ("logging", "password"))
+_GENERATED = (
+    ("lb", "stats"), ("monitoring", "grafana"), ("monitoring", "login"), ("logging", "password"), ("backup", "volumes")
+)  # fmt: skip
 
 
 def check_secrets(document: Mapping[str, Any]) -> Iterator[ConfigFinding]:

@@ -14,10 +14,13 @@ from mlops_infra.model.sections.units import Delay
 from mlops_infra.model.sections.values import (
     Bucket,
     Calendar,
+    ClaimPattern,
     DestinationName,
     HostOrAddress,
+    LabelValue,
     ObjectPrefix,
     PlainText,
+    QualifiedName,
     Region,
     RemotePath,
     Url,
@@ -32,6 +35,7 @@ __all__ = [
     "S3Destination",
     "Schedule",
     "SshDestination",
+    "Volumes",
     "is_age_recipient",
 ]
 
@@ -149,13 +153,26 @@ class Schedule(Section):
     """The maximum random delay: several sites that share a store then do not write at the same time."""
 
 
+class Volumes(Section):
+    """Backups of local-path volumes, with restic, to the destinations of `copies`."""
+
+    enabled: bool = False
+    claims: tuple[ClaimPattern, ...] = ()
+    """The claims to back up, as `NAMESPACE/NAME`; `*` stands for any characters. Without this and `labels`: all but
+    those of metrics and logs."""
+    labels: dict[QualifiedName, LabelValue] = Field(default_factory=dict)
+    """Claims with all of these labels are backed up too."""
+    password: SecretSource = SecretSource(generate=True)
+    """The password of restic's repositories. It cannot be changed once they exist."""
+
+
 class BackupSettings(Section):
     directory: PlainText | None = None
     """The directory for bundles, relative to cluster.yaml. Default: `.mlops-infra/site/backups`."""
     recipients: tuple[Recipient, ...] = ()
     """Public keys of age (`age1…`) that can decrypt bundles, in addition to the key generated at first use."""
     keep: int = Field(default=14, ge=1)
-    """The newest bundles of this cluster that stay; older ones are removed."""
+    """The newest bundles of this cluster, and snapshots of each volume, that stay; older ones are removed."""
     keep_days: int = Field(default=90, ge=1)
     """Where the newest earlier bundle is older than this many days, the clock may be wrong: nothing is removed."""
     remove_by_age: bool = False
@@ -164,6 +181,7 @@ class BackupSettings(Section):
     copies: tuple[CopyDestination, ...] = ()
     """Copy destinations for each new bundle."""
     schedule: Schedule = Schedule()
+    volumes: Volumes = Volumes()
 
     @model_validator(mode="after")
     def _have_unique_names(self) -> Self:
@@ -173,6 +191,15 @@ class BackupSettings(Section):
         if self.remove_by_age and "keep_days" not in self.model_fields_set:
             raise ValueError("`remove_by_age` needs `keep_days`")
         return self
+
+    @property
+    def saves_volumes(self) -> bool:
+        return self.volumes.enabled and bool(self.copies)
+
+    @property
+    def hosts_reach_copies(self) -> bool:
+        """Whether hosts get the keys of the copy destinations."""
+        return self.schedule.enabled or self.saves_volumes
 
     @property
     def is_age_undecided(self) -> bool:

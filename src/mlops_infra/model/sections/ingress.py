@@ -2,14 +2,23 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, Self
 
-from pydantic import Field
+from pydantic import Field, model_validator
 
-from mlops_infra.model.sections.base import Section
-from mlops_infra.model.sections.values import Image
+from mlops_infra.model.sections.base import FileName, Section
+from mlops_infra.model.sections.values import DnsName, Image
 
-__all__ = ["IngressController"]
+__all__ = ["IngressController", "Tls"]
+
+
+class Tls(Section):
+    """The site's own certificate for `*.DOMAIN`."""
+
+    certificate: FileName
+    """A PEM file, relative to cluster.yaml: the certificate, then those of intermediate CAs."""
+    key: FileName
+    """A PEM file with its private key, without a passphrase."""
 
 
 class IngressController(Section):
@@ -25,6 +34,19 @@ class IngressController(Section):
     with the digest of the version."""
     traefik_image: Image | None = None
     """For `traefik`: another image, for instance one with a digest. Default: `docker.io/library/traefik`."""
+    domain: DnsName | None = None
+    """The names below this domain are served with one wildcard certificate; Grafana, Prometheus, Alertmanager and the
+    log store get one each. DNS must lead `*.DOMAIN` to the load balancer."""
+    tls: Tls | None = None
+    """Default: a CA of the platform issues and renews the certificate; `mlops-infra ingress ca` prints it."""
+
+    @model_validator(mode="after")
+    def _can_serve_names(self) -> Self:
+        if self.tls and not self.domain:
+            raise ValueError("`tls` needs `domain`")
+        if self.domain and self.controller == "none":
+            raise ValueError("`domain` needs an ingress controller")
+        return self
 
     @property
     def health_path(self) -> str:

@@ -13,7 +13,7 @@ from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.units import Size, Span
 from mlops_infra.model.sections.values import Cidr, LoginName
 
-__all__ = ["Grafana", "Monitoring", "Prometheus"]
+__all__ = ["Grafana", "Login", "Monitoring", "Prometheus"]
 
 
 class Prometheus(Section):
@@ -31,6 +31,19 @@ class Grafana(Section):
     user: LoginName = "admin"
     password: SecretSource = SecretSource(generate=True)
     """`mlops-infra monitoring password` prints it. After a change Grafana restarts automatically."""
+    volume: Size | None = None
+    """The size of a volume (`storage.class`) for dashboards and users that are made in its web page. Without one they
+    are lost with the pod."""
+
+
+class Login(Section):
+    """The login of Prometheus and Alertmanager."""
+
+    enabled: bool | None = None
+    """Default: on if `ingress.domain` is set."""
+    user: LoginName = "admin"
+    password: SecretSource = SecretSource(generate=True)
+    """`mlops-infra monitoring password` prints it."""
 
 
 class Monitoring(Section):
@@ -39,6 +52,9 @@ class Monitoring(Section):
     allow_from: tuple[Cidr, ...] = ()
     """Networks that may use the LoadBalancer addresses of Prometheus, Grafana and Alertmanager. Default:
     `network.node_cidr`, or only the hosts if it is not set. It does not restrict the node ports."""
+    replicas: int = Field(default=1, ge=1, le=2)
+    """2: a second Prometheus with its own volume and a standby Grafana, on other nodes than the first ones."""
+    login: Login = Login()
     prometheus: Prometheus = Prometheus()
     grafana: Grafana = Grafana()
     receivers: tuple[Receiver, ...] = ()

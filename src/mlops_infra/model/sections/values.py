@@ -27,6 +27,7 @@ __all__ = [
     "Calendar",
     "CertificateName",
     "Cidr",
+    "ClaimPattern",
     "ClusterName",
     "DestinationName",
     "DnsName",
@@ -387,6 +388,9 @@ StoragePath = Annotated[
     str,
     matches(r"/[A-Za-z0-9._/-]+", "an absolute path of letters, digits, `.`, `_` and `-`"),
     example("/srv/volumes"),
+]
+ClaimPattern = Annotated[
+    str, matches(r"[a-z0-9*-]+/[a-z0-9*.-]+", "a claim as NAMESPACE/NAME, such as `shop/*`"), example("shop/database")
 ]
 DestinationName = Annotated[
     str,

@@ -6,7 +6,9 @@ from mlops_infra.core import API, FailurePolicy, Phase, Resource, Stat, Step, St
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join
+from mlops_infra.phases.addons.ingress.wildcard import wildcard_timer
 from mlops_infra.phases.addons.monitoring.host_exporters import master_exporter
+from mlops_infra.phases.addons.monitoring.login import login_on_master
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.only_where import OnlyWhere
@@ -24,10 +26,10 @@ NAME = "control-plane"
 MASTERS = "masters"
 
 
-def masters_phase(cluster: Cluster, _: PhaseContext) -> Phase:
+def masters_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """Files of ours on masters. A separate phase, so that no join waits for those of another master."""
     steps = tuple(
-        Step(MASTERS, host.name, _resources(cluster, host), needs=frozenset({StepId("runtime", host.name)}))
+        Step(MASTERS, host.name, _resources(cluster, host, context), needs=frozenset({StepId("runtime", host.name)}))
         for host in cluster.hosts.masters
     )
     return Phase(MASTERS, "Files on masters", steps, FailurePolicy(0.5))
@@ -87,7 +89,7 @@ def _join_step(cluster: Cluster, host: Host, seed: str, previous: str) -> Step:
     )
 
 
-def _resources(cluster: Cluster, host: Host) -> tuple[Resource, ...]:
+def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Resource, ...]:
     # Owned by root and not by an etcd user, because kubeadm runs etcd as root (CIS 1.1.11 wants mode 0700).
     data = Directory("/var/lib/etcd", mode=0o700)
     return (
@@ -96,4 +98,6 @@ def _resources(cluster: Cluster, host: Host) -> tuple[Resource, ...]:
         *approver_resources(cluster),
         *renewal_resources(cluster, host),
         *master_exporter(cluster),
+        *login_on_master(cluster, context.monitoring.login),
+        *wildcard_timer(cluster),
     )

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
-from mlops_infra.core import Command, Phase, Resource, Step, StepId
+from mlops_infra.core import API, Command, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT
 from mlops_infra.operations.service import Reason, ServingNode
 from mlops_infra.phases.addons.monitoring.host_exporters import balancer_exporter
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.keepalived import vip_resources
+from mlops_infra.phases.lb.proxy_protocol import AsItIs, ProxyOn
 from mlops_infra.render import render
 from mlops_infra.resources import File, Packages, UnitState, daemon_reload, reload_unit
 
-__all__ = ["BACKENDS", "DISABLED", "haproxy_config", "haproxy_file", "lb_phase"]
+__all__ = ["BACKENDS", "DISABLED", "PROXIED", "client_address_phase", "haproxy_config", "haproxy_file", "lb_phase"]
 
 NAME = "lb"
+PROXIED = "proxied-"
+"""How the backends with the PROXY protocol begin. A node without a pod of the ingress controller is down in them."""
 # With Perl, which every Debian and Ubuntu host has: socat would be another package, and HTTP would need a password.
 BACKENDS = Command(
     "haproxy-stat",
@@ -49,8 +52,24 @@ def lb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     return Phase(NAME, "Load balancer", steps)
 
 
-def haproxy_config(cluster: Cluster, context: PhaseContext) -> str:
-    """haproxy.cfg. It contains the password of the statistics page."""
+def client_address_phase(cluster: Cluster, context: PhaseContext) -> Phase:
+    """Each load balancer begins to use the PROXY protocol once the ingress controller has accepted it from there."""
+    steps: tuple[Step, ...] = ()
+    if cluster.lb.ingress.proxy_protocol and cluster.pod_nodes:
+        wait = render(
+            "haproxy/accepted.sh.j2", port=cluster.lb.ingress.proxy_http_node_port, host=cluster.endpoint_name,
+            addresses=[node.node_address for node in cluster.pod_nodes], path=cluster.ingress.health_path,
+        )  # fmt: skip
+        switch, ready = ProxyOn(_file(cluster, context, proxied=True), wait), frozenset({StepId("ingress-ready", API)})
+        steps = tuple(
+            Step("client-address", host.name, (switch,), needs=frozenset({StepId(NAME, host.name)}), after=ready)
+            for host in cluster.hosts.lb
+        )
+    return Phase("client-address", "PROXY protocol", steps)
+
+
+def haproxy_config(cluster: Cluster, context: PhaseContext, *, proxied: bool = False) -> str:
+    """haproxy.cfg. It contains the password of the statistics page. `proxied`: with the PROXY protocol."""
     lb = cluster.lb
     return render(
         "haproxy/haproxy.cfg.j2",
@@ -68,6 +87,7 @@ def haproxy_config(cluster: Cluster, context: PhaseContext) -> str:
             ("http", lb.ingress.http_port, lb.ingress.http_node_port),
             ("https", lb.ingress.https_port, lb.ingress.https_node_port),
         ),
+        proxied=lb.ingress.proxy_node_ports if proxied else {},
         ingress_health=cluster.ingress.health_path,
         stats_port=lb.stats.port,
         stats_user=lb.stats.user,
@@ -75,11 +95,16 @@ def haproxy_config(cluster: Cluster, context: PhaseContext) -> str:
     )
 
 
-def haproxy_file(cluster: Cluster, context: PhaseContext) -> File:
-    """HAProxy is reloaded after a change."""
+def haproxy_file(cluster: Cluster, context: PhaseContext) -> Resource:
+    """HAProxy is reloaded after a change. It can turn the PROXY protocol off, but not on."""
+    plain = _file(cluster, context, proxied=False)
+    return AsItIs(plain, _file(cluster, context, proxied=True)) if cluster.lb.ingress.proxy_protocol else plain
+
+
+def _file(cluster: Cluster, context: PhaseContext, *, proxied: bool) -> File:
     return File(
         "/etc/haproxy/haproxy.cfg",
-        haproxy_config(cluster, context),
+        haproxy_config(cluster, context, proxied=proxied),
         mode=0o640,
         group="haproxy",
         sensitive=True,

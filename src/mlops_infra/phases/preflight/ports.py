@@ -153,7 +153,8 @@ def services(cluster: Cluster) -> Iterator[Service]:
         return
     if cluster.ingress.controller != "none":
         yield Service(balancers, (CLIENTS,), (lb.ingress.http_port, lb.ingress.https_port))
-        yield Service(serving, balancers, (lb.ingress.http_node_port, lb.ingress.https_node_port))
+        node_ports = (lb.ingress.http_node_port, lb.ingress.https_node_port, *lb.ingress.proxy_node_ports.values())
+        yield Service(serving, balancers, node_ports)
     if cluster.metallb.enabled:
         yield from (Service(nodes, nodes, (_SPEAKERS,), protocol) for protocol in ("tcp", "udp"))
     for servers, role in ((masters, "master"), (workers, "worker"), (balancers, "lb")):

@@ -1,8 +1,10 @@
 // A stand-in for Grafana, whose image and source cannot be had where this mirror is built: its port, its health, its
 // password, the provisioned files read as Grafana reads them, and the way through it to Prometheus. No pictures.
+// Like Grafana it reads the password only when it creates its database, which also has the dashboards that users save.
 package main
 
 import (
+	"bufio"
 	"crypto/subtle"
 	"encoding/json"
 	"fmt"
@@ -20,6 +22,38 @@ type dashboard struct {
 	Uid    string            `json:"uid"`
 	Title  string            `json:"title"`
 	Panels []json.RawMessage `json:"panels"`
+}
+
+type database struct {
+	Password   string
+	Dashboards map[string]json.RawMessage
+}
+
+const databaseFile = "/var/lib/grafana/grafana.db"
+
+func load() database {
+	db := database{env("GF_SECURITY_ADMIN_PASSWORD", "admin"), map[string]json.RawMessage{}}
+	if text, err := os.ReadFile(databaseFile); err == nil {
+		json.Unmarshal(text, &db)
+	}
+	return db
+}
+
+func (db database) save() {
+	text, _ := json.Marshal(db)
+	if err := os.WriteFile(databaseFile, text, 0o640); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func cli(words string) {
+	line := bufio.NewScanner(os.Stdin)
+	if !strings.HasSuffix(words, "admin reset-admin-password --password-from-stdin") || !line.Scan() {
+		log.Fatal("the stand-in cannot do this: ", words)
+	}
+	db := load()
+	db.Password = line.Text()
+	db.save()
 }
 
 func env(name, otherwise string) string {
@@ -51,7 +85,12 @@ func dashboards() (map[string]json.RawMessage, []dashboard, error) {
 		return nil, nil, err
 	}
 	files, _ := filepath.Glob(filepath.Join(folder, "*.json"))
-	texts, found := map[string]json.RawMessage{}, []dashboard{}
+	texts, found := load().Dashboards, []dashboard{}
+	for _, text := range texts {
+		var one dashboard
+		json.Unmarshal(text, &one)
+		found = append(found, one)
+	}
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err != nil {
@@ -76,7 +115,7 @@ func answer(w http.ResponseWriter, code int, value any) {
 func known(w http.ResponseWriter, r *http.Request) bool {
 	user, password, _ := r.BasicAuth()
 	same := subtle.ConstantTimeCompare([]byte(user), []byte(env("GF_SECURITY_ADMIN_USER", "admin"))) == 1 &&
-		subtle.ConstantTimeCompare([]byte(password), []byte(env("GF_SECURITY_ADMIN_PASSWORD", "admin"))) == 1
+		subtle.ConstantTimeCompare([]byte(password), []byte(load().Password)) == 1
 	if !same {
 		answer(w, http.StatusUnauthorized, map[string]string{"message": "Invalid username or password"})
 	}
@@ -84,6 +123,11 @@ func known(w http.ResponseWriter, r *http.Request) bool {
 }
 
 func main() {
+	if len(os.Args) > 1 && os.Args[1] == "cli" {
+		cli(strings.Join(os.Args, " "))
+		return
+	}
+	load().save()
 	if _, _, err := dashboards(); err != nil {
 		log.Fatal(err)
 	}
@@ -130,11 +174,30 @@ func main() {
 			answer(w, 200, map[string]any{"dashboard": text})
 		}
 	})
+	http.HandleFunc("/api/dashboards/db", func(w http.ResponseWriter, r *http.Request) {
+		var sent struct{ Dashboard json.RawMessage }
+		var one dashboard
+		if !known(w, r) {
+			return
+		}
+		if json.NewDecoder(r.Body).Decode(&sent) != nil || json.Unmarshal(sent.Dashboard, &one) != nil {
+			answer(w, 400, map[string]string{"message": "bad request data"})
+			return
+		}
+		db := load()
+		db.Dashboards[one.Uid] = sent.Dashboard
+		db.save()
+		answer(w, 200, map[string]string{"status": "success", "uid": one.Uid})
+	})
 	prefix := "/api/datasources/proxy/uid/prometheus"
 	http.HandleFunc(prefix+"/", func(w http.ResponseWriter, r *http.Request) {
 		if known(w, r) {
 			r.URL.Path = strings.TrimPrefix(r.URL.Path, prefix)
 			r.Header.Del("Authorization")
+			if user, err := setting("datasources", "basicAuthUser"); err == nil {
+				password, _ := setting("datasources", "basicAuthPassword")
+				r.SetBasicAuth(user, os.ExpandEnv(password))
+			}
 			through.ServeHTTP(w, r)
 		}
 	})

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress.client_address import nginx_settings, proxy_service
 from mlops_infra.phases.addons.ingress.entry_points import (
     NODE_PORTS,
     disruption_budget,
@@ -14,6 +15,7 @@ from mlops_infra.phases.addons.ingress.entry_points import (
     select_any_controller,
     spread_over_nodes,
 )
+from mlops_infra.phases.addons.ingress.wildcard import CERTIFICATE
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.addons.shared import evict_early, find_object, unknown_manifest
 from mlops_infra.render import parse_documents
@@ -56,15 +58,16 @@ def objects(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
     try:
         _patch_service(find_object(documents, "Service", NODE_PORTS, what=_WHAT), cluster)
         _patch_deployment(find_object(documents, "Deployment", CONTROLLER, what=_WHAT), cluster)
-        if cluster.logging.enabled:
+        settings = nginx_settings(cluster) if cluster.lb.ingress.proxy_protocol else {}
+        if settings := settings | (_ACCESS_LOG if cluster.logging.enabled else {}):
             config = find_object(documents, "ConfigMap", CONTROLLER, what=_WHAT)
-            config["data"] = (config.get("data") or {}) | _ACCESS_LOG
+            config["data"] = (config.get("data") or {}) | settings
         made = find_object(documents, "IngressClass", "nginx", what=_WHAT)["metadata"]
         made["annotations"] = {"ingressclass.kubernetes.io/is-default-class": "true"}
         find_object(documents, "ValidatingWebhookConfiguration", WEBHOOK, what=_WHAT)
     except (KeyError, IndexError, StopIteration) as error:
         raise unknown_manifest(_WHAT, f"{error} is missing") from error
-    return (*documents, load_balancer_service(), disruption_budget())
+    return (*documents, load_balancer_service(), disruption_budget(), *proxy_service(cluster))
 
 
 def _of_certgen(document: Mapping[str, Any]) -> bool:
@@ -91,6 +94,8 @@ def _patch_deployment(deployment: dict[str, Any], cluster: Cluster) -> None:
     container["image"] = cluster.ingress.image or f"{_IMAGE}:v{version}@{digest}"
     # By default the controller waits 10 s after nginx has exited, while the pod refuses all connections.
     container["args"] += [f"--shutdown-grace-period={_GRACE}", "--post-shutdown-grace-period=0"]
+    if cluster.ingress.domain:
+        container["args"].append(f"--default-ssl-certificate={CERTIFICATE.namespace}/{CERTIFICATE.name}")
     probe_often(container)
     if is_wanted(cluster):
         _enable_metrics(container)

@@ -12,8 +12,10 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.ingress import nginx as ingress_nginx
 from mlops_infra.phases.addons.ingress import traefik as ingress_traefik
 from mlops_infra.phases.addons.ingress.certificate import certificate, no_certificate
+from mlops_infra.phases.addons.ingress.client_address import proxy_service
 from mlops_infra.phases.addons.ingress.entry_points import entry_objects, node_ports
 from mlops_infra.phases.addons.ingress.traefik import TRAEFIK
+from mlops_infra.phases.addons.ingress.wildcard import wildcard_resources
 from mlops_infra.phases.addons.shared import addon_phase, addon_resources
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects, ApiReady
@@ -35,10 +37,13 @@ def _nginx(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     """Traefik is deleted after ingress-nginx is ready."""
     made = ingress_nginx.objects(context.manifest("ingress_nginx"), cluster)
     declared, ready = addon_resources("NGINX ingress controller", made, inventory=NAME)
+    wildcard, named = wildcard_resources(cluster, context.tls)
     return (
         declared,
         certificate(),
+        *wildcard,
         ready,
+        *named,
         ApiObjects("Traefik", (), inventory=TRAEFIK, parting=_PARTING.format("ingress-nginx")),
     )
 
@@ -48,21 +53,23 @@ def _traefik(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
 
     If Traefik does not become ready, the run stops before that, and ingress-nginx continues to serve.
     """
-    del context
-    made = ingress_traefik.objects(cluster)
+    made, (wildcard, named) = ingress_traefik.objects(cluster), wildcard_resources(cluster, context.tls)
     return (
-        ApiObjects("Node ports of the ingress controller", node_ports(cluster)),
+        ApiObjects("Node ports of the ingress controller", (*node_ports(cluster), *proxy_service(cluster))),
+        *wildcard,
         ApiObjects("Traefik", made, inventory=TRAEFIK),
         ApiReady("Traefik ingress controller", tuple(o for o in made if o["kind"] == "Deployment")),
         ApiObjects(
             "Entrance of the ingress controller",
-            entry_objects(cluster),
+            (*entry_objects(cluster), *proxy_service(cluster)),
             inventory=NAME,
             parting=_PARTING.format("Traefik"),
         ),
         no_certificate(),
+        *named,
     )
 
 
 def _none() -> tuple[Resource, ...]:
-    return ApiObjects("Traefik", (), inventory=TRAEFIK), ApiObjects("Ingress controller", (), inventory=NAME)
+    parts = {"Wildcard certificate": "wildcard", "Traefik": TRAEFIK, "Ingress controller": NAME}
+    return tuple(ApiObjects(title, (), inventory=inventory) for title, inventory in parts.items())

@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress.client_address import PORTS as PROXY_PORTS
+from mlops_infra.phases.addons.ingress.client_address import trusted
 from mlops_infra.phases.addons.ingress.entry_points import (
     CONTROLLER_LABELS,
     LB_SERVICE,
@@ -76,7 +78,7 @@ def traefik_images(cluster: Cluster) -> tuple[str, ...]:
 def _deployment(cluster: Cluster, notes: str) -> dict[str, Any]:
     (image,) = traefik_images(cluster)
     program = container(
-        TRAEFIK, image, _arguments(cluster), ports=_PORTS, cpu="100m", memory="90Mi",
+        TRAEFIK, image, _arguments(cluster), ports=_ports(cluster), cpu="100m", memory="90Mi",
         mounts={"/etc/traefik": "health", "/tmp": "scratch"},  # noqa: S108 - bodies of requests that are buffered
         ready=(cluster.ingress.health_path, "metrics"), alive=(cluster.ingress.health_path, "metrics"),
     )  # fmt: skip
@@ -105,6 +107,11 @@ def _deployment(cluster: Cluster, notes: str) -> dict[str, Any]:
     return made
 
 
+def _ports(cluster: Cluster) -> dict[str, int]:
+    """Traefik takes connections with and without the PROXY protocol at one port. Other Services find it by name."""
+    return _PORTS | (PROXY_PORTS if cluster.lb.ingress.proxy_protocol else {})
+
+
 def _arguments(cluster: Cluster) -> list[str]:
     provider = "--providers.kubernetesingressnginx"
     words = [
@@ -124,7 +131,7 @@ def _arguments(cluster: Cluster) -> list[str]:
         "--global.checknewversion=false",
         "--global.sendanonymoususage=false",
     ]
-    for name, number in _PORTS.items():
+    for name, number in _ports(cluster).items():
         ends = f"--entrypoints.{name}.transport"
         words += [
             f"--entrypoints.{name}.address=:{number}",
@@ -133,4 +140,6 @@ def _arguments(cluster: Cluster) -> list[str]:
         ]
         if name != "metrics":
             words.append(f"{ends}.respondingtimeouts.readtimeout={_READ}s")
+        if name != "metrics" and cluster.lb.ingress.proxy_protocol:
+            words.append(f"--entrypoints.{name}.proxyprotocol.trustedips={','.join(trusted(cluster))}")
     return words

@@ -10,6 +10,7 @@ from mlops_infra.core import API, Facts, Phase, Plan, Shell, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of, size_of
 from mlops_infra.phases.access import FOR_VIEWERS
+from mlops_infra.phases.addons.ingress.names import until_ingresses_are_accepted, web_name
 from mlops_infra.phases.addons.logging import elk, victorialogs
 from mlops_infra.phases.addons.logging.shared import (
     NAMES,
@@ -77,7 +78,8 @@ done
 def logging_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """When disabled, an installed store is deleted."""
     objects = logging_objects(cluster, context) if has_store(cluster) else ()
-    resources = addon_resources(_TITLE, objects, inventory=NAME, before=(_free_port(cluster),) if objects else ())
+    before = (_free_port(cluster), *until_ingresses_are_accepted(cluster)) if objects else ()
+    resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
     needs = frozenset({StepId("storage", API)}) if objects and cluster.storage.is_ours else frozenset()
     return addon_phase(cluster, context, name=NAME, title=_TITLE, resources=resources, needs=needs)
 
@@ -114,6 +116,7 @@ def logging_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, 
         service(name, NAMESPACE, name, (port("web", PORT, nodePort=settings.node_port),), type="NodePort"),
         restricted_service(cluster, f"{name}-lb", name, PORT, inside=NAMESPACE, allow_from=settings.allow_from),
         *(elk.collector_objects(cluster, given) if settings.is_elk else victorialogs.collector_objects(cluster)),
+        *web_name(cluster, "logs", NAMESPACE, name),
     )
 
 

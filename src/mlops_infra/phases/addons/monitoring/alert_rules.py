@@ -24,6 +24,8 @@ def alert_rules(cluster: Cluster, own: Mapping[str, str]) -> dict[str, str]:
     wanted += {"nginx": ["ingress"], "traefik": ["ingress-traefik"], "none": []}[cluster.ingress.controller]
     wanted += ["metallb"] if cluster.metallb.enabled else []
     wanted += ["logging"] if cluster.logging.enabled else []
+    wanted += ["ingress-certificate"] if cluster.ingress.domain else []
+    wanted += ["volume-backups"] if cluster.backup.saves_volumes else []
     delay = cluster.monitoring.alert_delay
     files = {f"{name}.yaml": with_delay(shipped[name], delay) for name in wanted}
     files["settings.yaml"] = _settings(cluster)

@@ -8,7 +8,9 @@ from typing import Any
 from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.receivers import Receiver, others_of
-from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE, anti_affinity
+from mlops_infra.phases.addons.ingress.names import web_url
+from mlops_infra.phases.addons.monitoring.login import NAMESPACE, require_login
+from mlops_infra.phases.addons.monitoring.standby import anti_affinity
 from mlops_infra.phases.addons.objects import (
     NOBODY,
     container,
@@ -116,6 +118,7 @@ def _deployment(cluster: Cluster, replicas: int, mark: str) -> dict[str, Any]:
                     # Metrics by receiver, which `monitoring alerts test` reads.
                     "--enable-feature=receiver-name-in-metrics",
                     *(mesh if replicas > 1 else ("--cluster.listen-address=",)),
+                    *([f"--web.external-url={url}/"] if (url := web_url(cluster, ALERTMANAGER)) else []),
                 ),
                 ports={"web": 9093, "mesh": 9094},
                 cpu="10m",
@@ -132,4 +135,6 @@ def _deployment(cluster: Cluster, replicas: int, mark: str) -> dict[str, Any]:
         ],
     }  # fmt: skip
     evict_early(pod)
+    if cluster.has_monitoring_login:
+        require_login(pod)
     return deployment(ALERTMANAGER, NAMESPACE, pod, replicas=replicas, notes={"mlops-infra/config": mark})

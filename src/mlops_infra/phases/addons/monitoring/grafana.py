@@ -1,4 +1,4 @@
-"""Grafana: data source and dashboards come from files, so that its pod stores nothing that may not be lost."""
+"""Grafana: data sources and dashboards come from files, so that a pod without its database is of use too."""
 
 from __future__ import annotations
 
@@ -9,10 +9,13 @@ from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.logging import PYTHON
+from mlops_infra.phases.addons.ingress.names import web_url
 from mlops_infra.phases.addons.logging.shared import PORT, READER, store_host
 from mlops_infra.phases.addons.monitoring.dashboard_json import LOG_SOURCE, board_json
 from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS, logs_board
-from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE, anti_affinity
+from mlops_infra.phases.addons.monitoring.login import NAMESPACE
+from mlops_infra.phases.addons.monitoring.login import SECRET as LOGIN_SECRET
+from mlops_infra.phases.addons.monitoring.standby import anti_affinity, apart, entry_services, second
 from mlops_infra.phases.addons.objects import (
     config_map,
     config_maps,
@@ -21,11 +24,9 @@ from mlops_infra.phases.addons.objects import (
     digest,
     from_secret,
     pod_security,
-    port,
     secret,
-    service,
 )
-from mlops_infra.phases.addons.shared import evict_early, restricted_service
+from mlops_infra.phases.addons.shared import evict_early, volume_claim
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.render import plain_templates, to_yaml
 from mlops_infra.render.catalogue import LOG_PLUGIN
@@ -64,6 +65,12 @@ _OFFLINE = {"GF_PLUGINS_PREINSTALL_DISABLED": "true", "GF_PLUGINS_PUBLIC_KEY_RET
 """Without these, Grafana 12 downloads the latest release of several plugins, and signing keys, at every start."""
 _PLUGINS = "/var/lib/grafana/plugins"
 _WRITABLE = {"/var/lib/grafana": "data", "/tmp": "tmp"}  # noqa: S108 - in the container
+_RESET_ADMIN = """\
+[ ! -e /var/lib/grafana/grafana.db ] ||
+  printf '%s\\n' "$GF_SECURITY_ADMIN_PASSWORD" |
+  grafana cli --homepath /usr/share/grafana admin reset-admin-password --password-from-stdin ||
+  echo 'Grafana starts with the password that it had'
+"""
 
 
 def grafana_image(cluster: Cluster) -> str:
@@ -82,14 +89,15 @@ def grafana_objects(
     """`own`: the user's dashboards by file name. `mark`: an annotation that changes with the password.
     `reader`: the password for searches in the log store. `mirror_login`: `USER:PASSWORD` for `mirrors.files`.
 
-    Grafana reads the password variable only when it creates its database. The database is in the pod, so a new password
-    needs a new pod.
+    Grafana reads the password variable only when it creates its database. So a new password needs a new pod, which
+    sets it in a database that it finds.
     """
     settings = cluster.monitoring.grafana
     files = provisioning(cluster)
     shown, volume = config_maps("grafana-dashboards", NAMESPACE, dashboards(cluster, own), "dashboards")
     logs = {_READER_KEY: reader.reveal()} if _reads_logs(cluster) else {}
-    config = digest(*files.values(), *logs.values())  # that password is random
+    # That password is random. A variable that leaves the pod would not count as a change.
+    config = digest(*files.values(), *logs.values(), *filter(None, [web_url(cluster, GRAFANA)]))
     if mirror_login and _has_pinned_plugin(cluster):
         logs[_LOGIN_KEY] = mirror_login.reveal()
     notes = {"mlops-infra/password": mark, "mlops-infra/config": config}
@@ -97,13 +105,12 @@ def grafana_objects(
         secret(PASSWORD_SECRET, NAMESPACE, {"admin-user": settings.user, PASSWORD_KEY: password.reveal(), **logs}),
         config_map("grafana-provisioning", NAMESPACE, files),
         *shown,
-        _deployment(cluster, notes, volume, has_login=_LOGIN_KEY in logs),
-        service(
-            GRAFANA, NAMESPACE, GRAFANA, (port("web", 3000, nodePort=settings.node_port),), type="NodePort"
+        *(volume_claim(cluster, GRAFANA, NAMESPACE, settings.volume) if settings.volume else ()),
+        *(
+            _deployment(cluster, name, notes, volume, has_login=_LOGIN_KEY in logs)
+            for name in (GRAFANA, second(GRAFANA))[: 1 + cluster.has_monitoring_standby]
         ),
-        restricted_service(
-            cluster, "grafana-lb", GRAFANA, 3000, inside=NAMESPACE, allow_from=cluster.monitoring.allow_from
-        ),
+        *entry_services(cluster, GRAFANA, GRAFANA, settings.node_port),
     )  # fmt: skip
 
 
@@ -125,6 +132,12 @@ def provisioning(cluster: Cluster) -> dict[str, str]:
         "editable": False,
         "jsonData": {"httpMethod": "POST", "timeInterval": "30s"},
     }
+    if cluster.has_monitoring_login:
+        secure = {"basicAuthPassword": "$PROMETHEUS_LOGIN"}
+        source |= {"basicAuth": True, "basicAuthUser": cluster.monitoring.login.user, "secureJsonData": secure}
+    # It has the metrics of the time in which the first one was down.
+    other = {"name": "Prometheus 2", "uid": "prometheus-2", "url": f"http://prometheus-2.{NAMESPACE}:9090"}
+    sources = [source, *([source | other | {"isDefault": False}] if cluster.has_monitoring_standby else [])]
     provider = {
         "name": "mlops-infra",
         "orgId": 1,
@@ -136,7 +149,7 @@ def provisioning(cluster: Cluster) -> dict[str, str]:
         "options": {"path": "/etc/grafana/dashboards", "foldersFromFilesStructure": False},
     }
     return {
-        "datasources.yaml": to_yaml({"apiVersion": 1, "datasources": [source, *_log_source(cluster)]}),
+        "datasources.yaml": to_yaml({"apiVersion": 1, "datasources": [*sources, *_log_source(cluster)]}),
         "dashboards.yaml": to_yaml({"apiVersion": 1, "providers": [provider]}),
     }
 
@@ -195,15 +208,19 @@ def _latest_plugin(cluster: Cluster) -> dict[str, Any]:
 
 
 def _deployment(
-    cluster: Cluster, notes: Mapping[str, str], boards: dict[str, Any], *, has_login: bool
+    cluster: Cluster, name: str, notes: Mapping[str, str], boards: dict[str, Any], *, has_login: bool
 ) -> dict[str, Any]:
     secrets = {"GF_SECURITY_ADMIN_USER": "admin-user", "GF_SECURITY_ADMIN_PASSWORD": PASSWORD_KEY}
-    env: list[dict[str, Any]] = [{"name": name, "value": value} for name, value in _SETTINGS.items()]
-    env += [from_secret(name, PASSWORD_SECRET, key) for name, key in secrets.items()]
+    env: list[dict[str, Any]] = [{"name": key, "value": value} for key, value in _SETTINGS.items()]
+    env += [from_secret(variable, PASSWORD_SECRET, key) for variable, key in secrets.items()]
+    if cluster.has_monitoring_login:
+        env.append(from_secret("PROMETHEUS_LOGIN", LOGIN_SECRET, "password"))
+    if url := web_url(cluster, GRAFANA):
+        env.append({"name": "GF_SERVER_ROOT_URL", "value": f"{url}/"})
     pod: dict[str, Any] = {
         "automountServiceAccountToken": False,
         "securityContext": pod_security(_USER, owns_volumes=True),
-        "affinity": anti_affinity(GRAFANA, ("prometheus",)),
+        "affinity": apart(name) if cluster.has_monitoring_standby else anti_affinity(name, ("prometheus",)),
         "containers": [
             container(
                 GRAFANA,
@@ -236,12 +253,34 @@ def _deployment(
         is_pinned = _has_pinned_plugin(cluster)
         pod["initContainers"] = [_pinned_plugin(cluster, has_login=has_login) if is_pinned else _latest_plugin(cluster)]
     if _downloads_nothing(cluster):
-        env += [{"name": name, "value": value} for name, value in _OFFLINE.items()]
+        env += [{"name": key, "value": value} for key, value in _OFFLINE.items()]
         # Every pod creates its database, with hundreds of migrations: minutes on a slow disk.
         (grafana,) = pod["containers"]
         grafana["startupProbe"] = {**grafana["readinessProbe"], "failureThreshold": 120}
     evict_early(pod)
-    return deployment(GRAFANA, NAMESPACE, pod, notes=notes)
+    if name != GRAFANA or not _has_volume(cluster):
+        return deployment(name, NAMESPACE, pod, notes=notes)
+    _keep_database(cluster, pod)
+    # The old pod has to release the volume first. The API refuses a change to `Recreate`.
+    update = {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}
+    return deployment(name, NAMESPACE, pod, notes=notes, strategy=update)
+
+
+def _has_volume(cluster: Cluster) -> bool:
+    return bool(cluster.monitoring.grafana.volume and cluster.storage.claimed)
+
+
+def _keep_database(cluster: Cluster, pod: dict[str, Any]) -> None:
+    """Puts Grafana's data on its claim. Plugins stay in the pod, which installs them at every start."""
+    password = container(
+        "password", grafana_image(cluster), ("-c", _RESET_ADMIN), command=["/bin/sh"], ports={}, cpu="10m",
+        memory="64Mi", mounts=_WRITABLE, env=[from_secret("GF_SECURITY_ADMIN_PASSWORD", PASSWORD_SECRET, PASSWORD_KEY)],
+    )  # fmt: skip
+    pod["initContainers"] = [*pod.get("initContainers", ()), password]
+    pod["volumes"].append({"name": "database", "persistentVolumeClaim": {"claimName": GRAFANA}})
+    for mounts in (one["volumeMounts"] for one in (*pod["initContainers"], *pod["containers"])):
+        mounts[0]["name"] = "database"
+        mounts.append({"name": "data", "mountPath": _PLUGINS})
 
 
 def _provided(file: str, volume: str = "") -> dict[str, Any]:

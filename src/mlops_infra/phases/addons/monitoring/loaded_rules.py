@@ -9,9 +9,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.core import Change, Command, Facts, Kind, Probe, Shell
-from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
+from mlops_infra.phases.addons.monitoring.login import asking_prelude
 from mlops_infra.render import render
-from mlops_infra.resources import kubectl_prelude
 
 __all__ = ["LoadedRules"]
 
@@ -54,4 +53,4 @@ class LoadedRules:
 
 
 def _script(count: int) -> str:
-    return kubectl_prelude() + render("monitoring/own-rules.sh.j2", namespace=NAMESPACE, count=count)
+    return asking_prelude() + render("monitoring/own-rules.sh.j2", count=count)

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 
 from mlops_infra.core import API, Phase, Shell, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress.names import until_ingresses_are_accepted, web_name
 from mlops_infra.phases.addons.monitoring.alertmanager import (
     alertmanager_config,
     alertmanager_image,
@@ -25,6 +26,7 @@ from mlops_infra.phases.addons.monitoring.exporters import (
 from mlops_infra.phases.addons.monitoring.grafana import grafana_image, grafana_objects
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.addons.monitoring.loaded_rules import LoadedRules
+from mlops_infra.phases.addons.monitoring.login import login_secret
 from mlops_infra.phases.addons.monitoring.prometheus import (
     NAMESPACE,
     prometheus_config,
@@ -32,6 +34,9 @@ from mlops_infra.phases.addons.monitoring.prometheus import (
     prometheus_objects,
 )
 from mlops_infra.phases.addons.monitoring.scrape import scrape_files
+from mlops_infra.phases.addons.monitoring.spread_dns import SpreadDns
+from mlops_infra.phases.addons.monitoring.standby import IMAGE as FAILOVER_IMAGE
+from mlops_infra.phases.addons.monitoring.standby import failover_objects
 from mlops_infra.phases.addons.objects import namespace
 from mlops_infra.phases.addons.shared import addon_phase, addon_resources
 from mlops_infra.phases.context import PhaseContext
@@ -52,25 +57,29 @@ _READY = (
 def monitoring_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """When disabled, installed monitoring is deleted."""
     objects = monitoring_objects(cluster, context) if is_wanted(cluster) else ()
-    before = _checked(cluster, context) if objects else ()
+    before = (*_checked(cluster, context), *until_ingresses_are_accepted(cluster)) if objects else ()
     resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
     if objects and any(context.monitoring.groups.values()):
         resources += (LoadedRules(context.monitoring.groups),)
+    if cluster.has_monitoring_standby and not cluster.is_adopted:
+        resources += (SpreadDns(),)
     # Prometheus becomes ready only with its volume.
     needs = frozenset({StepId("storage", API)}) if objects and cluster.storage.is_ours else frozenset()
     return addon_phase(cluster, context, name=NAME, title=_TITLE, resources=resources, needs=needs)
 
 
 def monitoring_images(cluster: Cluster) -> tuple[str, ...]:
-    return (
-        prometheus_image(cluster), alertmanager_image(cluster), grafana_image(cluster), *exporter_images(cluster)
-    )  # fmt: skip
+    programs = (prometheus_image(cluster), alertmanager_image(cluster), grafana_image(cluster))
+    return (*programs, *exporter_images(cluster), *([FAILOVER_IMAGE] if cluster.has_monitoring_standby else []))
 
 
 def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, Any], ...]:
-    given = context.monitoring
+    given, has_login = context.monitoring, cluster.has_monitoring_login
+    # Only Grafana needs a restart for a new login: the others read it from files.
+    grafana = f"{cluster.monitoring.grafana.user}:{given.grafana_password.reveal()}{given.login.reveal()}"
     return (
         namespace(NAMESPACE, privileged=True),
+        *([login_secret(cluster, given.login, context.stats_password)] if has_login else []),
         *node_exporter_objects(cluster),
         *kube_state_metrics_objects(cluster),
         *alertmanager_objects(
@@ -82,10 +91,14 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
             cluster,
             given.grafana_password,
             given.dashboards,
-            mark=_mark(context, f"{cluster.monitoring.grafana.user}:{given.grafana_password.reveal()}"),
+            mark=_mark(context, grafana),
             reader=context.logging.reader,
             mirror_login=context.mirror_logins.get(urlsplit(cluster.mirrors.files or "").netloc),
         ),
+        *(failover_objects(cluster) if cluster.has_monitoring_standby else ()),
+        *web_name(cluster, "grafana", NAMESPACE, "grafana"),
+        *web_name(cluster, "prometheus", NAMESPACE, "prometheus-server"),
+        *web_name(cluster, "alertmanager", NAMESPACE, "alertmanager"),
     )  # fmt: skip
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from mlops_infra.core import bracketed
@@ -10,12 +10,14 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import metallb_metrics
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.units import seconds_of, size_of
+from mlops_infra.phases.addons.ingress.names import web_url
 from mlops_infra.phases.addons.logging.shared import NAMESPACE as LOGS
 from mlops_infra.phases.addons.logging.shared import has_store
 from mlops_infra.phases.addons.monitoring.alert_rules import alert_rules
+from mlops_infra.phases.addons.monitoring.login import NAMESPACE, PASSWORD_FILE, require_login
 from mlops_infra.phases.addons.monitoring.scrape import MOUNT, scrape_config
+from mlops_infra.phases.addons.monitoring.standby import anti_affinity, apart, entry_services, second
 from mlops_infra.phases.addons.objects import (
-    NAME_LABEL,
     NOBODY,
     account,
     cluster_role,
@@ -26,26 +28,21 @@ from mlops_infra.phases.addons.objects import (
     deployment,
     digest,
     pod_security,
-    port,
     rule,
     secret,
-    service,
 )
-from mlops_infra.phases.addons.shared import data_volume, evict_early, restricted_service, volume_claim
+from mlops_infra.phases.addons.shared import data_volume, evict_early, volume_claim
 from mlops_infra.render import render
 
 __all__ = [
     "NAMESPACE",
     "PROMETHEUS",
-    "anti_affinity",
     "prometheus_config",
     "prometheus_image",
     "prometheus_objects",
 ]
 
-NAMESPACE = "monitoring"
 PROMETHEUS = "prometheus"
-_CLAIM = "prometheus"
 _LOGINS = "prometheus-scrape"
 _USED_SHARE = 0.8
 """The share of the volume for stored data. The write-ahead log and running compactions need the rest."""
@@ -60,12 +57,13 @@ def prometheus_objects(
     cluster: Cluster, own_rules: Mapping[str, str], logins: Mapping[str, str] | None = None
 ) -> tuple[dict[str, Any], ...]:
     """`logins`: the files of `monitoring.scrape`. Prometheus reads them for each scrape, so they need no restart."""
-    settings, allowed = cluster.monitoring.prometheus, cluster.monitoring.allow_from
+    settings = cluster.monitoring.prometheus
     config, rules = prometheus_config(cluster), alert_rules(cluster, own_rules)
     rule_maps, volume = config_maps("prometheus-rules", NAMESPACE, rules, "rules")
     volumes = {"/etc/prometheus/rules": volume}
     if logins:
         volumes[MOUNT] = {"name": "scrape", "secret": {"secretName": _LOGINS}}
+    names, mark = (PROMETHEUS, second(PROMETHEUS)), digest(config, *rules.keys(), *rules.values())
     return (
         account(PROMETHEUS, NAMESPACE),
         cluster_role(
@@ -79,13 +77,14 @@ def prometheus_objects(
         config_map("prometheus", NAMESPACE, {"prometheus.yml": config}),
         *rule_maps,
         *([secret(_LOGINS, NAMESPACE, logins)] if logins else []),
-        *volume_claim(cluster, _CLAIM, NAMESPACE, settings.volume),
-        _deployment(cluster, digest(config, *rules.keys(), *rules.values()), volumes),
-        service(
-            "prometheus-server", NAMESPACE, PROMETHEUS, (port("web", 9090, nodePort=settings.node_port),),
-            type="NodePort",
+        # The second claim stays while only one node is left: it may be the one with the metrics.
+        *(
+            claim
+            for name in names[: cluster.monitoring.replicas]
+            for claim in volume_claim(cluster, name, NAMESPACE, settings.volume)
         ),
-        restricted_service(cluster, "prometheus-server-lb", PROMETHEUS, 9090, inside=NAMESPACE, allow_from=allowed),
+        *(_deployment(cluster, name, mark, volumes) for name in names[: 1 + cluster.has_monitoring_standby]),
+        *entry_services(cluster, "prometheus-server", PROMETHEUS, settings.node_port),
     )  # fmt: skip
 
 
@@ -105,6 +104,10 @@ def prometheus_config(cluster: Cluster) -> str:
         exposed=cluster.security.expose_metrics,
         adopted=cluster.is_adopted,
         strict=is_strict,
+        login={"username": cluster.monitoring.login.user, "password_file": PASSWORD_FILE}
+        if cluster.has_monitoring_login
+        else None,
+        proxied=cluster.lb.ingress.proxy_protocol,
         own_jobs=[scrape_config(job, is_strict=is_strict) for job in cluster.monitoring.scrape],
         ingress=cluster.ingress.controller != "none",
         logging=LOGS if has_store(cluster) else None,
@@ -117,34 +120,15 @@ def _pattern(address: str) -> str:
     return address.replace("[", "\\[").replace("]", "\\]").replace(".", "[.]")
 
 
-def anti_affinity(name: str, others: Iterable[str]) -> dict[str, Any]:
-    """Prefers a node without another pod of `name`, and with less weight one without pods of `others`."""
-    return {
-        "podAntiAffinity": {
-            "preferredDuringSchedulingIgnoredDuringExecution": [
-                _anti_affinity_term((name,), 100),
-                _anti_affinity_term(others, 50),
-            ]
-        }
-    }
-
-
-def _anti_affinity_term(names: Iterable[str], weight: int) -> dict[str, Any]:
-    chosen = {"matchExpressions": [{"key": NAME_LABEL, "operator": "In", "values": list(names)}]}
-    return {
-        "weight": weight,
-        "podAffinityTerm": {"topologyKey": "kubernetes.io/hostname", "labelSelector": chosen},
-    }
-
-
-def _deployment(cluster: Cluster, config: str, volumes: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
+def _deployment(cluster: Cluster, name: str, config: str, volumes: Mapping[str, dict[str, Any]]) -> dict[str, Any]:
     """`volumes`: by their path in the container."""
     settings = cluster.monitoring.prometheus
     kept = int(size_of(settings.volume) * _USED_SHARE) // 2**20
+    url = web_url(cluster, PROMETHEUS) or f"http://{cluster.pod_nodes[0].node_address}:{settings.node_port}"
     pod: dict[str, Any] = {
         "serviceAccountName": PROMETHEUS,
         "securityContext": pod_security(NOBODY, owns_volumes=True),
-        "affinity": anti_affinity(PROMETHEUS, ("alertmanager", "grafana")),
+        "affinity": apart(name) if cluster.has_monitoring_standby else anti_affinity(name, ("alertmanager", "grafana")),
         # Time to close the write-ahead log. Otherwise the next start reads it for minutes.
         "terminationGracePeriodSeconds": 300,
         "containers": [
@@ -156,7 +140,7 @@ def _deployment(cluster: Cluster, config: str, volumes: Mapping[str, dict[str, A
                     "--storage.tsdb.path=/prometheus",
                     f"--storage.tsdb.retention.time={settings.retention}",
                     f"--storage.tsdb.retention.size={kept}MB",
-                    f"--web.external-url=http://{cluster.pod_nodes[0].node_address}:{settings.node_port}/",
+                    f"--web.external-url={url}/",
                 ),
                 ports={"web": 9090},
                 cpu="100m",
@@ -178,12 +162,14 @@ def _deployment(cluster: Cluster, config: str, volumes: Mapping[str, dict[str, A
             )
         ],
         "volumes": [
-            data_volume(cluster, _CLAIM, settings.volume),
+            data_volume(cluster, name, settings.volume),
             {"name": "config", "configMap": {"name": "prometheus"}},
             *volumes.values(),
         ],
     }  # fmt: skip
     evict_early(pod)
+    if cluster.has_monitoring_login:
+        require_login(pod)
     # Two pods cannot use the volume at the same time.
     notes = {"mlops-infra/config": config}
-    return deployment(PROMETHEUS, NAMESPACE, pod, notes=notes, strategy={"type": "Recreate"})
+    return deployment(name, NAMESPACE, pod, notes=notes, strategy={"type": "Recreate"})

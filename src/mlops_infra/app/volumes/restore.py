@@ -1,0 +1,182 @@
+"""`backup restore-volume`: one volume from its backup, on its node or on another one."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.platform import Platform
+from mlops_infra.app.site.ssh_targets import targets_of
+from mlops_infra.app.storage import CLAIMS, VOLUMES, Claim
+from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
+from mlops_infra.errors import ExitCode, InfraError, UsageError
+from mlops_infra.kube.pod import Pod
+from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
+from mlops_infra.render import render
+from mlops_infra.resources import kubectl_prelude
+
+__all__ = ["RestoreVolume", "VolumeRestore", "VolumeRestored", "new_home", "put_volume", "run_kubectl"]
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRestore:
+    """The plan: `snapshot` becomes the data of `claim`, on `node`."""
+
+    claim: Claim
+    snapshot: Snapshot
+    node: str
+    now: Situation
+    unread: tuple[str, ...] = ()
+    """Destinations that could not be read: they may have a newer snapshot."""
+
+    @property
+    def pods(self) -> list[Pod]:
+        """They are deleted afterwards, and their controllers start new ones."""
+        return [pod for pod in self.now.pods if self.snapshot.claim in pod.claims and pod.node]
+
+
+@dataclass(frozen=True, slots=True)
+class VolumeRestored:
+    """`aside`: the directory on the node with the data that the volume had; empty if it had none there."""
+
+    plan: VolumeRestore
+    aside: str
+    exit_code: ExitCode = ExitCode.DONE
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreVolume(PlatformChange[VolumeRestore, VolumeRestored]):
+    """`name`: NAMESPACE/NAME. `node`: by default its own, if that works. `snapshot`: an id; by default the newest."""
+
+    name: str
+    node: str = ""
+    snapshot: str = ""
+    question: str = "Restore it?"
+
+    def plan(self, platform: Platform) -> VolumeRestore:
+        """Raises UsageError for an unknown claim, node or snapshot."""
+        restic, now = Restic(platform), look(platform)
+        claim = next((one for one in now.claims if f"{one.namespace}/{one.name}" == self.name), None)
+        if claim is None:
+            raise UsageError(
+                f"There is no claim {self.name}",
+                remedy="`mlops-infra backup list` has the names. Create a deleted claim again first: with its "
+                "manifest, or with `mlops-infra backup put-back`.",
+            )
+        if claim.storage_class != LOCAL_PATH:
+            raise UsageError(f"{self.name} has the storage class {claim.storage_class or '(none)'}, not {LOCAL_PATH}")
+        node = new_home(now, claim.namespace, self.node or (claim.node if now.is_ready(claim.node) else ""))
+        listed = restic.snapshots([node])
+        own = [one for one in listed.found if one.claim == self.name]
+        chosen = next((one for one in own if not self.snapshot or one.id == self.snapshot[:8]), None)
+        if chosen is None:
+            raise_failure(listed.failures, "The backups cannot be read")
+            some = ", ".join(f"{one.id} ({one.time:%Y-%m-%d %H:%M})" for one in own[:5])
+            brief = f"There is no snapshot {f'{self.snapshot} ' if self.snapshot else ''}of {self.name}"
+            raise UsageError(brief, remedy=f"The newest are {some}." if own else "mlops-infra backup list")
+        return VolumeRestore(claim, chosen, node, now, tuple(line.place for line in listed.failures))
+
+    def refuse(self, planned: VolumeRestore) -> None:
+        for pod in (pod for pod in planned.pods if not pod.kind):
+            raise InfraError(
+                f"The pod {pod.full_name} uses the volume, and no controller would start it again",
+                remedy=f"kubectl -n {pod.namespace} delete pod {pod.name}",
+            )
+
+    def apply(self, platform: Platform, person: Person, planned: VolumeRestore) -> VolumeRestored:
+        with platform.locked([host.name for host in planned.now.responding(platform.cluster.hosts.masters)]):
+            person.note(f"· restoring {self.name} on {planned.node}")
+            return VolumeRestored(planned, put_volume(platform, Restic(platform), planned))
+
+
+def new_home(now: Situation, namespace: str, wanted: str = "", but: str = "") -> str:
+    """`wanted`, or the working node with the fewest volumes.
+
+    Raises UsageError if that node cannot be used, InfraError if there is none.
+    """
+    places = [host.name for host in now.places(()) if host.name != but]
+    if wanted and (wanted == but or not now.is_ready(wanted) or wanted not in {n.name for n in now.cluster.nodes}):
+        raise UsageError(
+            f"{wanted} is not a working node that stays", remedy=f"There are {', '.join(places) or 'none'}."
+        )
+    if not (wanted or places):
+        raise InfraError("No working node takes ordinary pods", remedy="mlops-infra status")
+    return wanted or now.emptiest(places, {namespace})
+
+
+def put_volume(platform: Platform, restic: Restic, plan: VolumeRestore) -> str:
+    """Restores the data, leads the claim to it, and restarts its pods. Returns `aside`. Raises InfraError.
+
+    The data comes first and replaces the directory by a rename: until then nothing has changed.
+    """
+    now, snapshot, claim = plan.now, plan.snapshot, plan.claim
+    volume = _volume(now, claim, plan.node)
+    source = volume["spec"].get("local") or volume["spec"]["hostPath"]
+    lines = restic.run(plan.node, "restore", snapshot.place, snapshot.id, source["path"])
+    raise_failure(lines, f"{snapshot.claim} was not restored")
+    try:
+        _bind(platform, plan, volume)
+    except (InfraError, KeyboardInterrupt) as error:
+        raise InfraError(
+            f"The data of {snapshot.claim} is on {plan.node}, but its pods do not use it yet",
+            details=f"{error.brief}\n{error.details}".strip() if isinstance(error, InfraError) else "interrupted",
+            remedy=f"mlops-infra backup restore-volume {snapshot.claim} --to {plan.node}",
+        ) from error
+    return next((line.text for line in lines if line.word == "aside"), "")
+
+
+def _bind(platform: Platform, plan: VolumeRestore, volume: Mapping[str, Any]) -> None:
+    # Pods may have been started while the data came.
+    now, claim = look(platform), plan.claim
+    pods = [pod for pod in now.pods if plan.snapshot.claim in pod.claims and pod.node and pod.kind]
+    script = render(
+        "backup/volume-bind.sh.j2", namespace=claim.namespace, claim=claim.name, node=plan.node,
+        volume=volume["metadata"]["name"], manifest=json.dumps(volume) if claim.node != plan.node else "",
+        running=[pod.name for pod in pods if now.is_ready(pod.node)],
+        stuck=[pod.name for pod in pods if not now.is_ready(pod.node)],
+    )  # fmt: skip
+    run_kubectl(now, script, f"The claim {plan.snapshot.claim} cannot be changed")
+
+
+def run_kubectl(now: Situation, script: str, brief: str) -> None:
+    """Runs a script on the master whose API has responded. Raises InfraError."""
+    master, platform = now.seen.api_host or now.working[0].name, now.platform
+    session = platform.transport.connect(targets_of(platform.context)[master])
+    if (reply := session.exchange(SCRIPT_COMMAND, (kubectl_prelude() + script).encode(), deadline=180)).rc:
+        raise InfraError(brief, host=master, details=reply.stderr[-600:], remedy="Run the same command again.")
+
+
+def _volume(now: Situation, claim: Claim, node: str) -> dict[str, Any]:
+    """The claim's PersistentVolume on this node: a copy of the one it has, or one as local-path would make it."""
+    names = (claim.namespace, claim.name)
+    raw = next(
+        c for c in now.seen.api.value(CLAIMS) or () if (c["metadata"]["namespace"], c["metadata"]["name"]) == names
+    )
+    name = raw["spec"].get("volumeName") or f"pvc-{raw['metadata']['uid']}"
+    old: Mapping[str, Any] = next((v for v in now.seen.api.value(VOLUMES) or () if v["metadata"]["name"] == name), {})
+    new = {
+        "accessModes": raw["spec"]["accessModes"],
+        "capacity": {"storage": claim.size},
+        "local": {"path": f"{now.cluster.storage.path}/{name}_{claim.namespace}_{claim.name}"},
+        "persistentVolumeReclaimPolicy": "Delete",
+        "storageClassName": LOCAL_PATH,
+    }
+    term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}
+    place = {
+        "claimRef": {"namespace": claim.namespace, "name": claim.name, "uid": raw["metadata"]["uid"]},
+        "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+    }
+    # With these the provisioner deletes the data when the claim is deleted.
+    notes = {"pv.kubernetes.io/provisioned-by": "rancher.io/local-path", "local.path.provisioner/selected-node": node}
+    metadata = {"name": name, "annotations": notes, "labels": (old.get("metadata") or {}).get("labels") or {}}
+    return {
+        "apiVersion": "v1",
+        "kind": "PersistentVolume",
+        "metadata": metadata,
+        "spec": {**old.get("spec", new), **place},
+    }

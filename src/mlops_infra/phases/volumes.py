@@ -1,0 +1,122 @@
+"""The `volumes` phase: restic on every node, and a timer that backs up its local-path volumes."""
+
+from __future__ import annotations
+
+import json
+
+from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.phases.addons.logging import shared as logs
+from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES
+from mlops_infra.phases.addons.objects import cluster_role, cluster_role_binding, rule
+from mlops_infra.phases.backup import assignments, backup_timer, bucket_url, known_host, window_of
+from mlops_infra.phases.context import BackupInputs, PhaseContext
+from mlops_infra.phases.kubeadm.first_master import seed_of
+from mlops_infra.render import render
+from mlops_infra.resources import ApiObjects, Directory, File, Packages, daemon_reload
+
+__all__ = [
+    "LEFT_OUT",
+    "METRICS",
+    "SINCE",
+    "UNIT",
+    "restic_phase",
+    "volume_script",
+    "volume_settings",
+    "volumes_phase",
+]
+
+UNIT = "mlops-infra-volumes"
+METRICS = f"{TEXTFILES}/backup-volumes.prom"
+SINCE = f"{TEXTFILES}/backup-volumes-enabled.prom"
+"""The time of this file stands for the last backup until there is one."""
+LEFT_OUT = (
+    "monitoring/prometheus", "monitoring/prometheus-2", *(f"{logs.NAMESPACE}/{name}" for name in logs.NAMES.values())
+)  # fmt: skip
+"""The claims of metrics and logs."""
+_SCRIPT, _SETTINGS = f"/usr/local/lib/mlops-infra/{UNIT}", "/etc/mlops-infra/volumes"
+_HOOKS = (
+    "{{range .items}}{{$pod := .metadata}}{{if $pod.annotations}}"
+    '{{if index $pod.annotations "mlops-infra.io/before-backup"}}{{range .spec.volumes}}{{with .persistentVolumeClaim}}'
+    '{{$pod.namespace}}/{{.claimName}} {{$pod.name}}{{"\\n"}}{{end}}{{end}}{{end}}{{end}}{{end}}'
+)
+"""A line with claim and pod for each pod that has a command to run before a backup."""
+
+
+def restic_phase(cluster: Cluster, _: PhaseContext) -> Phase:
+    """A phase of its own, because a restore needs it on bare hosts."""
+    packages = {"restic": None} | ({"openssh-client": None} if any(p.ssh for p in cluster.backup.copies) else {})
+    steps = tuple(
+        Step("restic", host.name, (Packages("restic", packages),), needs=frozenset({StepId("runtime", host.name)}))
+        for host in (cluster.nodes if cluster.backup.saves_volumes else ())
+    )
+    return Phase("restic", "restic", steps, FailurePolicy(1.0))
+
+
+def volumes_phase(cluster: Cluster, context: PhaseContext) -> Phase:
+    """Without a schedule no node keeps the password or a key. When disabled, the repositories stay."""
+    is_on = cluster.backup.saves_volumes
+    binding = cluster_role_binding(UNIT, UNIT, "", "")
+    binding["subjects"] = [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]
+    # A kubelet may read only the claims of its running pods.
+    role = cluster_role(UNIT, (rule("core", "persistentvolumes persistentvolumeclaims", "list"),))
+    allowed = ApiObjects("Permission of nodes to list volumes", (role, binding) if is_on else (), inventory="volumes")
+    steps = [Step("volumes", API, (allowed,), needs=frozenset({StepId("control-plane", seed_of(cluster, context))}))]
+    for name in (host.name for host in cluster.nodes if is_on):
+        resources = _resources(cluster, name, context.backup)
+        steps.append(Step("volumes", name, resources, needs=frozenset({StepId("restic", name)})))
+    return Phase("volumes", "Backups of volumes", tuple(steps), FailurePolicy(1.0))
+
+
+def volume_script(cluster: Cluster, node: str) -> str:
+    """The first node for pods creates the repositories, and removes old snapshots."""
+    settings = cluster.backup
+    return render(
+        "backup/volume-tool.sh.j2",
+        node=node, keep=settings.keep, volumes=cluster.storage.path, storage_class=LOCAL_PATH, metrics=METRICS,
+        places=[place.name for place in settings.copies], hooks=_HOOKS, left_out=LEFT_OUT,
+        claims=settings.volumes.claims,
+        labels=[f"{json.dumps(key)}:{json.dumps(value)}" for key, value in settings.volumes.labels.items()],
+        is_keeper=node == (cluster.pod_nodes or cluster.nodes)[0].name, window=window_of(settings.schedule.delay),
+    )  # fmt: skip
+
+
+def volume_settings(cluster: Cluster, given: BackupInputs) -> dict[str, str]:
+    """The files of the script's directory, by path. They contain the password and the keys of all destinations."""
+    files, repository = {"password": given.volumes_password.reveal()}, f"volumes-{cluster.name}"
+    for place in cluster.backup.copies:
+        made = {"ca.crt": ca} if (ca := given.texts.get(f"{place.name}/ca")) else {}
+        if ssh := place.ssh:
+            made = {
+                "key": given.secrets[f"{place.name}/identity"].reveal().rstrip("\n") + "\n",
+                "known_hosts": known_host(ssh),
+            }
+            # The host in this name is not used: `sftp.command` connects.
+            made["settings"] = assignments(
+                RESTIC_REPOSITORY=f"sftp:{place.name}:{ssh.directory.rstrip('/')}/{repository}",
+                address=ssh.address, port=str(ssh.port), user=ssh.user,
+            )  # fmt: skip
+        elif s3 := place.s3:
+            access, secret = (given.secrets[f"{place.name}/{word}-key"].reveal() for word in ("access", "secret"))
+            made["settings"] = assignments(
+                RESTIC_REPOSITORY=f"s3:{bucket_url(s3)}/{s3.prefix}{repository}", AWS_DEFAULT_REGION=s3.region,
+                AWS_ACCESS_KEY_ID=access, AWS_SECRET_ACCESS_KEY=secret,
+            )  # fmt: skip
+        files |= {f"places/{place.name}/{name}": text for name, text in made.items()}
+    return files
+
+
+def _resources(cluster: Cluster, node: str, given: BackupInputs) -> tuple[Resource, ...]:
+    metrics = (Directory(TEXTFILES, mode=0o755), File(SINCE, "mlops_infra_volume_backup_enabled 1\n"))
+    if not cluster.backup.schedule.enabled:
+        return metrics
+    service = render("backup/volume-tool.service.j2", script=_SCRIPT, settings=_SETTINGS)
+    files = volume_settings(cluster, given)
+    return (
+        *metrics,
+        *(File(f"{_SETTINGS}/{path}", text, mode=0o600, sensitive=True) for path, text in files.items()),
+        File(_SCRIPT, volume_script(cluster, node), mode=0o755),
+        File(f"/etc/systemd/system/{UNIT}.service", service, notifies=(daemon_reload(),)),
+        *backup_timer(cluster, UNIT),
+    )

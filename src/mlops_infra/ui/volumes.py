@@ -1,0 +1,166 @@
+"""Text and JSON of the backups of volumes."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from typing import Any
+
+from mlops_infra.app.volumes.drill import VolumeDrill
+from mlops_infra.app.volumes.restic import Line, Snapshot, Snapshots
+from mlops_infra.app.volumes.restore import VolumeRestore, VolumeRestored
+from mlops_infra.app.volumes.save import Saved
+from mlops_infra.ui.backup import size_text
+from mlops_infra.ui.console import Style, count_of, joined
+from mlops_infra.ui.report import table
+from mlops_infra.ui.terminal import View, as_text
+
+__all__ = [
+    "drill_shape",
+    "drill_text",
+    "restore_views",
+    "restored_shape",
+    "saved_shape",
+    "saved_text",
+    "snapshot_shape",
+    "snapshots_shape",
+    "snapshots_text",
+]
+
+_REMARKS = {
+    "failed": "failed:",
+    "unreachable": "not saved:",
+    "kept": "old snapshots stay:",
+}
+
+
+def saved_text(done: Saved, style: Style) -> str:
+    rows = [
+        (
+            one["claim"],
+            one["node"],
+            one["destination"],
+            one["snapshot"],
+            size_text(one["size"]),
+            size_text(one["added"]),
+        )
+        for one in map(_saved, done.of("saved"))
+    ]
+    lines = table([("CLAIM", "NODE", "DESTINATION", "SNAPSHOT", "SIZE", "NEW"), *sorted(rows)], style) if rows else []
+    lines += [f"{one.claim} is empty: it has no new snapshot" for one in done.of("empty")]
+    lines += [_remark(one, style) for one in done.of(*_REMARKS)]
+    if done.of("failed", "unreachable"):
+        lines.append("Earlier backups are unchanged. Fix what is listed, then run this again.")
+    return joined(lines or ["No local-path volume is selected (`backup.volumes`)."])
+
+
+def saved_shape(done: Saved) -> dict[str, Any]:
+    """docs/reference/json.md, `backup volumes`."""
+    return {
+        "exit_code": int(done.exit_code),
+        "saved": [_saved(one) for one in done.of("saved")],
+        "empty": [one.claim for one in done.of("empty")],
+        "problems": [_problem(one) for one in done.of(*_REMARKS)],
+        "seconds": round(done.seconds, 1),
+    }
+
+
+def snapshots_text(listed: Snapshots, style: Style) -> str:
+    """The newest snapshot of each claim at each destination."""
+    count = Counter((one.claim, one.place) for one in listed.found)
+    rows = [
+        (one.claim, one.place, f"{one.time:%Y-%m-%d %H:%M:%S}", one.id, one.node, str(count[one.claim, one.place]))
+        for one in listed.newest(lambda one: f"{one.claim} {one.place}").values()
+    ]
+    heading = ("VOLUME OF", "DESTINATION", "NEWEST (UTC)", "SNAPSHOT", "NODE", "SNAPSHOTS")
+    lines = table([heading, *sorted(rows)], style) if rows else []
+    lines += [_remark(one, style) for one in listed.failures]
+    return joined(lines or ["No backups of volumes yet: `mlops-infra backup volumes` creates them."])
+
+
+def snapshots_shape(listed: Snapshots) -> dict[str, Any]:
+    return {"volumes": list(map(snapshot_shape, listed.found)), "problems": list(map(_problem, listed.failures))}
+
+
+def snapshot_shape(one: Snapshot) -> dict[str, Any]:
+    return {
+        "claim": one.claim,
+        "snapshot": one.id,
+        "destination": one.place,
+        "node": one.node,
+        "made": one.time.isoformat(),
+    }
+
+
+def restore_views() -> dict[type, View]:
+    return {VolumeRestore: as_text(_plan_text), VolumeRestored: as_text(_restored_text)}
+
+
+def restored_shape(done: VolumeRestored) -> dict[str, Any]:
+    return {**snapshot_shape(done.plan.snapshot), "to": done.plan.node, "earlier_data": done.aside or None}
+
+
+def drill_text(done: VolumeDrill | None, style: Style) -> str:
+    if done is None:
+        return "volume     none has a backup yet: `mlops-infra backup volumes`"
+    compared = f"{done.same} unchanged since then and equal"
+    if done.different:
+        compared += style.bad(f", {done.different} unchanged and DIFFERENT")
+    one = done.snapshot
+    return (
+        f"volume     {one.claim} as of {one.time:%Y-%m-%d %H:%M} UTC from {one.place}: "
+        f"{count_of(done.files, 'file')} restored in {done.seconds:.1f} s, {compared}"
+    )
+
+
+def drill_shape(done: VolumeDrill | None) -> dict[str, Any] | None:
+    if done is None:
+        return None
+    counts = {"files": done.files, "same": done.same, "different": done.different}
+    return {**snapshot_shape(done.snapshot), **counts, "seconds": round(done.seconds, 1)}
+
+
+def _plan_text(plan: VolumeRestore, style: Style) -> str:
+    one, before = plan.snapshot, plan.claim.node
+    lines = [
+        style.strong(f"Restore the volume of {one.claim} on {plan.node}"),
+        f"snapshot   {one.id} at {one.place}, made on {one.node} at {one.time:%Y-%m-%d %H:%M:%S} UTC",
+    ]
+    if before == plan.node:
+        lines.append("data       the present data is moved aside on the node, and stays until you delete it")
+    elif before:
+        lines.append(f"data       the volume leaves {before}; what is on that disk stays there, unused")
+    if plan.pods:
+        lines.append(
+            f"pods       deleted, and started again with the restored data: {', '.join(p.name for p in plan.pods)}"
+        )
+    lines += [
+        f"{style.warn('warning:')} {place} cannot be read, and may have a newer snapshot" for place in plan.unread
+    ]
+    return joined(lines)
+
+
+def _restored_text(done: VolumeRestored, style: Style) -> str:
+    aside = f"\nold data   {done.aside} on {done.plan.node}" if done.aside else ""
+    return f"{style.good('restored')}   {done.plan.snapshot.claim} on {done.plan.node}{aside}"
+
+
+def _saved(line: Line) -> dict[str, Any]:
+    summary = json.loads(line.text)
+    return {
+        "claim": line.claim,
+        "node": line.node,
+        "destination": line.place,
+        "snapshot": summary["snapshot_id"][:8],
+        "size": summary["total_bytes_processed"],
+        "added": summary["data_added"],
+    }
+
+
+def _problem(line: Line) -> dict[str, str]:
+    return {"kind": line.word, "node": line.node, "claim": line.claim, "destination": line.place, "brief": line.text}
+
+
+def _remark(line: Line, style: Style) -> str:
+    mark = style.bad if line.word in ("failed", "unreachable") else style.warn
+    return f"{mark(_REMARKS[line.word])} {': '.join(filter(None, (line.node, line.claim, line.place, line.text)))}"

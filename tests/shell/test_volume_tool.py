@@ -1,0 +1,171 @@
+"""The script for backups of volumes, with the real restic and sftp-server. kubectl, crictl and ssh are stand-ins."""
+
+import json
+import shutil
+
+import pytest
+from sandbox import Sandbox, needs_root
+
+from mlops_infra.core import Secret
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.operations.packed import tar_of
+from mlops_infra.phases.context import BackupInputs
+from mlops_infra.phases.volumes import METRICS, volume_script, volume_settings
+
+pytestmark = [needs_root, pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed")]
+
+HOST_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFDYWOCYXsx/YEGKrwzFq1h/QsJXCohAlanozKzQ9lRc"
+CLAIMS = {"shop/db": '{"backup":"yes"}', "shop/cache": "", "ml/db": "", "monitoring/prometheus": "", "shop/new": ""}
+DB = "/tmp/volumes/pvc-0_shop_db"
+STAND_INS = """
+mkdir -p /tmp/vault /var/lib/prometheus/node-exporter; cd /usr/local/bin
+printf '#!/bin/sh\\ncase "$*" in *dead.test*) echo "no route to host" >&2; exit 255 ;; esac\\n' >ssh
+echo 'exec /usr/lib/openssh/sftp-server' >>ssh
+printf '#!/bin/sh\\nshift 2; exec "$@"\\n' >crictl
+cat >kubectl <<'END'
+#!/bin/sh
+case "$*" in
+*pv,pvc*) cat /tmp/listed ;;
+*'get pods'*) [ ! -e /tmp/hook ] || echo shop/db db-0 ;;
+*'before-backup}') cat /tmp/hook ;;
+*) echo containerd://db ;;
+esac
+END
+chmod 755 ssh crictl kubectl
+"""
+
+
+@pytest.fixture
+def box():
+    made = Sandbox("dash")
+    made.run(STAND_INS)
+    volumes = claims = ""
+    for number, (claim, labels) in enumerate(CLAIMS.items()):
+        path = f"/tmp/volumes/pvc-{number}_{claim.replace('/', '_')}"
+        made.run(f"mkdir -p {path}" + ("" if claim == "shop/new" else f"; echo {claim} >{path}/data"))
+        volumes += f"PersistentVolume pvc-{number} local-path|{path}|w1|\n"
+        claims += "PersistentVolumeClaim {1} local-path|pvc-{2}|{0}|{3}\n".format(*claim.split("/"), number, labels)
+    volumes += "PersistentVolume pvc-9 local-path|/tmp/volumes/pvc-9|w2|\n"
+    claims += "PersistentVolumeClaim far local-path|pvc-9|shop|\nPersistentVolumeClaim pending local-path||shop|\n"
+    made.exchange("cat >/tmp/listed", (volumes + claims).encode())
+    yield made
+    made.close()
+
+
+def install(box, *places, **volumes):
+    ssh = {"user": "u", "directory": "/tmp/vault", "identity": "key", "host_key": HOST_KEY}
+    copies = [{"name": name, "ssh": {"address": f"{name}.test", **ssh}} for name in places or ["vault"]]
+    cluster = Cluster.model_validate(
+        {
+            "name": "site",
+            "ssh": {"user": "u"},
+            "hosts": {"masters": [{"name": "w1", "address": "10.0.0.1"}]},
+            "storage": {"path": "/tmp/volumes"},
+            "backup": {"keep": 1, "copies": copies, "volumes": {"enabled": True, **volumes}},
+        }
+    )
+    given = BackupInputs(
+        secrets={f"{one['name']}/identity": Secret("key") for one in copies}, volumes_password=Secret("it's $ecret")
+    )
+    files = {"script": volume_script(cluster, "w1"), **volume_settings(cluster, given)}
+    box.exchange("mkdir -p /tmp/s; tar -C /tmp/s -xf -", tar_of({k: v.encode() for k, v in files.items()}))
+
+
+def tool(box, words, rc=0):
+    reply = box.exchange(f"sh /tmp/s/script /tmp/s {words}")
+    assert reply.rc == rc, reply
+    return [line.split(" ", 3) for line in reply.stdout.decode().splitlines()]
+
+
+def snapshots(box):
+    return json.loads(tool(box, "list")[0][3])
+
+
+@pytest.mark.parametrize(
+    ("volumes", "saved"),
+    [
+        ({}, {"shop/db", "shop/cache", "ml/db"}),
+        ({"claims": ["*/prom*"], "labels": {"backup": "yes"}}, {"monitoring/prometheus", "shop/db"}),
+        ({"claims": ["shop/c*"]}, {"shop/cache"}),
+    ],
+)
+def test_the_selected_volumes_of_this_node_are_saved_unless_they_are_empty(box, volumes, saved):
+    install(box, **volumes)
+    assert {line[1] for line in tool(box, "save create") if line[0] == "saved"} == saved
+    assert f"backup_volumes {len(saved)}\n" in box.run(f"cat {METRICS}")
+
+
+def test_a_restore_moves_the_present_data_aside_and_the_drill_finds_a_difference(box):
+    install(box, claims=["shop/db"])
+    box.run(f"chmod 700 {DB}; chown 999 {DB}; echo 'echo dumped >{DB}/dump' >/tmp/hook")
+    tool(box, "save create")
+    (one,) = snapshots(box)
+    box.run(f"echo other >{DB}/data")
+    assert tool(box, f"drill vault {one['id']} {DB} 4000000000")[0][3] == "2 1 1"
+    assert tool(box, f"restore vault {one['id']} {DB} missing") == []
+    assert tool(box, f"restore vault 0000 {DB}", rc=1)[0][0] == "failed"
+    aside = tool(box, f"restore vault {one['id']} {DB}")[0][3]
+    assert box.run(f"cat {DB}/data {DB}/dump {aside}/data; stat -c '%u %a' {DB}") == "shop/db\ndumped\nother\n999 700\n"
+    assert ".restoring" not in box.run("ls -A /tmp/volumes")
+
+
+def test_failures_are_counted_and_cost_no_earlier_snapshot(box):
+    install(box, "vault", "dead", claims=["shop/db"])
+    assert [line[:3] for line in tool(box, "timer", rc=1)] == [["failed", "-", "dead"], ["saved", "shop/db", "vault"]]
+    told = box.run(f"cat {METRICS}")
+    assert "backup_failures 1\n" in told and "success_timestamp_seconds 1" in told
+    install(box, claims=["shop/db"])
+    before = snapshots(box)
+    box.run("echo 'echo no database >&2; false' >/tmp/hook")
+    assert "fails in db-0: no database" in tool(box, "timer", rc=1)[0][3]
+    assert box.run(f"cat {METRICS}") == told
+    assert snapshots(box) == before
+
+
+def test_the_command_fills_a_volume_that_is_only_for_dumps(box):
+    install(box, claims=["shop/db"])
+    assert tool(box, "list")[0][0] == "absent"
+    box.run(f"rm {DB}/data; echo 'echo dumped >{DB}/dump' >/tmp/hook")
+    assert tool(box, "save create")[0][:2] == ["saved", "shop/db"]
+
+
+def test_a_file_that_cannot_be_read_is_a_failure(box):
+    install(box, claims=["shop/db"])
+    box.run(f"touch {DB}/bad; mount --bind /proc/sys/vm/drop_caches {DB}/bad")
+    assert "lacks files that cannot be read" in tool(box, "save create", rc=1)[0][3]
+    assert "last_success" not in box.run(f"cat {METRICS}")
+
+
+def test_an_interrupted_backup_leaves_no_lock_and_no_snapshot(box):
+    install(box, claims=["shop/db"])
+    box.run(f"truncate -s 500G {DB}/large")
+    locks = "ls /tmp/vault/volumes-site/locks 2>/dev/null"
+    box.run(
+        "timeout -k 5 100 sh /tmp/s/script /tmp/s save create >/dev/null 2>&1 & "
+        f'until [ -n "$({locks})" ]; do sleep 0.1; done; sleep 0.5; kill $!; wait $! || :'
+    )
+    assert (box.run(locks), snapshots(box)) == ("", [])
+
+
+def test_old_snapshots_go_unless_one_is_dated_in_the_future(box):
+    install(box, claims=["shop/db"])
+    tool(box, "timer")
+    newest = json.loads(tool(box, "timer")[0][3])["snapshot_id"]
+    assert [one["id"][:8] for one in snapshots(box)] == [newest[:8]]
+    tool(box, f"restic vault backup --time '2090-01-01 00:00:00' {DB}")
+    assert "dated in the future" in tool(box, "timer")[-1][3]
+    assert len(snapshots(box)) == 3
+
+
+@pytest.mark.long
+def test_a_full_destination_keeps_its_snapshots_and_can_restore_them(box):
+    install(box, claims=["shop/db"])
+    box.run("mount -t tmpfs -o size=2m tmpfs /tmp/vault")
+    tool(box, "save create")
+    before = snapshots(box)
+    box.run(f"head -c 9000000 /dev/urandom >{DB}/large")
+    assert tool(box, "timer", rc=1)[0][:3] == ["failed", "shop/db", "vault"]
+    box.exchange("cat /dev/zero >/tmp/vault/rest")
+    assert snapshots(box) == before
+    tool(box, f"restore vault {before[0]['id']} {DB}")
+    assert box.run(f"ls {DB}") == "data\n"
