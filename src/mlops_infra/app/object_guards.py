@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Change, Facts, Phase, Plan
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.catalogue import ADDONS
 from mlops_infra.phases.addons.logging.store import log_loss_findings
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -23,12 +24,10 @@ __all__ = ["deletions", "object_findings"]
 _WITH_DATA = ("PersistentVolumeClaim", "Namespace", "CustomResourceDefinition")
 _SWITCHES: dict[str, tuple[str, str]] = {
     "network": ("network.cni", "none"),
-    "storage": ("storage.class", "none"),
-    "metrics": ("metrics.enabled", "false"),
     "ingress": ("ingress.controller", "none"),
     "metallb": ("metallb.enabled", "false"),
     "monitoring": ("monitoring.enabled", "false"),
-    "logging": ("logging.store", "none"),
+    **{addon.name: addon.switch for addon in ADDONS if addon.switch},
 }
 """The key and the value that switch a part off, by the name of its phase."""
 _ADOPTABLE = ("network", "metallb", "ingress")
@@ -63,12 +62,10 @@ def object_findings(
 def _is_switched_off(cluster: Cluster, part: str) -> bool:
     """Whether cluster.yaml says so. A section that is merely absent does not."""
     return {
-        "storage": not cluster.storage.is_ours,
-        "metrics": not cluster.metrics.enabled,
         "ingress": cluster.ingress.controller == "none",
         "metallb": not cluster.metallb.enabled,
         "monitoring": not cluster.monitoring.enabled,
-        "logging": not cluster.logging.enabled and "store" in cluster.logging.model_fields_set,
+        **{addon.name: not addon.is_on(cluster) and addon.is_explicitly_off(cluster) for addon in ADDONS},
     }.get(part, False)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
@@ -21,6 +21,9 @@ from mlops_infra.doctor.view import View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.patch import boot_state
+from mlops_infra.phases.addons.addon import Addon as Declared
+from mlops_infra.phases.addons.addon import StatusLine
+from mlops_infra.phases.addons.catalogue import enabled
 from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
 
 __all__ = [
@@ -71,6 +74,8 @@ class Overview:
     backup: datetime | None = None
     backup_path: str = ""
     updates: tuple[HostUpdates, ...] = ()
+    lines: Mapping[str, tuple[StatusLine, ...]] = field(default_factory=dict)
+    """By the name of an add-on."""
 
 
 def overview_of(platform: Platform) -> Overview:
@@ -91,7 +96,12 @@ def overview_of(platform: Platform) -> Overview:
         last.at if last else None,
         last.path if last else "",
         tuple(pending_updates(cluster, seen)),
+        {addon.name: lines for addon in enabled(cluster) if (lines := _lines(addon, cluster, seen))},
     )
+
+
+def _lines(addon: Declared, cluster: Cluster, seen: Observation) -> tuple[StatusLine, ...]:
+    return tuple(line for host in cluster.all_hosts for line in addon.status(cluster, host, seen.of(host.name)))
 
 
 def pending_updates(cluster: Cluster, seen: Observation) -> Iterator[HostUpdates]:
@@ -116,6 +126,8 @@ def addons_of(cluster: Cluster, api: Facts) -> tuple[Addon, ...]:
     ]
     if cluster.network.cni == "flannel":
         parts.insert(0, ("Flannel", versions.flannel, probes.FLANNEL))
+    for name, workload in (pair for addon in enabled(cluster) for pair in addon.workloads_of(cluster).items()):
+        parts.append((name.replace("_", "-"), getattr(versions, name), workload))
     return tuple(_addon(name, version, api.get(probe)) for name, version, probe in parts)
 
 
@@ -161,6 +173,7 @@ def overview_shape(overview: Overview) -> dict[str, Any]:
         else None,
         "backup": {"bundle": overview.backup_path, "at": overview.backup.isoformat()} if overview.backup else None,
         "updates": [asdict(one) for one in overview.updates],
+        **{name: [dict(line.fields) for line in lines] for name, lines in overview.lines.items()},
         "findings": found["findings"],
         "advice": found["advice"],
     }

@@ -13,11 +13,13 @@ from shlex import quote
 from mlops_infra.doctor import scripts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.catalogue import ADDONS
 
 __all__ = ["api_script", "host_script", "sections"]
 
 _LINES, _WIDTH = 600, 2000
-_SPACES = "kube-system kube-flannel metallb-system ingress-nginx monitoring central-logs local-path-storage"
+_CORE = ("kube-system", "kube-flannel", "metallb-system", "ingress-nginx", "monitoring")
+_SPACES = " ".join(dict.fromkeys((*_CORE, *(addon.namespace for addon in ADDONS))))
 """Namespaces of the platform, whose pods' logs are collected. Users' pods are left out."""
 
 _PRELUDE = r"""

@@ -9,6 +9,8 @@ from urllib.parse import quote_plus
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
+from mlops_infra.phases.addons.catalogue import enabled
+from mlops_infra.phases.addons.checks import AlertCheck
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.addons.monitoring.login import HEADER_FILE
 from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
@@ -26,9 +28,6 @@ NO_WATCHDOG = (
     'time() - max(process_start_time_seconds{job="prometheus"}) > 600'
 )
 """PromQL: for ten minutes the alert Watchdog, which always fires, did not, or Alertmanager received no alert."""
-
-LOG_ALERTS = 'ALERTS{alertname=~"Log.*"}'
-"""PromQL: the alerts of the log store and its collectors, also those that do not fire yet."""
 
 PROGRAM = r"""
 # get:NAME:ADDRESS:PORT:PATH sends an HTTP request; own: does so at the address that this host uses towards ADDRESS.
@@ -62,7 +61,7 @@ sub report {
     for (split /\n/, $j->{in}) {
       print "etcd-wal\t$1 $2\n" if /^etcd_disk_wal_fsync_duration_seconds_bucket\{le="([^"]+)"\} (\S+)/;
     }
-  } elsif ($j->{name} =~ /targets|deprecated|watchdog|logs/) {
+  } elsif ($j->{name} =~ /targets|deprecated|watchdog|alerts/) {
     my (undef, $body) = split /\r\n\r\n/, $j->{in}, 2;
     $body =~ s/[\r\n]+/ /g if $body;
     print "$j->{name}\t$body\n" if $body;
@@ -162,7 +161,10 @@ def _masters(cluster: Cluster) -> Iterator[str]:
             # Node ports listen on every node's address, so each master queries its own.
             down = DOWN_TARGETS.format(2 * seconds_of(cluster.monitoring.prometheus.scrape_interval))
             queries = {"targets": down, "deprecated": DEPRECATED_CALLS, "watchdog": NO_WATCHDOG}
-            for name, query in (queries | ({"logs": LOG_ALERTS} if cluster.logging.enabled else {})).items():
+            checks = (one for addon in enabled(cluster) for one in addon.checks if isinstance(one, AlertCheck))
+            if alerts := "|".join(name for one in checks for name in one.alerts):
+                queries["alerts"] = f'ALERTS{{alertname=~"{alerts}"}}'
+            for name, query in queries.items():
                 yield f"own:{name}:{asked}:/api/v1/query?query={quote_plus(query)}"
 
 

@@ -70,7 +70,6 @@ for f in /var/lib/dpkg/updates/[0-9]*; do [ ! -e "$f" ] || { printf 'dpkg\t%s\n'
 sed -n -E -e '/^Package: /h' -e '/^Status: .* (unpacked|half-installed|half-configured)$/{g;s/^Package: //;p;}' \
   /var/lib/dpkg/status 2>/dev/null | report half
 [ ! -e /run/reboot-required ] || printf 'reboot\tyes\n'
-{ read -r since </var/lib/mlops-infra/journal/down; } 2>/dev/null && printf 'journal\t%s\n' "$(($(date +%s) - since))"
 [ -e /run/systemd/container ] || for f in /boot/vmlinuz-[0-9]*; do
   [ ! -e "$f" ] || printf 'kernel\t%s\n' "${f#/boot/vmlinuz-}"
 done

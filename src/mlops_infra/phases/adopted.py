@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from mlops_infra.core import API, Facts, Phase, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.catalogue import ADDONS, enabled
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import LeftAlone, parts_of
@@ -59,8 +60,8 @@ def managed_components(cluster: Cluster) -> frozenset[str]:
         "metallb": cluster.metallb.enabled,
         "ingress_nginx": cluster.ingress.controller == "nginx",
         "traefik": cluster.ingress.controller == "traefik",
-        "local_path": cluster.storage.is_ours,
-        "metrics_server": cluster.metrics.enabled,
+        **{name: False for addon in ADDONS for name in addon.workloads},
+        **{name: True for addon in enabled(cluster) for name in addon.versions(cluster)},
     }
     return frozenset(
         name for name in type(cluster.versions).model_fields if wanted.get(name, cluster.monitoring.enabled)

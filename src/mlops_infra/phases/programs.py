@@ -17,14 +17,11 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.restore import Restore
 from mlops_infra.phases.access import access_phase
+from mlops_infra.phases.addons.catalogue import ADDONS
 from mlops_infra.phases.addons.ingress.phase import ingress_phase
-from mlops_infra.phases.addons.logging.journals import journals_phase
-from mlops_infra.phases.addons.logging.store import logging_phase
 from mlops_infra.phases.addons.metallb import metallb_phase
-from mlops_infra.phases.addons.metrics import metrics_phase
 from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
 from mlops_infra.phases.addons.network import network_phase
-from mlops_infra.phases.addons.storage import storage_phase
 from mlops_infra.phases.backup import backup_phase
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.firewall import firewall_kept_phase, firewall_phase
@@ -63,14 +60,13 @@ INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     nodes_phase,  # labels and taints that the file names
     access_phase,  # roles of viewers and operators
     ready_phase,  # waits until the nodes are Ready
-    storage_phase,  # the default storage class
-    metrics_phase,  # kubectl top, autoscaling
+    *(addon.phase for addon in ADDONS if addon.is_early),
     ingress_phase,  # the controller for Ingress objects
     metallb_phase,  # addresses for Services of type LoadBalancer
     monitoring_phase,  # Prometheus, Alertmanager, Grafana
-    logging_phase,  # the log store, and a collector on every node
+    *(addon.phase for addon in ADDONS if not addon.is_early),
     client_address_phase,  # the PROXY protocol, when the controller accepts it
-    journals_phase,  # the journals of all hosts, sent to it
+    *(addon.hosts for addon in ADDONS if addon.hosts),
     encryption_phase,  # of Secrets, when all masters can read them
     backup_phase,  # backups by a timer, without the workstation
     restic_phase,

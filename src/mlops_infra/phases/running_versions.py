@@ -11,10 +11,9 @@ from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.phases.addons.logging import shared as logs
+from mlops_infra.phases.addons.catalogue import ADDONS, MANIFESTS
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.render.catalogue import ARTIFACTS
 
 __all__ = [
     "CONTAINERD",
@@ -32,14 +31,12 @@ WORKLOADS: Mapping[str, ApiObject] = {
     "metallb": ApiObject("apps/v1", "Deployment", "controller", "metallb-system"),
     "ingress_nginx": ApiObject("apps/v1", "Deployment", "ingress-nginx-controller", "ingress-nginx"),
     "traefik": ApiObject("apps/v1", "Deployment", "traefik", "ingress-nginx"),
-    "local_path": ApiObject("apps/v1", "Deployment", "local-path-provisioner", "local-path-storage"),
-    "metrics_server": ApiObject("apps/v1", "Deployment", "metrics-server", "kube-system"),
     "prometheus": ApiObject("apps/v1", "Deployment", "prometheus", "monitoring"),
     "alertmanager": ApiObject("apps/v1", "Deployment", "alertmanager", "monitoring"),
     "node_exporter": ApiObject("apps/v1", "DaemonSet", "node-exporter", "monitoring"),
     "kube_state_metrics": ApiObject("apps/v1", "Deployment", "kube-state-metrics", "monitoring"),
     "grafana": ApiObject("apps/v1", "Deployment", "grafana", "monitoring"),
-    **{store: ApiObject("apps/v1", "Deployment", name, logs.NAMESPACE) for store, name in logs.NAMES.items()},
+    **{name: workload for addon in ADDONS for name, workload in addon.workloads.items()},
 }
 """By the names in `versions`: the workload whose first container has that version as its image's tag."""
 CONTAINERD = Package("containerd.io")
@@ -61,7 +58,7 @@ def running_versions(api: Facts) -> dict[str, str]:
     newest = max(runtimes, key=lambda version: parse_version(version) or (), default="")
     found = {"kubernetes": cluster_version(api), "containerd": newest}
     for name, workload in WORKLOADS.items():
-        pinned = {item.version for item in ARTIFACTS if item.name == name}
+        pinned = {item.version for item in MANIFESTS if item.name == name}
         version = _tag(api.value(workload) or {})
         found[name] = version if not pinned or version in pinned else ""
     return {name: version for name, version in found.items() if version}

@@ -22,6 +22,7 @@ def screen_text(overview: Overview, style: Style) -> str:
     parts = replace(overview.status, problems=(), notes=())
     lines = [status_text(parts, style, ("nodes", "lb", "etcd")), ""]
     lines += [f"add-ons    {', '.join(_addon(a, style) for a in overview.addons)}"]
+    lines += [f"{'' if n else name:11}{one.text}" for name, its in overview.lines.items() for n, one in enumerate(its)]
     lines += _addresses(overview, style)
     lines += [f"expiry     {_certificate(overview, style)}", f"backup     {_backup(overview, style)}"]
     lines += [f"{'' if n else 'updates':11}{line}" for n, line in enumerate(_updates(overview.updates, style))]

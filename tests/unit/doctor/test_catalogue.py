@@ -15,13 +15,15 @@ from test_failures import with_allow_list, with_volume, with_volume_backups
 from test_more_checks import ADVISED, MORE, POOL, has, watched
 from test_obstacles import dead_webhook, two_budgets
 
-from mlops_infra.core import ABSENT, ApiObject
+from mlops_infra.core import ABSENT, ApiObject, CommandFact
 from mlops_infra.doctor import checks
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import Check
 from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.doctor.view import Local
+from mlops_infra.phases.addons import catalogue
+from mlops_infra.phases.addons.logging.addon import WAITING
 
 
 def on_healthy(sicken: Callable[[Platform], object]) -> Callable[[], Platform]:
@@ -70,7 +72,7 @@ def stored(waited: int) -> Platform:
     """With a log store that has not received the journal of w1 for this many seconds."""
     made = Platform(cluster=cluster_of(logging={"store": "victorialogs"}))
     made.api[ApiObject("apps/v1", "Deployment", "victoria-logs", "central-logs")] = deployment(1, 1)
-    made.say("w1", p.MACHINE, "journal", str(waited))
+    made.facts["w1"][WAITING] = CommandFact(0, f"{waited}\n")
     return made
 
 
@@ -78,7 +80,7 @@ def alerted(*names: str) -> Platform:
     """With a log store, about which Prometheus has these alerts."""
     made = stored(0)
     result = [{"metric": {"alertname": name, "node": "w1", "pod": "vlagent"}} for name in names]
-    made.of_kubelet("m1", "logs", json.dumps({"status": "success", "data": {"result": result}}))
+    made.of_kubelet("m1", "alerts", json.dumps({"status": "success", "data": {"result": result}}))
     return made
 
 
@@ -287,7 +289,9 @@ def test_a_member_without_a_revision_is_not_compared(sick: Platform) -> None:
 
 @pytest.mark.parametrize("check", CHECKS, ids=lambda check: check.id)
 def test_the_id_of_a_check_names_its_file(check: Check) -> None:
-    """`etcd.quorum` is defined in doctor/checks/etcd.py, or in a module of the package doctor/checks/etcd."""
-    folder = Path(checks.__file__).parent
+    """`etcd.quorum` is defined in doctor/checks/etcd.py, or in a module of the package doctor/checks/etcd, or by its
+    add-on."""
+    declared = any(one.id == check.id for addon in catalogue.ADDONS for one in addon.checks)
+    folder = Path((catalogue if declared else checks).__file__).parent
     files = [f for f in folder.rglob("*.py") if re.search(rf'[cC]heck\(\s*"{re.escape(check.id)}"', f.read_text())]
     assert [f.relative_to(folder).parts[0].removesuffix(".py") for f in files] == [check.area]

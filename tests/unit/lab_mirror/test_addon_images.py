@@ -20,9 +20,9 @@ from mlops_infra.lab.mirror.progress import say_through
 from mlops_infra.lab.mirror.versions import MirrorPlan, Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.logging.shared import images_of
-from mlops_infra.phases.addons.metrics import metrics_images
+from mlops_infra.phases.addons.metrics import METRICS
 from mlops_infra.phases.addons.monitoring.phase import monitoring_images
-from mlops_infra.phases.addons.storage import storage_images
+from mlops_infra.phases.addons.storage import STORAGE
 
 
 def cluster(**parts: Any) -> Cluster:
@@ -41,7 +41,7 @@ def test_a_mirror_has_the_images_of_the_phases() -> None:
     bare = cluster(**off, monitoring={"enabled": False})
     added = set(MirrorPlan.of(whole).images) - set(MirrorPlan.of(bare).images)
     assert added | {images_of(whole)["sidecar"]} == {  # every mirror has Python
-        *storage_images(whole), *metrics_images(whole), *monitoring_images(whole), *images_of(whole).values()
+        *STORAGE.images_of(whole), *METRICS.images_of(whole), *monitoring_images(whole), *images_of(whole).values()
     }  # fmt: skip
 
 

@@ -12,11 +12,12 @@ import pytest
 from alert_cases import CASES, RECORDED, Case
 
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.monitoring.alert_rules import alert_rules, with_delay
-from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS, logs_board
-from mlops_infra.render import parse_documents, plain_templates
+from mlops_infra.phases.addons.logging.addon import logs_board
+from mlops_infra.phases.addons.monitoring.alert_rules import alert_rules, shipped_rules, with_delay
+from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
+from mlops_infra.render import parse_documents
 
-SHIPPED = plain_templates("monitoring/rules", ".yaml")
+SHIPPED = shipped_rules()
 ALWAYS_FIRES = "Watchdog"
 
 

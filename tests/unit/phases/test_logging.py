@@ -14,8 +14,9 @@ import pytest
 from mlops_infra.core import API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.checks.addons import check_addons
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.logging.addon import LOGGING
 from mlops_infra.phases.addons.logging.journals import LOGIN, UNIT, addresses_of, journals_phase
-from mlops_infra.phases.addons.logging.store import log_loss_findings, logging_objects, logging_phase
+from mlops_infra.phases.addons.logging.store import log_loss_findings, logging_objects
 from mlops_infra.phases.addons.monitoring.phase import monitoring_objects
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.host.phase import hosts_phase
@@ -52,7 +53,7 @@ def files(phase: Phase, host: str) -> dict[str, File]:
 
 
 def test_a_file_without_the_section_installs_nothing(cluster: Cluster, given: PhaseContext) -> None:
-    (step,) = logging_phase(cluster, given).steps
+    (step,) = LOGGING.phase(cluster, given).steps
     (declared,) = step.resources
     assert isinstance(declared, ApiObjects) and declared.manifests == ()
     assert journals_phase(cluster, given).steps == ()
@@ -64,7 +65,7 @@ def test_a_plan_that_deletes_the_store_is_refused(
 ) -> None:
     cluster = make(logging={"store": store})
     api = Facts({Inventory("logging", ()).probe: {"data": {"objects": "apps/v1 Deployment logging/victoria-logs"}}})
-    (step,) = logging_phase(cluster, given).steps
+    (step,) = LOGGING.phase(cluster, given).steps
     change = step.resources[0].diff(api)
     assert change is not None
     plan = Plan(cluster.name, (PlannedStep(step.id, (change,)),))

@@ -10,7 +10,7 @@ from mlops_infra.core import API, Facts, Kind, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.metrics import metrics_objects, metrics_phase
 from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
-from mlops_infra.phases.addons.storage import storage_objects, storage_phase
+from mlops_infra.phases.addons.storage import STORAGE, storage_objects
 from mlops_infra.phases.context import PhaseContext
 
 Make = Callable[..., Cluster]
@@ -45,11 +45,11 @@ def test_another_path_restarts_the_provisioner(make: Make) -> None:
 
 def test_another_storage_class_or_none_removes_ours(make: Make, context: PhaseContext) -> None:
     for name in ("none", "nfs"):
-        (step,) = storage_phase(make(storage={"class": name}), context).steps
+        (step,) = STORAGE.phase(make(storage={"class": name}), context).steps
         (only,) = step.resources
         assert step.host == API
         assert only.diff(Facts()) is None
-    (step,) = storage_phase(make(storage={"class": "local-path"}), context).steps
+    (step,) = STORAGE.phase(make(storage={"class": "local-path"}), context).steps
     change = step.resources[0].diff(Facts())
     assert change is not None
     assert change.kind is Kind.CREATE
@@ -58,7 +58,7 @@ def test_another_storage_class_or_none_removes_ours(make: Make, context: PhaseCo
 def test_without_a_node_for_pods_nothing_is_installed(make: Make, context: PhaseContext) -> None:
     hosts = {"masters": [{"name": f"m{n}", "address": f"10.0.0.{n}"} for n in (1, 2, 3)]}
     cluster = make(hosts=hosts, storage={"class": "local-path"}, metrics={"enabled": True})
-    for phase in (storage_phase(cluster, context), metrics_phase(cluster, context)):
+    for phase in (STORAGE.phase(cluster, context), metrics_phase(cluster, context)):
         assert phase.steps == ()
 
 
@@ -81,8 +81,8 @@ def test_the_metrics_api_uses_the_service_of_metrics_server(cluster: Cluster) ->
 
 
 def test_the_provisioner_is_removed_after_the_claims(make: Make, context: PhaseContext) -> None:
-    (gone,) = storage_phase(make(storage={"class": "none"}), context).steps
-    (there,) = storage_phase(make(storage={"class": "local-path"}), context).steps
+    (gone,) = STORAGE.phase(make(storage={"class": "none"}), context).steps
+    (there,) = STORAGE.phase(make(storage={"class": "local-path"}), context).steps
     assert StepId("monitoring", API) in gone.after
     assert StepId("monitoring", API) not in there.after
 

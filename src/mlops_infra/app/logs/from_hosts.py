@@ -15,6 +15,7 @@ from mlops_infra.app.hosts import chosen, exit_code
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.catalogue import ADDONS
 from mlops_infra.transport import Session, Target, Transport
 
 __all__ = [
@@ -74,6 +75,7 @@ SOURCES: Mapping[str, Source] = {
     "flannel": _pods("kube-flannel_*/*"),
     "metallb": _pods("metallb-system_*/*"),
     "ingress": _pods("ingress-nginx_*/*"),
+    **{name: _pods(pattern) for addon in ADDONS for name, pattern in addon.logs.items()},
 }
 _ALIASES = {"lb": "haproxy", "api": "apiserver", "kube-apiserver": "apiserver", "dns": "coredns", "network": "flannel"}
 

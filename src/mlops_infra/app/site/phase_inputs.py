@@ -36,6 +36,7 @@ from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addons.catalogue import MANIFESTS
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch
 from mlops_infra.render.parsed import as_json
@@ -59,7 +60,7 @@ def phase_context(context: SiteContext, seed: str | None = None, generated: Gene
 
     @cache
     def manifest(name: str) -> bytes:
-        item = artifact(name, getattr(cluster.versions, name))
+        item = artifact(name, getattr(cluster.versions, name), MANIFESTS)
         login = logins.get(urlsplit(cluster.mirrors.files or "").netloc)
         return as_json(
             fetch(item, cluster.mirrors, cache_directory() / "artifacts", login=login), cache_directory() / "parsed"

@@ -11,7 +11,7 @@ from mlops_infra.model.load import load_cluster
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.releases.data import parse_version
-from mlops_infra.render.catalogue import ARTIFACTS
+from mlops_infra.phases.addons.catalogue import MANIFESTS, enabled
 
 __all__ = ["check_pinned", "load_for_mirror"]
 
@@ -31,10 +31,11 @@ def check_pinned(cluster: Cluster) -> Iterator[ConfigFinding]:
         "flannel": ("Flannel", cluster.network.cni == "flannel"),
         "metallb": ("MetalLB", cluster.metallb.enabled and runs_pods),
         "ingress_nginx": ("ingress-nginx", cluster.ingress.controller == "nginx" and runs_pods),
+        **{item.name: (item.name, runs_pods) for addon in enabled(cluster) for item in addon.manifests},
     }
     for name, (title, is_wanted) in components.items():
         version: str = getattr(cluster.versions, name)
-        known = sorted((a.version for a in ARTIFACTS if a.name == name), key=lambda v: parse_version(v) or (0,))
+        known = sorted((a.version for a in MANIFESTS if a.name == name), key=lambda v: parse_version(v) or (0,))
         if not is_wanted or version in known:
             continue
         supported = f"supported: {', '.join(known)}"

@@ -37,6 +37,8 @@ from mlops_infra.app.smoke.full_checks import (
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import InfraError
+from mlops_infra.phases.addons.addon import SmokePod
+from mlops_infra.phases.addons.catalogue import enabled
 from mlops_infra.phases.addons.monitoring.login import asking_prelude
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
@@ -71,6 +73,7 @@ class FullTest:
     _master: str
     _service: Future[str]
     _volume: Future[str]
+    _pods: list[Future[SmokeCheck]]
 
     def __init__(self, run: SmokeRun, report: Callable[[str], None]) -> None:
         self._run, self._report = run, report
@@ -80,6 +83,12 @@ class FullTest:
         self._report("the ML service of the examples, and a volume")
         self._master = master
         self._volume = _in_background(partial(_volume, self._run, master))
+        cluster = self._run.context.cluster
+        self._pods = [
+            _in_background(partial(_addon_pod, self._run, master, f"{addon.name}-{number}", pod))
+            for addon in enabled(cluster)
+            for number, pod in enumerate(addon.smoke(cluster), 1)
+        ]
         self._service = _in_background(partial(_deploy, self._run, created, master))
 
     def checks(self, deployed: Deployed, *, entrance: str, outside: str) -> tuple[SmokeCheck, ...]:
@@ -108,6 +117,7 @@ class FullTest:
             *found,
             check_volume(parse_output(self._volume.result())),
             logs.result(),
+            *(pod.result() for pod in self._pods),
             check_top(metrics),
             check_scraped(metrics, is_served=starts.is_ok),
             check_targets(metrics),
@@ -171,11 +181,32 @@ def _deploy(run: SmokeRun, deployed: Deployed, master: str) -> str:
     return run.run_at_api(master, script, LONGEST_WAIT + 300.0)
 
 
+def _image() -> str:
+    (deployment,) = parse_documents(example_file(f"{EXAMPLE}/deploy/deployment.yaml"))
+    return str(deployment["spec"]["template"]["spec"]["containers"][0]["image"])
+
+
+def _addon_pod(run: SmokeRun, master: str, name: str, wanted: SmokePod) -> SmokeCheck:
+    pod = _pod(name, _image(), wanted.program)
+    spec, (container,) = pod["spec"], pod["spec"]["containers"]
+    del spec["volumes"], container["volumeMounts"]
+    container["resources"]["limits"] |= wanted.limits
+    spec |= {"nodeSelector": {"kubernetes.io/hostname": wanted.node}, "tolerations": [{"operator": "Exists"}]}
+    script = render(
+        "smoke/full-pod.sh.j2",
+        server=run.server(master), namespace=run.namespace, patience=VOLUME, name=name, pod=json.dumps(pod),
+    )  # fmt: skip
+    said = parse_output(run.run_at_api(master, script, LONGEST_WAIT + 300.0))
+    if "passed" in said:
+        return SmokeCheck(name, wanted.title, Result.OK, wanted.node, said["passed"][0])
+    details = "\n".join(said.get("event", ()))
+    if "Insufficient" in details:
+        return SmokeCheck(name, wanted.title, Result.SKIPPED, wanted.node, f"nothing is free for it: {details}")
+    return SmokeCheck(name, wanted.title, Result.FAILED, wanted.node, details, remedy=wanted.remedy)
+
+
 def _volume(run: SmokeRun, master: str) -> str:
-    image = next(
-        d["spec"]["template"]["spec"]["containers"][0]["image"]
-        for d in parse_documents(example_file(f"{EXAMPLE}/deploy/deployment.yaml"))
-    )
+    image = _image()
     claim = {
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",

@@ -23,7 +23,7 @@ from mlops_infra.model.references import Reference, referenced_path, references_
 from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.receivers import Receiver
 from mlops_infra.phases.addons.monitoring.alertmanager import INTEGRATIONS, secret_name
-from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
+from mlops_infra.phases.addons.monitoring.grafana import shipped_boards
 from mlops_infra.phases.addons.monitoring.scrape import scrape_secret
 from mlops_infra.render import to_yaml
 
@@ -170,7 +170,7 @@ def _rules(found: MonitoringFiles, cluster: Cluster, texts: Iterable[_Text]) -> 
 
 
 def _dashboards(found: MonitoringFiles, cluster: Cluster, texts: Iterable[_Text]) -> None:
-    ours = [*((one.name, one.title) for one in DASHBOARDS), *([("logs", "Logs")] if cluster.logging.enabled else [])]
+    ours = [(one.name, one.title) for one in shipped_boards(cluster)]
     taken = {
         key: "a built-in dashboard" for n, title in ours for key in (("uid", f"mlops-infra-{n}"), ("title", title))
     }

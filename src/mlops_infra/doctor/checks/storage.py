@@ -1,4 +1,4 @@
-"""Volumes and their provisioner."""
+"""Volumes and their claims."""
 
 from __future__ import annotations
 
@@ -6,19 +6,13 @@ from datetime import timedelta
 from shlex import quote
 
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict, api_probes, kubectl
-from mlops_infra.doctor.evidence.addons import addon_check, deployment
 from mlops_infra.doctor.evidence.objects import Item, age, name_of, objects_finding, of_objects, pods_of
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
-from mlops_infra.model.cluster import Cluster
 
-__all__ = ["CLAIMS", "PROVISIONER", "RELEASED"]
+__all__ = ["CLAIMS", "RELEASED"]
 
 _UNBOUND = timedelta(minutes=10)
-
-
-def _storage(cluster: Cluster) -> bool:
-    return cluster.storage.is_ours and bool(cluster.pod_nodes)
 
 
 def _claims(view: View, _: str) -> Verdict:
@@ -68,15 +62,6 @@ def _released(view: View, volumes: tuple[Item, ...]) -> Verdict:
         "its storage class keeps volumes (reclaimPolicy: Retain), or the provisioner could not delete it",
         kubectl(view.a_master, f"describe pv {quote(left[0])}"),
     )
-
-
-PROVISIONER = addon_check(
-    "storage.provisioner",
-    "Does the storage provisioner run?",
-    "Without it new claims stay pending; existing volumes work.",
-    deployment("local-path-provisioner", "local-path-storage"),
-    _storage,
-)
 
 
 CLAIMS = Check(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mlops_infra.lab.mirror.golang import GoProgram
 from mlops_infra.model.releases.data import flannel_parts
-from mlops_infra.model.sections.logging import LOG_PARTS
+from mlops_infra.phases.addons.catalogue import ADDONS
 
 __all__ = [
     "ASKED_COMPONENTS",
@@ -29,7 +29,10 @@ __all__ = [
 
 DEFAULT_COMPONENTS = ("kubernetes", "containerd", "etcd", "coredns", "flannel", "cni", "metallb", "ingress")
 OPTIONAL_COMPONENTS: tuple[str, ...] = ("examples", "storage", "metrics", "monitoring")
-ASKED_COMPONENTS: tuple[str, ...] = ("traefik", *LOG_PARTS)
+ASKED_COMPONENTS: tuple[str, ...] = (
+    "traefik",
+    *(part for addon in ADDONS for part in addon.images if part not in OPTIONAL_COMPONENTS),
+)
 """Components that the mirror of the lab contains only if cluster.yaml uses them: their build takes long."""
 
 CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy")

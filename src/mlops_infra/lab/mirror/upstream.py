@@ -83,6 +83,12 @@ class _Upstream:
         items = [artifact(name, getattr(versions, name)) for name, part in manifests.items() if part in components]
         if {"monitoring", "victorialogs"} <= components and not is_older(versions.grafana, PINNED_PLUGIN_FROM):
             items.append(LOG_PLUGIN)
+        items += (
+            item
+            for addon in self.plan.addons
+            for item in addon.manifests
+            if item.version == getattr(versions, item.name)
+        )
         for item in items:
             content = self._pinned(item)
             target = self.layout.files / item.mirror_path
@@ -113,6 +119,10 @@ class _Upstream:
             debs += self._packages(kubernetes_repository(versions.kubernetes), wanted, "pkgs.k8s.io")
         if "containerd" in self.plan.components:
             debs += self._packages(docker_repository(codename), {"containerd.io": versions.containerd}, "Docker")
+        for source in (addon.packages for addon in self.plan.addons if addon.packages):
+            theirs = SignedRepository(source.url.format(arch="amd64"), source.key.source, source.key.fingerprint or "")
+            named = {package: getattr(versions, name) for package, name in source.packages.items()}
+            debs += self._packages(theirs, named, source.name)
         repository = self.layout.repository(codename)
         repository.fill(debs, keep=PLATFORM_PACKAGES)
         self.layout.publish(repository)

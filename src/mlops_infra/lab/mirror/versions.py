@@ -14,8 +14,9 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import addons, supported_addons
 from mlops_infra.model.releases.data import etcd_image, flannel_parts, minor_of, parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.model.sections.logging import LOG_PARTS, log_images
 from mlops_infra.model.sections.versions import following, tested_with
+from mlops_infra.phases.addons.addon import Addon
+from mlops_infra.phases.addons.catalogue import ADDONS
 
 __all__ = ["MirrorPlan", "Versions", "from_debian"]
 
@@ -91,18 +92,15 @@ class Versions:
 
     def _addon_images(self, components: frozenset[str]) -> tuple[str, ...]:
         named: list[str] = []
-        if "storage" in components:
-            named.append(f"docker.io/rancher/local-path-provisioner:v{self.local_path}")
-            named.append(f"docker.io/library/busybox:{self.busybox}")
-        if "metrics" in components:
-            named.append(f"registry.k8s.io/metrics-server/metrics-server:v{self.metrics_server}")
         if "monitoring" in components:
             named.append(f"registry.k8s.io/kube-state-metrics/kube-state-metrics:v{self.kube_state_metrics}")
             named.append(f"quay.io/prometheus/prometheus:v{self.prometheus}")
             named.append(f"quay.io/prometheus/alertmanager:v{self.alertmanager}")
             named.append(f"quay.io/prometheus/node-exporter:v{self.node_exporter}")
             named.append(f"docker.io/grafana/grafana:{self.grafana}")
-        named += [image for part in LOG_PARTS if part in components for image in log_images(part, self).values()]
+        named += (
+            i for one in ADDONS for part, images in one.images.items() if part in components for i in images(self)
+        )
         return tuple(named)
 
 
@@ -139,10 +137,8 @@ class MirrorPlan:
         wanted = {field.name: getattr(cluster.versions, field.name, None) for field in fields(Versions)}
         versions = replace(Versions(), **{name: version for name, version in wanted.items() if version})
         addons = {
-            "storage": cluster.storage.is_ours,
-            "metrics": cluster.metrics.enabled,
             "monitoring": cluster.monitoring.enabled,
-            **dict.fromkeys(cluster.logging.parts, True),
+            **{part: True for addon in ADDONS for part in addon.parts(cluster)},
             "traefik": cluster.ingress.controller == "traefik",
         }
         return cls(versions).with_components("examples", *(name for name, is_on in addons.items() if is_on))
@@ -181,6 +177,10 @@ class MirrorPlan:
         return held["versions"] == mine["versions"] and all(
             set(mine[part]) <= set(held[part]) for part in ("components", "codenames")
         )
+
+    @property
+    def addons(self) -> tuple[Addon, ...]:
+        return tuple(addon for addon in ADDONS if self.components & addon.images.keys())
 
     @property
     def has_packages(self) -> bool:

@@ -1,4 +1,4 @@
-"""The `metrics` phase: metrics-server, for `kubectl top` and horizontal autoscaling.
+"""The add-on `metrics`: metrics-server, for `kubectl top` and horizontal autoscaling.
 
 It queries the kubelets and verifies their serving certificates with the cluster's CA, which signs them after the
 approver has checked them. Only in an adopted cluster they do not have such certificates.
@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.core import Phase
+from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.addon import Addon
+from mlops_infra.phases.addons.checks import RunsCheck
 from mlops_infra.phases.addons.objects import (
     account,
     cluster_role,
@@ -23,27 +25,18 @@ from mlops_infra.phases.addons.objects import (
     rule,
     service,
 )
-from mlops_infra.phases.addons.shared import addon_phase, addon_resources, evict_early
-from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.addons.shared import evict_early
 
-__all__ = ["metrics_images", "metrics_objects", "metrics_phase"]
+__all__ = ["METRICS", "metrics_objects", "metrics_phase"]
 
-NAME = "metrics"
 _SERVER = "metrics-server"
 _NAMESPACE = "kube-system"
 _ROOT_CA = "kube-root-ca.crt"
 """A ConfigMap with the cluster's CA, which Kubernetes creates in every namespace."""
 
 
-def metrics_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """When disabled, an installed metrics-server is deleted."""
-    objects = metrics_objects(cluster) if cluster.metrics.enabled else ()
-    resources = addon_resources(_SERVER, objects, inventory=NAME)
-    return addon_phase(cluster, context, name=NAME, title="Metrics API", resources=resources)
-
-
-def metrics_images(cluster: Cluster) -> tuple[str, ...]:
-    return (f"registry.k8s.io/metrics-server/metrics-server:v{cluster.versions.metrics_server}",)
+def _images(versions: Any) -> tuple[str, ...]:
+    return (f"registry.k8s.io/metrics-server/metrics-server:v{versions.metrics_server}",)
 
 
 def metrics_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
@@ -89,7 +82,7 @@ def _deployment(cluster: Cluster) -> dict[str, Any]:
         "containers": [
             container(
                 _SERVER,
-                metrics_images(cluster)[0],
+                _images(cluster.versions)[0],
                 (
                     "--cert-dir=/tmp",
                     "--secure-port=10250",
@@ -113,3 +106,23 @@ def _deployment(cluster: Cluster) -> dict[str, Any]:
     }
     evict_early(pod)
     return deployment(_SERVER, _NAMESPACE, pod)
+
+
+METRICS = Addon(
+    name="metrics",
+    title="Metrics API",
+    objects_title=_SERVER,
+    parts=lambda cluster: ("metrics",) if cluster.metrics.enabled else (),
+    switch=("metrics.enabled", "false"),
+    objects=lambda cluster, _: metrics_objects(cluster),
+    images={"metrics": _images},
+    is_early=True,
+    namespace=_NAMESPACE,
+    workloads={"metrics_server": ApiObject("apps/v1", "Deployment", _SERVER, _NAMESPACE)},
+    versions=lambda _: ("metrics_server",),
+    ports=(10250,),
+    logs={_SERVER: f"{_NAMESPACE}_{_SERVER}*/*"},
+    checks=(RunsCheck("metrics.server", "Does metrics-server run?", "`kubectl top` and autoscaling need it."),),
+)
+metrics_phase = METRICS.phase
+"""A released name."""

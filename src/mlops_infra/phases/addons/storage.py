@@ -1,13 +1,15 @@
-"""The `storage` phase: local-path, the default storage class."""
+"""The add-on `storage`: local-path, the default storage class."""
 
 from __future__ import annotations
 
 import json
 from typing import Any
 
-from mlops_infra.core import API, Phase, StepId
+from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.phases.addons.addon import Addon
+from mlops_infra.phases.addons.checks import RunsCheck
 from mlops_infra.phases.addons.objects import (
     NOBODY,
     account,
@@ -22,12 +24,10 @@ from mlops_infra.phases.addons.objects import (
     role_binding,
     rule,
 )
-from mlops_infra.phases.addons.shared import addon_phase, addon_resources, evict_early
-from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.addons.shared import evict_early
 
-__all__ = ["HELPER", "NAMESPACE", "storage_images", "storage_objects", "storage_phase"]
+__all__ = ["HELPER", "NAMESPACE", "STORAGE", "storage_objects"]
 
-NAME = "storage"
 NAMESPACE = "local-path-storage"
 HELPER = "docker.io/library/busybox:1.36.1"
 """Runs on the node for a moment, to make and to remove a volume's directory."""
@@ -36,17 +36,8 @@ _SETUP = '#!/bin/sh\nset -eu\nmkdir -m 0777 -p "$VOL_DIR"\n'
 _TEARDOWN = '#!/bin/sh\nset -eu\nrm -rf "$VOL_DIR"\n'
 
 
-def storage_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Where cluster.yaml names another storage class, an installed local-path is deleted."""
-    objects = storage_objects(cluster) if cluster.storage.is_ours else ()
-    resources = addon_resources("local-path storage", objects, inventory=NAME)
-    # The provisioner deletes a volume after its claim, so it must be removed last.
-    after = frozenset() if objects else frozenset({StepId("monitoring", API), StepId("logging", API)})
-    return addon_phase(cluster, context, name=NAME, title="Storage", resources=resources, after=after)
-
-
-def storage_images(cluster: Cluster) -> tuple[str, ...]:
-    return (f"docker.io/rancher/local-path-provisioner:v{cluster.versions.local_path}", HELPER)
+def _images(versions: Any) -> tuple[str, ...]:
+    return (f"docker.io/rancher/local-path-provisioner:v{versions.local_path}", HELPER)
 
 
 def storage_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
@@ -121,7 +112,7 @@ def _deployment(cluster: Cluster, config: str) -> dict[str, Any]:
         "containers": [
             container(
                 _PROVISIONER,
-                storage_images(cluster)[0],
+                _images(cluster.versions)[0],
                 ("start", "--config", "/etc/config/config.json", "--service-account-name", _PROVISIONER),
                 ports={},
                 cpu="10m",
@@ -138,3 +129,28 @@ def _deployment(cluster: Cluster, config: str) -> dict[str, Any]:
     }
     evict_early(pod)
     return deployment(_PROVISIONER, NAMESPACE, pod, notes={"mlops-infra/config": config})
+
+
+STORAGE = Addon(
+    name="storage",
+    title="Storage",
+    objects_title="local-path storage",
+    parts=lambda cluster: ("storage",) if cluster.storage.is_ours else (),
+    switch=("storage.class", "none"),
+    objects=lambda cluster, _: storage_objects(cluster),
+    images={"storage": _images},
+    is_early=True,
+    # The provisioner deletes a volume after its claim.
+    removed_after=("monitoring", "logging"),
+    namespace=NAMESPACE,
+    workloads={"local_path": ApiObject("apps/v1", "Deployment", _PROVISIONER, NAMESPACE)},
+    versions=lambda _: ("local_path",),
+    logs={"local-path": f"{NAMESPACE}_*/*"},
+    checks=(
+        RunsCheck(
+            "storage.provisioner",
+            "Does the storage provisioner run?",
+            "Without it new claims stay pending; existing volumes work.",
+        ),
+    ),
+)

@@ -8,6 +8,7 @@ from mlops_infra.core import FailurePolicy, Phase, Resource, Secret, Step
 from mlops_infra.model.cluster import AUDIT_POLICY, Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ranges import is_address
+from mlops_infra.phases.addons.catalogue import on_host
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import AptKey, PhaseContext
 from mlops_infra.phases.host.distribution import (
@@ -141,9 +142,8 @@ def _resources(
     system: list[Resource] = []
     if is_node:
         modules = tuple(dict.fromkeys((*MODULES, *settings.modules)))
-        # Lucene maps its files into memory. Elasticsearch asks for this value since 8.16.
-        maps = {"vm.max_map_count": "1048576"} if cluster.logging.is_elk and host in cluster.pod_nodes else {}
-        system += [KernelModules(modules), Sysctls({**SYSCTLS, **maps, **settings.sysctls}, settings.skip_sysctls)]
+        more = {key: value for one in on_host(cluster, host) for key, value in one.sysctls.items()}
+        system += [KernelModules(modules), Sysctls({**SYSCTLS, **more, **settings.sysctls}, settings.skip_sysctls)]
         system += [SwapOff()] if settings.swap == "off" else []
         system += pod_interfaces(cluster)
     elif settings.sysctls:

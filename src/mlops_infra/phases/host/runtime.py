@@ -23,6 +23,7 @@ from mlops_infra.core import (
 )
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.catalogue import on_host
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.declared import declared_file
@@ -86,7 +87,7 @@ def runtime_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     return Phase(NAME, "Container runtime and Kubernetes packages", steps, quorum=True, rollout=node_rollout(cluster))
 
 
-def containerd_config(cluster: Cluster) -> str:
+def containerd_config(cluster: Cluster, host: Host | None = None) -> str:
     """config.toml: `containerd.config` merged over the defaults. containerd 1.7 and 2.x both read format version 2."""
     ours: dict[str, Any] = {
         "version": 2,
@@ -101,6 +102,8 @@ def containerd_config(cluster: Cluster) -> str:
             }
         },
     }
+    for addon in on_host(cluster, host) if host else ():
+        ours = deep_merged(ours, addon.containerd)
     return _HEADER + to_toml(deep_merged(ours, cluster.containerd.config))
 
 
@@ -129,7 +132,9 @@ def _needs(cluster: Cluster, host: Host) -> frozenset[StepId]:
 
 def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Resource, ...]:
     restart = restart_unit("containerd.service")
-    config = File("/etc/containerd/config.toml", containerd_config(cluster), check=_CHECK_CONFIG, notifies=(restart,))
+    config = File(
+        "/etc/containerd/config.toml", containerd_config(cluster, host), check=_CHECK_CONFIG, notifies=(restart,)
+    )
     # Packages are held: an unattended upgrade of them has taken API servers down.
     containerd = Packages("containerd", containerd_packages(cluster), hold=True, notifies=(restart,))
     kubernetes = Packages("kubernetes", kubernetes_packages(cluster), hold=True, notifies=(restart_kubelet(),))

@@ -10,6 +10,7 @@ from typing import Any
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.catalogue import enabled, on_host
 from mlops_infra.phases.host.declared import DECLARED
 from mlops_infra.phases.host.distribution import ARCHITECTURES, SUPPORTED, is_supported
 from mlops_infra.phases.kubeadm.config import accepts_cgroup_v1
@@ -47,7 +48,8 @@ busy workstation reads the clocks over a few seconds."""
 def probes(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     """The queries to one host. On a host in service the script only checks a few files."""
     on_master = MANIFESTS | {DECLARED} if cluster.role(host.name) == "master" else ()
-    return frozenset({System(), APT_POLICY, _command(cluster, host), *_mounted(cluster, host), *on_master})
+    of_addons = (probe for one in on_host(cluster, host) for probe in one.probes)
+    return frozenset({System(), APT_POLICY, _command(cluster, host), *_mounted(cluster, host), *on_master, *of_addons})
 
 
 def judge(
@@ -67,6 +69,7 @@ def judge(
     for host in cluster.all_hosts:
         if host.name in systems:
             found += _machine(cluster, host, systems[host.name])
+            found += (one for addon in enabled(cluster) for one in addon.preflight(cluster, host, facts[host.name]))
         answer = facts[host.name].value(_command(cluster, host)) if host.name in facts else None
         if answer is not None:
             report = reports[host.name] = parse_report(answer.stdout)

@@ -14,6 +14,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import flannel_parts, metallb_metrics
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host, Role
 from mlops_infra.model.sections.ranges import is_address
+from mlops_infra.phases.addons.catalogue import enabled
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 
 __all__ = [
@@ -76,7 +77,7 @@ def needed_ports(cluster: Cluster, role: Role) -> frozenset[int]:
     exporter = {_NODE_EXPORTER} if is_wanted(cluster) else set()
     if role == "lb":
         return frozenset(exporter | {lb.api_port, lb.ingress.http_port, lb.ingress.https_port, lb.stats.port})
-    node = exporter | {_KUBELET, 10248, 10249, 10256, *_flannel_health(cluster)}
+    node = exporter | {_KUBELET, 10248, 10249, 10256, *_flannel_health(cluster), *_addon_ports(cluster)}
     return frozenset(node | {MASTER_PORT, *_ETCD, 2381, 10257, 10259} if role == "master" else node)
 
 
@@ -87,6 +88,7 @@ def guarded_ports(cluster: Cluster, role: Role) -> Iterator[Guarded]:
         yield Guarded("metrics", (str(_NODE_EXPORTER),), ("nodes", "pods"))
         return
     metrics = [_PROXY_METRICS, _NODE_EXPORTER, metallb_metrics(cluster.versions.metallb).port]
+    metrics += _addon_ports(cluster) - {_KUBELET, *metrics}
     if role == "master":
         yield Guarded("etcd", tuple(map(str, _ETCD)), ("masters",))
         metrics += [_ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER]
@@ -161,6 +163,10 @@ def services(cluster: Cluster) -> Iterator[Service]:
         yield Service(servers, (*serving, pods), tuple(_metrics_ports(cluster, role)))
 
 
+def _addon_ports(cluster: Cluster) -> set[int]:
+    return {port for addon in enabled(cluster) for port in addon.ports}
+
+
 def _flannel_health(cluster: Cluster) -> tuple[int, ...]:
     """Flannel does not start where another program uses this port. Older versions have none."""
     port = flannel_parts(cluster.versions.flannel).health_port if cluster.network.cni == "flannel" else None
@@ -204,8 +210,8 @@ def _metrics_targets(cluster: Cluster) -> Iterator[tuple[str, int]]:
 
 def _metrics_ports(cluster: Cluster, role: str) -> Iterator[int]:
     """The ports of a host of this role from which metrics-server and Prometheus read."""
-    if role != "lb" and (cluster.metrics.enabled or cluster.monitoring.enabled):
-        yield _KUBELET
+    if role != "lb":
+        yield from sorted(_addon_ports(cluster) | ({_KUBELET} if cluster.monitoring.enabled else set()))
     if not cluster.monitoring.enabled:
         return
     yield _NODE_EXPORTER

@@ -7,12 +7,11 @@ from urllib.parse import urlsplit
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.catalogue import enabled
 from mlops_infra.phases.addons.ingress.traefik import traefik_images
-from mlops_infra.phases.addons.logging.shared import has_store, images_of
 from mlops_infra.phases.addons.monitoring.exporters import exporter_images
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.addons.monitoring.phase import monitoring_images
-from mlops_infra.phases.addons.storage import storage_images
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.transport.registry import ImageName, origin_of
 
@@ -31,7 +30,8 @@ def download_servers(cluster: Cluster, host: Host) -> tuple[tuple[str, int], ...
     node = cluster.role(host.name) != "lb"
     urls = [m.url for m in cluster.mirrors.apt]
     if not urls and node:
-        urls = [proxy_of(cluster, url) or url for url in ("https://pkgs.k8s.io", "https://download.docker.com")]
+        more = (one.packages.url for one in enabled(cluster) if one.packages and host in one.runs_on(cluster))
+        urls = [proxy_of(cluster, url) or url for url in ("https://pkgs.k8s.io", "https://download.docker.com", *more)]
     for registry in dict.fromkeys(_registries(cluster, host)):
         public = origin_of(registry)
         urls.append(mirror_of(cluster, registry) or proxy_of(cluster, public) or public)
@@ -53,9 +53,9 @@ def _registries(cluster: Cluster, host: Host) -> Iterator[str]:
     if cluster.metallb.enabled and cluster.pod_nodes:
         yield "quay.io"
     images: tuple[str, ...] = exporter_images(cluster) if is_wanted(cluster) else ()
-    images += tuple(images_of(cluster).values()) if has_store(cluster) else ()
+    for addon in enabled(cluster):
+        images += addon.images_of(cluster) if cluster.pod_nodes and host in addon.runs_on(cluster) else ()
     if cluster.runs_pods(host):
         images += monitoring_images(cluster) if is_wanted(cluster) else ()
-        images += storage_images(cluster) if cluster.storage.is_ours else ()
         images += traefik_images(cluster) if cluster.ingress.controller == "traefik" else ()
     yield from (ImageName.of(image).registry for image in images)

@@ -1,4 +1,4 @@
-"""The `logging` phase: the pod of the store, who may use it, and the collectors on the nodes."""
+"""The objects of central logs: the pod of the store, who may use it, and the collectors on the nodes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from mlops_infra.core import API, Facts, Phase, Plan, Shell, StepId
+from mlops_infra.core import Facts, Plan, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of, size_of
 from mlops_infra.phases.access import FOR_VIEWERS
@@ -22,7 +22,6 @@ from mlops_infra.phases.addons.logging.shared import (
     USED_SHARE,
     WRITER,
     WRITERS,
-    has_store,
     images_of,
     store_name,
 )
@@ -43,8 +42,6 @@ from mlops_infra.phases.addons.objects import (
     service,
 )
 from mlops_infra.phases.addons.shared import (
-    addon_phase,
-    addon_resources,
     data_volume,
     evict_early,
     restricted_service,
@@ -56,10 +53,10 @@ from mlops_infra.render import plain_templates
 from mlops_infra.resources import kubectl_prelude
 from mlops_infra.resources.api_inventory import Inventory
 
-__all__ = ["log_loss_findings", "logging_objects", "logging_phase"]
+__all__ = ["NAME", "TITLE", "before_store", "log_loss_findings", "logging_objects"]
 
 NAME = "logging"
-_TITLE = "Central logs"
+TITLE = "Central logs"
 _STORE = "log-store"
 _READERS, _EVENTS = "mlops-infra-log-readers", "mlops-infra-log-events"
 _VMAUTH_PORT = 8426
@@ -75,18 +72,13 @@ done
 """
 
 
-def logging_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """When disabled, an installed store is deleted."""
-    objects = logging_objects(cluster, context) if has_store(cluster) else ()
-    before = (_free_port(cluster), *until_ingresses_are_accepted(cluster)) if objects else ()
-    resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
-    needs = frozenset({StepId("storage", API)}) if objects and cluster.storage.is_ours else frozenset()
-    return addon_phase(cluster, context, name=NAME, title=_TITLE, resources=resources, needs=needs)
+def before_store(cluster: Cluster) -> tuple[Shell, ...]:
+    return _free_port(cluster), *until_ingresses_are_accepted(cluster)
 
 
 def log_loss_findings(cluster: Cluster, plan: Plan, api: Facts) -> Iterator[PreflightFinding]:
     """Refuses a plan that deletes an installed store."""
-    if not any(change.resource == f"api:{_TITLE}" for step in plan.steps for change in step.changes):
+    if not any(change.resource == f"api:{TITLE}" for step in plan.steps for change in step.changes):
         return
     installed = {one.name for one in Inventory(NAME, ()).dropped(api) if one.kind == "Deployment"}
     for store, name in NAMES.items():

@@ -7,23 +7,29 @@ from collections.abc import Mapping
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
+from mlops_infra.phases.addons.catalogue import ADDONS, enabled
 from mlops_infra.render import plain_templates
 
-__all__ = ["alert_rules", "with_delay"]
+__all__ = ["alert_rules", "shipped_rules", "with_delay"]
 
 _FOR = re.compile(r"^(\s+for: )(\S+)$", re.MULTILINE)
 _ALWAYS = ("nodes", "workloads", "control-plane", "platform")
 
 
+def shipped_rules() -> dict[str, str]:
+    """All our rule files, by name."""
+    return plain_templates("monitoring/rules", ".yaml") | {one.name: one.alerts for one in ADDONS if one.alerts}
+
+
 def alert_rules(cluster: Cluster, own: Mapping[str, str]) -> dict[str, str]:
     """Texts by file name. `own`: the user's files, which are not changed."""
-    shipped = plain_templates("monitoring/rules", ".yaml")
+    shipped = shipped_rules()
     wanted = [*_ALWAYS]
     wanted += ["etcd", "exposed"] if cluster.security.expose_metrics else []
     wanted += ["haproxy"] if cluster.hosts.lb else []
     wanted += {"nginx": ["ingress"], "traefik": ["ingress-traefik"], "none": []}[cluster.ingress.controller]
     wanted += ["metallb"] if cluster.metallb.enabled else []
-    wanted += ["logging"] if cluster.logging.enabled else []
+    wanted += [addon.name for addon in enabled(cluster) if addon.alerts]
     wanted += ["ingress-certificate"] if cluster.ingress.domain else []
     wanted += ["volume-backups"] if cluster.backup.saves_volumes else []
     delay = cluster.monitoring.alert_delay

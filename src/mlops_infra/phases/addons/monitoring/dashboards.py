@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mlops_infra.phases.addons.monitoring.dashboard_json import Board, Graph
 
-__all__ = ["DASHBOARDS", "logs_board"]
+__all__ = ["DASHBOARDS"]
 
 _NODE = '{job="node-exporter"}'
 _POD = 'container!="",pod!=""'
@@ -286,26 +286,3 @@ _APPLICATIONS = Board(
 
 DASHBOARDS = (_CLUSTER, _NODES, _WORKLOADS, _CONTROL_PLANE, _ENTRANCES, _METALLB, _APPLICATIONS)
 """In the order in which they are listed."""
-
-
-def logs_board(*, with_lines: bool) -> Board:
-    """For platforms with a log store. Its graphs come from Prometheus; `with_lines` needs VictoriaLogs."""
-
-    def counted(title: str, kind: str, *labels: str) -> Graph:
-        query = f'sum by ({", ".join(labels)}) (log_lines_5m{{kind="{kind}"}})'
-        return Graph(f"{title}, in 5 minutes", "short", ((query, "/".join(f"{{{{{one}}}}}" for one in labels)),))
-
-    waiting = "sum by (node) (vlagent_remotewrite_pending_data_bytes or fluentd_output_status_buffer_total_bytes)"
-    graphs = (
-        counted("Errors by workload", "error", "namespace", "container"),
-        counted("Audit entries by user", "audit", "user"),
-        counted("Lines by host", "all", "host"),
-        Graph("Store", "bytes", (("log_store_used_bytes", "used"), ("log_store_volume_bytes", "volume"))),
-        Graph("Waiting on nodes", "bytes", ((waiting, "{{node}}"),)),
-        Graph("Lines refused", "short", (("increase(log_store_refused_lines_total[5m])", "refused"),)),
-    )
-    lines = (
-        ("Newest events", 'kubernetes.pod_namespace:="central-logs" _msg:="event "*'),
-        ("Newest audit entries", 'SYSLOG_IDENTIFIER:="audit" | format "<user.username> <verb> <_msg>"'),
-    )
-    return Board("logs", "Logs", graphs, lines if with_lines else ())

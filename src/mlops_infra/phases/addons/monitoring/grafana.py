@@ -9,10 +9,11 @@ from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.logging import PYTHON
+from mlops_infra.phases.addons.catalogue import enabled
 from mlops_infra.phases.addons.ingress.names import web_url
 from mlops_infra.phases.addons.logging.shared import PORT, READER, store_host
-from mlops_infra.phases.addons.monitoring.dashboard_json import LOG_SOURCE, board_json
-from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS, logs_board
+from mlops_infra.phases.addons.monitoring.dashboard_json import LOG_SOURCE, Board, board_json
+from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
 from mlops_infra.phases.addons.monitoring.login import NAMESPACE
 from mlops_infra.phases.addons.monitoring.login import SECRET as LOGIN_SECRET
 from mlops_infra.phases.addons.monitoring.standby import anti_affinity, apart, entry_services, second
@@ -40,6 +41,7 @@ __all__ = [
     "grafana_image",
     "grafana_objects",
     "provisioning",
+    "shipped_boards",
 ]
 
 GRAFANA = "grafana"
@@ -114,9 +116,13 @@ def grafana_objects(
     )  # fmt: skip
 
 
+def shipped_boards(cluster: Cluster) -> tuple[Board, ...]:
+    return *DASHBOARDS, *(board for addon in enabled(cluster) for board in addon.boards(cluster))
+
+
 def dashboards(cluster: Cluster, own: Mapping[str, str]) -> dict[str, str]:
     """The files of our dashboards and of the user's."""
-    boards = (*DASHBOARDS, *([logs_board(with_lines=_reads_logs(cluster))] if cluster.logging.enabled else []))
+    boards = shipped_boards(cluster)
     return {f"{board.name}.json": board_json(board) for board in boards} | {f"own-{n}": t for n, t in own.items()}
 
 

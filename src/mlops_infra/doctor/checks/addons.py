@@ -1,0 +1,88 @@
+"""The checks that add-ons declare."""
+
+from __future__ import annotations
+
+from shlex import quote
+from typing import Any
+
+from mlops_infra.core import Probe
+from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, api_probes, on_host
+from mlops_infra.doctor.evidence.addons import addon_check
+from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
+from mlops_infra.doctor.probes import NODES, kubelet_of_masters
+from mlops_infra.doctor.view import View
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.addon import Addon
+from mlops_infra.phases.addons.catalogue import ADDONS
+from mlops_infra.phases.addons.checks import AddonCheck, AlertCheck, HostCheck
+from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
+
+__all__ = ["EARLY", "LATE"]
+
+
+def _check(addon: Addon, declared: AddonCheck) -> Check:
+    if isinstance(declared, AlertCheck):
+        return _alert_check(addon, declared)
+    if isinstance(declared, HostCheck):
+        return _host_check(addon, declared)
+    return addon_check(
+        declared.id,
+        declared.title,
+        declared.explanation,
+        lambda cluster: next(iter(addon.workloads_of(cluster).values())),
+        addon.is_installed,
+    )
+
+
+def _alert_check(addon: Addon, declared: AlertCheck) -> Check:
+    def judge(view: View, _: str) -> Verdict:
+        if not addon.is_installed(view.cluster):
+            return OK
+        alerts = answer(view, "alerts")
+        if alerts is None:
+            return SILENT if is_wanted(view.cluster) else OFF
+        for name, (brief, cause) in declared.alerts.items():
+            if found := [one for one in alerts if one.get("alertname") == name]:
+                nodes = ", ".join(sorted({one.get("node", "?") for one in found}))
+                pod = quote(f"{addon.namespace}/{found[0].get('pod', '')}")
+                command = declared.remedy or f"mlops-infra logs {pod} -n 20"
+                return Finding(f"{brief} on {nodes}", f"the alert {name}", cause, command)
+        return OK
+
+    return Check(
+        declared.id,
+        declared.title,
+        Severity.WARNING,
+        judge,
+        f"{declared.explanation} Prometheus is asked, so it needs monitoring.",
+        scope="cluster",
+        needs=kubelet_of_masters,
+        depends_on=("monitoring.prometheus", *declared.causes),
+    )
+
+
+def _host_check(addon: Addon, declared: HostCheck) -> Check:
+    def needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+        return declared.probes(cluster, host) if addon.is_installed(cluster) else frozenset()
+
+    def judge(view: View, name: str) -> Verdict:
+        host = view.cluster.host_named(name)
+        fault = declared.judge(host, view.observation.of(name)) if needs(view.cluster, host) else None
+        return Finding(fault.brief, fault.evidence, fault.cause, on_host(name, fault.script)) if fault else OK
+
+    return Check(
+        declared.id,
+        declared.title,
+        Severity.WARNING,
+        judge,
+        declared.explanation,
+        needs=needs,
+        api=api_probes(NODES),
+        depends_on=declared.causes,
+    )
+
+
+EARLY = tuple(_check(addon, one) for addon in ADDONS if addon.is_early for one in addon.checks)
+LATE = tuple(_check(addon, one) for addon in ADDONS if not addon.is_early for one in addon.checks)
+"""These can be caused by findings about monitoring."""

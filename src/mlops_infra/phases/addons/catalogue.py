@@ -1,0 +1,26 @@
+"""The list of declared add-ons."""
+
+from __future__ import annotations
+
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.addon import Addon, OnHost
+from mlops_infra.phases.addons.logging.addon import LOGGING
+from mlops_infra.phases.addons.metrics import METRICS
+from mlops_infra.phases.addons.storage import STORAGE
+from mlops_infra.render.catalogue import ARTIFACTS
+
+__all__ = ["ADDONS", "MANIFESTS", "enabled", "on_host"]
+
+ADDONS: tuple[Addon, ...] = (STORAGE, METRICS, LOGGING)
+MANIFESTS = (*ARTIFACTS, *(item for addon in ADDONS for item in addon.manifests))
+"""All pinned release files."""
+
+
+def enabled(cluster: Cluster) -> tuple[Addon, ...]:
+    return tuple(addon for addon in ADDONS if addon.is_on(cluster))
+
+
+def on_host(cluster: Cluster, host: Host) -> tuple[OnHost, ...]:
+    """What the add-ons need of a host."""
+    return tuple(addon.on_host(cluster, host) for addon in ADDONS)

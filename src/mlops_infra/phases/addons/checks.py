@@ -1,0 +1,63 @@
+"""The kinds of checks that an add-on can declare. `doctor/checks/addons.py` runs them."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from mlops_infra.core import Facts, Probe
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+
+__all__ = ["AddonCheck", "AlertCheck", "Fault", "HostCheck", "RunsCheck"]
+
+
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """What a `HostCheck` has found. `script` fixes or shows it, as root on that host."""
+
+    brief: str
+    evidence: str
+    cause: str
+    script: str
+
+
+@dataclass(frozen=True, slots=True)
+class RunsCheck:
+    """The Deployment in `Addon.workloads` is available."""
+
+    id: str
+    title: str
+    explanation: str
+
+
+@dataclass(frozen=True, slots=True)
+class AlertCheck:
+    """Prometheus has none of these alerts, pending or firing.
+
+    `alerts`: brief and cause by name, the worst first. `causes`: ids of checks. Without a `remedy` the log of the
+    alert's pod is shown.
+    """
+
+    id: str
+    title: str
+    explanation: str
+    alerts: Mapping[str, tuple[str, str]]
+    causes: tuple[str, ...] = ()
+    remedy: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class HostCheck:
+    """Judges each host for which `probes` returns some. The facts include the nodes of the API."""
+
+    id: str
+    title: str
+    explanation: str
+    probes: Callable[[Cluster, Host], frozenset[Probe[Any]]]
+    judge: Callable[[Host, Facts], Fault | None]
+    causes: tuple[str, ...] = ()
+
+
+AddonCheck = RunsCheck | AlertCheck | HostCheck
