@@ -63,7 +63,8 @@ hosts:
     #   address: 10.110.190.28
     #   internal_address: 192.168.7.28   # the address inside the cluster, if it differs
     #   interface: eno2
-    #   labels: {accelerator: nvidia}
+    #   gpu: nvidia                      # or {vendor: nvidia, share: 4}
+    #   labels: {room: cellar}
     #   taints: [{key: dedicated, value: gpu, effect: NoSchedule}]
     #   ssh: {user: admin, port: 2222, host_key: "SHA256:…"}
 
@@ -72,6 +73,7 @@ network:
   pod_cidr: 10.244.0.0/16
   service_cidr: 10.96.0.0/16      # kubeadm's default, a /12, would contain 10.110.190.0/24
   cni: flannel                    # flannel | none
+  backend: vxlan                  # vxlan | vxlan-direct | host-gw: the last two avoid the tunnel
   # interface: eth0               # default: the interface with the address of the node
   dns_domain: cluster.local
 
@@ -180,6 +182,14 @@ logging:
   memory: 2Gi
   logstash: false                 # between Fluentd and the store
   pipelines: []                   # files with its filters
+
+# Your own Helm charts and manifests (docs/how-to/addons.md).
+addons: []
+#  - name: cert-manager
+#    namespace: cert-manager
+#    chart: {repository: "oci://quay.io/jetstack/charts", name: cert-manager, version: 1.21.3}
+#    values: values/cert-manager.yaml
+#  - {name: team, manifests: manifests/team/, needs: [cert-manager]}
 
 # Settings of all hosts.
 host:

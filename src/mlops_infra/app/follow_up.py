@@ -39,7 +39,9 @@ class FollowUp:
 
     def apply(self, platform: Platform, person: Person) -> Converged:
         """`platform`: with cluster.yaml as it is now. Raises PlanMoved if this would do harm that was not shown."""
-        return change(platform, person, _Confirmed(question="", shown=self))
+        return change(
+            platform.with_context(platform.context, follows=True), person, _Confirmed(question="", shown=self)
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -61,7 +63,7 @@ class _Confirmed(Converge):
 
 def plan_follow_up(platform: Platform, without: str = "") -> FollowUp:
     """`platform`: as it will be after the change. `without`: a host whose steps are not known before that."""
-    proposal = platform.plan()
+    proposal = platform.with_context(platform.context, follows=True).plan()
     proposal.engine.close()
     configured = cluster_version(proposal.observation.api)
     if configured and is_older(platform.context.declared.kubernetes, configured):

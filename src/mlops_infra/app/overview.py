@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from typing import Any
@@ -13,7 +13,7 @@ from mlops_infra.app.json_shapes import status_shape
 from mlops_infra.app.metallb.state import POOLS, SERVICES, MetallbState, state_of
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.status import Status
-from mlops_infra.core import API, Absent, ApiObject, Facts
+from mlops_infra.core import API, Absent, ApiObject, Facts, Phase
 from mlops_infra.doctor import probes
 from mlops_infra.doctor.checks.backup import newest_backup
 from mlops_infra.doctor.diagnosis import Diagnosis
@@ -24,6 +24,7 @@ from mlops_infra.operations.patch import boot_state
 from mlops_infra.phases.addons.addon import Addon as Declared
 from mlops_infra.phases.addons.addon import StatusLine
 from mlops_infra.phases.addons.catalogue import enabled
+from mlops_infra.phases.addons.user.resources import Broken, UserResource
 from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
 
 __all__ = [
@@ -47,6 +48,7 @@ class Addon:
     ready: int | None = None
     wanted: int | None = None
     known: bool = True
+    needs_pods: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +84,8 @@ def overview_of(platform: Platform) -> Overview:
     """Observes the platform once. Changes nothing."""
     cluster = platform.cluster
     updates = {h.name: updates_of(cluster, h).probes() | {kernel_probe(cluster, h)} for h in cluster.all_hosts}
-    examined = examine(platform, more={API: frozenset({SERVICES, POOLS}), **updates})
+    of_addons = (probe for addon in enabled(cluster) for probe in addon.status_probes)
+    examined = examine(platform, more={API: frozenset({SERVICES, POOLS, *of_addons}), **updates})
     seen, platform, cluster = examined.observation, examined.platform, examined.platform.cluster
     now = datetime.now(UTC)
     last = newest_backup(View(cluster, seen, now, local=workstation_state(platform)))
@@ -90,7 +93,7 @@ def overview_of(platform: Platform) -> Overview:
         now,
         platform.status(seen),
         examined.diagnosis,
-        addons_of(cluster, seen.api),
+        (*addons_of(cluster, seen.api), *_users_addons(examined.phases, seen)),
         state_of(seen.api),
         first_to_expire(seen),
         last.at if last else None,
@@ -129,6 +132,16 @@ def addons_of(cluster: Cluster, api: Facts) -> tuple[Addon, ...]:
     for name, workload in (pair for addon in enabled(cluster) for pair in addon.workloads_of(cluster).items()):
         parts.append((name.replace("_", "-"), getattr(versions, name), workload))
     return tuple(_addon(name, version, api.get(probe)) for name, version, probe in parts)
+
+
+def _users_addons(phases: Iterable[Phase], seen: Observation) -> Iterator[Addon]:
+    for one in (r for phase in phases for step in phase.steps for r in step.resources if isinstance(r, UserResource)):
+        is_known = seen.api_host is not None and not isinstance(one, Broken)
+        yield (
+            Addon(one.addon.name, *state, needs_pods=False)
+            if (state := one.state(seen.api))
+            else Addon(one.addon.name, known=is_known)
+        )
 
 
 def _ingress_version(cluster: Cluster) -> str:

@@ -322,7 +322,7 @@ class Platform:
         return record
 
     def _install_phases(self, seed: str | None) -> tuple[Phase, ...]:
-        inputs = phase_context(self.context, seed, self.generated)
+        inputs = phase_context(self.context, seed, self.generated, with_addons=self.request.has_addons)
         phases = without_runtime(install_phases(self.cluster, inputs), self.context.held)
         return without_broken_monitoring(phases, self.context) if self.request.restores else phases
 

@@ -20,6 +20,7 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
 from mlops_infra.phases.addons.logging.store import log_loss_findings
+from mlops_infra.phases.addons.user.resources import BROKEN
 from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
@@ -57,6 +58,7 @@ def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]
         *judge(cluster, {**seen.facts, API: seen.api}, adopt=request.adopt, replace=request.replace),
         *proposal.findings,
         *downgrade_findings(cluster, request, phases, plan, seen),
+        *_broken_addons(plan),
         *lost_metrics(cluster, seen.api),
         *address_findings(cluster, plan, seen.api, allow_readdress=request.allow_readdress),
         *(() if request.allow_log_loss else log_loss_findings(cluster, plan, seen.api)),
@@ -77,6 +79,11 @@ def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]
         notes=(*plan.notes, *remarks_of(findings), *notes, *stay, *orphans),
     )
     return replace(proposal, plan=plan, findings=findings)
+
+
+def _broken_addons(plan: Plan) -> Iterable[PreflightFinding]:
+    changes = (change for step in plan.steps for change in step.changes if change.reason.startswith(BROKEN))
+    return (PreflightFinding("", "warn", f"{change.title} {change.reason}") for change in changes)
 
 
 def exit_code_of_plan(plan: Plan, hosts: int) -> ExitCode:

@@ -34,6 +34,7 @@ class Request:
     `drop_recipient`: public keys that new backups are not for. `rotate`: generated secrets that get a new value.
     `preview`: plans are only shown. Nothing is created on this machine, and fixed texts stand in for new secrets.
     `restores`: part of a restore, which no mistake in the file's values, rules or dashboards stops.
+    `follows`: the `up` after an upgrade or a removal. Like a restore it leaves the user's add-ons as they are.
     """
 
     config: Path
@@ -52,6 +53,11 @@ class Request:
     rotate: tuple[str, ...] = ()
     preview: bool = False
     restores: bool = False
+    follows: bool = False
+
+    @property
+    def has_addons(self) -> bool:
+        return not (self.restores or self.follows) and (self.phases is None or "addons" in self.phases)
 
 
 def check_names(cluster: Cluster, given: Iterable[str], option: str = "") -> None:
@@ -76,7 +82,7 @@ def scope(phases: Iterable[Phase], request: Request, seen: Observation | None = 
     if request.phases is None:
         return Selection(hosts=hosts)
     steps = {step.id: step for phase in phases for step in phase.steps}
-    named = {s for s in steps if s.phase.removesuffix(READY) in request.phases and (hosts is None or s.host in hosts)}
+    named = {s for s in steps if _part(s) in request.phases and (hosts is None or s.host in hosts)}
     meant = closure_of(named, lambda step: steps[step].needs)
     if seen is not None:
         fronts = {s for s in _fronts(steps, meant, seen) if hosts is None or s.host in hosts}
@@ -84,6 +90,11 @@ def scope(phases: Iterable[Phase], request: Request, seen: Observation | None = 
     return Selection(
         hosts=hosts or frozenset({s.host for s in meant} | {API}), phases=frozenset({s.phase for s in meant})
     )
+
+
+def _part(step: StepId) -> str:
+    """`ingress` for `ingress-ready`, `addons` for `addons/cert-manager`."""
+    return step.phase.partition("/")[0].removesuffix(READY)
 
 
 def without_hosts(silent: frozenset[str], phases: Iterable[Phase], selection: Selection) -> Selection:

@@ -68,7 +68,7 @@ def fail(
     fault: Fault = typer.Argument(..., help="The kind of fault.", show_default=False),
     hosts: list[str] = typer.Argument(..., metavar="HOST", help="The hosts that get it.", show_default=False),
 ) -> None:
-    """Cause a real fault: power cut, pulled cable, full disk, freeze.
+    """Cause a fault: power cut, pulled cable, full disk, freeze, Xid.
 
     Examples:  mlops-infra lab fail power master-2  |  mlops-infra lab fail cable worker-1
     """

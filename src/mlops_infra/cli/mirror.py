@@ -7,15 +7,12 @@ import signal
 import tempfile
 from enum import StrEnum
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import typer
 
 from mlops_infra.cli.options import options_of
 from mlops_infra.errors import UsageError
-
-if TYPE_CHECKING:
-    from mlops_infra.lab.mirror import MirrorPlan
 
 __all__ = ["app"]
 
@@ -51,22 +48,26 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
         [],
         "--with",
         metavar="COMPONENT",
-        help="Add storage, metrics, monitoring, examples, traefik, logstash or a log store (repeatable).",
+        help="Add storage, metrics, monitoring, examples, traefik, gpu, logstash or a log store (repeatable).",
     ),
 ) -> None:
     """Fill a mirror. Continues where an earlier run stopped.
 
-    The versions are those of cluster.yaml if there is one, else the defaults.
+    The versions are those of cluster.yaml if there is one, else the defaults. The charts and images of its
+    `addons` are added.
 
     Examples:  mlops-infra mirror build --kubernetes 1.32.13
     mlops-infra mirror build --from upstream --with monitoring /srv/mirror
     """
-    from mlops_infra.lab.mirror import Homes, build_mirror, default_directory
+    from mlops_infra.app.addons.mirror import mirror_addons
+    from mlops_infra.app.site.pinned_manifests import load_for_mirror
+    from mlops_infra.lab.mirror import Homes, MirrorPlan, build_mirror, default_directory, facts_of
     from mlops_infra.ui import mirror as ui
     from mlops_infra.ui.lab import progress
 
     options = options_of(ctx)
-    plan = _plan(options.config).with_components(*extra)
+    cluster = load_for_mirror(options.config) if options.config.exists() else None
+    plan = (MirrorPlan.of(cluster) if cluster else MirrorPlan()).with_components(*extra)
     if kubernetes:
         plan = plan.with_kubernetes(kubernetes)
     if addons:
@@ -75,7 +76,9 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
         raise UsageError(f"--home {wrong[0]}: it is PUBLIC=URL")
     instead = Homes(dict(pair.split("=", 1) for pair in homes))
     facts = build_mirror(directory or default_directory(), progress(), source.value, plan, instead)
-    ui.show(facts, as_json=options.json)
+    if cluster and cluster.addons:
+        mirror_addons(cluster, options.config, facts.directory, instead, progress())
+    ui.show(facts_of(facts.directory), as_json=options.json)
 
 
 @app.command()
@@ -122,10 +125,3 @@ def serve(
 
 def _interrupt(_number: int, _frame: Any) -> None:
     raise KeyboardInterrupt
-
-
-def _plan(config: Path) -> MirrorPlan:
-    from mlops_infra.app.site.pinned_manifests import load_for_mirror
-    from mlops_infra.lab.mirror import MirrorPlan
-
-    return MirrorPlan.of(load_for_mirror(config)) if config.exists() else MirrorPlan()

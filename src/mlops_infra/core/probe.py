@@ -198,6 +198,8 @@ class ApiObject(Probe[Mapping[str, Any]]):
     kind: str
     name: str
     namespace: str = ""
+    plural: str = ""
+    """The name of its kind in URLs, where Kubernetes' own guess may be wrong."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -147,6 +147,7 @@ _OWN: tuple[Check, ...] = (
     monitoring.TARGETS,
     monitoring.WATCHDOG,
     *addons.LATE,
+    addons.OWN,
     extensions.BROKEN,
     storage.CLAIMS,
     pods.IMAGE,

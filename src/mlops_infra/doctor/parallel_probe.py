@@ -33,6 +33,7 @@ PROGRAM = r"""
 # get:NAME:ADDRESS:PORT:PATH sends an HTTP request; own: does so at the address that this host uses towards ADDRESS.
 # way:ADDRESS:PORT tries a TCP port. dns:ADDRESS:PORT:NAME resolves a name. vxlan tries kube-proxy on the other nodes
 # through the tunnel, by HTTP without TLS, so that no server logs a broken handshake. peers are the nodes it leads to.
+# vxlan:NETWORK:LENGTH also counts routes into that network that have no tunnel.
 # login:FILE names the header for later queries to Prometheus.
 use Socket; use Fcntl;
 $SIG{PIPE} = "IGNORE";
@@ -94,8 +95,9 @@ for (@ARGV) {
       my ($card, $net, $by, $mask) = (split)[0, 1, 2, 7];
       my $length = unpack "%32b*", pack "L", hex $mask;
       print "cni\t", inet_ntoa(pack "L", hex $net), "/$length\n" if $card eq "cni0";
-      next if $card ne "flannel.1" or $by eq "00000000";
-      push @peers, inet_ntoa(pack "L", hex $by);
+      my $direct = @w && unpack("B$w[1]", pack "L", hex $net) eq unpack("B$w[1]", inet_aton $w[0]);
+      next if ($card ne "flannel.1" and !$direct) or $by eq "00000000";
+      push @peers, inet_ntoa(pack "L", hex $net);
       start(kind => "vxlan", to => $peers[-1], port => 10256) if $tried++ < 48;
     }
     print "peers\t@peers\n" if -e "/sys/class/net/flannel.1";
@@ -143,8 +145,10 @@ def from_masters(cluster: Cluster) -> str:
 
 def _nodes(cluster: Cluster) -> Iterator[str]:
     yield from (f"way:{address}:{port}" for address, port in node_connections(cluster, "worker"))
-    if cluster.network.cni == "flannel":
-        yield "vxlan"
+    # With host-gw nodes have no address in the pod network to connect to, and Flannel repairs its routes itself.
+    if cluster.network.has_tunnel:
+        pods = cluster.network.pod_cidr.replace("/", ":")
+        yield f"vxlan:{pods}" if cluster.network.backend == "vxlan-direct" and "." in pods else "vxlan"
     server = dns_address(cluster)
     if is_ipv4(server):
         yield f"dns:{server}:53:kubernetes.default.svc.{cluster.network.dns_domain}"

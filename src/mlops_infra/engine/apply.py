@@ -29,7 +29,7 @@ from mlops_infra.errors import InfraError
 from mlops_infra.resources.api_wait import BUSY
 from mlops_infra.transport.errors import LinkLost, TimedOut, TransportError, TruncatedAnswer
 
-__all__ = ["Group", "GroupRun", "RunContext"]
+__all__ = ["FINAL", "Group", "GroupRun", "RunContext"]
 
 PASSES = 3
 """Batches per group. One batch may change what another resource of the group declares, and what was waited for may not
@@ -38,6 +38,8 @@ PAUSES = (1, 2, 4, 8, 15, 30, 30)
 """Seconds between the reads of an API that does not answer, e.g. because etcd elects a leader while a master joins."""
 WRITE_PAUSES = (5, 15, 30)
 """The same for writes."""
+FINAL = 65
+"""The exit status of a write that must not be repeated, whatever its output says."""
 _PASSING = (*BUSY, "was refused", "connection refused", "accessor error")
 """Also an API server that restarts, and a type that `kubectl wait` sees before it has a status."""
 
@@ -206,7 +208,7 @@ class GroupRun:
         for pause in WRITE_PAUSES if group.scope == API else ():
             failed = result.failure
             is_write = failed and any(c.resource == failed.resource and not c.is_wait for c in changes)
-            if not (failed and is_write and any(word in failed.output for word in _PASSING)):
+            if not (failed and is_write and failed.rc != FINAL and any(word in failed.output for word in _PASSING)):
                 break
             # All of it again: the facts do not show which actions of a change are left.
             time.sleep(pause * self.exchanges.connections.time_scale)

@@ -11,6 +11,7 @@ from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, lifecycle, network, state
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
+from mlops_infra.lab.gpu import report_xid
 from mlops_infra.lab.host import Power
 from mlops_infra.lab.status import current
 from mlops_infra.lab.twin import TwinHost
@@ -29,6 +30,8 @@ class Fault(StrEnum):
     """Every write to the disk fails with ENOSPC, on the root file system and in /var/lib."""
     FREEZE = "freeze"
     """The host does not respond, but its connections stay open, like with a hung hypervisor or kernel."""
+    GPU_XID = "gpu-xid"
+    """The first card reports Xid 79. As on a real machine, only a reboot of the host ends it."""
 
 
 def fail(fault: Fault, names: Sequence[str], config: Path | None, emit: Emit) -> None:
@@ -37,7 +40,10 @@ def fail(fault: Fault, names: Sequence[str], config: Path | None, emit: Emit) ->
         lab = current(config)
         hierarchies = discover()
         for one in [lab.twin.host(name) for name in names]:
-            _cause(fault, one, hierarchies)
+            if fault is Fault.GPU_XID:
+                report_xid(one, lab.config)
+            else:
+                _cause(fault, one, hierarchies)
             emit(Event(time.time(), EventKind.NOTE, host=one.name, text=_WORDS[fault]))
 
 
@@ -46,6 +52,7 @@ _WORDS = {
     Fault.CABLE: "cable unplugged",
     Fault.DISK_FULL: "disk full",
     Fault.FREEZE: "frozen",
+    Fault.GPU_XID: "a card has reported Xid 79",
 }
 
 

@@ -15,6 +15,7 @@ from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, keys, machine, mirroring, network, state
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
+from mlops_infra.lab.gpu import install_driver
 from mlops_infra.lab.mirror import default_directory
 from mlops_infra.lab.mirror.build import usable_source
 from mlops_infra.lab.overlay import make_overlay
@@ -80,6 +81,7 @@ def up(
         power_on([one for one in lab.twin.hosts if host.leader(one.name, hierarchies) is None], lab, hierarchies, emit)
         if mirror:
             mirroring.serve(cluster, lab.twin, site.directory, hierarchies, emit)
+            install_driver([lab.twin.host(one.name) for one in cluster.nodes if one.gpu], config, emit)
     return lab
 
 

@@ -10,6 +10,7 @@ from typing import Any
 from mlops_infra.lab.mirror.versions import from_debian
 from mlops_infra.lab.twin import Twin
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.catalogue import enabled
 
 __all__ = ["APT_PORT", "REGISTRIES", "REGISTRY_PORT", "make_overlay"]
 
@@ -52,6 +53,7 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
     debian = {
         name: has for name, has in from_debian(cluster.versions).items() if has != getattr(cluster.versions, name)
     }
+    of_addons = (image.partition("/")[0] for addon in enabled(cluster) for image in addon.images_of(cluster))
     overlay: dict[str, Any] = {
         "ssh": {
             "identity": ".mlops-infra/lab/id_ed25519",
@@ -64,7 +66,7 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
             "apt": [
                 {"name": "mlops-infra", "url": f"{http}/apt/{{codename}}", "key_file": ".mlops-infra/lab/apt-key.asc"}
             ],
-            "registries": {name: f"{registry}/v2/{name}" for name in REGISTRIES},
+            "registries": {name: f"{registry}/v2/{name}" for name in dict.fromkeys((*REGISTRIES, *of_addons))},
             "files": f"{http}/files",
             "credentials": None,
         },

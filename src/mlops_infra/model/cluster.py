@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import PurePosixPath
 
 from mlops_infra.model.sections.access import Access
+from mlops_infra.model.sections.addons import UserAddon
 from mlops_infra.model.sections.backup import BackupSettings
 from mlops_infra.model.sections.base import Section
 from mlops_infra.model.sections.host_settings import Containerd, ExtraVolume, HostSettings, Kubeadm, Kubelet
@@ -74,6 +75,8 @@ class Cluster(Section):
     metrics: Metrics = Metrics()
     monitoring: Monitoring = Monitoring()
     logging: Logging = Logging()
+    addons: tuple[UserAddon, ...] = ()
+    """Your own Helm charts and manifests."""
     mirrors: Mirrors = Mirrors()
     security: Security = Security()
     access: Access = Access()

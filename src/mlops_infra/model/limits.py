@@ -10,12 +10,16 @@ DASHBOARD_BYTES = 8 * MIB
 MONITORING_BYTES = 32 * MIB
 """Of all rule files, and of all dashboards."""
 MONITORING_FILES = 1_000
+ADDON_BYTES = 16 * MIB
+"""Of each file of an add-on: values, manifests, and the archive or the files of a chart."""
 INVENTORY_BYTES = 4 * MIB
 PLAN_BYTES = 16 * MIB
 
 NESTING = 100
 VALUES = 100_000
 """Of one YAML file, with its aliases expanded."""
+ADDON_VALUES = 1_000_000
+"""The same for add-ons: definitions of custom resources are large."""
 HOSTS = 1_000
 RANGES = 256
 

@@ -13,7 +13,17 @@ from mlops_infra.operations.scripted import done, operation, pending, unknown
 from mlops_infra.render import render
 from mlops_infra.resources.packages import APT_PRELUDE
 
-__all__ = ["BootState", "Update", "Updates", "boot_probe", "boot_state", "leader_probe", "reboot", "start_kubelet"]
+__all__ = [
+    "BootState",
+    "DriverUpdate",
+    "Update",
+    "Updates",
+    "boot_probe",
+    "boot_state",
+    "leader_probe",
+    "reboot",
+    "start_kubelet",
+]
 
 _REBOOTING = "/run/mlops-infra/rebooting"
 _BOOT = Command("boot-id", f"cat /proc/sys/kernel/random/boot_id; [ ! -e {_REBOOTING} ] || echo rebooting")
@@ -142,9 +152,45 @@ class BootState:
     start: str = ""
 
 
-def boot_probe(modules: Iterable[str]) -> Command:
-    """`modules`: those that the host needs of its kernel."""
-    return Command("boot-state", render("operations/boot-state.sh.j2", modules=tuple(modules)), timeout=30)
+def boot_probe(modules: Iterable[str], driver: str = "") -> Command:
+    """`modules`: those that the host needs of its kernel. `driver`: as in `DriverUpdate`."""
+    script = render("operations/boot-state.sh.j2", modules=tuple(modules), driver=driver)
+    # Probes run in the order of their names, and this one needs the lists that `latest-updates` reads.
+    return Command("next-boot", script, timeout=30)
+
+
+@dataclass(frozen=True, slots=True)
+class DriverUpdate:
+    """The held packages of a driver, which match the regular expression `driver`, have no update.
+
+    For the time between drain and reboot. It fails, and so prevents the reboot, if `boot` then reports a risk.
+    """
+
+    driver: str
+    boot: Command
+
+    @property
+    def id(self) -> str:
+        return "updates:driver"
+
+    @property
+    def title(self) -> str:
+        return "updates of the driver"
+
+    def probes(self) -> frozenset[Probe[Any]]:
+        return frozenset({self.boot})
+
+    def diff(self, facts: Facts) -> Change | None:
+        state = boot_state(facts, self.boot) or BootState("")
+        if not (pending := [reason for reason in state.reasons if reason.startswith("the update of ")]):
+            return None
+        script = APT_PRELUDE + render("operations/driver-update.sh.j2", driver=self.driver)
+        check = "! sh | grep '^risk ' || { echo 'the host is not rebooted'; exit 1; }\n"
+        actions = (
+            Shell("update the driver", script, 3600),
+            Shell("check the next boot", check, 60, self.boot.script.encode()),
+        )
+        return Change(self.id, self.title, Kind.UPDATE, pending[0], actions)
 
 
 def boot_state(facts: Facts, probe: Command) -> BootState | None:

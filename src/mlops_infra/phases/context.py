@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from mlops_infra.core import Secret
+from mlops_infra.phases.addons.user.inputs import Prepared
 
 __all__ = ["AptKey", "BackupInputs", "LoggingInputs", "MonitoringInputs", "PhaseContext"]
 
@@ -89,3 +90,5 @@ class PhaseContext:
     """Nodes whose machine is in maintenance: HAProxy does not use them."""
     tls: Mapping[str, str] = field(default_factory=dict, repr=False)
     """`tls.crt` and `tls.key` of `ingress.tls`; empty without it."""
+    addons: tuple[Prepared, ...] | None = None
+    """The user's own. None: they are left as they are."""

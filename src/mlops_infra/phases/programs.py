@@ -22,6 +22,7 @@ from mlops_infra.phases.addons.ingress.phase import ingress_phase
 from mlops_infra.phases.addons.metallb import metallb_phase
 from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
 from mlops_infra.phases.addons.network import network_phase
+from mlops_infra.phases.addons.user.phase import with_user_addons
 from mlops_infra.phases.backup import backup_phase
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.firewall import firewall_kept_phase, firewall_phase
@@ -83,7 +84,7 @@ def install_phases(cluster: Cluster, context: PhaseContext) -> tuple[Phase, ...]
     A phase that waits for an add-on follows all others.
     """
     phases = (with_digests(phase(cluster, context), context.image_digests) for phase in INSTALL)
-    return with_removals(waits_last(with_prepull(cluster, phases)))
+    return with_user_addons(cluster, context, with_removals(waits_last(with_prepull(cluster, phases))))
 
 
 def restore_phases(

@@ -16,7 +16,22 @@ from typing import Protocol
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError
 
-__all__ = ["ARTIFACTS", "IMAGES", "LOG_PLUGIN", "Artifact", "ArtifactError", "FileMirror", "Image", "artifact", "fetch"]
+__all__ = [
+    "ARTIFACTS",
+    "HELM",
+    "HELM_FROM_CONDA",
+    "HELM_VERSION",
+    "IMAGES",
+    "LOG_PLUGIN",
+    "Artifact",
+    "ArtifactError",
+    "FileMirror",
+    "Image",
+    "artifact",
+    "download",
+    "fetch",
+    "in_repository",
+]
 
 DEADLINE = 30.0
 """Seconds without data after which a download fails."""
@@ -60,7 +75,8 @@ METALLB = {
 """The sha256 of each manifest, by version."""
 
 
-def _in_repository(name: str, repository: str, path: str, checksums: Mapping[str, str]) -> Iterator[Artifact]:
+def in_repository(name: str, repository: str, path: str, checksums: Mapping[str, str]) -> Iterator[Artifact]:
+    """A file of a repository on GitHub. `checksums`: its sha256 by version."""
     for version, sha256 in checksums.items():
         url = f"https://raw.githubusercontent.com/{repository}/v{version}/{path}"
         yield Artifact(name, version, url, sha256, f"{name}/v{version}/{path.rpartition('/')[2]}")
@@ -76,9 +92,30 @@ LOG_PLUGIN = Artifact(
 )
 """Grafana's data source for VictoriaLogs, which Grafana's pod downloads. Four other projects pin this checksum."""
 
+HELM_VERSION = "4.2.0"
+HELM = {
+    system: Artifact("helm", HELM_VERSION, f"https://get.helm.sh/{file}", sha256, f"helm/v{HELM_VERSION}/{file}")
+    for system, sha256 in {
+        "linux-amd64": "97dbeb971be4ac4b27e3839976d9564c0fb35c6f3b1da89dd1e292d236af4096",
+        "linux-arm64": "1f8de130dfbd04de64978e7b852a7a547be1404956a366608276d2520b678670",
+        "darwin-amd64": "1376ea697140e4db316736e760d5a47d12afc1524dce704476ef06fd7fdeddc6",
+        "darwin-arm64": "f13f959015447b6bc309f9fd506509926543988a39035c088b52522ec95e2acb",
+    }.items()
+    for file in (f"helm-v{HELM_VERSION}-{system}.tar.gz",)
+}
+"""Helm's archives, with the checksums of its release notes."""
+HELM_FROM_CONDA = Artifact(
+    "helm",
+    HELM_VERSION,
+    "https://conda.anaconda.org/conda-forge/linux-64/kubernetes-helm-4.2.0-h519d9b9_0.conda",
+    "8101057a541c4e16ef20c83f0f4422ee36b4675219a3284125c28af66bec03ba",
+    f"helm/v{HELM_VERSION}/helm-conda-forge-linux-amd64",
+)
+"""What a mirror that is built from source has instead: the program in that package, with its own checksum."""
+
 ARTIFACTS: tuple[Artifact, ...] = (
-    *_in_repository("flannel", "flannel-io/flannel", "Documentation/kube-flannel.yml", FLANNEL),
-    *_in_repository("metallb", "metallb/metallb", "config/manifests/metallb-native.yaml", METALLB),
+    *in_repository("flannel", "flannel-io/flannel", "Documentation/kube-flannel.yml", FLANNEL),
+    *in_repository("metallb", "metallb/metallb", "config/manifests/metallb-native.yaml", METALLB),
     *(
         # The manifest of 1.11.0 is used for the whole minor: later patches change only labels and the image, which the
         # ingress phase sets.
@@ -157,6 +194,7 @@ IMAGES: tuple[Image, ...] = (
     *(Image(f"quay.io/prometheus/alertmanager:v{version}") for version in ("0.28.1", "0.34.1")),
     *(Image(f"quay.io/prometheus/node-exporter:v{version}") for version in ("1.9.0", "1.12.1")),
     *(Image(f"quay.io/prometheus/prometheus:v{version}") for version in ("2.53.3", "3.13.5")),
+    Image("nvcr.io/nvidia/k8s-device-plugin:v0.20.2"),
     Image("registry.k8s.io/kube-state-metrics/kube-state-metrics:v2.20.0"),
     Image("registry.k8s.io/metrics-server/metrics-server:v0.9.0"),
 )
@@ -209,17 +247,23 @@ def fetch(
     return content
 
 
+def download(url: str, login: Secret | None, deadline: float = DEADLINE) -> bytes:
+    """Without a check. Raises OSError or ValueError."""
+    import urllib.request  # every command imports the catalogue, and few fetch
+
+    request = urllib.request.Request(url)  # noqa: S310  (the model admits http(s) URLs only)
+    if login:
+        # Not sent to another host that the mirror redirects to.
+        request.add_unredirected_header("Authorization", f"Basic {b64encode(login.reveal().encode()).decode()}")
+    with urllib.request.urlopen(request, timeout=deadline) as reply:  # noqa: S310  (as above)
+        return bytes(reply.read())
+
+
 def _download(item: Artifact, url: str, login: Secret | None, deadline: float) -> bytes:
-    import urllib.error  # every command imports the catalogue, and few fetch
-    import urllib.request
+    import urllib.error
 
     try:
-        request = urllib.request.Request(url)  # noqa: S310  (the model admits http(s) URLs only)
-        if login:
-            # Not sent to another host that the mirror redirects to.
-            request.add_unredirected_header("Authorization", f"Basic {b64encode(login.reveal().encode()).decode()}")
-        with urllib.request.urlopen(request, timeout=deadline) as reply:  # noqa: S310  (as above)
-            return bytes(reply.read())
+        return download(url, login, deadline)
     except urllib.error.HTTPError as error:
         with error:
             why = f"HTTP {error.code} {error.reason}"

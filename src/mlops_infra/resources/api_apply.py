@@ -82,7 +82,7 @@ def remove_entries(manifest: Mapping[str, Any], keys: tuple[str, ...], kubeconfi
 
 
 def _has_node_port(manifest: Mapping[str, Any]) -> bool:
-    return manifest["kind"] == "Service" and any("nodePort" in port for port in manifest["spec"].get("ports", ()))
+    return manifest["kind"] == "Service" and any("nodePort" in port for port in manifest["spec"].get("ports") or ())
 
 
 def _listed(manifests: tuple[Mapping[str, Any], ...]) -> bytes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -43,6 +43,10 @@ class ApiObjects:
     before: tuple[Shell, ...] = ()
     parting: str = ""
     pause: Manifest | None = field(default=None, repr=False)
+    compare: Callable[[Manifest, Manifest], list[str]] = field(default=differences, repr=False)
+    """The lines in which an object in the API differs from its manifest."""
+    owns_data: bool = True
+    """Entries that others have added to its ConfigMaps and Secrets are removed."""
 
     @property
     def id(self) -> str:
@@ -68,10 +72,10 @@ class ApiObjects:
         surplus: list[Shell] = []
         for manifest, answer in answers:
             if isinstance(answer, Mapping):
-                found = differences(manifest, answer)
+                found = self.compare(manifest, answer)
                 if found:
                     wrong.append(manifest)
-                    if keys := undeclared_entries(manifest, answer):
+                    if self.owns_data and (keys := undeclared_entries(manifest, answer)):
                         surplus.append(remove_entries(manifest, keys, self.kubeconfig))
                     lines += [f"~ {_named(manifest)}", *(f"    {line}" for line in found)]
             elif not isinstance(answer, Absent):

@@ -11,10 +11,12 @@ from typing import Any
 from mlops_infra.core import ApiList, Facts
 from mlops_infra.resources.api_apply import FIELD_MANAGER
 
-__all__ = ["ADOPTED", "REMOVE", "content_probes", "is_adopted", "is_applied", "occupants", "reason_to_stay"]
+__all__ = ["ADOPTED", "KEEP", "REMOVE", "content_probes", "is_adopted", "is_applied", "occupants", "reason_to_stay"]
 
 ADOPTED = "mlops-infra/adopted"
 """An annotation on an object that somebody else made: mlops-infra may change it, and never deletes it."""
+KEEP = "keep"
+"""Its value on an object that is never deleted because of its data."""
 _CONTENT = {
     "persistentvolumeclaims": "v1",
     "pods": "v1",
@@ -59,7 +61,7 @@ while IFS= read -r doc; do
   }}
   case $verdict in
     *=ours=*) ;;
-    *=foreign=*) echo "not deleted, because mlops-infra did not create it: $doc"; continue ;;
+    *=foreign=*) echo "not deleted, because mlops-infra did not create it, or it may hold data: $doc"; continue ;;
     *) continue ;;
   esac
   case $doc in *'"kind": "Namespace"'*)
@@ -94,6 +96,8 @@ def reason_to_stay(found: Item, since: str) -> str:
     meta = found["metadata"]
     made = meta.get("creationTimestamp") or since
     is_first = any(entry.get("time") and entry["time"] <= made for entry in _our_entries(found))
+    if (meta.get("annotations") or {}).get(ADOPTED) == KEEP:
+        return "it may hold data"
     if is_adopted(found) or ("managedFields" in meta and not is_applied(found)):
         return "mlops-infra did not create it"
     return "it was there before" if made < since and not is_first else ""

@@ -20,7 +20,7 @@ Manifest = Mapping[str, Any]
 WAIT_FUNCTIONS = r"""
 left() {
   case $1 in
-  Deployment) f='{{.metadata.generation}} {{or .status.observedGeneration 0}} {{.spec.replicas}}'
+  Deployment | StatefulSet) f='{{.metadata.generation}} {{or .status.observedGeneration 0}} {{.spec.replicas}}'
     f="$f {{or .status.updatedReplicas 0}} {{or .status.availableReplicas 0}} {{or .status.replicas 0}}" ;;
   DaemonSet) f='{{.metadata.generation}} {{or .status.observedGeneration 0}} {{.status.desiredNumberScheduled}}'
     f="$f {{or .status.updatedNumberScheduled 0}} {{or .status.numberAvailable 0}}" ;;
@@ -88,7 +88,7 @@ exit "$status"
 
 @dataclass(frozen=True, slots=True)
 class ApiReady:
-    """Deployments and DaemonSets are available: the change is rolled out, and at least one pod is available.
+    """Deployments, StatefulSets and DaemonSets are available: the change is rolled out, and at least one pod is.
 
     After a change it waits for all pods on nodes that are Ready, until there was no progress for `deadline` seconds.
     `meanwhile`: a shell command that runs every few seconds of this wait.

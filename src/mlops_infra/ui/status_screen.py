@@ -42,7 +42,10 @@ def _addon(addon: Addon, style: Style) -> str:
         return f"{addon.name} unknown"
     if addon.wanted is None:
         return style.dim(f"{addon.name} not installed")
-    text = f"{addon.name}{' ' + addon.version if addon.version else ''} {addon.ready}/{addon.wanted}"
+    name = f"{addon.name} {addon.version}".strip()
+    if not addon.wanted and not addon.needs_pods:
+        return name
+    text = f"{name} {addon.ready}/{addon.wanted}"
     return text if addon.ready == addon.wanted and addon.wanted else style.bad(text)
 
 

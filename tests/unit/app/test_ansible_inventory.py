@@ -487,9 +487,10 @@ def test_an_inventory_becomes_a_valid_cluster(
     lines = (site / "cluster.yaml").read_text().splitlines()
     always = {"versions:", f'  kubernetes: "{releases().newest_platform}"', "ingress:", "  controller: traefik"}
     always |= {"logging:", "  store: victorialogs", "security:", "  encrypt_secrets: true"}
+    always |= {"network:", "  backend: vxlan-direct"}
     always |= {f'  {name}: "{version}"' for name, version in supported_addons(releases().newest_platform).items()}
     written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line not in always]
-    expected = dedent(case.written).splitlines()
+    expected = [line for line in dedent(case.written).splitlines() if line != "network:"]
     if "  lb:" in expected:
         expected += [*["lb:"] * ("lb:" not in expected), "  ingress: {proxy_protocol: true}"]
     expected += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]

@@ -136,7 +136,7 @@ def proposed(
         return [made if p is control else p for p in PHASES]
 
     monkeypatch.setattr(module, "Engine", engine)
-    monkeypatch.setattr(module, "phase_context", lambda *_: None)
+    monkeypatch.setattr(module, "phase_context", lambda *_, **__: None)
     monkeypatch.setattr(module, "install_phases", phases)
     config = tmp_path / "cluster.yaml"
     config.write_text(SITE)
@@ -186,7 +186,7 @@ def test_masters_leave_haproxy_where_their_api_servers_restart(tmp_path: Path, m
     steps = (Step("runtime", "m1"), Step("runtime", "m2"))
     phases = [Phase("runtime", "", steps), Phase("lb", "", (Step("lb", "lb"),))]
     monkeypatch.setattr(module, "Engine", engine)
-    monkeypatch.setattr(module, "phase_context", lambda *_: None)
+    monkeypatch.setattr(module, "phase_context", lambda *_, **__: None)
     monkeypatch.setattr(module, "install_phases", lambda *_: phases)
     config = tmp_path / "cluster.yaml"
     config.write_text(SITE.replace("10.0.0.11}", "10.0.0.11}, {name: m2, address: 10.0.0.12}"))

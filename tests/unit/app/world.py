@@ -166,7 +166,7 @@ class Machine(FakeHost):
             "latest-updates": (0, update + world.more_updates),
             "boot": (0, self.boot),
             "boot-id": (0, self.boot),
-            "boot-state": (0, f"boot {self.boot}\nstart 11s\n{'' if self.has_update else self.reboot}"),
+            "next-boot": (0, f"boot {self.boot}\nstart 11s\n{'' if self.has_update else self.reboot}"),
             "leftovers": (0, "\n".join(sorted(path for path in self.files if "haproxy" in path or "/var" in path))),
             "dry-run": (0, world.dry_run),
         }

@@ -15,15 +15,19 @@ from test_failures import with_allow_list, with_volume, with_volume_backups
 from test_more_checks import ADVISED, MORE, POOL, has, watched
 from test_obstacles import dead_webhook, two_budgets
 
-from mlops_infra.core import ABSENT, ApiObject, CommandFact
+from mlops_infra.core import ABSENT, API, ApiObject, CommandFact, Facts
 from mlops_infra.doctor import checks
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import Check
 from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.doctor.view import Local
+from mlops_infra.model.sections.addons import UserAddon
+from mlops_infra.model.sections.gpu import Gpu
 from mlops_infra.phases.addons import catalogue
+from mlops_infra.phases.addons.gpu.report import REPORT
 from mlops_infra.phases.addons.logging.addon import WAITING
+from mlops_infra.phases.addons.user.resources import Broken
 
 
 def on_healthy(sicken: Callable[[Platform], object]) -> Callable[[], Platform]:
@@ -95,6 +99,31 @@ def test_a_restart_of_the_log_store_is_no_finding() -> None:
     assert "logging.journals" not in told(stored(540))
 
 
+def with_gpu(report: str, allocatable: int = 2) -> Platform:
+    """With two cards in w1, which reports this."""
+    cluster = cluster_of()
+    first, second = cluster.hosts.workers
+    made = Platform(
+        cluster=cluster.with_hosts(workers=(first.model_copy(update={"gpu": Gpu(vendor="nvidia")}), second))
+    )
+    made.facts["w1"][REPORT] = CommandFact(0, report)
+    listed = node("w1")
+    listed["status"] |= {"capacity": {"nvidia.com/gpu": "2"}, "allocatable": {"nvidia.com/gpu": str(allocatable)}}
+    made.api[p.NODES] = (listed,)
+    return made
+
+
+def test_a_fault_of_an_application_on_a_card_is_no_finding() -> None:
+    assert not [one for one in told(with_gpu("xid NVRM: Xid (PCI:0000:01:00): 13, pid=7\n")) if one.startswith("gpu.")]
+
+
+def with_broken_addon() -> Platform:
+    made = Platform()
+    change = Broken(UserAddon(name="team", manifests="team"), "team: no such files").diff(Facts())
+    made.changes = {API: [change]}
+    return made
+
+
 def local(**more: object) -> Callable[[Platform], object]:
     def set_(s: Platform) -> None:
         s.local = replace(Local(), **more)  # type: ignore[arg-type]
@@ -135,6 +164,13 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "logging.behind": [lambda: alerted("LogCollectorBehind")],
     "logging.refused": [lambda: alerted("LogLinesLost")],
     "logging.journals": [lambda: stored(660)],
+    "gpu.nouveau": [lambda: with_gpu("error NVIDIA-SMI has failed\nnouveau loaded\n")],
+    "gpu.driver": [lambda: with_gpu("error nvidia-smi is not installed\n")],
+    "gpu.kernel": [lambda: with_gpu("kernel 6.1.0-30-amd64\n")],
+    "gpu.xid": [lambda: with_gpu("xid NVRM: Xid (PCI:0000:01:00): 79, pid=7\n")],
+    "gpu.cdi": [lambda: with_gpu("stale /usr/lib/libcuda.so.1 no longer exists\n")],
+    "gpu.plugin": [lambda: with_gpu("", allocatable=1)],
+    "addons.state": [with_broken_addon],
     "api.deprecated": [lambda: watched([], [{"removed_release": "1.32"}])],
 }
 """In addition to CASES, MORE and ADVISED."""

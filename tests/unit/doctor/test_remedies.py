@@ -31,6 +31,7 @@ ALWAYS = frozenset(
         "[", "apt-get", "cat", "cd", "chmod", "cut", "date", "df", "dmesg", "dpkg", "echo", "env", "exit", "grep",
         "head", "hostnamectl", "journalctl", "ls", "mv", "nft", "printf", "rm", "sed", "set", "sleep", "sort",
         "systemctl", "systemd-machine-id-setup", "tail", "timedatectl", "true", "umask", "xargs",
+        "touch", "update-initramfs",
     }
 )  # fmt: skip
 INSTALLED = {

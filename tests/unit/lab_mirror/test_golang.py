@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -127,9 +127,9 @@ def test_plugins_are_left_out_of_a_copy(go: Path, tmp_path: Path) -> None:
     copied: list[str] = []
 
     class Keeping(Toolchain):
-        def compile(self, *arguments: str, cwd: Path, what: str, compiled: Callable[[], None] = lambda: None) -> None:
+        def compile(self, *arguments: str, cwd: Path, what: str, **more: Any) -> None:
             copied.append((cwd / "source" / "plugins.go").read_text())
-            super().compile(*arguments, cwd=cwd, what=what, compiled=compiled)
+            super().compile(*arguments, cwd=cwd, what=what, **more)
 
     cache = Cache(tmp_path / "products")
     build(components.coredns("1.11.3"), cache, Keeping(go, "go1.26.8"), say, libraries={})

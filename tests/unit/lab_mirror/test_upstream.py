@@ -15,16 +15,19 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.app.addons.mirror import mirror_addons
 from mlops_infra.lab.mirror import upstream
 from mlops_infra.lab.mirror.apt_repository import SigningKey, packages_index
 from mlops_infra.lab.mirror.build import build_mirror, ensure_built
 from mlops_infra.lab.mirror.deb import Deb, DebFile
 from mlops_infra.lab.mirror.homes import Homes
+from mlops_infra.lab.mirror.layout import MirrorLayout
 from mlops_infra.lab.mirror.oci import RegistryStore, split_reference
 from mlops_infra.lab.mirror.progress import MirrorError
 from mlops_infra.lab.mirror.upstream_apt import IndexedPackage, pick
 from mlops_infra.lab.mirror.upstream_registry import RegistryClient
 from mlops_infra.lab.mirror.versions import MirrorPlan
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.render.catalogue import Artifact
 
 pytestmark = pytest.mark.skipif(shutil.which("gpg") is None, reason="gpg is not installed")
@@ -331,3 +334,23 @@ def test_the_newest_revision_is_selected() -> None:
     with pytest.raises(MirrorError) as caught:
         pick(offered, "kubelet", "1.30.0")
     assert "1.31.40-1.1" in caught.value.details
+
+
+def test_the_images_of_add_ons_are_added_and_missing_ones_are_named(site: Upstream, tmp_path: Path) -> None:
+    site.image("ghcr.io", "team/app", "1")
+    index = site.image("ghcr.io", "team/operand", "2")
+    site.put(f"/ghcr.io/v2/team/operand/manifests/{digest(index)}", index, LIST)
+    pod = {"containers": [{"image": "ghcr.io/team/app:1"}], "initContainers": [{"image": "ghcr.io/team/gone:1"}]}
+    (tmp_path / "pod.json").write_text(
+        json.dumps({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": pod})
+    )
+    addon = {"name": "a", "manifests": "pod.json", "images": [f"ghcr.io/team/operand@{digest(index)}"]}
+    hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}]}
+    cluster = Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "addons": [addon]})
+    with pytest.raises(MirrorError) as raised:
+        mirror_addons(cluster, tmp_path / "cluster.yaml", tmp_path / "mirror", site.homes, lambda _: None)
+    assert raised.value.details == "ghcr.io/team/gone:1: ghcr.io has no team/gone:1"
+    assert MirrorLayout(tmp_path / "mirror").registry.references() == (
+        "ghcr.io/team/app:1",
+        "ghcr.io/team/operand:latest",
+    )

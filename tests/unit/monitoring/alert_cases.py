@@ -131,7 +131,29 @@ def _flip(pattern: str, times: int) -> str:
     return " ".join([pattern] * times)
 
 
+def _held(resource: str, count: int, *used: str, phase: str = "Running") -> Series:
+    pod = 'namespace="ml",pod="notebook"'
+    return {
+        f'kube_pod_container_resource_requests{{{pod},node="w1",resource="{resource}"}}': f"{count}x90",
+        f'kube_pod_status_phase{{{pod},phase="{phase}"}}': "1x90",
+        **{f'gpu_utilization_ratio{{node="w1",gpu="{card}"}}': values for card, values in enumerate(used)},
+    }
+
+
+def _usable(count: int) -> Series:
+    labels = '{node="w1",resource="nvidia_com_gpu"}'
+    return {f"kube_node_status_capacity{labels}": "2x30", f"kube_node_status_allocatable{labels}": f"{count}x30"}
+
+
 CASES: tuple[Case, ...] = (
+    Case("GpuLost", *_both('gpu_cards{node="w1"}', "2x10 1x20", "2x30")),
+    Case("GpuLost", _usable(1), _usable(2)),
+    Case("GpuNeedsReset", {'gpu_xid_total{node="w1",xid="79"}': "1x30"}, {'gpu_xid_total{node="w1",xid="13"}': "9x30"}),
+    Case("GpuTooHot", *_both('gpu_temperature_celsius{node="w1",gpu="0"}', "91x30", "90x30")),
+    Case("GpuHeldButIdle", _held("nvidia_com_gpu", 2, "1x90", "0x90"), _held("nvidia_com_gpu", 1, "1x90", "0x90"), "65m"),
+    Case("GpuHeldButIdle", _held("nvidia_com_gpu", 1, "0x90"), _held("nvidia_com_gpu", 1, "0x30 0.4 0x60"), "65m"),
+    Case("GpuHeldButIdle", _held("nvidia_com_gpu", 1, "0x90"), _held("nvidia_com_gpu", 1, "0x90", phase="Succeeded"), "65m"),
+    Case("GpuHeldButIdle", _held("nvidia_com_gpu_shared", 3, "0x90"), _held("nvidia_com_gpu_shared", 3, "0.2x90"), "65m"),
     # --- nodes ---
     Case("HostDown", *_both(_up("node-exporter"), "0x30", "1x30")),
     Case(

@@ -12,6 +12,7 @@ import pytest
 from alert_cases import CASES, RECORDED, Case
 
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.gpu.addon import GPU
 from mlops_infra.phases.addons.logging.addon import logs_board
 from mlops_infra.phases.addons.monitoring.alert_rules import alert_rules, shipped_rules, with_delay
 from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
@@ -32,7 +33,7 @@ def cluster() -> Cluster:
     hosts = {
         "lb": [{"name": "lb-1", "address": "10.0.0.1"}],
         "masters": [{"name": "m1", "address": "10.0.1.1"}],
-        "workers": [{"name": "w1", "address": "10.0.2.1"}],
+        "workers": [{"name": "w1", "address": "10.0.2.1", "gpu": "nvidia"}],
     }
     on = {"monitoring": {"enabled": True}, "logging": {"store": "victorialogs"}}
     bucket = {"bucket": "backups", "access_key": "a", "secret_key": "s"}
@@ -193,7 +194,7 @@ def test_the_maximum_age_of_backups_is_a_time_series(cluster: Cluster) -> None:
 
 @pytest.mark.tools
 def test_prometheus_accepts_every_query_of_every_dashboard(tmp_path: Path) -> None:
-    boards = (*DASHBOARDS, logs_board(with_lines=False))
+    boards = (*DASHBOARDS, logs_board(with_lines=False), *GPU.boards(None))
     queries = [query for board in boards for graph in board.graphs for query, _ in graph.lines]
     assert len(queries) > 60
     rules = [{"record": f"board:query:{index}".replace("-", "_"), "expr": q} for index, q in enumerate(queries)]

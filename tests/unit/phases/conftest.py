@@ -122,7 +122,15 @@ metadata: {name: ingress-nginx-admission}
 webhooks:
   - {name: validate.nginx.ingress.kubernetes.io, clientConfig: {service: {name: x}}}
 """
-MANIFESTS = {"flannel": FLANNEL, "metallb": METALLB, "ingress_nginx": INGRESS}
+PLUGIN = b"""---
+kind: DaemonSet
+apiVersion: apps/v1
+metadata: {name: nvidia-device-plugin-daemonset, namespace: kube-system}
+spec:
+  selector: {matchLabels: {name: plugin}}
+  template: {spec: {volumes: [], containers: [{name: plugin, image: "nvcr.io/nvidia/plugin:v1", volumeMounts: []}]}}
+"""
+MANIFESTS = {"nvidia_device_plugin": PLUGIN, "flannel": FLANNEL, "metallb": METALLB, "ingress_nginx": INGRESS}
 
 
 def made(**parts: Any) -> Cluster:

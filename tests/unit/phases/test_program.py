@@ -11,6 +11,7 @@ from mlops_infra.core import ABSENT, API, Facts, Stat, StatFact, Step, StepId
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.programs import INSTALL, install_phases
 
@@ -42,7 +43,9 @@ def test_the_page_of_phases_has_them_all_in_order(make: Callable[..., Cluster], 
     table = page.partition("|---|---|---|\n")[2].partition("\n\n")[0]
     told = [name for row in table.splitlines() for name in re.findall(r"`([a-z-]+)`", row.split("|")[1])]
     everything = make(logging={"store": "victorialogs"})
-    assert list(dict.fromkeys(told)) == [phase.name for phase in install_phases(everything, context)]
+    with_gpu = Host(name="w", address="10.0.0.9", gpu="nvidia")
+    phases = install_phases(everything.with_hosts(workers=(with_gpu,)), replace(context, addons=()))
+    assert list(dict.fromkeys(told)) == [phase.name for phase in phases]
 
 
 def test_masters_join_one_after_the_other(cluster: Cluster, context: PhaseContext) -> None:
@@ -141,6 +144,7 @@ def test_without_a_load_balancer_the_only_master_is_the_endpoint(
     alone = make(hosts={"masters": [{"name": "m", "address": "10.0.0.9"}]})
     steps = steps_of(alone, context)
     assert {s.phase.removesuffix("-ready") for s in steps} == {
+        "gpu",
         "hosts",
         "runtime",
         "volumes",

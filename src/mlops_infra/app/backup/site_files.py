@@ -113,7 +113,10 @@ def _missing_files(cluster: Cluster, base: Path) -> Iterator[tuple[str, Referenc
 
 
 def _is_off(cluster: Cluster, one: Reference) -> bool:
-    """Whether the reference belongs to a disabled component, which does not need it."""
+    """Whether the reference belongs to a disabled component, which does not need it, or to an add-on: a restore
+    leaves those as the backup has them."""
+    if one.keys[0] == "addons":
+        return True
     if one.keys[0] == "monitoring":
         return not cluster.monitoring.enabled
     if one.keys[0] == "logging":

@@ -109,9 +109,9 @@ class FlannelRestart:
         script = f"""{RESTART_FLANNEL}
 i=0
 for peer in {" ".join(lost)}; do
-  until ip route show via "$peer" dev flannel.1 | grep -q .; do
+  until ip route | grep -q "^$peer/"; do
     i=$((i + 1))
-    [ "$i" -lt 60 ] || {{ echo "Flannel has not written the route via $peer"; exit 1; }}
+    [ "$i" -lt 60 ] || {{ echo "Flannel has not written the route to $peer"; exit 1; }}
     sleep 1
   done
 done

@@ -230,19 +230,16 @@ def _network_lines(a: Answers) -> list[str]:
     else:
         pods = _free([defaults.pod_cidr, "10.200.0.0/16", "172.20.0.0/16"], hosts)
         services = _free([defaults.service_cidr, "10.201.0.0/16", "172.21.0.0/16"], hosts)
-    if (pods, services) == (defaults.pod_cidr, defaults.service_cidr):
-        return [
-            "# network:",
-            "#   node_cidr: NETWORK            # the network of the hosts; their addresses are checked against it",
-            f"#   pod_cidr: {pods}",
-            f"#   service_cidr: {services}",
-        ]
-    return [
-        "# The default networks do not fit the addresses of the hosts, so others are used.",
+    lines = [
         "network:",
-        f"  pod_cidr: {pods}",
-        f"  service_cidr: {services}",
+        "  # No tunnel inside a subnet. Use `vxlan` where the network drops foreign addresses, as in clouds.",
+        "  backend: vxlan-direct",
+        "  # node_cidr: NETWORK              # the network of the hosts; their addresses are checked against it",
     ]
+    if (pods, services) == (defaults.pod_cidr, defaults.service_cidr):
+        return [*lines, f"  # pod_cidr: {pods}", f"  # service_cidr: {services}"]
+    why = "  # The default networks do not fit the addresses of the hosts, so others are used."
+    return [*lines, why, f"  pod_cidr: {pods}", f"  service_cidr: {services}"]
 
 
 def _pool(a: Answers) -> list[str]:

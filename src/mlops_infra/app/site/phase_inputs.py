@@ -37,6 +37,7 @@ from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.catalogue import MANIFESTS
+from mlops_infra.phases.addons.user.inputs import Prepared
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch
 from mlops_infra.render.parsed import as_json
@@ -44,7 +45,9 @@ from mlops_infra.render.parsed import as_json
 __all__ = ["config_copy", "phase_context"]
 
 
-def phase_context(context: SiteContext, seed: str | None = None, generated: Generated | None = None) -> PhaseContext:
+def phase_context(
+    context: SiteContext, seed: str | None = None, generated: Generated | None = None, *, with_addons: bool = False
+) -> PhaseContext:
     """Resolves secrets now, and writes none. Manifests and keys are fetched when a phase needs them, once per context.
 
     Without `generated` the phases are good to be read only. To apply them use `Platform.phase_inputs`, which has the
@@ -86,13 +89,23 @@ def phase_context(context: SiteContext, seed: str | None = None, generated: Gene
     password, digests = secrets[STATS_PASSWORD], _image_digests(context)
     return PhaseContext(
         password, manifest, apt_key, copies, seed, monitoring, backup, logins, digests, logging, context.maintenance,
-        site_certificate(cluster, site.config.parent),
+        site_certificate(cluster, site.config.parent), _addons(context, logins) if with_addons else None,
     )  # fmt: skip
 
 
 def config_copy(context: SiteContext) -> str:
     """cluster.yaml as the masters record it."""
     return without_timeouts(context.edited or context.site.config.read_text("utf-8"))
+
+
+def _addons(context: SiteContext, logins: Mapping[str, Secret]) -> tuple[Prepared, ...]:
+    if not context.cluster.addons:
+        return ()
+    from mlops_infra.app.addons.helm import Helm  # most platforms do not pay for the import
+    from mlops_infra.app.addons.prepare import prepare
+
+    files = context.cluster.mirrors.files
+    return prepare(context.cluster, context.site, Helm(files, logins.get(urlsplit(files or "").netloc)))
 
 
 def _mirror_logins(context: SiteContext, secrets: Mapping[str, Secret]) -> dict[str, Secret]:

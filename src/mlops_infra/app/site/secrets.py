@@ -15,7 +15,7 @@ from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
 
-__all__ = ["keep", "resolve"]
+__all__ = ["keep", "read_secret", "resolve"]
 
 
 def resolve(source: SecretSource, name: str, site: Site) -> Secret:
@@ -25,7 +25,7 @@ def resolve(source: SecretSource, name: str, site: Site) -> Secret:
     `name` is a plain file name such as `lb-stats`. Raises ConfigError where the source is missing or empty, or contains
     a line break or another control character: most configuration formats cannot represent them.
     """
-    secret = _read(source, name, site)
+    secret = read_secret(source, name, site)
     if found := control_character(secret.reveal()):
         raise ConfigError(f"the secret `{name}` contains {found}", remedy="write the secret in one line, as plain text")
     return secret
@@ -39,7 +39,8 @@ def keep(site: Site, path: Path, text: str) -> None:
         replace_file(path, text.encode(), 0o600)
 
 
-def _read(source: SecretSource, name: str, site: Site) -> Secret:
+def read_secret(source: SecretSource, name: str, site: Site) -> Secret:
+    """As `resolve`, for a secret that may have several lines."""
     if source.file is not None:
         return _from_file(referenced_path(site.config.parent, source.file), name)
     if source.env is not None:

@@ -238,7 +238,8 @@ def check_pods(probes: Sequence[ProbeResult], nodes: Sequence[str]) -> SmokeChec
     wrong = {f"{p.source} → {p.id[5:]}": p.text or "no reply" for p in results if not p.ok}
     return _check_of(
         "pods", title, results, wrong,
-        "The pod network between these nodes fails: UDP 8472 (VXLAN) is blocked, or flanneld uses the wrong interface.",
+        "The pod network between these nodes fails: UDP 8472 (VXLAN) is blocked, or flanneld uses the wrong interface. "
+        "A network that drops packets with the addresses of pods needs `network.backend: vxlan`.",
         "kubectl -n kube-flannel get pods -o wide; kubectl -n kube-flannel logs ds/kube-flannel-ds",
     )  # fmt: skip
 

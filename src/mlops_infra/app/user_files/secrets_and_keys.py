@@ -73,7 +73,13 @@ def _references(cluster: Cluster, base: Path) -> Iterator[Reference]:
     """Without those of parts that are off, those that `monitoring_files` reads, and pipes, which can be read once."""
     off = {name for name in ("monitoring", "logging") if not getattr(cluster, name).enabled}
     found = (one for one in references_in(cluster) if one.keys[0] not in off and not one.several)
-    return (one for one in found if one.keys[-1] != "config" and not any(map(Path.is_fifo, one.paths(base))))
+    return (
+        one
+        for one in found
+        if one.keys[-1] != "config"
+        and one.keys[::2] != ("addons", "values")
+        and not any(map(Path.is_fifo, one.paths(base)))
+    )
 
 
 def _named(one: Reference) -> str:
@@ -103,6 +109,8 @@ def _check(cluster: Cluster, one: Reference, text: str, base: Path) -> None:
                 raise Unreadable(f"is not accepted: {error.brief}") from error
         case ("mirrors", "image_digests"):
             image_digests(text)
+        case ("addons", _, "secrets", *_) if text:
+            pass
         case (*_, name, "file" | "env"):
             _check_secret(text.removesuffix("\n") if one.is_file else text, is_url=name == "url")
 

@@ -27,6 +27,10 @@ def validate_site(config: Path, *, lab: bool = False, secrets: bool = True) -> S
             known = {one.keys for one in found}
             found += (one for one in files.findings if one.keys not in known and (secrets or one.keys[-1] != "config"))
             found += files.refused.values()
+        if cluster.addons:
+            from mlops_infra.app.addons.prepare import check_files as check_addons  # slow to import
+
+            found += check_addons(cluster, base)
         # The lab has its own login.
         yield from (one for one in found if not (lab and one.keys[0] in ("ssh", "hosts")))
 

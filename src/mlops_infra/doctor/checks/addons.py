@@ -1,12 +1,23 @@
-"""The checks that add-ons declare."""
+"""The checks that add-ons declare, and the one of the user's own."""
 
 from __future__ import annotations
 
 from shlex import quote
 from typing import Any
 
-from mlops_infra.core import Probe
-from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, api_probes, on_host
+from mlops_infra.core import API, Probe
+from mlops_infra.doctor.check import (
+    NO_API,
+    OK,
+    Check,
+    Finding,
+    Severity,
+    Skipped,
+    Verdict,
+    api_probes,
+    first_lines,
+    on_host,
+)
 from mlops_infra.doctor.evidence.addons import addon_check
 from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
 from mlops_infra.doctor.probes import NODES, kubelet_of_masters
@@ -15,10 +26,11 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addons.addon import Addon
 from mlops_infra.phases.addons.catalogue import ADDONS
-from mlops_infra.phases.addons.checks import AddonCheck, AlertCheck, HostCheck
+from mlops_infra.phases.addons.checks import AddonCheck, AlertCheck, Fault, HostCheck
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.phases.addons.user.resources import BROKEN
 
-__all__ = ["EARLY", "LATE"]
+__all__ = ["EARLY", "LATE", "OWN"]
 
 
 def _check(addon: Addon, declared: AddonCheck) -> Check:
@@ -69,7 +81,7 @@ def _host_check(addon: Addon, declared: HostCheck) -> Check:
     def judge(view: View, name: str) -> Verdict:
         host = view.cluster.host_named(name)
         fault = declared.judge(host, view.observation.of(name)) if needs(view.cluster, host) else None
-        return Finding(fault.brief, fault.evidence, fault.cause, on_host(name, fault.script)) if fault else OK
+        return Finding(fault.brief, fault.evidence, fault.cause, _remedy(name, fault)) if fault else OK
 
     return Check(
         declared.id,
@@ -83,6 +95,37 @@ def _host_check(addon: Addon, declared: HostCheck) -> Check:
     )
 
 
+def _remedy(host: str, fault: Fault) -> str:
+    if not fault.reboots:
+        return on_host(host, fault.script)
+    # `hosts patch` drains the node first.
+    script = " && ".join(filter(None, (fault.script, "touch /run/reboot-required")))
+    return f"{on_host(host, script)} && mlops-infra hosts patch {host}"
+
+
+def _own(view: View, _: str) -> Verdict:
+    if view.plan is None or not view.has_api:
+        return Skipped(view.no_plan) if view.plan is None else NO_API
+    found = []
+    for change in (one for one in view.changes(API) if OWN.claims_resource(one.resource)):
+        remedy = "mlops-infra validate" if change.reason.startswith(BROKEN) else "mlops-infra addons apply"
+        remedy += "   # it waits, and tells why a pod does not start" * change.is_wait
+        found.append(Finding(f"{change.title}: {change.reason}", first_lines(change.diff.splitlines(), 6), "", remedy))
+    return tuple(found) or OK
+
+
+OWN = Check(
+    "addons.state",
+    "Are your add-ons installed as declared, and ready?",
+    Severity.WARNING,
+    _own,
+    "For each of `addons`: its files can be read, its Helm release is deployed with these values, nobody has changed "
+    "its objects, and its workloads have an available pod.",
+    scope="cluster",
+    plan=True,
+    depends_on=("node.ready", "api.lb"),
+    claims=("^addon:",),
+)
 EARLY = tuple(_check(addon, one) for addon in ADDONS if addon.is_early for one in addon.checks)
 LATE = tuple(_check(addon, one) for addon in ADDONS if not addon.is_early for one in addon.checks)
 """These can be caused by findings about monitoring."""

@@ -106,8 +106,8 @@ def _connections(view: View, _: str) -> Verdict:
 
 
 def _tunnels(view: View, _: str) -> Verdict:
-    if view.cluster.network.cni != "flannel":
-        return Skipped("cluster.yaml uses another CNI")
+    if not view.cluster.network.has_tunnel:
+        return Skipped("cluster.yaml uses another CNI, or host-gw")
     if not _asked(view):
         return Skipped("no node could test it")
     owners = {
@@ -116,15 +116,18 @@ def _tunnels(view: View, _: str) -> Verdict:
         if (system := view.facts(node.name).value(SYSTEM)) is not None
         for address in system.addresses
     }
-    found = []
+    found, is_direct = [], view.cluster.network.backend == "vxlan-direct"
     for host, blocked in _grouped(_shut(view, "vxlan", owners)):
         others = ", ".join(dict.fromkeys(one.by if one.to == host else one.to for one in blocked))
         found.append(
             Finding(
                 f"pods on {host} and pods on {others} cannot reach each other",
                 _evidence(blocked),
-                "UDP port 8472 (VXLAN) is dropped between them, or packets are damaged (checksum offload, MTU)",
-                firewall_rules(host) + "   # then allow UDP 8472 between the nodes",
+                "UDP port 8472 (VXLAN) is dropped between them, or packets are damaged (checksum offload, MTU)"
+                + ", or the network drops packets with the addresses of pods" * is_direct,
+                firewall_rules(host)
+                + "   # then allow UDP 8472 between the nodes"
+                + ", or set `network.backend: vxlan`" * is_direct,
                 hosts=_hosts_of(host, blocked),
             )
         )

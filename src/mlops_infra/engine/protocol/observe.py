@@ -263,7 +263,7 @@ def _collection_path(probe: ApiObject) -> str:
     else:
         plural = f"{kind[:-1]}ies" if kind.endswith("y") else f"{kind}s"
     inside = f"/namespaces/{_name(probe.namespace)}" if probe.namespace else ""
-    return f"{_group_path(probe.api_version)}{inside}/{plural}"
+    return f"{_group_path(probe.api_version)}{inside}/{_word(probe.plural or plural)}"
 
 
 def _list_path(probe: ApiList) -> str:

@@ -20,6 +20,7 @@ from mlops_infra.lab.mirror.prometheus import build_monitoring
 from mlops_infra.lab.mirror.python_image import python_image
 from mlops_infra.lab.mirror.versions import Versions, from_debian
 from mlops_infra.model.sections.logging import LOG_PARTS, log_images
+from mlops_infra.phases.addons.gpu.addon import GPU
 
 __all__ = ["AddonImages"]
 
@@ -37,7 +38,7 @@ class AddonImages:
     def of(self, components: Iterable[str], toolchain: Toolchain) -> Iterable[Image]:
         """The images of these components, sorted by component."""
         makers: dict[str, Callable[[Toolchain], Iterable[Image]]] = {
-            "metrics": self._metrics, "monitoring": self._monitoring, "storage": self._storage,
+            "metrics": self._metrics, "monitoring": self._monitoring, "storage": self._storage, "gpu": self._gpu,
         }  # fmt: skip
         for name in sorted(components):
             if name in makers:
@@ -76,6 +77,11 @@ class AddonImages:
         with as_file(files("mlops_infra.lab.mirror.stand_ins").joinpath("elk.py")) as script:
             layers.append(layer_of_files([LayerFile(script, "/elk.py")], self.cache, "elk"))
         return Image(reference, tuple(layers), ("python3", "/elk.py", purpose))
+
+    def _gpu(self, _: Toolchain) -> Iterable[Image]:
+        (reference,) = GPU.images["gpu"](self.versions)
+        image = self._bare(reference, "nvidia-plugin", "nvidia-device-plugin", "/usr/bin/nvidia-device-plugin")
+        yield Image(reference, (self._library(), *image.layers))
 
     def _metrics(self, _: Toolchain) -> Iterable[Image]:
         reference = f"registry.k8s.io/metrics-server/metrics-server:v{self.versions.metrics_server}"

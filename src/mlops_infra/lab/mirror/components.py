@@ -31,6 +31,7 @@ DEFAULT_COMPONENTS = ("kubernetes", "containerd", "etcd", "coredns", "flannel", 
 OPTIONAL_COMPONENTS: tuple[str, ...] = ("examples", "storage", "metrics", "monitoring")
 ASKED_COMPONENTS: tuple[str, ...] = (
     "traefik",
+    "helm",
     *(part for addon in ADDONS for part in addon.images if part not in OPTIONAL_COMPONENTS),
 )
 """Components that the mirror of the lab contains only if cluster.yaml uses them: their build takes long."""

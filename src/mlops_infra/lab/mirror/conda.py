@@ -1,17 +1,18 @@
-"""Programs of Kubernetes from conda-forge, which compiles them from its releases: that takes us five minutes."""
+"""Helm and the programs of Kubernetes from conda-forge: compiling Kubernetes takes us five minutes."""
 
 from __future__ import annotations
 
 import io
 import zipfile
+from dataclasses import replace
 from pathlib import Path
 
 from mlops_infra.lab.mirror.cache import Cache
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import Say
-from mlops_infra.render.catalogue import Artifact, ArtifactError, fetch
+from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, ArtifactError, fetch
 
-__all__ = ["kubernetes_from_conda"]
+__all__ = ["helm_from_conda", "kubernetes_from_conda"]
 
 CHANNEL = "https://conda.anaconda.org/conda-forge/linux-64"
 PROGRAMS = {
@@ -35,6 +36,7 @@ PACKAGES = {
     "kubernetes-client-1.34.3-h6950dcc_0": "1d64241b9bc5bd6513094543b98e19ce80918b9df392cee6e001aebaafadcc8e",
 }
 """The sha256 of each package, from the index of the channel: the newest release that it has of each minor."""
+_HELM = "3ffe57d53a8e727ac8c896efad0c2cd334bda2aa9d79332a0b63beccbbff693b"
 
 
 def kubernetes_from_conda(version: str, cache: Cache, say: Say) -> Path | None:
@@ -52,11 +54,7 @@ def kubernetes_from_conda(version: str, cache: Cache, say: Say) -> Path | None:
     def make(into: Path) -> None:
         say(f"Kubernetes {version} from conda-forge")
         for name, item in packages.items():
-            with zipfile.ZipFile(io.BytesIO(fetch(item, None, cache.root / "downloads"))) as package:
-                content = package.read(f"pkg-{item.filename.removesuffix('.conda')}.tar.zst")
-            wanted = [f"bin/{program}" for program in PROGRAMS[name]]
-            unpack = ["tar", "--extract", "--zstd", "--strip-components=1", "--no-same-owner"]
-            run([*unpack, *wanted], cwd=into, stdin=content, what=f"unpack {item.filename}")
+            _unpack(item, PROGRAMS[name], into, cache)
 
     digests = {name: item.sha256 for name, item in packages.items()}
     try:
@@ -64,6 +62,22 @@ def kubernetes_from_conda(version: str, cache: Cache, say: Say) -> Path | None:
     except ArtifactError as error:
         say(f"{error.brief}: compiling Kubernetes instead")
         return None
+
+
+def helm_from_conda(cache: Cache) -> Path:
+    """The program. Raises ArtifactError."""
+    item = replace(HELM_FROM_CONDA, sha256=_HELM, mirror_path=HELM_FROM_CONDA.url.partition(".org/")[2])
+    return (
+        cache.product("helm", {"kind": "conda", "sha256": _HELM}, lambda into: _unpack(item, ("helm",), into, cache))
+        / "helm"
+    )
+
+
+def _unpack(item: Artifact, programs: tuple[str, ...], into: Path, cache: Cache) -> None:
+    with zipfile.ZipFile(io.BytesIO(fetch(item, None, cache.root / "downloads"))) as package:
+        content = package.read(f"pkg-{item.filename.removesuffix('.conda')}.tar.zst")
+    unpack = ["tar", "--extract", "--zstd", "--strip-components=1", "--no-same-owner"]
+    run([*unpack, *(f"bin/{name}" for name in programs)], cwd=into, stdin=content, what=f"unpack {item.filename}")
 
 
 def _artifact(file: str, version: str) -> Artifact:

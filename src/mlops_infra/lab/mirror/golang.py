@@ -46,15 +46,17 @@ class Toolchain:
         """Runs a Go command. `GOWORK` is off, so that the current directory has no effect."""
         return run([self.go, *arguments], cwd=cwd, env=_ENVIRONMENT, what=what).decode()
 
-    def compile(self, *arguments: str, cwd: Path, what: str, compiled: Callable[[], None] = lambda: None) -> None:
-        """Runs `go build` without cgo. `compiled` is called for every package that is not in Go's build cache."""
+    def compile(
+        self, *arguments: str, cwd: Path, what: str, compiled: Callable[[], None] = lambda: None, cgo: bool = False
+    ) -> None:
+        """Runs `go build`. `compiled` is called for every package that is not in Go's build cache."""
         command: list[str | Path] = [self.go, "build", "-v", *COMPILE, *arguments]
 
         def said(line: str) -> None:
             if not line.startswith(("go: ", "#")):  # downloads, and the heading of errors
                 compiled()
 
-        follow(command, cwd=cwd, env={**_ENVIRONMENT, "CGO_ENABLED": "0"}, what=what, line=said)
+        follow(command, cwd=cwd, env={**_ENVIRONMENT, "CGO_ENABLED": str(int(cgo))}, what=what, line=said)
 
     def module(self, path: str, version: str, scratch: Path) -> Path:
         """The unpacked source code of a module in Go's cache, identical to its tag."""
@@ -90,6 +92,8 @@ class GoProgram:
     """Modules of the same release that a module proxy may lack: the highest lower patch release is used then."""
     left_out: tuple[str, ...] = ()
     """Packages of this module (paths below it) that it only registers, such as plugins, and that are not built in."""
+    cgo: bool = False
+    """It is linked with the C library, and with functions that it finds only while it runs."""
 
     def recipe(self, toolchain: Toolchain) -> Recipe:
         """The versions of the libraries are no part of it: a second version of Kubernetes reuses the other
@@ -205,11 +209,12 @@ def _compile(
         f"module lab/{program.name}\n\ngo 1.26\n\nrequire {program.module} {program.version}\n\nreplace (\n{pins})\n"
     )
     flags = " ".join(["-s", "-w", *(f"-X {key}={value}" for key, value in program.stamps.items())])
+    flags += " '-extldflags=-Wl,--export-dynamic -Wl,--unresolved-symbols=ignore-in-object-files'" * program.cgo
     tags = ["-tags", program.tags] if program.tags else []
     # One command for all binaries: while one is linked, the other processors compile.
     toolchain.compile(
         "-mod=mod", *tags, "-ldflags", flags, "-o", f"{work}/bin/", *program.commands.values(),
-        cwd=work, what=f"build {program.name}", compiled=compiled,
+        cwd=work, what=f"build {program.name}", compiled=compiled, cgo=program.cgo,
     )  # fmt: skip
     for binary, package in program.commands.items():
         (work / "bin" / _default_name(package)).rename(into / binary)

@@ -8,10 +8,11 @@ from pathlib import Path
 
 from mlops_infra.lab.mirror import components as programs
 from mlops_infra.lab.mirror.cache import Cache, Recipe, sha256_file
-from mlops_infra.lab.mirror.conda import kubernetes_from_conda
+from mlops_infra.lab.mirror.conda import helm_from_conda, kubernetes_from_conda
 from mlops_infra.lab.mirror.deb import Deb
 from mlops_infra.lab.mirror.debian import BASE_CODENAME, closure, ingredients
 from mlops_infra.lab.mirror.golang import GoProgram, Toolchain, build, find_go, libraries_of
+from mlops_infra.lab.mirror.gpu import PLUGIN_MODULE, gpu_packages, gpu_programs
 from mlops_infra.lab.mirror.images import ImageMaker
 from mlops_infra.lab.mirror.kubeadm_images import with_images_of
 from mlops_infra.lab.mirror.layout import MirrorLayout
@@ -21,13 +22,15 @@ from mlops_infra.lab.mirror.progress import Compiling, MirrorError, Say
 from mlops_infra.lab.mirror.traefik import build_traefik
 from mlops_infra.lab.mirror.versions import MirrorPlan
 from mlops_infra.model.sections.logging import VMAUTH
-from mlops_infra.render.catalogue import Artifact, artifact
+from mlops_infra.phases.addons.catalogue import MANIFESTS
+from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, artifact
 
 __all__ = ["fill_from_source"]
 
 MODULE_FILES = {
     "flannel": ("github.com/flannel-io/flannel", "Documentation/kube-flannel.yml"),
     "metallb": ("go.universe.tf/metallb", "config/manifests/metallb-native.yaml"),
+    "nvidia_device_plugin": (PLUGIN_MODULE, "deployments/static/nvidia-device-plugin.yml"),
 }
 """The path of the manifest in the Go module, where it is identical to the release."""
 INGRESS_FILE = "deploy/static/provider/baremetal/deploy.yaml"
@@ -64,11 +67,14 @@ class _Source:
     say: Say
 
     def write_files(self) -> None:
+        wanted = self.plan.components | {item.name for addon in self.plan.addons for item in addon.manifests}
         for name, (module, path) in MODULE_FILES.items():
-            if name not in self.plan.components:
+            if name not in wanted:
                 continue
             version = getattr(self.plan.versions, name)
-            self._write_file(artifact(name, version), module, f"v{version}", path)
+            self._write_file(artifact(name, version, MANIFESTS), module, f"v{version}", path)
+        if "helm" in self.plan.components:
+            self._put_file(HELM_FROM_CONDA, helm_from_conda(self.cache))
         if "ingress" in self.plan.components:
             self._write_file(
                 artifact("ingress_nginx", self.plan.versions.ingress_nginx), *programs.INGRESS_MODULE, INGRESS_FILE
@@ -77,9 +83,11 @@ class _Source:
     def _write_file(self, item: Artifact, module: str, number: str, path: str) -> None:
         scratch = self.cache.root / ".modules"
         scratch.mkdir(parents=True, exist_ok=True)
-        found = self.toolchain.module(module, number, scratch) / path
+        self._put_file(item, self.toolchain.module(module, number, scratch) / path)
+
+    def _put_file(self, item: Artifact, found: Path) -> None:
         if sha256_file(found) != item.sha256:
-            raise MirrorError(f"{path} in {module} {number} is not the pinned file", cause="another source")
+            raise MirrorError(f"{found} is not the pinned file", cause="another source")
         target = self.layout.files / item.mirror_path
         target.parent.mkdir(parents=True, exist_ok=True)
         target.write_bytes(found.read_bytes())
@@ -135,6 +143,7 @@ class _Source:
             "victorialogs": (programs.victorialogs(versions.victorialogs), programs.vmauth(VMAUTH)),
             "opensearch": (programs.vmauth(VMAUTH),),
             "elasticsearch": (programs.vmauth(VMAUTH),),
+            "gpu": gpu_programs(versions),
         }
         wanted = {one.name: one for name, made in offered.items() if name in self.plan.components for one in made}
         return tuple(wanted.values())
@@ -155,6 +164,8 @@ class _Source:
         if "containerd" in built:
             runc = ingredients(codename, self.cache, self.say) / "runc"
             debs.append(containerd_package(numbers, built["containerd"], runc))
+        if "gpu" in self.plan.components:
+            debs += gpu_packages(versions, built, self.cache, self.toolchain)
         return tuple(debs)
 
     def _deb(self, deb: Deb) -> Path:

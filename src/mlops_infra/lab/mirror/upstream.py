@@ -27,7 +27,7 @@ from mlops_infra.lab.mirror.versions import MirrorPlan
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addons.monitoring.grafana import PINNED_PLUGIN_FROM
 from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
-from mlops_infra.render.catalogue import LOG_PLUGIN, Artifact, artifact, fetch
+from mlops_infra.render.catalogue import HELM, LOG_PLUGIN, Artifact, artifact, fetch
 
 __all__ = ["docker_repository", "fill_from_upstream", "kubernetes_repository"]
 
@@ -89,6 +89,7 @@ class _Upstream:
             for item in addon.manifests
             if item.version == getattr(versions, item.name)
         )
+        items += HELM.values() if "helm" in components else ()
         for item in items:
             content = self._pinned(item)
             target = self.layout.files / item.mirror_path

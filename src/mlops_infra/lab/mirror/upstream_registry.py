@@ -24,14 +24,14 @@ class RegistryClient:
     downloads: Path
     _tokens: dict[str, str] = field(default_factory=dict)
 
-    def mirror(self, reference: str, store: RegistryStore) -> str:
+    def mirror(self, reference: str, store: RegistryStore, digest: str = "") -> str:
         """Downloads an image to the store, with the tag as last step. Returns the digest of the tag in the public
-        registry.
+        registry. With a `digest` that image gets the tag.
 
         An index is stored unchanged, so that pulls by its digest work, but only with its image for linux/amd64.
         """
         where = split_reference(reference)
-        top = self._manifest(where, where.tag)
+        top = self._manifest(where, digest or where.tag)
         document = json.loads(top)
         if "manifests" in document:
             chosen = _amd64(document, reference)

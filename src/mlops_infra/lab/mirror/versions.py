@@ -54,6 +54,8 @@ class Versions:
     opensearch: str = "3.9.0"
     elasticsearch: str = "8.19.14"
     fluentd: str = "1.18"
+    nvidia_device_plugin: str = "0.20.2"
+    nvidia_toolkit: str = "1.20.2"
 
     @property
     def flannel_cni(self) -> str:
@@ -139,6 +141,7 @@ class MirrorPlan:
         addons = {
             "monitoring": cluster.monitoring.enabled,
             **{part: True for addon in ADDONS for part in addon.parts(cluster)},
+            "helm": any(addon.chart for addon in cluster.addons),
             "traefik": cluster.ingress.controller == "traefik",
         }
         return cls(versions).with_components("examples", *(name for name, is_on in addons.items() if is_on))

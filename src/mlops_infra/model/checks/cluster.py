@@ -13,10 +13,12 @@ from mlops_infra.model.checks.clear_text import check_secrets
 from mlops_infra.model.checks.doubts import check_doubts
 from mlops_infra.model.checks.fields import check_fields
 from mlops_infra.model.checks.finding import ConfigFinding, added_later
+from mlops_infra.model.checks.gpu import check_gpus
 from mlops_infra.model.checks.kubeadm import check_kubeadm
 from mlops_infra.model.checks.kubelet import check_kubelet
 from mlops_infra.model.checks.programs import check_programs
 from mlops_infra.model.checks.text import check_characters
+from mlops_infra.model.checks.user_addons import check_user_addons
 from mlops_infra.model.checks.versions import check_versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys, spell
@@ -36,6 +38,8 @@ def check(cluster: Cluster, document: Mapping[str, Any], *, today: date) -> Iter
     yield from check_addresses(cluster, document)
     yield from check_versions(cluster, today)
     yield from check_addons(cluster)
+    yield from check_gpus(cluster)
+    yield from check_user_addons(cluster)
     yield from check_access(cluster)
     yield from added_later(check_kubeadm(cluster))
     yield from added_later(check_fields(cluster))

@@ -30,30 +30,30 @@ _TABS = re.compile(
 """Quoted text, and where YAML allows tabs and a parser does not: after a sign, before a comment or line end."""
 
 
-def compose(text: str, path: Path) -> list[Any]:
-    """The nodes of each document. Raises ConfigProblems."""
-    return _read(text, path)[1]
+def compose(text: str, path: Path, most: int = VALUES) -> list[Any]:
+    """The nodes of each document. `most`: the limit of values. Raises ConfigProblems."""
+    return _read(text, path, most)[1]
 
 
 def events(text: str, path: Path) -> list[Any]:
     """The parser's events, which unlike nodes tell where an alias stands. Raises ConfigProblems."""
-    return _read(text, path)[0]
+    return _read(text, path, VALUES)[0]
 
 
-def _read(text: str, path: Path) -> tuple[list[Any], list[Any]]:
+def _read(text: str, path: Path, most: int) -> tuple[list[Any], list[Any]]:
     """With libyaml, which is eight times as fast; ruamel's own parser reports errors better."""
     try:
         if _SURROGATE.search(text):
-            return _parsed(text, pure=False)
+            return _parsed(text, most, pure=False)
         spaced = _TABS.sub(lambda found: found[1] or found[0].replace("\t", " "), text) if "\t" in text else text
         for one in dict.fromkeys((text, spaced)):
             with suppress(YAMLError):
-                found = _parsed(one, pure=False)
+                found = _parsed(one, most, pure=False)
                 if not _AMBIGUOUS.search(text):
                     return found
         with suppress(YAMLError):
-            return _parsed(text, pure=True)
-        return _parsed(spaced, pure=True)
+            return _parsed(text, most, pure=True)
+        return _parsed(spaced, most, pure=True)
     except Unreadable as error:
         raise ConfigProblems([Problem(Mark(path, error.line, 1), str(error))], path=path) from error
     # ruamel.yaml asserts the version in `%YAML`, and converts escapes without a check.
@@ -61,24 +61,24 @@ def _read(text: str, path: Path) -> tuple[list[Any], list[Any]]:
         raise ConfigProblems([_syntax_problem(error, path, text.split("\n"))], path=path) from None
 
 
-def _parsed(text: str, *, pure: bool) -> tuple[list[Any], list[Any]]:
+def _parsed(text: str, most: int, *, pure: bool) -> tuple[list[Any], list[Any]]:
     # The events first: libyaml's composer is recursive, and crashes on deep nesting.
-    found = list(_limited(YAML(typ="safe", pure=pure).parse(text)))
+    found = list(_limited(YAML(typ="safe", pure=pure).parse(text), most))
     yaml = YAML(typ="safe", pure=pure)
     if pure:
         yaml.composer.warn_double_anchors = False
     return found, list(yaml.compose_all(text))
 
 
-def _limited(stream: Iterator[Any]) -> Iterator[Any]:
+def _limited(stream: Iterator[Any], most: int) -> Iterator[Any]:
     depth = 0
     for count, event in enumerate(stream):
         depth += isinstance(event, CollectionStartEvent) - isinstance(event, CollectionEndEvent)
         if depth > NESTING:
             raise Unreadable(TOO_DEEP, event.start_mark.line + 1)
         # A value in a mapping has an event for its key too, and a collection one for its end.
-        if count > 2 * VALUES:
-            raise Unreadable(TOO_MANY)
+        if count > 2 * most:
+            raise Unreadable(f"has more than the limit of {most:,} values")
         yield event
 
 

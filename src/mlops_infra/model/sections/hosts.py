@@ -8,6 +8,7 @@ from pydantic import Field
 
 from mlops_infra.core import https_url
 from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.gpu import Gpu
 from mlops_infra.model.sections.ssh import SshOverride
 from mlops_infra.model.sections.values import Address, HostOrAddress, Interface, LabelValue, NodeName, QualifiedName
 
@@ -52,6 +53,8 @@ class Host(Section):
     taints: tuple[Taint, ...] | None = None
     """Taints of the Kubernetes node. Default: kubeadm's, which keeps ordinary pods off the masters; none on a single
     master without workers. `[]` on a master: it runs ordinary pods too."""
+    gpu: Gpu | None = None
+    """`nvidia`: pods can use the cards of this host, which needs NVIDIA's driver."""
     adopted: bool = False
     """True: a node of a cluster that somebody else built. What `up` would change on it or restart stays as it is, until
     this is removed. `init --from-cluster` sets it."""

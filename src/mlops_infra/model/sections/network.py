@@ -21,7 +21,15 @@ class Network(Section):
     sites."""
     cni: Literal["flannel", "none"] = "flannel"
     """`none`: you install your own CNI plugin."""
+    backend: Literal["vxlan", "vxlan-direct", "host-gw"] = "vxlan"
+    """How Flannel carries packets between nodes. `vxlan`: in a tunnel. `vxlan-direct`: without it between nodes of one
+    subnet. `host-gw`: never in a tunnel; all nodes must be in one subnet. The last two fail where the network drops
+    packets with foreign addresses, as most clouds do."""
     interface: Interface | None = None
     """The network interface for Flannel. Default: the interface with the address of the node."""
     dns_domain: DnsName = "cluster.local"
     """The DNS domain of Services."""
+
+    @property
+    def has_tunnel(self) -> bool:
+        return self.cni == "flannel" and self.backend != "host-gw"

@@ -48,6 +48,10 @@ class Versions(Section):
     """Also of Kibana and Logstash."""
     fluentd: Annotated[str, matches(r"[0-9]+\.[0-9]+", "a minor release such as 1.19"), example("1.19")] = "1.18"
     """The minor release of the collector for OpenSearch and Elasticsearch."""
+    nvidia_device_plugin: Version = "0.20.2"
+    """Used on hosts with `gpu`, as the next one."""
+    nvidia_toolkit: Version = "1.20.2"
+    """The version of nvidia-container-toolkit-base."""
 
     @model_validator(mode="before")
     @classmethod

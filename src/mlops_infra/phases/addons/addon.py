@@ -123,7 +123,8 @@ class Addon:
     logs: Mapping[str, str] = field(default_factory=dict)
     """By the name for `logs`: a pattern `namespace_pod*/container`."""
     status: Callable[[Cluster, Host, Facts], Iterable[StatusLine]] = _none
-    """The facts are those of the host and of the API, with all nodes and pods."""
+    """The facts are those of `OnHost.probes`, of `status_probes`, and the nodes."""
+    status_probes: frozenset[Probe[Any]] = frozenset()
     checks: tuple[AddonCheck, ...] = ()
     smoke: Callable[[Cluster], Iterable[SmokePod]] = _none
 

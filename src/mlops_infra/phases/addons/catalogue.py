@@ -5,6 +5,7 @@ from __future__ import annotations
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addons.addon import Addon, OnHost
+from mlops_infra.phases.addons.gpu.addon import GPU
 from mlops_infra.phases.addons.logging.addon import LOGGING
 from mlops_infra.phases.addons.metrics import METRICS
 from mlops_infra.phases.addons.storage import STORAGE
@@ -12,7 +13,7 @@ from mlops_infra.render.catalogue import ARTIFACTS
 
 __all__ = ["ADDONS", "MANIFESTS", "enabled", "on_host"]
 
-ADDONS: tuple[Addon, ...] = (STORAGE, METRICS, LOGGING)
+ADDONS: tuple[Addon, ...] = (STORAGE, METRICS, LOGGING, GPU)
 MANIFESTS = (*ARTIFACTS, *(item for addon in ADDONS for item in addon.manifests))
 """All pinned release files."""
 

@@ -15,12 +15,13 @@ __all__ = ["AddonCheck", "AlertCheck", "Fault", "HostCheck", "RunsCheck"]
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """What a `HostCheck` has found. `script` fixes or shows it, as root on that host."""
+    """What a `HostCheck` has found. `script` fixes or shows it, as root on that host; `reboots`: a reboot follows."""
 
     brief: str
     evidence: str
     cause: str
-    script: str
+    script: str = ""
+    reboots: bool = False
 
 
 @dataclass(frozen=True, slots=True)

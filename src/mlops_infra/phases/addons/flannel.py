@@ -1,4 +1,4 @@
-"""Flannel's upstream manifest with three changes: pod network, network interface, and address of the API."""
+"""Flannel's upstream manifest with our changes: pod network, backend, network interface, and address of the API."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.render import parse_documents
 
-__all__ = ["patched"]
+__all__ = ["BACKEND", "patched"]
+
+BACKEND = "mlops-infra/backend"
+"""An annotation that restarts the pods: flanneld reads its configuration only when it starts."""
 
 
 def patched(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
@@ -24,6 +27,10 @@ def patched(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
         config = next(d for d in documents if d["kind"] == "ConfigMap")
         network = json.loads(config["data"]["net-conf.json"])
         network["Network"] = cluster.network.pod_cidr
+        if (backend := cluster.network.backend) != "vxlan":
+            network["Backend"] = {"Type": backend} if backend == "host-gw" else {"Type": "vxlan", "DirectRouting": True}
+            template = _daemonset(documents)["spec"]["template"]
+            template.setdefault("metadata", {}).setdefault("annotations", {})[BACKEND] = backend
         config["data"]["net-conf.json"] = json.dumps(network, indent=2) + "\n"
         pod = _daemonset(documents)["spec"]["template"]["spec"]
         flanneld = next(c for c in pod["containers"] if c["name"] == "kube-flannel")

@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from mlops_infra.core import Command, Phase, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.operations.patch import Updates, boot_probe, reboot, start_kubelet
+from mlops_infra.operations.patch import DriverUpdate, Updates, boot_probe, reboot, start_kubelet
+from mlops_infra.phases.addons.catalogue import on_host
 from mlops_infra.phases.host.phase import MODULES
 
 __all__ = ["kernel_probe", "kubelet_phase", "reboot_phase", "update_phases", "updates_of"]
@@ -22,8 +23,9 @@ def updates_of(cluster: Cluster, host: Host) -> Updates:
 
 def kernel_probe(cluster: Cluster, host: Host) -> Command:
     """For `boot_state`."""
-    vxlan = ("vxlan",) if cluster.network.cni == "flannel" else ()
-    return boot_probe((*MODULES, *vxlan) if host in cluster.nodes else ())
+    vxlan = ("vxlan",) if cluster.network.has_tunnel else ()
+    more = (module for addon in on_host(cluster, host) for module in addon.modules)
+    return boot_probe((*MODULES, *vxlan, *more) if host in cluster.nodes else (), _driver(cluster, host))
 
 
 def update_phases(cluster: Cluster, hosts: Iterable[Host]) -> tuple[Phase, ...]:
@@ -37,9 +39,10 @@ def reboot_phase(cluster: Cluster, host: Host, boot: str, needs: frozenset[StepI
     name, masters = f"{host.name}-reboot", cluster.hosts.masters
     # The first of them has had its reboot already.
     successors = tuple(one.name for one in masters if one != host) if host in masters else ()
+    drivers = (DriverUpdate(driver, kernel_probe(cluster, host)),) if (driver := _driver(cluster, host)) else ()
     operation = reboot(host.name, boot, successors=successors, vip=_shared_address(cluster, host))
     return Phase(
-        name, f"Reboot of {host.name}", (Step(name, host.name, (), (operation,), needs),), quorum=host in masters
+        name, f"Reboot of {host.name}", (Step(name, host.name, drivers, (operation,), needs),), quorum=host in masters
     )
 
 
@@ -47,6 +50,10 @@ def kubelet_phase(host: Host) -> Phase:
     """On a node that has just booted."""
     name = f"{host.name}-kubelet"
     return Phase(name, f"Kubelet of {host.name}", (Step(name, host.name, operations=(start_kubelet(host.name),)),))
+
+
+def _driver(cluster: Cluster, host: Host) -> str:
+    return "|".join(addon.driver for addon in on_host(cluster, host) if addon.driver)
 
 
 def _shared_address(cluster: Cluster, host: Host) -> str:

@@ -11,6 +11,7 @@ from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addons.catalogue import enabled, on_host
+from mlops_infra.phases.addons.network import backend_findings
 from mlops_infra.phases.host.declared import DECLARED
 from mlops_infra.phases.host.distribution import ARCHITECTURES, SUPPORTED, is_supported
 from mlops_infra.phases.kubeadm.config import accepts_cgroup_v1
@@ -86,6 +87,7 @@ def judge(
     found += _clocks(systems)
     found += _clones(systems, cards)
     found += drift(cluster, api)
+    found += backend_findings(cluster, api)
     found += encryption_findings(cluster, facts, api)
     found += judge_undeclared(cluster, facts, api)
     foreign = [name for name, report in reports.items() if _is_foreign(report)]

@@ -96,7 +96,7 @@ def guarded_ports(cluster: Cluster, role: Role) -> Iterator[Guarded]:
     yield Guarded("metrics", tuple(map(str, sorted(metrics))), ("nodes", "pods"))
     yield Guarded("health of kube-proxy", (str(_PROXY_HEALTH),), ("hosts", "pods"))
     yield Guarded("MetalLB's speakers", (str(_SPEAKERS),), ("nodes",), ("tcp", "udp"))
-    if cluster.network.cni == "flannel":
+    if cluster.network.has_tunnel:
         yield Guarded("Flannel", (str(_VXLAN),), ("nodes",), ("udp",))
     for port in _flannel_health(cluster):
         yield Guarded("health of Flannel", (str(port),), ("nodes",))
@@ -114,7 +114,7 @@ def udp_targets(cluster: Cluster, host: Host) -> tuple[tuple[str, int], ...]:
 
     Only one port is tried, because kernels limit ICMP "port unreachable": six at once to one sender, then one a second.
     """
-    if cluster.network.cni != "flannel" or cluster.role(host.name) == "lb":
+    if not cluster.network.has_tunnel or cluster.role(host.name) == "lb":
         return ()
     others = [n.node_address for n in (*cluster.hosts.masters[:_PEERS], *cluster.hosts.workers[:_PEERS])]
     return tuple((address, _VXLAN) for address in dict.fromkeys(others) if address != host.node_address)
@@ -149,7 +149,7 @@ def services(cluster: Cluster) -> Iterator[Service]:
     yield Service(balancers, (*nodes, CLIENTS), (lb.api_port,))
     if lb.vip:
         yield Service(balancers, balancers, (0,), "vrrp")
-    if cluster.network.cni == "flannel":
+    if cluster.network.has_tunnel:
         yield Service(nodes, nodes, (_VXLAN,), "udp")
     if not serving:
         return

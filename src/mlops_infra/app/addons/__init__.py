@@ -1,0 +1,1 @@
+"""Reads, downloads and renders the user's add-ons on the workstation."""

@@ -1,0 +1,31 @@
+# The state of the cards, the driver and the CDI files. Lines of a word and its value.
+boot=/boot
+library=/lib/modules
+cdi=/run/cdi
+said=$(timeout 8 nvidia-smi --query-gpu=name,memory.total,driver_version --format=csv,noheader,nounits 2>&1)
+case $? in
+  0) printf '%s\n' "$said" | sed -n 's/^.*, [^,]*, [0-9.]*$/card &/p' ;;
+  124) echo "error nvidia-smi does not respond" ;;
+  127) echo "error nvidia-smi is not installed" ;;
+  *) echo "error $(printf '%s\n' "$said" | head -n 1)" ;;
+esac
+! grep -qs '^nouveau ' /proc/modules || echo "nouveau loaded"
+running=$(uname -r)
+if [ -e "$boot/vmlinuz-$running" ]; then
+  new=$(cd "$boot" && printf '%s\n' vmlinuz-*-"${running##*-}" | sed 's/^vmlinuz-//' | sort -V | tail -n 1)
+  # Debian names the module nvidia-current.
+  [ "$new" = "$running" ] || grep -qsE '/nvidia(-current)?(-open)?[.]ko' "$library/$new/modules.dep" || echo "kernel $new"
+fi
+# The device plugin writes its file at each start: JSON in one line.
+for file in "$cdi"/k8s.device-plugin.nvidia.com-*.json; do
+  [ -f "$file" ] || continue
+  echo "cdi $file"
+  grep -o '"hostPath":"[^"]*"' "$file" | cut -d '"' -f 4 | sort -u | while read -r path; do
+    [ -e "$path" ] || echo "stale $path no longer exists"
+  done
+  grep -oE '"path":"/dev/[^"]*"[^{}]*"major":[0-9]+' "$file" | sed -E 's/^"path":"([^"]*)".*:/\1 /' | sort -u |
+    while read -r path major; do
+      [ ! -e "$path" ] || [ "$(($(stat -c 0x%t "$path")))" = "$major" ] || echo "stale $path no longer has the major number $major"
+    done
+done
+journalctl -q -b -t kernel -o cat -g 'NVRM: Xid' -n 20 | sed 's/^/xid /'

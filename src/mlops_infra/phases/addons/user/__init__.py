@@ -1,0 +1,1 @@
+"""The add-ons that cluster.yaml lists: Helm charts and manifests."""

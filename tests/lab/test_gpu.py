@@ -1,0 +1,156 @@
+"""NVIDIA's real toolkit and device plugin, with a stand-in for the driver and its cards.
+
+Each test uses the platform as the last one left it.
+"""
+
+import json
+from urllib.parse import quote
+
+import pytest
+from addon_site import small_platform
+from failure_site import fetch
+from platform_lab import wait_for
+from ruamel.yaml import YAML
+
+from mlops_infra.lab.mirror.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
+from mlops_infra.phases.addons.gpu.addon import GPU
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+
+HOST, UVM = "worker-2", "/dev/nvidia-uvm"
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory, can_have_a_lab):
+    with small_platform(tmp_path_factory.mktemp("gpu")) as made:
+        yield made
+
+
+def declare(lab, **gpus):
+    document = (yaml := YAML()).load(lab.config)
+    for host in document["hosts"]["workers"]:
+        host["gpu"] = gpus.get(host["name"].replace("-", "_"))
+    yaml.dump(document, lab.config)
+
+
+def up(lab):
+    lab.json("up", "--yes", "--no-smoke", timeout=900)
+    assert lab.json("plan")["empty"]
+
+
+def cards(lab):
+    return json.loads(lab.run("--lab", "--json", "status").stdout)["gpu"][-1]
+
+
+def findings(lab):
+    return {
+        one["check"]: one
+        for one in json.loads(lab.run("--lab", "--json", "doctor", "--only", "gpu").stdout)["findings"]
+    }
+
+
+def series(lab, query):
+    _, body = fetch(lab, f"http://10.119.31.11:30900/api/v1/query?query={quote(query)}")
+    return json.loads(body or "{}").get("data", {}).get("result", [])
+
+
+def run_pod(lab, name, resource=""):
+    limits = {resource: 1} if resource else {}
+    env = [{"name": "NVIDIA_VISIBLE_DEVICES", "value": "all"}]
+    container = {"name": name, "image": "python:3.13-slim", "command": ["sleep", "3600"], "env": env}
+    spec = {
+        "nodeName": HOST,
+        "terminationGracePeriodSeconds": 0,
+        "containers": [container | {"resources": {"limits": limits}}],
+    }
+    lab.kubectl(f"run {name} --image=none --overrides='{json.dumps({'spec': spec})}'")
+    lab.kubectl(f"wait --for=condition=Ready pod/{name} --timeout=90s")
+    return devices(lab, name)
+
+
+def devices(lab, pod):
+    return [name for name in lab.kubectl(f"exec {pod} -- ls /dev").split() if name in ("nvidia0", "nvidia1")]
+
+
+def test_a_host_without_the_driver_is_refused_with_the_commands(lab):
+    declare(lab, worker_2="nvidia")
+    lab("lab", "up", "--yes", timeout=3000)
+    declare(lab, worker_1="nvidia", worker_2="nvidia")
+    done = lab.run("--lab", "up", "--yes")
+    assert done.returncode == 1 and "worker-1: NVIDIA's driver is not installed" in done.stderr
+    assert "apt-get install -y linux-headers" in done.stderr
+
+
+def test_a_pod_gets_the_card_that_it_asks_for_and_no_other(lab):
+    declare(lab, worker_2="nvidia")
+    up(lab)
+    wait_for(lambda: cards(lab)["free"] == 2, 60)
+    assert len(run_pod(lab, "trainer", "nvidia.com/gpu")) == 1
+    assert run_pod(lab, "greedy") == []
+    lab.on(HOST, "systemctl daemon-reload")
+    assert len(devices(lab, "trainer")) == 1
+    assert DRIVER_PACKAGE in lab.on(HOST, "apt-mark showhold")
+    assert "enable_cdi" not in lab.on("worker-1", "cat /etc/containerd/config.toml")
+    state = cards(lab)
+    assert (state["driver"], state["free"], state["pods"]) == (DRIVER_VERSIONS[0], 1, ["default/trainer"])
+    assert findings(lab) == {}
+
+
+def test_the_smoke_test_uses_a_card(lab):
+    checks = json.loads(lab.run("--lab", "--json", "smoke", "--full", timeout=900).stdout)["checks"]
+    assert [one["result"] for one in checks if one["id"] == "gpu-1"] == ["ok"], checks
+
+
+def test_an_xid_is_found_and_alerts_fire(lab):
+    lab("lab", "fail", "gpu-xid", HOST)
+    for alert in ("GpuHeldButIdle", "GpuNeedsReset", "GpuLost"):
+        wait_for(lambda a=alert: series(lab, f'ALERTS{{alertname="{a}",alertstate="firing",node="{HOST}"}}'), 150, 3)
+    assert not [query for graph in GPU.boards(None)[0].graphs for query, _ in graph.lines if not series(lab, query)]
+    assert [one["check"] for one in findings(lab)["gpu.xid"]["follows"]] == ["gpu.plugin"]
+
+
+def test_the_driver_is_updated_between_drain_and_reboot(lab):
+    lab.kubectl("delete pod trainer greedy")
+    lab.json("hosts", "patch", HOST, "--yes", "--reboot", "never", timeout=900)
+    assert cards(lab)["driver"] == DRIVER_VERSIONS[0]
+    lab.json("hosts", "patch", HOST, "--yes", timeout=900)
+    wait_for(lambda: cards(lab)["free"] == 2, 90)
+    assert cards(lab)["driver"] == DRIVER_VERSIONS[1]
+    assert DRIVER_PACKAGE in lab.on(HOST, "apt-mark showhold")
+    assert findings(lab) == {}
+
+
+@pytest.mark.parametrize(
+    ("fault", "repair", "check", "words"),
+    [
+        ("echo 9 >/run/nvidia-stand-in/error", "rm /run/nvidia-stand-in/error", "gpu.driver", "does not work"),
+        ("echo 18 >/run/nvidia-stand-in/error", "rm /run/nvidia-stand-in/error", "gpu.driver", "different versions"),
+        (f"rm {UVM}; mknod {UVM} c 5 0", f"rm {UVM}; mknod {UVM} c 1 3", "gpu.cdi", "out of date"),
+        ("mv /lib/*/libcuda.so.580* /root", "mv /root/libcuda* /lib/x86_64-linux-gnu", "gpu.cdi", "out of date"),
+    ],
+)  # fmt: skip
+def test_doctor_finds_faults_of_the_driver(lab, fault, repair, check, words):
+    lab.on(HOST, fault)
+    try:
+        assert words in findings(lab)[check]["brief"]
+    finally:
+        lab.on(HOST, repair)
+
+
+def test_cards_are_shared(lab):
+    declare(lab, worker_2={"vendor": "nvidia", "share": 4})
+    assert "share the memory" in lab.run("validate").stderr
+    up(lab)
+    wait_for(lambda: cards(lab)["free"] == 8, 90)
+    assert [len(run_pod(lab, f"part-{n}", "nvidia.com/gpu.shared")) for n in range(3)] == [1, 1, 1]
+    lab.kubectl("delete pod part-0 part-1 part-2")
+
+
+def test_the_host_is_left_to_the_operator(lab):
+    declare(lab, worker_2={"vendor": "nvidia", "operator": True})
+    up(lab)
+    assert "nvidia" not in lab.kubectl("-n kube-system get daemonsets -o name")
+    assert (
+        lab.on(HOST, "ls /run/nri/nri.sock /var/lib/prometheus/node-exporter/gpu.prom", check=False)
+        == "/run/nri/nri.sock\n"
+    )
