@@ -58,6 +58,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: notes}
 spec:
+  replicas: 1
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Delete}
   volumeClaimTemplates:
     - {metadata: {name: data}, spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}}
@@ -236,7 +237,7 @@ def test_bundles_have_their_files_and_a_broken_one_stops_no_restore(lab):
     write(lab, {"manifests/more.yaml": "kind: [\n"})
     lab.json("backup", "etcd")
     lab.kubectl("delete deployment folder")
-    lab.json("backup", "restore", "--yes", timeout=900)
+    lab.json("backup", "restore", "--roll-back", "--yes", timeout=900)
     assert lab.kubectl("get deployment folder -o name")
     (lab.config.parent / "manifests/more.yaml").unlink()
 
