@@ -1,2 +1,0 @@
-limits: {cpu: 1}
-pw: x
