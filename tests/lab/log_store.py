@@ -13,7 +13,7 @@ from urllib.parse import urlencode
 
 from platform_lab import PlatformLab, wait_for
 
-from mlops_infra.phases.addons.logging.journals import curl_config
+from mlops_infra.render.writers import curl_config
 
 __all__ = [
     "apply",

@@ -237,9 +237,8 @@ def test_bundles_have_their_files_and_a_broken_one_stops_no_restore(lab):
     write(lab, {"manifests/more.yaml": "kind: [\n"})
     lab.json("backup", "etcd")
     lab.kubectl("delete deployment folder")
-    done = lab.run("--lab", "--json", "backup", "restore", "--roll-back", "--yes", timeout=900)
-    # A restore ends with `doctor`, and any warning of it is exit code 2.
-    assert done.returncode in (0, 2) and json.loads(done.stdout)["smoke"]["ok"], done.stderr[-3000:]
+    done = lab.json("backup", "restore", "--roll-back", "--yes", rc=2, timeout=900)
+    assert done["smoke"]["ok"] and "addons.state" in {one["check"] for one in done["doctor"]["findings"]}, done
     assert lab.kubectl("get deployment folder -o name")
     (lab.config.parent / "manifests/more.yaml").unlink()
 

@@ -12,12 +12,14 @@ from failure_site import fetch
 from platform_lab import wait_for
 from ruamel.yaml import YAML
 
-from mlops_infra.lab.mirror.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
+from mlops_infra.lab.mirror.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
 from mlops_infra.phases.addons.gpu.addon import GPU
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 
 HOST, UVM = "worker-2", "/dev/nvidia-uvm"
+NOUVEAU = "mount -t tmpfs none /sys/module && mkdir /sys/module/nouveau && echo 9 >/run/nvidia-stand-in/error"
+"""Lab hosts cannot load modules."""
 
 
 @pytest.fixture(scope="module")
@@ -127,6 +129,7 @@ def test_the_driver_is_updated_between_drain_and_reboot(lab):
         ("echo 18 >/run/nvidia-stand-in/error", "rm /run/nvidia-stand-in/error", "gpu.driver", "different versions"),
         (f"rm {UVM}; mknod {UVM} c 5 0", f"rm {UVM}; mknod {UVM} c 1 3", "gpu.cdi", "out of date"),
         ("mv /lib/*/libcuda.so.580* /root", "mv /root/libcuda* /lib/x86_64-linux-gnu", "gpu.cdi", "out of date"),
+        (NOUVEAU, "umount /sys/module; rm /run/nvidia-stand-in/error", "gpu.nouveau", "nouveau holds the cards"),
     ],
 )  # fmt: skip
 def test_doctor_finds_faults_of_the_driver(lab, fault, repair, check, words):
@@ -135,6 +138,21 @@ def test_doctor_finds_faults_of_the_driver(lab, fault, repair, check, words):
         assert words in findings(lab)[check]["brief"]
     finally:
         lab.on(HOST, repair)
+
+
+def test_no_kernel_without_the_module_is_booted(lab):
+    """With stand-ins for two kernels in /boot, on a host that does not say that it is a container."""
+    files = "/boot/vmlinuz-$r /boot/vmlinuz-$new /boot/initrd.img-$new /lib/modules/$new/modules.dep"
+    start = "r=$(uname -r); new=99.0.0-${r##*-}; "
+    lab.on(HOST, f"{start}mkdir -p /boot /lib/modules/$new; echo x | tee {files}; mv /run/systemd/container /run")
+    try:
+        assert "has no module nvidia" in findings(lab)["gpu.kernel"]["brief"]
+        boot = lab.on(HOST, "stat -c %Y /proc/1")
+        done = lab.run("--lab", "hosts", "patch", HOST, "--yes")
+        assert done.returncode != 0 and "has no module nvidia, which the node needs" in done.stdout + done.stderr
+        assert lab.on(HOST, "stat -c %Y /proc/1") == boot
+    finally:
+        lab.on(HOST, f"{start}rm {files}; mv /run/container /run/systemd")
 
 
 def test_cards_are_shared(lab):

@@ -10,10 +10,12 @@ from api_server import SERVER, needs_binaries, start_api_server
 from sandbox import Sandbox
 
 from mlops_infra.app.smoke import full
+from mlops_infra.app.smoke.addons import AddonSmoke
 from mlops_infra.app.smoke.basic_checks import Deployed, parse_deployed
 from mlops_infra.core import SCALE_VARIABLE, Change, Facts, Kind
 from mlops_infra.engine.protocol.payload import BATCH_COMMAND, compile_batch, parse_batch, progress
 from mlops_infra.model.sections.metallb import MetalLB
+from mlops_infra.phases.addons.storage import volume_test
 from mlops_infra.phases.ready import NodesReady
 from mlops_infra.render import render
 from mlops_infra.resources.api_ready import wait_action
@@ -181,4 +183,5 @@ def test_the_full_smoke_test_creates_its_objects_and_reports_while_it_waits(mast
     service = full._deploy(run, Deployed(), "m")
     assert "W waiting: 0 of 2 pods of the ML service are ready\n" in service
     assert "= event timed out after 180 s without progress" in service
-    assert "= event timed out after 90 s without progress: volume-writer has not ended" in full._volume(run, "m")
+    waited = volume_test(AddonSmoke(run, "m"))
+    assert "timed out after 90 s without progress: volume-writer has not ended" in waited.details

@@ -11,10 +11,10 @@ from mlops_infra.lab.clients import ssh_command
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.mirror import default_directory
 from mlops_infra.lab.mirror.golang import find_go
-from mlops_infra.lab.mirror.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS, driver_package
 from mlops_infra.lab.mirror.layout import MirrorLayout
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import say_through
+from mlops_infra.lab.mirror.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS, driver_package
 from mlops_infra.lab.shell import succeeds
 from mlops_infra.lab.twin import TwinHost
 

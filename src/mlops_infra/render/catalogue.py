@@ -31,6 +31,7 @@ __all__ = [
     "download",
     "fetch",
     "in_repository",
+    "version_key",
 ]
 
 DEADLINE = 30.0
@@ -75,11 +76,16 @@ METALLB = {
 """The sha256 of each manifest, by version."""
 
 
+def version_key(name: str) -> str:
+    """The name in `versions` of an artifact. Several files of one release are named `KEY/FILE`."""
+    return name.partition("/")[0]
+
+
 def in_repository(name: str, repository: str, path: str, checksums: Mapping[str, str]) -> Iterator[Artifact]:
     """A file of a repository on GitHub. `checksums`: its sha256 by version."""
     for version, sha256 in checksums.items():
         url = f"https://raw.githubusercontent.com/{repository}/v{version}/{path}"
-        yield Artifact(name, version, url, sha256, f"{name}/v{version}/{path.rpartition('/')[2]}")
+        yield Artifact(name, version, url, sha256, f"{version_key(name)}/v{version}/{path.rpartition('/')[2]}")
 
 
 _PLUGIN = "v0.32.0/victoriametrics-logs-datasource-v0.32.0.tar.gz"
@@ -209,7 +215,7 @@ def artifact(name: str, version: str, known: Iterable[Artifact] = ARTIFACTS) -> 
         raise ConfigError(
             f"no manifest of {name} {version} is pinned",
             cause=f"pinned by sha256: {there}",
-            remedy=f"set versions.{name} in cluster.yaml to a pinned one",
+            remedy=f"set versions.{version_key(name)} in cluster.yaml to a pinned one",
         )
     return versions[version]
 

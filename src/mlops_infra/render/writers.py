@@ -13,7 +13,7 @@ from typing import Any
 from mlops_infra.core import Scaled
 from mlops_infra.errors import ConfigError
 
-__all__ = ["comment_text", "haproxy_word", "plain_text", "shell_words", "systemd_value"]
+__all__ = ["comment_text", "curl_config", "haproxy_word", "plain_text", "shell_words", "systemd_value"]
 
 _LINE_BREAKS = re.compile(r"[\x00-\x08\x0a-\x1f\x7f\x85\u2028\u2029]")
 _HAPROXY_SPECIAL = re.compile(r"[\s#'\"\\]")
@@ -35,6 +35,12 @@ def shell_words(value: Any) -> str:
     if "\0" in text:
         raise ConfigError("A shell command cannot hold a NUL character", details=repr(text))
     return shlex.quote(text)
+
+
+def curl_config(**options: str) -> str:
+    """Lines for the `--config` of curl, as curl(1) describes them. The values have no control characters."""
+    quoted = {name: value.replace("\\", "\\\\").replace('"', '\\"') for name, value in options.items()}
+    return "".join(f'{name} = "{value}"\n' for name, value in quoted.items())
 
 
 def haproxy_word(value: Any) -> str:

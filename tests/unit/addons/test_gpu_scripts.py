@@ -32,7 +32,7 @@ def run(root, script, modules="", **programs):
     }.items():
         (root / name.replace("_", "-")).write_text(f"#!/bin/sh\n{text}\n")
         (root / name.replace("_", "-")).chmod(0o755)
-    script = re.sub(r"(?<=[= ])(/boot|/lib/modules|/run/|/proc/modules)", rf"{root}\1", script)
+    script = re.sub(r"(?<=[= ])(/boot|/lib/modules|/run/|/sys/module)", rf"{root}\1", script)
     environment = {"PATH": f"{root}:{os.environ['PATH']}"}
     return subprocess.run(["sh", "-c", script], capture_output=True, text=True, env=environment, check=True).stdout
 
@@ -41,8 +41,7 @@ def test_the_report_has_cards_nouveau_and_a_kernel_without_the_module(tmp_path):
     smi = "echo 'WARNING: infoROM is corrupted' >&2; echo 'NVIDIA L4, 23034, 580.95.05'"
     said = run(tmp_path, REPORT.script, "updates/dkms/nvidia-current.ko.xz:", nvidia_smi=smi)
     assert said == "card NVIDIA L4, 23034, 580.95.05\n"
-    (tmp_path / "proc").mkdir()
-    (tmp_path / "proc/modules").write_text("nouveau 1 0 - Live\n")
+    (tmp_path / "sys/module/nouveau").mkdir(parents=True)
     said = run(tmp_path, REPORT.script, "kernel/drivers/i2c/i2c-nvidia-gpu.ko:", nvidia_smi="echo failed; exit 9")
     assert said.splitlines() == ["error failed", "nouveau loaded", f"kernel {NEW}"]
 

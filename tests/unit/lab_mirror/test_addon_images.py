@@ -17,6 +17,7 @@ from mlops_infra.lab.mirror.deb import Deb, DebFile
 from mlops_infra.lab.mirror.golang import Toolchain
 from mlops_infra.lab.mirror.oci import Image
 from mlops_infra.lab.mirror.progress import say_through
+from mlops_infra.lab.mirror.recipes import logging, recipes
 from mlops_infra.lab.mirror.versions import MirrorPlan, Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.logging.shared import images_of
@@ -85,10 +86,10 @@ def maker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AddonImages:
     base = packed("base", "libc6", "/usr/lib/x/libc.so.6", "/usr/lib64/ld-linux-x86-64.so.2", "/usr/sbin/ldconfig")
     monkeypatch.setattr(addon_images, "monitoring_packages", lambda cache, say: debs)
     monkeypatch.setattr(addon_images, "base_packages", lambda cache, say: base)
-    monkeypatch.setattr(addon_images, "python_image", lambda reference, cache, say: Image(reference, ()))
+    monkeypatch.setattr(logging, "python_image", lambda reference, cache, say: Image(reference, ()))
     busybox = tmp_path / "busybox"
     busybox.write_text("busybox")
-    return AddonImages(Versions(), programs, busybox, Cache(tmp_path / "cache"), say_through(None))
+    return AddonImages(Versions(), programs, busybox, Cache(tmp_path / "cache"), say_through(None), fake_go(tmp_path))
 
 
 def fake_go(tmp_path: Path) -> Toolchain:
@@ -98,8 +99,9 @@ def fake_go(tmp_path: Path) -> Toolchain:
     return Toolchain(go, "go1.26.0")
 
 
-def made(maker: AddonImages, tmp_path: Path) -> dict[str, Image]:
-    images = maker.of(frozenset({"storage", "metrics", "monitoring", "victorialogs", "kubernetes"}), fake_go(tmp_path))
+def made(maker: AddonImages) -> dict[str, Image]:
+    plan = MirrorPlan().with_components("storage", "metrics", "victorialogs")
+    images = [*maker.monitoring(), *(image for recipe, part in recipes(plan) for image in recipe.images(maker, part))]
     return {image.reference.rpartition(":")[0]: image for image in images}
 
 
@@ -112,19 +114,19 @@ def names_in(image: Image) -> set[str]:
 
 
 @pytest.mark.tools
-def test_debian_programs_get_upstream_names_and_a_c_library(maker: AddonImages, tmp_path: Path) -> None:
-    image = made(maker, tmp_path)["quay.io/prometheus/alertmanager"]
+def test_debian_programs_get_upstream_names_and_a_c_library(maker: AddonImages) -> None:
+    image = made(maker)["quay.io/prometheus/alertmanager"]
     programs = {"bin/alertmanager", "bin/amtool", "usr/share/prometheus/alertmanager/default.tmpl"}
     library = {"usr/lib/x/libc.so.6", "usr/lib64/ld-linux-x86-64.so.2", "lib64"}
     assert names_in(image) == programs | library
 
 
 @pytest.mark.tools
-def test_all_images_of_the_plan_are_built(maker: AddonImages, tmp_path: Path) -> None:
+def test_all_images_of_the_plan_are_built(maker: AddonImages) -> None:
     none = {"storage": {"class": "none"}, "metrics": {"enabled": False}, "monitoring": {"enabled": False}}
     wanted = set(MirrorPlan.of(cluster(**ALL)).images) - set(MirrorPlan.of(cluster(**none)).images)
     assert len(wanted) == 11
-    assert {image.reference for image in made(maker, tmp_path).values()} >= wanted
+    assert {image.reference for image in made(maker).values()} >= wanted
 
 
 def test_the_substitute_for_grafana_is_labelled() -> None:

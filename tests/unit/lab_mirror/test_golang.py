@@ -12,6 +12,7 @@ from mlops_infra.lab.mirror import components, golang
 from mlops_infra.lab.mirror.cache import Cache
 from mlops_infra.lab.mirror.golang import Toolchain, build, find_go, libraries_of
 from mlops_infra.lab.mirror.progress import Compiling, MirrorError, say_through
+from mlops_infra.lab.mirror.recipes.logging import victorialogs, vmauth
 
 GO = """\
 #!/bin/sh
@@ -88,7 +89,7 @@ def test_binaries_get_the_names_that_the_images_use(go: Path, tmp_path: Path) ->
     for program in (
         components.metallb("0.14.8"), components.ingress("1.11.1"), *components.etcd("3.5.15"),
         components.kube_state_metrics("2.13.0"), components.crictl(),
-        components.victorialogs("1.52.2"), components.vmauth("1.148.9"),
+        victorialogs("1.52.2"), vmauth("1.148.9"),
     ):  # fmt: skip
         home = build(program, Cache(tmp_path / "products"), Toolchain(go, "go1.26.8"), say, libraries={})
         assert {path.name for path in home.iterdir()} == {*program.commands, "recipe.json"}

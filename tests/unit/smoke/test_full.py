@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -23,17 +24,18 @@ from mlops_infra.app.smoke.full import ml_documents
 from mlops_infra.app.smoke.full_checks import (
     FAMILIES,
     check_alerts,
-    check_logs,
     check_metrics,
     check_predictions,
     check_scraped,
     check_service_starts,
     check_targets,
-    check_top,
-    check_volume,
     parse_golden,
     parse_output,
 )
+from mlops_infra.errors import InfraError
+from mlops_infra.phases.addons.logging.addon import logs_test
+from mlops_infra.phases.addons.metrics import top_test
+from mlops_infra.phases.addons.storage import volume_test
 from mlops_infra.render.examples import example_file
 from mlops_infra.testing import FakeTransport
 from mlops_infra.transport.session import Reply
@@ -110,16 +112,43 @@ def test_events_of_pods_that_do_not_start_are_shown() -> None:
     assert "forbidden" in check_service_starts(parse_output("= refused forbidden\n"), 2).details
 
 
+def answering(text):
+    return SimpleNamespace(run=lambda _: parse_output(text), attempts=lambda _: range(2))
+
+
+def check_volume(text):
+    return volume_test(answering(text))
+
+
+def check_logs(nodes, found, problem=""):
+    def in_store():
+        if problem:
+            raise InfraError(problem)
+        return found
+
+    cluster = SimpleNamespace(logging=SimpleNamespace(enabled=found is not None))
+    return logs_test(
+        SimpleNamespace(cluster=cluster, nodes=lambda: nodes, nodes_in_log_store=in_store, attempts=lambda _: range(2))
+    )
+
+
+def test_the_check_of_top_needs_the_usage_of_all_nodes():
+    assert top_test(answering("= node m1 100m 5%\n= node w1 80m 4%\n")).details == "2 nodes"
+    assert top_test(answering("= node m1 100m 5%\n= node w1 <unknown>\n")).result is Result.FAILED
+    assert "not available" in top_test(answering("= error metrics not available yet\n")).details
+    assert "metrics.enabled" in top_test(answering("")).details
+
+
 def test_the_volume_check_passes_fails_and_is_skipped() -> None:
-    told = "= class {}\n= volume-writer Succeeded w1\n= volume-reader Succeeded {}\n= read t0ken\n"
-    assert "moved from w1 to w2" in check_volume(parse_output(told.format("nfs", "w2"))).details
-    assert "again on w1" in check_volume(parse_output(told.format("local-path", "w1"))).details
-    assert check_volume(parse_output("= class none\n")).result is Result.SKIPPED
-    stuck = check_volume(parse_output("= class nfs\n= volume-writer Pending \n= event smoke-volume no provisioner\n"))
+    told = "= class {}\n= volume-writer Succeeded w1\n= volume-reader Succeeded {}\n= read kept\n"
+    assert "moved from w1 to w2" in check_volume(told.format("nfs", "w2")).details
+    assert "again on w1" in check_volume(told.format("local-path", "w1")).details
+    assert check_volume("= class none\n").result is Result.SKIPPED
+    stuck = check_volume("= class nfs\n= volume-writer Pending \n= event smoke-volume no provisioner\n")
     assert stuck.result is Result.FAILED
     assert "the writer's pod: Pending" in stuck.details
     assert "no provisioner" in stuck.details
-    lost = check_volume(parse_output("= class nfs\n= volume-writer Succeeded w1\n= volume-reader Failed w2\n"))
+    lost = check_volume("= class nfs\n= volume-writer Succeeded w1\n= volume-reader Failed w2\n")
     assert "the reader's pod: Failed" in lost.details
 
 
@@ -133,7 +162,7 @@ def test_the_logs_check_names_nodes_without_lines() -> None:
 
 
 def test_checks_of_disabled_components_name_the_setting() -> None:
-    checks = [check_top({}), check_scraped({}, is_served=True), check_targets({}), check_alerts({})]
+    checks = [check_scraped({}, is_served=True), check_targets({}), check_alerts({})]
     assert {c.result for c in checks} == {Result.SKIPPED}
     assert all("enabled" in c.details for c in checks)
     lost = check_targets({"lost": ["timed out"]})
@@ -147,20 +176,18 @@ def targets(*healths: str) -> dict[str, Any]:
 
 def test_monitoring_checks_pass() -> None:
     told = parse_output(
-        said("top", "m1 100m 5%\nw1 80m 4%")
-        + said("scraped", query(({}, "12")))
+        said("scraped", query(({}, "12")))
         + said("targets", targets("unknown", *["up"] * 31))
         + said("alerts", [{"labels": {"alertname": "Watchdog"}}])
     )
-    checks = [check_top(told), check_scraped(told, is_served=True), check_targets(told), check_alerts(told)]
+    checks = [check_scraped(told, is_served=True), check_targets(told), check_alerts(told)]
     assert {c.result for c in checks} == {Result.OK}, checks
-    assert "31 targets" in checks[2].details
+    assert "31 targets" in checks[1].details
 
 
 @pytest.mark.parametrize(
     ("text", "check", "word"),
     [
-        (said("top", "error: metrics not available yet", 1), check_top, "not available"),
         (said("targets", targets("up", "down")), check_targets, "etcd m1:2381"),
         (said("targets", "connection refused", 1), check_targets, "refused"),
         (said("targets", targets()), check_targets, ""),

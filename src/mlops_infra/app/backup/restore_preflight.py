@@ -246,7 +246,7 @@ def check_allowed(
     else:
         instead = "For single objects: mlops-infra backup put-back."
     raise InfraError(
-        f"etcd works: {', '.join(healthy)} have a majority, and "
+        f"etcd works: {', '.join(healthy)} {'has' if len(healthy) == 1 else 'have'} a majority, and "
         + (f"only {lost} is lost" if lost else "none is lost"),
         cause="A restore would discard all changes since the backup.",
         remedy=f"{instead} To go back to the backup all the same: add --roll-back",

@@ -164,7 +164,8 @@ def _prove(platform: Platform, person: Person, steps: StepTimer) -> Proof:
         person, lambda: retried(lambda: smoke_test(platform.context, person), person, patience=patience)
     )
     steps.start("doctor")
-    with open_platform(platform.request, person.ask_secret) as again:
+    # With the user's add-ons, which the restore has left alone.
+    with open_platform(replace(platform.request, restores=False), person.ask_secret) as again:
         diagnosis = examine(again).diagnosis
     person.show(diagnosis)
     steps.start("")

@@ -19,7 +19,8 @@ from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.addons.logging.journals import addresses_of, curl_config
+from mlops_infra.phases.addons.logging.journals import addresses_of
+from mlops_infra.render.writers import curl_config
 from mlops_infra.transport import Session, Transport
 
 __all__ = ["ask_store", "find_logs", "log_password"]

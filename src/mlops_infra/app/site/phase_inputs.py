@@ -39,7 +39,7 @@ from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.catalogue import MANIFESTS
 from mlops_infra.phases.addons.user.inputs import Prepared
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
-from mlops_infra.render.catalogue import IMAGES, artifact, fetch
+from mlops_infra.render.catalogue import IMAGES, artifact, fetch, version_key
 from mlops_infra.render.parsed import as_json
 
 __all__ = ["config_copy", "phase_context"]
@@ -63,7 +63,7 @@ def phase_context(
 
     @cache
     def manifest(name: str) -> bytes:
-        item = artifact(name, getattr(cluster.versions, name), MANIFESTS)
+        item = artifact(name, getattr(cluster.versions, version_key(name)), MANIFESTS)
         login = logins.get(urlsplit(cluster.mirrors.files or "").netloc)
         return as_json(
             fetch(item, cluster.mirrors, cache_directory() / "artifacts", login=login), cache_directory() / "parsed"

@@ -12,6 +12,7 @@ from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.phases.addons.catalogue import MANIFESTS, enabled
+from mlops_infra.render.catalogue import version_key
 
 __all__ = ["check_pinned", "load_for_mirror"]
 
@@ -27,15 +28,18 @@ def load_for_mirror(config: Path) -> Cluster:
 def check_pinned(cluster: Cluster) -> Iterator[ConfigFinding]:
     """An error for each installed component without a pinned manifest; `render` has the list of manifests."""
     runs_pods = bool(cluster.pod_nodes)
+    of_addons = (version_key(item.name) for addon in enabled(cluster) for item in addon.manifests)
     components = {
         "flannel": ("Flannel", cluster.network.cni == "flannel"),
         "metallb": ("MetalLB", cluster.metallb.enabled and runs_pods),
         "ingress_nginx": ("ingress-nginx", cluster.ingress.controller == "nginx" and runs_pods),
-        **{item.name: (item.name, runs_pods) for addon in enabled(cluster) for item in addon.manifests},
+        **{key: (key, runs_pods) for key in of_addons},
     }
     for name, (title, is_wanted) in components.items():
         version: str = getattr(cluster.versions, name)
-        known = sorted((a.version for a in MANIFESTS if a.name == name), key=lambda v: parse_version(v) or (0,))
+        known = sorted(
+            {a.version for a in MANIFESTS if version_key(a.name) == name}, key=lambda v: parse_version(v) or (0,)
+        )
         if not is_wanted or version in known:
             continue
         supported = f"supported: {', '.join(known)}"

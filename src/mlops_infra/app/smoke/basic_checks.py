@@ -5,9 +5,9 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import StrEnum
 
 from mlops_infra.core import IF_SLOW
+from mlops_infra.phases.addons.smoke import Result, SmokeCheck
 
 __all__ = [
     "Deployed",
@@ -29,12 +29,6 @@ __all__ = [
 ]
 
 
-class Result(StrEnum):
-    OK = "ok"
-    FAILED = "failed"
-    SKIPPED = "skipped"
-
-
 @dataclass(frozen=True, slots=True)
 class ProbeResult:
     """The result of one probe from one host (`source`). `seconds` until it succeeded or time was up."""
@@ -44,24 +38,6 @@ class ProbeResult:
     ok: bool
     seconds: float
     text: str = ""
-
-
-@dataclass(frozen=True, slots=True)
-class SmokeCheck:
-    """One line of the report. `source`: the hosts that probed."""
-
-    id: str
-    title: str
-    result: Result
-    source: str = ""
-    details: str = ""
-    cause: str = ""
-    remedy: str = ""
-    seconds: float = 0.0
-
-    @property
-    def is_ok(self) -> bool:
-        return self.result is Result.OK
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,35 +10,30 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
+from threading import Thread
 from typing import Any, TypeVar
 from urllib.parse import quote as url_quote
 
-from mlops_infra.app.logs.from_hosts import Source
-from mlops_infra.app.logs.queries import LogQuery
-from mlops_infra.app.logs.stored import ask_store
 from mlops_infra.app.monitoring.prometheus import ACTIVE_TARGETS
+from mlops_infra.app.smoke.addons import AddonSmoke
 from mlops_infra.app.smoke.basic_checks import Deployed, ProbeResult, Result, SmokeCheck, parse_probes
 from mlops_infra.app.smoke.from_workstation import families_at, prediction_at, repeat
 from mlops_infra.app.smoke.full_checks import (
     FAMILIES,
     Golden,
     check_alerts,
-    check_logs,
     check_metrics,
     check_predictions,
     check_scraped,
     check_service_starts,
     check_targets,
-    check_top,
-    check_volume,
     parse_golden,
     parse_output,
 )
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import InfraError
-from mlops_infra.phases.addons.addon import SmokePod
-from mlops_infra.phases.addons.catalogue import enabled
+from mlops_infra.phases.addons.catalogue import ADDONS
 from mlops_infra.phases.addons.monitoring.login import asking_prelude
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
@@ -49,7 +44,6 @@ __all__ = ["FullTest", "ml_documents"]
 EXAMPLE = "ml-service"
 START = 180
 """Seconds without progress while the image is pulled and the pods start."""
-VOLUME = 90
 SCRAPED = 130
 """Seconds until a new platform has all metrics and its Watchdog alert. If Prometheus starts before Alertmanager, the
 first alert is lost, and it is sent again at the first evaluation after a minute."""
@@ -72,8 +66,8 @@ class FullTest:
 
     _master: str
     _service: Future[str]
-    _volume: Future[str]
-    _pods: list[Future[SmokeCheck]]
+    _smoke: AddonSmoke
+    _addons: list[Future[SmokeCheck]]
 
     def __init__(self, run: SmokeRun, report: Callable[[str], None]) -> None:
         self._run, self._report = run, report
@@ -82,13 +76,9 @@ class FullTest:
         """Deploys in the background. `created`: the ingress class and whether there is a pool."""
         self._report("the ML service of the examples, and a volume")
         self._master = master
-        self._volume = _in_background(partial(_volume, self._run, master))
-        cluster = self._run.context.cluster
-        self._pods = [
-            _in_background(partial(_addon_pod, self._run, master, f"{addon.name}-{number}", pod))
-            for addon in enabled(cluster)
-            for number, pod in enumerate(addon.smoke(cluster), 1)
-        ]
+        self._smoke = AddonSmoke(self._run, master)
+        tests = (test for addon in ADDONS for test in addon.smoke(self._smoke.cluster))
+        self._addons = [_in_background(partial(test, self._smoke)) for test in tests]
         self._service = _in_background(partial(_deploy, self._run, created, master))
 
     def checks(self, deployed: Deployed, *, entrance: str, outside: str) -> tuple[SmokeCheck, ...]:
@@ -101,7 +91,7 @@ class FullTest:
 
     def _checks(self, deployed: Deployed, entrance: str, outside: str) -> tuple[SmokeCheck, ...]:
         run, golden = self._run, parse_golden(example_file(f"{EXAMPLE}/app/golden.json"))
-        logs = _in_background(partial(_logs, run, set(deployed.pods)))
+        self._smoke.pods.set_result(set(deployed.pods))
         output = parse_output(self._service.result())
         endpoints = _endpoints(run, deployed, output, entrance)
         starts = check_service_starts(output, REPLICAS)
@@ -115,10 +105,7 @@ class FullTest:
         metrics = _platform(run, self._master, is_served=starts.is_ok)
         return (
             *found,
-            check_volume(parse_output(self._volume.result())),
-            logs.result(),
-            *(pod.result() for pod in self._pods),
-            check_top(metrics),
+            *(test.result() for test in self._addons),
             check_scraped(metrics, is_served=starts.is_ok),
             check_targets(metrics),
             check_alerts(metrics),
@@ -127,9 +114,15 @@ class FullTest:
 
 def _in_background(work: Callable[[], _Result]) -> Future[_Result]:
     """After Ctrl-C nothing waits for it: its script fails when the namespace is deleted."""
-    pool = ThreadPoolExecutor(1)
-    future = pool.submit(work)
-    pool.shutdown(wait=False)
+    future: Future[_Result] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except Exception as error:
+            future.set_exception(error)
+
+    Thread(target=run, daemon=True).start()
     return future
 
 
@@ -179,92 +172,6 @@ def _deploy(run: SmokeRun, deployed: Deployed, master: str) -> str:
         balancer="yes" if has_pools else "no", documents="---\n".join(map(to_yaml, documents)).rstrip(),
     )  # fmt: skip
     return run.run_at_api(master, script, LONGEST_WAIT + 300.0)
-
-
-def _image() -> str:
-    (deployment,) = parse_documents(example_file(f"{EXAMPLE}/deploy/deployment.yaml"))
-    return str(deployment["spec"]["template"]["spec"]["containers"][0]["image"])
-
-
-def _addon_pod(run: SmokeRun, master: str, name: str, wanted: SmokePod) -> SmokeCheck:
-    pod = _pod(name, _image(), wanted.program)
-    spec, (container,) = pod["spec"], pod["spec"]["containers"]
-    del spec["volumes"], container["volumeMounts"]
-    container["resources"]["limits"] |= wanted.limits
-    spec |= {"nodeSelector": {"kubernetes.io/hostname": wanted.node}, "tolerations": [{"operator": "Exists"}]}
-    script = render(
-        "smoke/full-pod.sh.j2",
-        server=run.server(master), namespace=run.namespace, patience=VOLUME, name=name, pod=json.dumps(pod),
-    )  # fmt: skip
-    said = parse_output(run.run_at_api(master, script, LONGEST_WAIT + 300.0))
-    if "passed" in said:
-        return SmokeCheck(name, wanted.title, Result.OK, wanted.node, said["passed"][0])
-    details = "\n".join(said.get("event", ()))
-    if "Insufficient" in details:
-        return SmokeCheck(name, wanted.title, Result.SKIPPED, wanted.node, f"nothing is free for it: {details}")
-    return SmokeCheck(name, wanted.title, Result.FAILED, wanted.node, details, remedy=wanted.remedy)
-
-
-def _volume(run: SmokeRun, master: str) -> str:
-    image = _image()
-    claim = {
-        "apiVersion": "v1",
-        "kind": "PersistentVolumeClaim",
-        "metadata": {"name": "smoke-volume"},
-        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "16Mi"}}},
-    }
-    write = f"import os; f = open('/data/word', 'w'); f.write('{run.token}'); f.flush(); os.fsync(f.fileno())"
-    script = render(
-        "smoke/full-volume.sh.j2",
-        server=run.server(master), namespace=run.namespace, patience=VOLUME, claim=json.dumps(claim),
-        writer=json.dumps(_pod("volume-writer", image, write)),
-        reader=json.dumps(_pod("volume-reader", image, "print(open('/data/word').read())", away="@NODE@")),
-    )  # fmt: skip
-    return run.run_at_api(master, script, 2 * LONGEST_WAIT + 300.0)
-
-
-def _pod(name: str, image: str, program: str, away: str = "") -> dict[str, Any]:
-    """A pod that runs a program with the volume and ends. `away`: a node to avoid."""
-    apart = {
-        "preferredDuringSchedulingIgnoredDuringExecution": [
-            {
-                "weight": 100,
-                "preference": {
-                    "matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "NotIn", "values": [away]}]
-                },
-            }
-        ]
-    }
-    return {
-        "apiVersion": "v1",
-        "kind": "Pod",
-        "metadata": {"name": name, "labels": {"app": name}},
-        "spec": {
-            "restartPolicy": "Never",
-            "automountServiceAccountToken": False,
-            "enableServiceLinks": False,
-            "terminationGracePeriodSeconds": 0,
-            **({"affinity": {"nodeAffinity": apart}} if away else {}),
-            "securityContext": {
-                "runAsNonRoot": True,
-                "runAsUser": 65532,
-                "runAsGroup": 65532,
-                "fsGroup": 65532,
-                "seccompProfile": {"type": "RuntimeDefault"},
-            },
-            "containers": [
-                {
-                    "name": "smoke",
-                    "image": image,
-                    "command": ["python3", "-c", program],
-                    "resources": {"requests": {"cpu": "5m", "memory": "16Mi"}, "limits": {"memory": "64Mi"}},
-                    "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
-                    "volumeMounts": [{"name": "data", "mountPath": "/data"}],
-                }
-            ],
-            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "smoke-volume"}}],
-        },
-    }
 
 
 # --- probes -----------------------------------------------------------------------------------------------------------
@@ -324,7 +231,7 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
             metrics = parse_output(run.run_script(master, script, 90.0))
         except InfraError as error:
             return {"lost": [error.brief]}
-        checks = (check_top, check_targets, check_alerts, partial(check_scraped, is_served=is_served))
+        checks = (check_targets, check_alerts, partial(check_scraped, is_served=is_served))
         missing = [found.title for check in checks if (found := check(metrics)).result is Result.FAILED]
         if not missing:
             break
@@ -332,19 +239,3 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
             told = now
             run.report(f"waiting until {'; '.join(missing)}")
     return metrics
-
-
-def _logs(run: SmokeRun, nodes: set[str]) -> SmokeCheck:
-    """Waits for lines from each node. The pods of the basic test run CoreDNS, which prints its version at start."""
-    if not run.context.cluster.logging.enabled:
-        return check_logs(nodes, None)
-    query = LogQuery(Source("pods", (f"{run.namespace}_*/*",), ()), lines=10_000)
-    for _ in attempts(run.here(run.patience), 2):
-        hosts, problem = set[str](), ""
-        try:
-            hosts = {line.host for line in ask_store(run.context, run.transport, query)}
-        except InfraError as error:
-            problem = f"{error.brief}: {error.details}" if error.details else error.brief
-        if nodes <= hosts:
-            break
-    return check_logs(nodes, hosts, problem)

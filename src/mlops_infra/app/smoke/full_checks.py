@@ -10,20 +10,18 @@ from typing import Any
 
 from mlops_infra.app.monitoring.prometheus import active_targets
 from mlops_infra.app.smoke.basic_checks import ProbeResult, Result, SmokeCheck
+from mlops_infra.phases.addons.smoke import Output, failed
 
 __all__ = [
     "FAMILIES",
     "Golden",
     "GoldenCase",
     "check_alerts",
-    "check_logs",
     "check_metrics",
     "check_predictions",
     "check_scraped",
     "check_service_starts",
     "check_targets",
-    "check_top",
-    "check_volume",
     "parse_golden",
     "parse_output",
 ]
@@ -31,7 +29,6 @@ __all__ = [
 FAMILIES = ("http_requests_total", "http_request_errors_total", "http_request_duration_seconds")
 _ENDPOINTS = {"ml-ingress": "the ML service gives known predictions, through the ingress",
            "ml-lb": "the ML service gives known predictions, at an address of MetalLB"}  # fmt: skip
-Output = Mapping[str, Sequence[str]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,13 +65,13 @@ def parse_output(text: str) -> dict[str, list[str]]:
 def check_service_starts(output: Output, replicas: int) -> SmokeCheck:
     title = "an ML service starts"
     if refused := output.get("refused"):
-        return _failed("ml-start", title, refused[-1], "The API refuses the example's objects.", "mlops-infra events")
+        return failed("ml-start", title, refused[-1], "The API refuses the example's objects.", "mlops-infra events")
     ready = int((output.get("ready") or ["0"])[-1])
     if ready >= replicas:
         return SmokeCheck("ml-start", title, Result.OK, "the API", f"{ready} pods")
     details = "\n".join([f"{ready} of {replicas} pods are ready", *output.get("event", ())])
     cause = "Its image (docker.io/library/python, slim) cannot be pulled, or no worker has room."
-    return _failed(
+    return failed(
         "ml-start", title, details, cause, "name a mirror of docker.io in cluster.yaml (`mirrors.registries`)"
     )
 
@@ -98,7 +95,7 @@ def check_predictions(
             checks.append(SmokeCheck(endpoint, title, Result.OK, source, output, seconds=slowest))
             continue
         cause = "The service cannot be reached there, or it serves another model than the one that was deployed."
-        checks.append(_failed(endpoint, title, "\n".join(wrong), cause, "mlops-infra smoke", source=source))
+        checks.append(failed(endpoint, title, "\n".join(wrong), cause, "mlops-infra smoke", source=source))
     return tuple(checks)
 
 
@@ -112,40 +109,9 @@ def check_metrics(probes: Sequence[ProbeResult]) -> SmokeCheck:
         if probe.ok and not missing:
             return SmokeCheck("ml-metrics", title, Result.OK, probe.source, seconds=probe.seconds)
     lacking = ", ".join(missing) if probe.ok else probe.text
-    return _failed(
+    return failed(
         "ml-metrics", title, f"{probe.id}: {lacking}", "It responds, but without its metrics.", "mlops-infra smoke"
     )
-
-
-def check_volume(output: Output) -> SmokeCheck:
-    title = "a volume keeps its data when its pod is deleted"
-    storage = (output.get("class") or ["none"])[-1]
-    if storage == "none":
-        return SmokeCheck("volume", title, Result.SKIPPED, details="there is no default StorageClass (`storage.class`)")
-    written, read = (output.get(f"volume-{who}", [""])[-1].partition(" ") for who in ("writer", "reader"))
-    if read[0] == "Succeeded" and output.get("read"):
-        moved = f"moved from {written[2]} to {read[2]}" if written[2] != read[2] else f"again on {read[2]}"
-        return SmokeCheck("volume", title, Result.OK, "a pod", f"class {storage}; {moved}")
-    who = "reader" if written[0] == "Succeeded" else "writer"
-    state = (read if who == "reader" else written)[0] or "not started"
-    details = "\n".join([f"the {who}'s pod: {state}", *output.get("event", ())])
-    cause = f"No volume of the class {storage} is provisioned, or the node of the next pod does not have its data."
-    return _failed("volume", title, details, cause, "kubectl get storageclasses; kubectl get pv")
-
-
-def check_top(metrics: Output) -> SmokeCheck:
-    title = "kubectl top shows the usage of nodes"
-    answer = _answer(metrics, "top")
-    if answer is None:
-        return SmokeCheck(
-            "top", title, Result.SKIPPED, details=_why(metrics, "there is no metrics API (`metrics.enabled`)")
-        )
-    rc, text = answer
-    nodes = [line for line in text.splitlines() if line.strip()]
-    if rc == 0 and nodes and "<unknown>" not in text:
-        return SmokeCheck("top", title, Result.OK, "the API", f"{len(nodes)} nodes")
-    cause = "metrics-server is starting (it has no data in its first minute), or kubelet certificates are not signed."
-    return _failed("top", title, text, cause, "kubectl get csr; kubectl -n kube-system logs deploy/metrics-server")
 
 
 def check_scraped(metrics: Output, *, is_served: bool) -> SmokeCheck:
@@ -158,7 +124,7 @@ def check_scraped(metrics: Output, *, is_served: bool) -> SmokeCheck:
     if value is not None and value > 0:
         return SmokeCheck("ml-scraped", title, Result.OK, "Prometheus", f"{value:.0f} requests counted")
     cause = "Prometheus finds annotated pods once per interval; its job `pods` may not reach them."
-    return _failed("ml-scraped", title, _shown(answer), cause, "check Status → Targets in Prometheus")
+    return failed("ml-scraped", title, _shown(answer), cause, "check Status → Targets in Prometheus")
 
 
 def check_targets(metrics: Output) -> SmokeCheck:
@@ -173,7 +139,7 @@ def check_targets(metrics: Output) -> SmokeCheck:
     if targets and not down:
         return SmokeCheck("targets", title, Result.OK, "Prometheus", f"{len(targets)} targets")
     details = "\n".join(sorted(down)) or _shown(answer)
-    return _failed(
+    return failed(
         "targets",
         title,
         details,
@@ -194,25 +160,10 @@ def check_alerts(metrics: Output) -> SmokeCheck:
     if "Watchdog" in names:
         return SmokeCheck("watchdog", title, Result.OK, "Alertmanager")
     cause = "Prometheus does not reach Alertmanager, or does not evaluate its rules: no alert would be sent."
-    return _failed("watchdog", title, _shown(answer), cause, "kubectl -n monitoring get pods")
-
-
-def check_logs(nodes: set[str], found: set[str] | None, problem: str = "") -> SmokeCheck:
-    """`found`: the nodes whose lines the log store has; None without a store. `problem`: why it did not respond."""
-    title = "the log store has the lines of new pods on every node"
-    if found is None:
-        return SmokeCheck("logs", title, Result.SKIPPED, details="there is no log store (`logging.store`)")
-    if not (missing := sorted(nodes - found)):
-        return SmokeCheck("logs", title, Result.OK, "the log store", f"{len(nodes)} nodes")
-    cause = "The store is down or full, or its agent does not run on these nodes."
-    return _failed("logs", title, problem or f"none from {', '.join(missing)}", cause, "mlops-infra doctor")
+    return failed("watchdog", title, _shown(answer), cause, "kubectl -n monitoring get pods")
 
 
 # --- helpers ----------------------------------------------------------------------------------------------------------
-
-
-def _failed(id: str, title: str, details: str, cause: str, remedy: str, *, source: str = "") -> SmokeCheck:
-    return SmokeCheck(id, title, Result.FAILED, source, details[:1500], cause, remedy)
 
 
 def _wrong(probe: ProbeResult | None, case: GoldenCase, tolerance: float) -> str:

@@ -1,26 +1,22 @@
-"""Images of the add-ons: programs from Go modules or Debian packages, and a substitute for Grafana."""
+"""The images of monitoring, with a substitute for Grafana, and what the recipes of add-ons build theirs with."""
 
 from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from importlib.resources import as_file, files
+from importlib.resources import files
 from pathlib import Path
 
 from mlops_infra.lab.mirror.cache import Cache, Recipe, sha256_file
-from mlops_infra.lab.mirror.debian import base_packages, java_packages, monitoring_packages
+from mlops_infra.lab.mirror.debian import base_packages, monitoring_packages
 from mlops_infra.lab.mirror.golang import Toolchain
-from mlops_infra.lab.mirror.oci import Image, Layer, LayerFile, files_below, layer_of_files
-from mlops_infra.lab.mirror.opensearch import opensearch_home
+from mlops_infra.lab.mirror.oci import Image, Layer, LayerFile, layer_of_files
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import MirrorError, Say
 from mlops_infra.lab.mirror.prometheus import build_monitoring
-from mlops_infra.lab.mirror.python_image import python_image
 from mlops_infra.lab.mirror.versions import Versions, from_debian
-from mlops_infra.model.sections.logging import LOG_PARTS, log_images
-from mlops_infra.phases.addons.gpu.addon import GPU
 
 __all__ = ["AddonImages"]
 
@@ -34,63 +30,12 @@ class AddonImages:
     busybox: Path
     cache: Cache
     say: Say
+    toolchain: Toolchain
 
-    def of(self, components: Iterable[str], toolchain: Toolchain) -> Iterable[Image]:
-        """The images of these components, sorted by component."""
-        makers: dict[str, Callable[[Toolchain], Iterable[Image]]] = {
-            "metrics": self._metrics, "monitoring": self._monitoring, "storage": self._storage, "gpu": self._gpu,
-        }  # fmt: skip
-        for name in sorted(components):
-            if name in makers:
-                yield from makers[name](toolchain)
-            elif name in LOG_PARTS:
-                yield from self._logging(name)
-
-    def _storage(self, _: Toolchain) -> Iterable[Image]:
-        reference = f"docker.io/rancher/local-path-provisioner:v{self.versions.local_path}"
-        yield self._bare(reference, "local-path", "local-path-provisioner", "/usr/bin/local-path-provisioner")
-        helper = f"docker.io/library/busybox:{self.versions.busybox}"
-        self.say(f"image {helper} (Debian's busybox)")
-        yield Image(helper, (layer_of_files([LayerFile(self.busybox, "/bin/busybox")], self.cache, "busybox"),))
-
-    def _logging(self, part: str) -> Iterable[Image]:
-        for purpose, reference in log_images(part, self.versions).items():
-            if purpose == "sidecar":
-                yield python_image(reference, self.cache, self.say)
-            elif purpose == "vmauth":
-                yield self._bare(reference, "vmauth", "vmauth", "/vmauth-prod")
-            elif part == "victorialogs":
-                program = "victoria-logs" if purpose == "store" else "vlagent"
-                yield self._bare(reference, part, program, f"/{program}-prod")
-            else:
-                yield self._elk(reference, purpose)
-
-    def _elk(self, reference: str, purpose: str) -> Image:
-        """Both stores are OpenSearch; the other programs are stand-ins."""
-        self.say(f"image {reference} ({'OpenSearch without plugins' if purpose == 'store' else 'substitute'})")
-        layers = [*python_image(reference, self.cache, self.say).layers]
-        if purpose == "store":
-            java = self._unpacked("java-root", sorted(java_packages(self.cache, self.say).glob("*.deb")))
-            home = opensearch_home(self.versions.opensearch, self.cache, self.say)
-            parts = [*files_below(java), *files_below(home, "/opensearch")]
-            layers.append(layer_of_files(parts, self.cache, "opensearch"))
-        with as_file(files("mlops_infra.lab.mirror.stand_ins").joinpath("elk.py")) as script:
-            layers.append(layer_of_files([LayerFile(script, "/elk.py")], self.cache, "elk"))
-        return Image(reference, tuple(layers), ("python3", "/elk.py", purpose))
-
-    def _gpu(self, _: Toolchain) -> Iterable[Image]:
-        (reference,) = GPU.images["gpu"](self.versions)
-        image = self._bare(reference, "nvidia-plugin", "nvidia-device-plugin", "/usr/bin/nvidia-device-plugin")
-        yield Image(reference, (self._library(), *image.layers))
-
-    def _metrics(self, _: Toolchain) -> Iterable[Image]:
-        reference = f"registry.k8s.io/metrics-server/metrics-server:v{self.versions.metrics_server}"
-        yield self._bare(reference, "metrics-server", "metrics-server", "/metrics-server")
-
-    def _monitoring(self, toolchain: Toolchain) -> Iterable[Image]:
-        versions = self.versions
+    def monitoring(self) -> Iterable[Image]:
+        versions, toolchain = self.versions, self.toolchain
         state = f"registry.k8s.io/kube-state-metrics/kube-state-metrics:v{versions.kube_state_metrics}"
-        yield self._bare(state, "kube-state-metrics", "kube-state-metrics", "/kube-state-metrics")
+        yield self.bare(state, "kube-state-metrics", "kube-state-metrics", "/kube-state-metrics")
         for name, version, programs in (
             ("prometheus", versions.prometheus, {"prometheus": "prometheus", "promtool": "promtool"}),
             ("alertmanager", versions.alertmanager, {"prometheus-alertmanager": "alertmanager", "amtool": "amtool"}),
@@ -108,7 +53,8 @@ class AddonImages:
         layer = layer_of_files(programs_at, self.cache, "grafana")
         yield Image(grafana, (layer,))
 
-    def _bare(self, reference: str, component: str, binary: str, path: str) -> Image:
+    def bare(self, reference: str, component: str, binary: str, path: str) -> Image:
+        """An image with one program of a component."""
         self.say(f"image {reference}")
         parts = [LayerFile(self.programs[component] / binary, path)]
         return Image(reference, (layer_of_files(parts, self.cache, binary),))
@@ -126,16 +72,17 @@ class AddonImages:
         # The program of upstream contains its templates.
         texts = sorted((root / "usr" / "share" / "prometheus" / first).glob("*.tmpl"))
         parts += [LayerFile(path, f"/{path.relative_to(root)}", 0o644) for path in texts]
-        layers = (self._library(), layer_of_files(parts, self.cache, first))
+        layers = (self.library(), layer_of_files(parts, self.cache, first))
         return Image(reference, layers)
 
     def _debian(self) -> Path:
         debs = monitoring_packages(self.cache, self.say)
-        return self._unpacked("monitoring-root", sorted(debs.glob("*.deb")))
+        return self.unpacked("monitoring-root", sorted(debs.glob("*.deb")))
 
-    def _library(self) -> Layer:
+    def library(self) -> Layer:
+        """Debian's C library."""
         debs = base_packages(self.cache, self.say)
-        root = self._unpacked("libc-root", sorted(debs.glob("libc6_*.deb")))
+        root = self.unpacked("libc-root", sorted(debs.glob("libc6_*.deb")))
         parts = [
             LayerFile(path, f"/{path.relative_to(root)}", link=str(path.readlink()) if path.is_symlink() else "")
             for folder in ("lib", "lib64")
@@ -145,7 +92,8 @@ class AddonImages:
         parts.append(LayerFile(root, "/lib64", link="usr/lib64"))
         return layer_of_files(parts, self.cache, "libc")
 
-    def _unpacked(self, name: str, debs: list[Path]) -> Path:
+    def unpacked(self, name: str, debs: list[Path]) -> Path:
+        """The directory with the files of these packages."""
         if not debs:
             raise MirrorError(f"no package to unpack for {name}")
         recipe: Recipe = {"kind": name, "debs": {deb.name: sha256_file(deb) for deb in debs}}

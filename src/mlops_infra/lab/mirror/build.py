@@ -159,7 +159,7 @@ def _made_by() -> str:
     cache."""
     digest = hashlib.sha256()
     home = files("mlops_infra.lab.mirror")
-    for folder in (home, home.joinpath("stand_ins"), home.joinpath("stand_ins", "lua")):
+    for folder in (home, home.joinpath("recipes"), home.joinpath("stand_ins"), home.joinpath("stand_ins", "lua")):
         for entry in sorted(folder.iterdir(), key=lambda one: one.name):
             # These modules do not affect the contents of a mirror.
             if entry.is_file() and entry.name not in {"httpd.py", "server.py", "__init__.py", "progress.py"}:

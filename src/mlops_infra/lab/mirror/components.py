@@ -20,11 +20,7 @@ __all__ = [
     "ingress",
     "kube_state_metrics",
     "kubernetes",
-    "local_path",
     "metallb",
-    "metrics_server",
-    "victorialogs",
-    "vmauth",
 ]
 
 DEFAULT_COMPONENTS = ("kubernetes", "containerd", "etcd", "coredns", "flannel", "cni", "metallb", "ingress")
@@ -171,34 +167,6 @@ def metallb(version: str) -> GoProgram:
     )
 
 
-def local_path(version: str) -> GoProgram:
-    module = "github.com/rancher/local-path-provisioner"
-    return GoProgram(
-        name="local-path",
-        module=module,
-        version=f"v{version}",
-        packages=12,
-        commands={"local-path-provisioner": module},
-        stamps={"main.VERSION": f"v{version}"},
-    )
-
-
-def metrics_server(version: str) -> GoProgram:
-    module = "sigs.k8s.io/metrics-server"
-    # 0.7 uses a part of the API server's library that 0.31 removed; 0.30 still works with the clients of 0.31.
-    shares = version.startswith("0.7.")
-    return GoProgram(
-        name="metrics-server",
-        module=module,
-        version=f"v{version}",
-        packages=330,
-        own=("github.com/google/cel-go", "golang.org/x/exp") if shares else ("",),
-        replaced={"k8s.io/apiserver": "v0.30.14"} if shares else {},
-        commands={"metrics-server": f"{module}/cmd/metrics-server"},
-        stamps={"k8s.io/client-go/pkg/version.gitVersion": f"v{version}"},
-    )
-
-
 def kube_state_metrics(version: str) -> GoProgram:
     module = "k8s.io/kube-state-metrics/v2"
     return GoProgram(
@@ -208,35 +176,6 @@ def kube_state_metrics(version: str) -> GoProgram:
         packages=80,
         commands={"kube-state-metrics": module},
         stamps={"github.com/prometheus/common/version.Version": f"v{version}"},
-    )
-
-
-def victorialogs(version: str) -> GoProgram:
-    """The log store and its collector."""
-    module = "github.com/VictoriaMetrics/VictoriaLogs"
-    return GoProgram(
-        name="victorialogs",
-        module=module,
-        # The proxy of Go modules lacks the release. This tag has the same changelog, and no public images that we know.
-        version="v1.52.2" if version == "1.52.0" else f"v{version}",
-        packages=120,
-        own=("",),  # all: it is tested with them, and shares few with Kubernetes
-        commands={name: f"{module}/app/{name}" for name in ("victoria-logs", "vlagent")},
-        stamps={"github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version": f"v{version}"},
-    )
-
-
-def vmauth(version: str) -> GoProgram:
-    """The proxy that checks passwords for the log store."""
-    module = "github.com/VictoriaMetrics/VictoriaMetrics"
-    return GoProgram(
-        name="vmauth",
-        module=module,
-        version=f"v{version}",
-        packages=30,
-        own=("",),  # as above
-        commands={"vmauth": f"{module}/app/vmauth"},
-        stamps={f"{module}/lib/buildinfo.Version": f"v{version}"},
     )
 
 

@@ -19,6 +19,7 @@ from mlops_infra.lab.mirror.official import like_official, official
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import MirrorError, Say
 from mlops_infra.lab.mirror.python_image import python_image
+from mlops_infra.lab.mirror.recipes import recipes
 from mlops_infra.lab.mirror.versions import MirrorPlan
 
 __all__ = ["ImageMaker"]
@@ -69,9 +70,10 @@ class ImageMaker:
             image = self._image(where, "traefik", {"traefik": program}, remark=" (with substitutes)")
             yield replace(image, entrypoint=(program,))
 
-        yield from AddonImages(versions, self._programs, self._shells / "busybox", self._cache, self._say).of(
-            plan.components, toolchain
-        )
+        maker = AddonImages(versions, self._programs, self._shells / "busybox", self._cache, self._say, toolchain)
+        if "monitoring" in plan.components:
+            yield from maker.monitoring()
+        yield from (image for recipe, part in recipes(plan) for image in recipe.images(maker, part))
 
         if "examples" in plan.components:
             yield python_image(f"docker.io/library/python:{versions.python}", self._cache, self._say)

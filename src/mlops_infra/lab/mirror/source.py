@@ -7,30 +7,28 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra.lab.mirror import components as programs
+from mlops_infra.lab.mirror.addon_images import AddonImages
 from mlops_infra.lab.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.lab.mirror.conda import helm_from_conda, kubernetes_from_conda
 from mlops_infra.lab.mirror.deb import Deb
 from mlops_infra.lab.mirror.debian import BASE_CODENAME, closure, ingredients
 from mlops_infra.lab.mirror.golang import GoProgram, Toolchain, build, find_go, libraries_of
-from mlops_infra.lab.mirror.gpu import PLUGIN_MODULE, gpu_packages, gpu_programs
 from mlops_infra.lab.mirror.images import ImageMaker
 from mlops_infra.lab.mirror.kubeadm_images import with_images_of
 from mlops_infra.lab.mirror.layout import MirrorLayout
 from mlops_infra.lab.mirror.packages import PLATFORM_PACKAGES, PackageVersions, containerd_package, kubernetes_packages
 from mlops_infra.lab.mirror.programs import missing_programs
 from mlops_infra.lab.mirror.progress import Compiling, MirrorError, Say
+from mlops_infra.lab.mirror.recipes import recipe_of, recipes
 from mlops_infra.lab.mirror.traefik import build_traefik
 from mlops_infra.lab.mirror.versions import MirrorPlan
-from mlops_infra.model.sections.logging import VMAUTH
-from mlops_infra.phases.addons.catalogue import MANIFESTS
-from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, artifact
+from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, artifact, version_key
 
 __all__ = ["fill_from_source"]
 
 MODULE_FILES = {
     "flannel": ("github.com/flannel-io/flannel", "Documentation/kube-flannel.yml"),
     "metallb": ("go.universe.tf/metallb", "config/manifests/metallb-native.yaml"),
-    "nvidia_device_plugin": (PLUGIN_MODULE, "deployments/static/nvidia-device-plugin.yml"),
 }
 """The path of the manifest in the Go module, where it is identical to the release."""
 INGRESS_FILE = "deploy/static/provider/baremetal/deploy.yaml"
@@ -67,12 +65,16 @@ class _Source:
     say: Say
 
     def write_files(self) -> None:
-        wanted = self.plan.components | {item.name for addon in self.plan.addons for item in addon.manifests}
         for name, (module, path) in MODULE_FILES.items():
-            if name not in wanted:
+            if name not in self.plan.components:
                 continue
             version = getattr(self.plan.versions, name)
-            self._write_file(artifact(name, version, MANIFESTS), module, f"v{version}", path)
+            self._write_file(artifact(name, version), module, f"v{version}", path)
+        for addon in self.plan.addons:
+            for name in dict.fromkeys(one.name for one in addon.manifests):
+                item = artifact(name, getattr(self.plan.versions, version_key(name)), addon.manifests)
+                path = item.url.partition(f"/v{item.version}/")[2]
+                self._write_file(item, recipe_of(addon).module, f"v{item.version}", path)
         if "helm" in self.plan.components:
             self._put_file(HELM_FROM_CONDA, helm_from_conda(self.cache))
         if "ingress" in self.plan.components:
@@ -137,15 +139,10 @@ class _Source:
             "flannel": (programs.flannel(versions.flannel),),
             "metallb": (programs.metallb(versions.metallb),),
             "ingress": (programs.ingress(versions.ingress_nginx),),
-            "storage": (programs.local_path(versions.local_path),),
-            "metrics": (programs.metrics_server(versions.metrics_server),),
             "monitoring": (programs.kube_state_metrics(versions.kube_state_metrics),),
-            "victorialogs": (programs.victorialogs(versions.victorialogs), programs.vmauth(VMAUTH)),
-            "opensearch": (programs.vmauth(VMAUTH),),
-            "elasticsearch": (programs.vmauth(VMAUTH),),
-            "gpu": gpu_programs(versions),
         }
         wanted = {one.name: one for name, made in offered.items() if name in self.plan.components for one in made}
+        wanted |= {one.name: one for recipe, part in recipes(self.plan) for one in recipe.programs(versions, part)}
         return tuple(wanted.values())
 
     def fill_repository(self, codename: str, debian: Path, built: Mapping[str, Path]) -> None:
@@ -164,8 +161,9 @@ class _Source:
         if "containerd" in built:
             runc = ingredients(codename, self.cache, self.say) / "runc"
             debs.append(containerd_package(numbers, built["containerd"], runc))
-        if "gpu" in self.plan.components:
-            debs += gpu_packages(versions, built, self.cache, self.toolchain)
+        busybox = ingredients(BASE_CODENAME, self.cache, self.say) / "busybox"
+        maker = AddonImages(versions, built, busybox, self.cache, self.say, self.toolchain)
+        debs += (deb for addon in self.plan.addons for deb in recipe_of(addon).packages(maker))
         return tuple(debs)
 
     def _deb(self, deb: Deb) -> Path:

@@ -27,7 +27,7 @@ from mlops_infra.lab.mirror.versions import MirrorPlan
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addons.monitoring.grafana import PINNED_PLUGIN_FROM
 from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
-from mlops_infra.render.catalogue import HELM, LOG_PLUGIN, Artifact, artifact, fetch
+from mlops_infra.render.catalogue import HELM, LOG_PLUGIN, Artifact, artifact, fetch, version_key
 
 __all__ = ["docker_repository", "fill_from_upstream", "kubernetes_repository"]
 
@@ -87,7 +87,7 @@ class _Upstream:
             item
             for addon in self.plan.addons
             for item in addon.manifests
-            if item.version == getattr(versions, item.name)
+            if item.version == getattr(versions, version_key(item.name))
         )
         items += HELM.values() if "helm" in components else ()
         for item in items:

@@ -13,11 +13,12 @@ from mlops_infra.phases.addons.checks import AddonCheck
 from mlops_infra.phases.addons.monitoring.dashboard_json import Board
 from mlops_infra.phases.addons.objects import Manifest
 from mlops_infra.phases.addons.shared import addon_phase, addon_resources
+from mlops_infra.phases.addons.smoke import SmokeTest
 from mlops_infra.phases.context import AptKey, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.render.catalogue import Artifact
 
-__all__ = ["Addon", "OnHost", "PackageSource", "SmokePod", "StatusLine"]
+__all__ = ["Addon", "OnHost", "PackageSource", "StatusLine"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,17 +45,6 @@ class PackageSource:
     url: str
     key: AptKey
     packages: Mapping[str, str]
-
-
-@dataclass(frozen=True, slots=True)
-class SmokePod:
-    """A Python program that `smoke --full` runs on a node, with these resource limits. It must exit with 0."""
-
-    title: str
-    node: str
-    program: str
-    limits: Mapping[str, str]
-    remedy: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +116,8 @@ class Addon:
     """The facts are those of `OnHost.probes`, of `status_probes`, and the nodes."""
     status_probes: frozenset[Probe[Any]] = frozenset()
     checks: tuple[AddonCheck, ...] = ()
-    smoke: Callable[[Cluster], Iterable[SmokePod]] = _none
+    smoke: Callable[[Cluster], Iterable[SmokeTest]] = _none
+    """Also called while it is off: the site may have another program for the same job."""
 
     def is_on(self, cluster: Cluster) -> bool:
         return bool(self.parts(cluster))

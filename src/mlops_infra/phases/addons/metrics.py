@@ -26,11 +26,15 @@ from mlops_infra.phases.addons.objects import (
     service,
 )
 from mlops_infra.phases.addons.shared import evict_early
+from mlops_infra.phases.addons.smoke import Result, Smoke, SmokeCheck, failed
+from mlops_infra.render import render
 
-__all__ = ["METRICS", "metrics_objects", "metrics_phase"]
+__all__ = ["METRICS", "metrics_objects", "metrics_phase", "top_test"]
 
 _SERVER = "metrics-server"
 _NAMESPACE = "kube-system"
+_FIRST_DATA = 130
+"""Seconds until a new platform has the usage of all nodes."""
 _ROOT_CA = "kube-root-ca.crt"
 """A ConfigMap with the cluster's CA, which Kubernetes creates in every namespace."""
 
@@ -108,6 +112,20 @@ def _deployment(cluster: Cluster) -> dict[str, Any]:
     return deployment(_SERVER, _NAMESPACE, pod)
 
 
+def top_test(smoke: Smoke) -> SmokeCheck:
+    """Tests the metrics API, whoever has installed it."""
+    title, lines = "kubectl top shows the usage of nodes", list[str]()
+    for _ in smoke.attempts(_FIRST_DATA):
+        if not (said := smoke.run(render("smoke/top.sh.j2"))):
+            return SmokeCheck("top", title, Result.SKIPPED, details="there is no metrics API (`metrics.enabled`)")
+        lines = [*said.get("node", ()), *said.get("error", ())]
+        if "node" in said and all(line and "<unknown>" not in line for line in lines):
+            return SmokeCheck("top", title, Result.OK, "the API", f"{len(lines)} nodes")
+    cause = "metrics-server is starting (it has no data in its first minute), or kubelet certificates are not signed."
+    remedy = "kubectl get csr; kubectl -n kube-system logs deploy/metrics-server"
+    return failed("top", title, "\n".join(lines), cause, remedy)
+
+
 METRICS = Addon(
     name="metrics",
     title="Metrics API",
@@ -123,6 +141,7 @@ METRICS = Addon(
     ports=(10250,),
     logs={_SERVER: f"{_NAMESPACE}_{_SERVER}*/*"},
     checks=(RunsCheck("metrics.server", "Does metrics-server run?", "`kubectl top` and autoscaling need it."),),
+    smoke=lambda _: (top_test,),
 )
 metrics_phase = METRICS.phase
 """A released name."""

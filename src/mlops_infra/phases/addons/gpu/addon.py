@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.addons.addon import Addon, OnHost, SmokePod
+from mlops_infra.phases.addons.addon import Addon, OnHost
 from mlops_infra.phases.addons.gpu.host import DRIVER, SETTINGS, SOURCE, hosts_phase, is_managed, resource_of
 from mlops_infra.phases.addons.gpu.report import CHECKS, PODS, driver_findings, probes_of, status_lines
 from mlops_infra.phases.addons.monitoring.dashboard_json import Board, Graph
 from mlops_infra.phases.addons.objects import Manifest
 from mlops_infra.phases.addons.shared import find_object
+from mlops_infra.phases.addons.smoke import SmokeTest, pod_test, python_pod
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import parse_documents
 from mlops_infra.render.catalogue import in_repository
@@ -98,10 +100,15 @@ def _on_host(cluster: Cluster, host: Host) -> OnHost:
     return OnHost(containerd=_CDI, modules=("nvidia",), driver=DRIVER, probes=probes_of(cluster, host))
 
 
-def _smoke(cluster: Cluster) -> Iterator[SmokePod]:
-    for host in _hosts(cluster):
+def _smoke(cluster: Cluster) -> Iterator[SmokeTest]:
+    for number, host in enumerate(_hosts(cluster), 1):
+        pod = python_pod(
+            f"gpu-{number}", _SMOKE, nodeSelector={"kubernetes.io/hostname": host.name},
+            tolerations=[{"operator": "Exists"}],
+        )  # fmt: skip
+        pod["spec"]["containers"][0]["resources"]["limits"][resource_of(host)] = "1"
         title = f"a pod on {host.name} gets one card and its driver"
-        yield SmokePod(title, host.name, _SMOKE, {resource_of(host): "1"}, "mlops-infra doctor --only gpu")
+        yield partial(pod_test, title, pod, host.name, "mlops-infra doctor --only gpu")
 
 
 GPU = Addon(

@@ -89,7 +89,7 @@ def _nouveau(_: Host, facts: Facts) -> Fault | None:
         return None
     return Fault(
         "nouveau holds the cards",
-        "/proc/modules lists it",
+        "/sys/module/nouveau exists",
         "NVIDIA's driver cannot load beside it",
         _NO_NOUVEAU,
         reboots=True,

@@ -9,7 +9,7 @@ case $? in
   127) echo "error nvidia-smi is not installed" ;;
   *) echo "error $(printf '%s\n' "$said" | head -n 1)" ;;
 esac
-! grep -qs '^nouveau ' /proc/modules || echo "nouveau loaded"
+[ ! -d /sys/module/nouveau ] || echo "nouveau loaded"
 running=$(uname -r)
 if [ -e "$boot/vmlinuz-$running" ]; then
   new=$(cd "$boot" && printf '%s\n' vmlinuz-*-"${running##*-}" | sed 's/^vmlinuz-//' | sort -V | tail -n 1)

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.core import ApiObject, Command, Facts
+from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.logging import LOG_PARTS, log_images
@@ -16,8 +17,9 @@ from mlops_infra.phases.addons.logging.journals import STATE, UNIT, journals_pha
 from mlops_infra.phases.addons.logging.shared import NAMES, NAMESPACE
 from mlops_infra.phases.addons.logging.store import NAME, TITLE, before_store, logging_objects
 from mlops_infra.phases.addons.monitoring.dashboard_json import Board, Graph
+from mlops_infra.phases.addons.smoke import Result, Smoke, SmokeCheck, failed
 
-__all__ = ["LOGGING", "WAITING", "logs_board"]
+__all__ = ["LOGGING", "WAITING", "logs_board", "logs_test"]
 
 WAITING = Command(
     "journal-waits", f'read -r since <{STATE}/down && echo "$(($(date +%s) - since))"', files=(f"{STATE}/down",)
@@ -70,6 +72,23 @@ def _journal(_: Host, facts: Facts) -> Fault | None:
         "the store is down or full, or a firewall blocks its node port; the lines wait in the journal",
         f"journalctl -n 5 -u {UNIT}",
     )
+
+
+def logs_test(smoke: Smoke) -> SmokeCheck:
+    """Waits for lines from each node. The pods of the basic test run CoreDNS, which prints its version at start."""
+    title, problem = "the log store has the lines of new pods on every node", ""
+    if not smoke.cluster.logging.enabled:
+        return SmokeCheck("logs", title, Result.SKIPPED, details="there is no log store (`logging.store`)")
+    nodes = smoke.nodes()
+    for _ in smoke.attempts(60):
+        try:
+            if not (missing := sorted(nodes - smoke.nodes_in_log_store())):
+                return SmokeCheck("logs", title, Result.OK, "the log store", f"{len(nodes)} nodes")
+            problem = f"none from {', '.join(missing)}"
+        except InfraError as error:
+            problem = f"{error.brief}: {error.details}" if error.details else error.brief
+    cause = "The store is down or full, or its agent does not run on these nodes."
+    return failed("logs", title, problem, cause, "mlops-infra doctor")
 
 
 _CHECKS = (
@@ -136,4 +155,5 @@ LOGGING = Addon(
     boards=lambda cluster: (logs_board(with_lines=not cluster.logging.is_elk),),
     logs={NAMESPACE: f"{NAMESPACE}_*/*"},
     checks=_CHECKS,
+    smoke=lambda _: (logs_test,),
 )

@@ -14,9 +14,10 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addons.logging.shared import WRITER, has_store
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import render
+from mlops_infra.render.writers import curl_config
 from mlops_infra.resources import File, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["LOGIN", "STATE", "UNIT", "addresses_of", "curl_config", "journals_phase", "sender"]
+__all__ = ["LOGIN", "STATE", "UNIT", "addresses_of", "journals_phase", "sender"]
 
 NAME = "journals"
 UNIT = "mlops-infra-journal.service"
@@ -45,12 +46,6 @@ def addresses_of(cluster: Cluster, host: Host) -> tuple[str, ...]:
     others = [node.node_address for node in cluster.pod_nodes if node != host]
     own = [] if host in cluster.hosts.lb else [host.node_address]
     return tuple(f"{bracketed(a)}:{cluster.logging.node_port}" for a in [*own, *others][:_MOST_ADDRESSES])
-
-
-def curl_config(**options: str) -> str:
-    """Lines for the `--config` of curl, as curl(1) describes them. The values have no control characters."""
-    quoted = {name: value.replace("\\", "\\\\").replace('"', '\\"') for name, value in options.items()}
-    return "".join(f'{name} = "{value}"\n' for name, value in quoted.items())
 
 
 def sender(cluster: Cluster, host: Host) -> str:

@@ -14,11 +14,11 @@ from urllib.parse import urlsplit
 
 from mlops_infra.core import Shell
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.logging.journals import curl_config
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.render import render
 from mlops_infra.render.catalogue import HELM, HELM_FROM_CONDA, HELM_VERSION
+from mlops_infra.render.writers import curl_config
 
 __all__ = ["LABEL", "PROGRAM", "SECRETS", "Revision", "install_helm", "revisions"]
 

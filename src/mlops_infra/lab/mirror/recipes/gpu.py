@@ -3,48 +3,58 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from mlops_infra.lab.mirror.addon_images import AddonImages
 from mlops_infra.lab.mirror.cache import Cache
 from mlops_infra.lab.mirror.deb import Deb, DebFile
 from mlops_infra.lab.mirror.golang import GoProgram, Toolchain
+from mlops_infra.lab.mirror.oci import Image
 from mlops_infra.lab.mirror.programs import run
+from mlops_infra.lab.mirror.recipes import AddonRecipe
 from mlops_infra.lab.mirror.versions import Versions
+from mlops_infra.phases.addons.gpu.addon import GPU
 from mlops_infra.phases.addons.gpu.host import TOOLKIT
 
-__all__ = ["DRIVER_PACKAGE", "DRIVER_VERSIONS", "PLUGIN_MODULE", "driver_package", "gpu_packages", "gpu_programs"]
+__all__ = ["DRIVER_PACKAGE", "DRIVER_VERSIONS", "RECIPE", "driver_package"]
 
-PLUGIN_MODULE = "github.com/NVIDIA/k8s-device-plugin"
+_PLUGIN_MODULE = "github.com/NVIDIA/k8s-device-plugin"
 DRIVER_PACKAGE = "nvidia-driver-stand-in"
 DRIVER_VERSIONS = ("580.95.05", "580.105.08")
 """Lab hosts get the first. The second is in the mirror, as an update for `hosts patch`."""
 _TOOLKIT_MODULE = "github.com/NVIDIA/nvidia-container-toolkit"
 _NVML = ("github.com/NVIDIA/go-nvml", "v0.13.4-1")
-_STAND_INS = Path(__file__).with_name("stand_ins")
+_STAND_INS = Path(__file__).parents[1] / "stand_ins"
 _LIBRARIES = "/usr/lib/x86_64-linux-gnu"
 _DEVICES = ("nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia0", "nvidia1")
 """All are /dev/null."""
 _SET_UP = "#!/bin/sh\nset -e\nldconfig\nsystemd-tmpfiles --create nvidia-stand-in.conf\n"
 
 
-def gpu_programs(versions: Versions) -> tuple[GoProgram, ...]:
+def _programs(versions: Versions, _: str) -> tuple[GoProgram, ...]:
     def program(name: str, module: str, version: str, packages: int, *commands: str) -> GoProgram:
         built = {one: f"{module}/cmd/{one}" for one in commands}
         return GoProgram(name, module, f"v{version}", built, packages, own=("",), cgo=True)
 
     return (
         program("nvidia-toolkit", _TOOLKIT_MODULE, versions.nvidia_toolkit, 250, "nvidia-ctk", "nvidia-cdi-hook"),
-        program("nvidia-plugin", PLUGIN_MODULE, versions.nvidia_device_plugin, 400, "nvidia-device-plugin"),
+        program("nvidia-plugin", _PLUGIN_MODULE, versions.nvidia_device_plugin, 400, "nvidia-device-plugin"),
     )
 
 
-def gpu_packages(versions: Versions, built: Mapping[str, Path], cache: Cache, toolchain: Toolchain) -> Iterator[Deb]:
+def _images(maker: AddonImages, _: str) -> Iterable[Image]:
+    (reference,) = GPU.images["gpu"](maker.versions)
+    image = maker.bare(reference, "nvidia-plugin", "nvidia-device-plugin", "/usr/bin/nvidia-device-plugin")
+    yield Image(reference, (maker.library(), *image.layers))
+
+
+def _packages(maker: AddonImages) -> Iterator[Deb]:
     """The toolkit's package, without the runtime and the unit that nothing here uses, and the driver's update."""
     names = ("nvidia-ctk", "nvidia-cdi-hook")
-    programs = tuple(DebFile(f"/usr/bin/{name}", built["nvidia-toolkit"] / name, 0o755) for name in names)
-    yield Deb(TOOLKIT, f"{versions.nvidia_toolkit}-1", "NVIDIA Container Toolkit Base", programs, section="utils")
-    yield driver_package(DRIVER_VERSIONS[-1], cache, toolchain)
+    programs = tuple(DebFile(f"/usr/bin/{name}", maker.programs["nvidia-toolkit"] / name, 0o755) for name in names)
+    yield Deb(TOOLKIT, f"{maker.versions.nvidia_toolkit}-1", "NVIDIA Container Toolkit Base", programs, section="utils")
+    yield driver_package(DRIVER_VERSIONS[-1], maker.cache, maker.toolchain)
 
 
 def driver_package(version: str, cache: Cache, toolchain: Toolchain) -> Deb:
@@ -71,3 +81,6 @@ def driver_package(version: str, cache: Cache, toolchain: Toolchain) -> Deb:
     return Deb(
         DRIVER_PACKAGE, version, "A stand-in for NVIDIA's driver", files, scripts={"postinst": _SET_UP}, links=links
     )
+
+
+RECIPE = AddonRecipe(_programs, _images, _packages, _PLUGIN_MODULE)

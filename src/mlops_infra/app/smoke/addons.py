@@ -1,0 +1,51 @@
+"""What the smoke tests of add-ons can do: `phases.addons.smoke.Smoke` on real hosts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import Future
+from dataclasses import dataclass, field
+
+from mlops_infra.app.logs.from_hosts import Source
+from mlops_infra.app.logs.queries import LogQuery
+from mlops_infra.app.logs.stored import ask_store
+from mlops_infra.app.smoke.full_checks import parse_output
+from mlops_infra.app.smoke.hosts import SmokeRun
+from mlops_infra.app.wait import attempts
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.smoke import Output
+from mlops_infra.render import render
+from mlops_infra.resources.api_wait import LONGEST_WAIT
+
+__all__ = ["AddonSmoke"]
+
+_PATIENCE = 90
+"""Seconds without progress until a pod has ended."""
+
+
+@dataclass(frozen=True, slots=True)
+class AddonSmoke:
+    """`pods` gets the nodes of the basic test when its pods run."""
+
+    test: SmokeRun
+    master: str
+    pods: Future[set[str]] = field(default_factory=Future)
+
+    @property
+    def cluster(self) -> Cluster:
+        return self.test.context.cluster
+
+    def run(self, script: str) -> Output:
+        server = self.test.server(self.master)
+        start = render("smoke/addon.sh.j2", server=server, namespace=self.test.namespace, patience=_PATIENCE)
+        return parse_output(self.test.run_at_api(self.master, start + script, 2 * LONGEST_WAIT + 300.0))
+
+    def attempts(self, seconds: float) -> Iterator[float]:
+        return attempts(self.test.here(seconds), 2)
+
+    def nodes(self) -> set[str]:
+        return self.pods.result()
+
+    def nodes_in_log_store(self) -> set[str]:
+        query = LogQuery(Source("pods", (f"{self.test.namespace}_*/*",), ()), lines=10_000)
+        return {line.host for line in ask_store(self.test.context, self.test.transport, query)}
