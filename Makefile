@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: demo env test test-lab test-vm test-full lint help setup packages docs releases upstream root fit
+.PHONY: demo demo-ml test-ml env test test-lab test-vm test-full lint help setup packages docs releases upstream root fit
 export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -37,6 +37,15 @@ demo: fit $(VENV)/.done  ## Build the reference platform on this machine: seven 
 	mlops-infra --lab status
 	@printf '\n%s\n' 'To use mlops-infra in this shell:  eval "$$(make env)"' 'What to try next:  docs/tutorials/first-platform.md'
 
+demo-ml: export MLOPS_INFRA_CONFIG := $(CURDIR)/examples/train-and-serve/cluster.yaml
+demo-ml: fit $(VENV)/.done  ## A small platform with the ML services; train and serve a model on it (STEPS=no: do not). Needs root.
+	$(MAKE) --no-print-directory packages PACKAGES=buildah
+	mlops-infra lab up --install --yes
+	mlops-infra --lab up --yes
+	mlops-infra --lab ml status
+	[ "$(STEPS)" = no ] || examples/train-and-serve/demo.sh
+	@printf '\n%s\n' 'To go on:  eval "$$(make env)"; cd examples/train-and-serve' 'The steps:  docs/tutorials/train-and-serve.md'
+
 env:  ## Install the program, and print the line that puts it on PATH: eval "$(make env)"
 	@$(MAKE) --no-print-directory --silent $(VENV)/.done >&2
 	@echo 'export PATH="$(BIN):$$PATH"'
@@ -56,11 +65,16 @@ test-vm: root setup  ## The lab and `up` on a Debian guest with its own kernel, 
 	python -c 'from mlops_infra.lab.requirements import *; install_missing(print, PROGRAMS | COMPILER)'
 	pytest --durations=10 tests/vm
 
+test-ml: root setup $(VENV)/.go  ## The ML services and their examples in the lab: a part of test-full. Needs root.
+	$(MAKE) --no-print-directory packages PACKAGES='buildah chromium postgresql'
+	pytest --durations=10 tests/lab/test_ml*.py
+
 test-full: root packages lint $(VENV)/.go  ## All of these with the long matrices: faults, kill points, an upgrade.
 	$(PARALLEL) $(UNIT) tests/shell tests/ssh
 	MLOPS_INFRA_TEST_COREUTILS=0.8.0 $(PARALLEL) tests/shell
 	MLOPS_INFRA_TEST_COREUTILS=0.10.0 $(PARALLEL) tests/shell
-	pytest --durations=25 tests/lab
+	pytest --durations=25 --ignore-glob='*/test_ml*' tests/lab
+	$(MAKE) --no-print-directory test-ml
 	$(MAKE) --no-print-directory test-vm
 
 lint: setup  ## Style, types, who may import whom, and the scripts that reach hosts.

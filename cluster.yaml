@@ -183,6 +183,19 @@ logging:
   logstash: false                 # between Fluentd and the store
   pipelines: []                   # files with its filters
 
+# Services for machine learning (docs/how-to/ml.md). The first two need ingress.domain.
+ml:
+  tracking: false                 # MLflow: experiments and the model registry
+  registry: false                 # for images
+  queue: false                    # Jobs of operators wait until all their pods fit
+  shares: {}                      # of their namespaces in the queue, such as {apps: 2}
+  buckets: [datasets]
+  volume: 100Gi                   # of each instance of the object store
+  database_volume: 10Gi
+  password: {generate: true}      # of MLflow's admin
+  # database: {address: db.example.com, name: mlflow, user: mlflow, password: {env: MLOPS_ML_DATABASE}}   # instead of ours
+  # s3: {endpoint: "https://s3.example.com", bucket: ml, access_key: {env: MLOPS_ML_KEY}, secret_key: {env: MLOPS_ML_SECRET}}
+
 # Your own Helm charts and manifests (docs/how-to/addons.md).
 addons: []
 #  - name: cert-manager

@@ -41,9 +41,9 @@ class Webhook:
     process: subprocess.Popen[bytes]
 
     @classmethod
-    def start(cls, kept: Path, environment: Mapping[str, str]) -> Webhook:
+    def start(cls, kept: Path, environment: Mapping[str, str], address: str = ADDRESS) -> Webhook:
         kept.touch()
-        words = [sys.executable, "-c", _SERVE, str(kept), ADDRESS, str(PORT)]
+        words = [sys.executable, "-c", _SERVE, str(kept), address, str(PORT)]
         return cls(kept, subprocess.Popen(words, env=dict(environment)))
 
     def stop(self) -> None:

@@ -114,5 +114,5 @@ def _inputs(platform: Platform) -> tuple[object, ...]:
         backup.secrets,
         inputs.mirror_logins,
     )
-    secrets += (monitoring.login, backup.volumes_password, inputs.tls)
+    secrets += (monitoring.login, backup.volumes_password, inputs.tls, inputs.secrets, inputs.texts)
     return settings, inputs.stats_password, inputs.logging, *secrets

@@ -7,13 +7,17 @@ from typing import TypeVar
 
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets_of
-from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
+from mlops_infra.resources import kubectl_prelude
 from mlops_infra.transport import Session, Transport
+from mlops_infra.transport.errors import explain
 
-__all__ = ["on_first_master"]
+__all__ = ["at_api", "on_first_master"]
 
 Answer = TypeVar("Answer")
+_NO_API = 69
 
 
 def on_first_master(
@@ -33,3 +37,28 @@ def on_first_master(
             problems.append(f"{host.name}: {error.brief}")
     failure.details = "\n".join(problems)
     raise failure
+
+
+def at_api(
+    context: SiteContext, transport: Transport, script: str, failure: InfraError, *, deadline: float = 180
+) -> str:
+    """The output of a script that has `kubectl`, on the first master whose API server is ready.
+
+    Raises `failure` with the script's last errors if it fails, and UnreachableError if there is no such master.
+    """
+    ready = f"kubectl --request-timeout=5s get --raw /readyz >/dev/null 2>&1 </dev/null || exit {_NO_API}\n"
+    # As one command, so that nothing in it reads the rest of the script.
+    text = f"{kubectl_prelude()}{ready}{{\n{script}\n}} </dev/null\n"
+
+    def ask(host: Host, session: Session) -> str:
+        reply = session.exchange(SCRIPT_COMMAND, text.encode(), deadline=deadline)
+        if reply.rc == _NO_API:
+            raise UnreachableError("its API server is not ready")
+        if reply.rc:
+            failure.host, failure.details = host.name, reply.stderr.strip()[-600:]
+            raise explain(reply, host.name) or failure
+        return reply.stdout.decode("utf-8", "replace")
+
+    return on_first_master(
+        context, transport, ask, UnreachableError("No API server is ready", remedy="mlops-infra status")
+    )

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Change, Facts, Phase, Plan
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.catalogue import ADDONS
+from mlops_infra.phases.addons.catalogue import ADDONS, enabled
 from mlops_infra.phases.addons.logging.store import log_loss_findings
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -45,6 +45,7 @@ def object_findings(
     """Refuses a plan that deletes data or takes over objects of others, unless the request or cluster.yaml says so."""
     cluster = context.cluster
     changes = {(step.id, change.resource): change for step in plan.steps for change in step.changes}
+    yield from (found for addon in enabled(cluster) for found in addon.refusals(cluster, api))
     for step in (step for phase in phases for step in phase.steps if step.host == API):
         part, taken = step.phase.removesuffix(READY), dict[Owned, None]()
         # The log store has a refusal and an option of its own.

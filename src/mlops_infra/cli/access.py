@@ -33,6 +33,8 @@ def kubeconfig(
     """Create a kubeconfig for a user, with a role and an expiry.
 
     The private key is created on this machine and stored only in that file; the cluster signs a certificate for it.
+    With `ml` the user also gets logins for MLflow, the registry and S3, as shell variables in FILE.env. Exit 2: these
+    services do not know the logins yet.
     """
     from mlops_infra.app.access.grant import Granted
     from mlops_infra.app.access.kubeconfig import GrantAccess
@@ -46,8 +48,10 @@ def kubeconfig(
     terminal = flow.terminal_of(options, {Grant: silent, Granted: as_text(granted_text)})
     with open_platform(Request(options.config, options.lab), terminal.ask_secret) as platform:
         done = change(platform, terminal, kind)
+    if problem := done.logins and done.logins.problem:
+        terminal.show(problem)
     terminal.out.answer(granted_shape(done))
-    return ExitCode.DONE
+    return ExitCode.CHANGES if problem else ExitCode.DONE
 
 
 @app.command("list")
@@ -69,7 +73,7 @@ def revoke(
     """Revoke access at once.
 
     The certificate itself stays valid until it expires, but its user has no rights. Exit 2: another binding still
-    grants rights to one of these users.
+    grants rights to one of these users, or an ML service is down and may still know their logins.
     """
     from mlops_infra.app.access.grant import Revoked
     from mlops_infra.app.access.revoke import Revocation, Revoke
@@ -86,5 +90,7 @@ def revoke(
     terminal = flow.terminal_of(options, {Revocation: as_note(revocation_text), Revoked: as_text(revoked_text)})
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
         done = change(platform, terminal, Revoke(tuple(wanted or ()), expired))
+    if done.problem:
+        terminal.show(done.problem)
     terminal.out.answer(revoked_shape(done))
-    return ExitCode.CHANGES if done.rights_left else ExitCode.DONE
+    return ExitCode.CHANGES if done.rights_left or done.problem else ExitCode.DONE

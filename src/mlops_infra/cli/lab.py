@@ -172,6 +172,29 @@ def curl(
     _become(curl_command(arguments, cluster.endpoint_name, cluster.endpoint_address))
 
 
+@app.command(context_settings=_PASS_ON)
+def run(
+    ctx: typer.Context,
+    command: list[str] = typer.Argument(..., metavar="CMD", show_default=False),
+    names: list[str] = typer.Option([], "--name", metavar="NAME", help="Another name below the domain (repeatable)."),
+) -> None:
+    """Run a program of this machine in the lab's network.
+
+    For it the API's name and the platform's names below ingress.domain lead to the load balancer. The exit code is that
+    of the program.
+
+    Example:  mlops-infra lab run --name shop -- curl -k https://shop.ml.example.com
+    """
+    from mlops_infra.lab.clients import local_command
+    from mlops_infra.lab.status import current
+    from mlops_infra.model.load import load_cluster
+
+    cluster = load_cluster(current(_named(options_of(ctx))).config, strict=False).cluster
+    own = ("grafana", "prometheus", "alertmanager", "logs", "mlflow", "registry", "s3")
+    below = [f"{name}.{cluster.ingress.domain}" for name in (*own, *names) if cluster.ingress.domain]
+    _become(local_command(command, (cluster.endpoint_name, *below), cluster.endpoint_address))
+
+
 def _named(options: Options) -> Path | None:
     """The cluster.yaml of the lab; None where no file is here: the lab that is running is used then."""
     from mlops_infra.cli.options import DEFAULT_CONFIG

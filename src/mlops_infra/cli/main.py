@@ -74,6 +74,7 @@ COMMANDS: dict[str, Entry] = {
         Entry("metrics", "metrics-server, for `kubectl top` and autoscaling.", _PARTS, group=True, network=True),
         Entry("monitoring", "Prometheus, Alertmanager, Grafana.", _PARTS, group=True, network=True),
         Entry("logging", "Central logs: the store and its collectors.", _PARTS, group=True, network=True),
+        Entry("ml", "Machine learning: MLflow, registry, object store, queue.", _PARTS, group=True, network=True),
         Entry("addons", "Your own Helm charts and manifests.", _PARTS, group=True, network=True),
         Entry("security", "Firewall, and roles for users.", _PARTS, group=True, network=True),
         Entry("config", "Show cluster.yaml or its JSON Schema; fetch the applied one.", _HOSTS, group=True),

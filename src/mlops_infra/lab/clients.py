@@ -1,4 +1,4 @@
-"""Command lines of ssh and curl for use in the lab's network."""
+"""Command lines of ssh, curl and other programs for use in the lab's network."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from mlops_infra.lab.paths import NETWORK_NAMESPACE
 from mlops_infra.lab.twin import TwinHost
 from mlops_infra.model.site import Site
 
-__all__ = ["curl_command", "ssh_command"]
+__all__ = ["curl_command", "local_command", "ssh_command"]
 
 _INSIDE = ("ip", "netns", "exec", NETWORK_NAMESPACE)
 
@@ -40,6 +40,16 @@ def ssh_command(one: TwinHost, config: Path, command: Sequence[str] = (), *, as_
 def _quoted(command: Sequence[str]) -> str:
     """A single word is a shell command line, as with ssh; several words are quoted separately."""
     return command[0] if len(command) == 1 else shlex.join(command)
+
+
+def local_command(command: Sequence[str], names: Sequence[str], address: str) -> list[str]:
+    """The command line of a program of this machine, for which these names have this address."""
+    hosts = f"127.0.0.1 localhost\n{address} {' '.join(names)}\n"
+    # `ip netns exec` gives it its own mounts.
+    script = (
+        'f=$(mktemp) && printf %s "$0" >"$f" && chmod 644 "$f" && mount --bind "$f" /etc/hosts && rm "$f" && exec "$@"'
+    )
+    return [*_INSIDE, "env", "no_proxy=*", "NO_PROXY=*", "sh", "-c", script, hosts, *command]
 
 
 def curl_command(arguments: Sequence[str], endpoint: str, address: str) -> list[str]:

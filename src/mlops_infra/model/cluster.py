@@ -16,6 +16,7 @@ from mlops_infra.model.sections.logging import Logging
 from mlops_infra.model.sections.metallb import MetalLB
 from mlops_infra.model.sections.metrics import Metrics
 from mlops_infra.model.sections.mirrors import Mirrors
+from mlops_infra.model.sections.ml import Ml
 from mlops_infra.model.sections.monitoring import Monitoring
 from mlops_infra.model.sections.network import Network
 from mlops_infra.model.sections.ranges import is_address
@@ -75,6 +76,7 @@ class Cluster(Section):
     metrics: Metrics = Metrics()
     monitoring: Monitoring = Monitoring()
     logging: Logging = Logging()
+    ml: Ml = Ml()
     addons: tuple[UserAddon, ...] = ()
     """Your own Helm charts and manifests."""
     mirrors: Mirrors = Mirrors()
@@ -130,6 +132,11 @@ class Cluster(Section):
     def has_monitoring_standby(self) -> bool:
         """Whether a second Prometheus and a second Grafana run."""
         return self.monitoring.enabled and self.monitoring.replicas > 1 and len(self.pod_nodes) > 1
+
+    @property
+    def ml_replicas(self) -> int:
+        """Instances of the database and of the object store."""
+        return self.ml.replicas or (3 if len(self.pod_nodes) >= 3 else 1)
 
     @property
     def nodes(self) -> tuple[Host, ...]:

@@ -92,3 +92,7 @@ class PhaseContext:
     """`tls.crt` and `tls.key` of `ingress.tls`; empty without it."""
     addons: tuple[Prepared, ...] | None = None
     """The user's own. None: they are left as they are."""
+    secrets: Mapping[str, Secret] = field(default_factory=dict)
+    """Those of `Addon.secrets`."""
+    texts: Mapping[str, str] = field(default_factory=dict)
+    """The contents of `Addon.files`."""

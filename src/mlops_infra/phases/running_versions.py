@@ -14,6 +14,7 @@ from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addons.catalogue import ADDONS, MANIFESTS
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.render.catalogue import version_key
 
 __all__ = [
     "CONTAINERD",
@@ -58,7 +59,7 @@ def running_versions(api: Facts) -> dict[str, str]:
     newest = max(runtimes, key=lambda version: parse_version(version) or (), default="")
     found = {"kubernetes": cluster_version(api), "containerd": newest}
     for name, workload in WORKLOADS.items():
-        pinned = {item.version for item in MANIFESTS if item.name == name}
+        pinned = {item.version for item in MANIFESTS if version_key(item.name) == name}
         version = _tag(api.value(workload) or {})
         found[name] = version if not pinned or version in pinned else ""
     return {name: version for name, version in found.items() if version}

@@ -7,6 +7,7 @@ import json
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.phases.addons.catalogue import data_of
 from mlops_infra.phases.addons.logging import shared as logs
 from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.phases.addons.objects import cluster_role, cluster_role_binding, rule
@@ -76,7 +77,8 @@ def volume_script(cluster: Cluster, node: str) -> str:
         "backup/volume-tool.sh.j2",
         node=node, keep=settings.keep, volumes=cluster.storage.path, storage_class=LOCAL_PATH, metrics=METRICS,
         places=[place.name for place in settings.copies], hooks=_HOOKS, left_out=LEFT_OUT,
-        claims=settings.volumes.claims,
+        claims=settings.volumes.claims, always=[claim for data in data_of(cluster) for claim in data.saved],
+        never=[claim for data in data_of(cluster) for claim in data.left_out],
         labels=[f"{json.dumps(key)}:{json.dumps(value)}" for key, value in settings.volumes.labels.items()],
         is_keeper=node == (cluster.pod_nodes or cluster.nodes)[0].name, window=window_of(settings.schedule.delay),
     )  # fmt: skip

@@ -201,6 +201,13 @@ IMAGES: tuple[Image, ...] = (
     *(Image(f"quay.io/prometheus/node-exporter:v{version}") for version in ("1.9.0", "1.12.1")),
     *(Image(f"quay.io/prometheus/prometheus:v{version}") for version in ("2.53.3", "3.13.5")),
     Image("nvcr.io/nvidia/k8s-device-plugin:v0.20.2"),
+    Image("docker.io/chrislusf/seaweedfs:4.18"),
+    Image("docker.io/rclone/rclone:1.73.3"),
+    Image("ghcr.io/cloudnative-pg/cloudnative-pg:1.30.2"),
+    Image("ghcr.io/cloudnative-pg/postgresql:17.12-minimal-trixie"),
+    Image("ghcr.io/distribution/distribution:3.1.2"),
+    Image("ghcr.io/mlflow/mlflow:v3.18.0-full"),
+    Image("registry.k8s.io/kueue/kueue:v0.17.8"),
     Image("registry.k8s.io/kube-state-metrics/kube-state-metrics:v2.20.0"),
     Image("registry.k8s.io/metrics-server/metrics-server:v0.9.0"),
 )

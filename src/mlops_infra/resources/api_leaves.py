@@ -35,7 +35,7 @@ _SUFFIXES = {
 }  # fmt: skip
 _QUANTITY = re.compile(r"([+-]?\d+(?:\.\d*)?|[+-]?\.\d+)(?:([numkMGTPE]|[KMGTPE]i)|[eE]([+-]?\d+))?")
 _QUANTITY_PARENTS = frozenset({"limits", "requests", "capacity", "hard", "allocatable", "max", "min", "default"})
-_QUANTITY_KEYS = frozenset({"sizeLimit", "storage", "cpu", "memory", "divisor", "ephemeral-storage"})
+_QUANTITY_KEYS = frozenset({"sizeLimit", "storage", "cpu", "memory", "divisor", "ephemeral-storage", "weight"})
 _SHOWN = 120
 
 Path = tuple[str, ...]
@@ -89,6 +89,8 @@ def _walk(new: Any, old: Any, path: Path) -> Iterator[tuple[Path, Any, Any]]:
     if path in _SERVER_SET or _is_nothing(new):
         return
     if isinstance(new, dict):
+        if path[-1:] == ("openAPIV3Schema",) and new == old:  # thousands of leaves
+            return
         if old is not None and not isinstance(old, dict):
             yield path, new, old
             return

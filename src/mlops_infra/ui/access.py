@@ -60,6 +60,8 @@ def granted_text(done: Granted, style: Style) -> str:
         f"{style.strong(one.name)} is {article} {one.role} until {_at(one.expires)} UTC{where}.",
         f"kubeconfig {done.path}",
     ]
+    if done.logins:
+        lines.append(f"logins     {done.logins.path}   (in bash or zsh: . FILE)")
     if done.shorter:
         lines.append(f"{style.note('note:')} the cluster does not sign certificates for a longer time")
     lines += [
@@ -67,12 +69,24 @@ def granted_text(done: Granted, style: Style) -> str:
         "that is root on its node. docs/how-to/access.md describes how to prevent it"
         for name in done.open
     ]
-    lines.append("The file contains the private key: send it like a password, and keep no copy.")
+    what = (
+        "files contain the private key and passwords: send them"
+        if done.logins
+        else "file contains the private key: send it"
+    )
+    lines.append(f"The {what} like a password, and keep no copy.")
     return "\n".join(lines)
 
 
 def granted_shape(done: Granted) -> dict[str, Any]:
-    return {**_shape(done.grant), "kubeconfig": str(done.path), "server": done.server, "open": list(done.open)}
+    logins = {"logins": str(done.logins.path)} if done.logins else {}
+    return {
+        **_shape(done.grant),
+        "kubeconfig": str(done.path),
+        "server": done.server,
+        "open": list(done.open),
+        **logins,
+    }
 
 
 def revoked_text(done: Revoked, style: Style) -> str:

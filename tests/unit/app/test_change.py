@@ -35,6 +35,7 @@ WRITES = {
     "mlops_infra.app.backup.prune.Prune": ["backup", "prune"],
     "mlops_infra.app.backup.run_restore.RestoreCluster": ["backup", "restore"],
     "mlops_infra.app.volumes.restore.RestoreVolume": ["backup", "restore-volume", "shop/db"],
+    "mlops_infra.app.ml.restore.RestoreMl": ["ml", "restore"],
     "mlops_infra.app.doctor.fix.Fix": ["doctor", "--fix"],
     "mlops_infra.app.upgrade.apply.Upgrade": ["upgrade", "apply"],
     "mlops_infra.app.certificates.Renew": ["certs", "renew"],
@@ -75,6 +76,7 @@ RUN_SCRIPTS = {
     "mlops_infra.app.doctor.support_bundle": "nothing",
     "mlops_infra.app.logs.from_hosts": "nothing",
     "mlops_infra.app.logs.stored": "nothing",
+    "mlops_infra.app.masters": "what its callers give it: parts of the kinds of change above, and `ml status`",
     "mlops_infra.app.hosts": "what the user's own command writes",
 }
 """The other modules that run scripts on hosts, and what these write."""

@@ -80,9 +80,9 @@ def stored(waited: int) -> Platform:
     return made
 
 
-def alerted(*names: str) -> Platform:
+def alerted(*names: str, made: Platform | None = None) -> Platform:
     """With a log store, about which Prometheus has these alerts."""
-    made = stored(0)
+    made = made or stored(0)
     result = [{"metric": {"alertname": name, "node": "w1", "pod": "vlagent"}} for name in names]
     made.of_kubelet("m1", "alerts", json.dumps({"status": "success", "data": {"result": result}}))
     return made
@@ -164,6 +164,9 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "logging.behind": [lambda: alerted("LogCollectorBehind")],
     "logging.refused": [lambda: alerted("LogLinesLost")],
     "logging.journals": [lambda: stored(660)],
+    "ml.database": [lambda: TestWhatIsSwitchedOn().platform("ml.database")],
+    "ml.objects": [lambda: TestWhatIsSwitchedOn().platform("ml.objects")],
+    "ml.copies": [lambda: alerted("MlCopiesMissing", made=TestWhatIsSwitchedOn().platform())],
     "gpu.nouveau": [lambda: with_gpu("error NVIDIA-SMI has failed\nnouveau loaded\n")],
     "gpu.driver": [lambda: with_gpu("error nvidia-smi is not installed\n")],
     "gpu.kernel": [lambda: with_gpu("kernel 6.1.0-30-amd64\n")],

@@ -39,6 +39,8 @@ from mlops_infra.doctor.diagnosis import diagnose
 from mlops_infra.doctor.outside import Reply, Target
 from mlops_infra.doctor.probes import API_ENDPOINTS, DNS_ENDPOINTS
 from mlops_infra.doctor.view import KnownBackup, Local
+from mlops_infra.phases.addons.ml.database import CLUSTER
+from mlops_infra.phases.addons.ml.object_store import SERVERS
 
 COPIED = {"copies": [{"name": "s3", "s3": {"bucket": "b", "access_key": {"env": "A"}, "secret_key": {"env": "B"}}}]}
 KUBELET_PEM = "/var/lib/kubelet/pki/kubelet-client-current.pem"
@@ -100,6 +102,7 @@ def old_backup(s: Platform) -> None:
 ADDONS = {"storage.provisioner", "metrics.server", "monitoring.prometheus"}
 ADDONS |= {"monitoring.alertmanager", "monitoring.grafana", "logging.store"}
 ADDONS |= {"monitoring.second", "monitoring.standby", "monitoring.failover"}
+ADDONS |= {"ml.operator", "ml.tracking", "ml.registry", "queue.kueue"}
 
 Case = tuple[str, str, Callable[[Platform], object], str]
 
@@ -559,6 +562,7 @@ class TestWhatIsSwitchedOn:
         "metrics": {"enabled": True},
         "monitoring": {"enabled": True, "replicas": 2},
         "logging": {"store": "victorialogs"},
+        "ml": {"tracking": True, "registry": True, "queue": True},
     }
 
     def platform(self, *down: str) -> Platform:
@@ -567,6 +571,8 @@ class TestWhatIsSwitchedOn:
             if check.id in ADDONS:
                 (probe,) = check.api(made.cluster) - {p.OBJECTS}
                 made.api[probe] = deployment(0, 1) if check.id in down else deployment(1, 1)
+        made.api[CLUSTER] = {"status": {"readyInstances": int("ml.database" not in down)}}
+        made.api[SERVERS] = {"status": {"readyReplicas": int("ml.objects" not in down)}}
         return made
 
     def test_running_addons_have_no_finding(self) -> None:

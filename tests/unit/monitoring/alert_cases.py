@@ -497,6 +497,13 @@ CASES: tuple[Case, ...] = (
     Case("BackupCopyMissing", _copies(m1=(0, 2000), m2=(1, 3000)), _copies(m1=(1, 2000), m2=(0, 3000)), at="75m"),
     # Nobody backs up any more, or not by a timer: that is BackupTooOld's.
     Case("BackupCopyMissing", _copies(m1=(1, 1000)), _copies(m1=(1, 800)), at="75m"),
+    Case("MlDatabaseDown", *({**one, 'kube_pod_info{namespace="mlops-ml",pod="postgres-2"}': "1x60"} for one in _both('cnpg_pg_replication_in_recovery{namespace="mlops-ml"}', "1x60", "0x60"))),
+    Case("MlDatabaseDegraded", *({**one, **{f'kube_persistentvolumeclaim_info{{namespace="mlops-ml",persistentvolumeclaim="postgres-{n}"}}': "1x60" for n in "123"}} for one in _both('cnpg_pg_replication_streaming_replicas{namespace="mlops-ml"}', "1x60", "2x60"))),
+    Case("MlCopiesMissing", *({**one, 'SeaweedFS_master_replica_placement_mismatch{pod="objects-0",id="1"}': "1x60"} for one in _both('SeaweedFS_master_is_leader{pod="objects-0"}', "1x60", "0x60")), at="40m"),
+    Case("MlObjectStoreFilling", *({**one, 'SeaweedFS_volumeServer_resource{node="w1",type="used"}': "85x60"} for one in _both('SeaweedFS_volumeServer_resource{node="w1",type="avail"}', "14x60", "16x60"))),
+    Case("MlServiceDown", *_both('kube_deployment_status_replicas_available{namespace="mlops-ml",deployment="mlflow"}', "0x60", "1x60")),
+    Case("MlServiceDown", *({**one, 'kube_statefulset_replicas{namespace="mlops-ml",statefulset="objects"}': "3x60"} for one in _both('kube_statefulset_status_replicas_ready{namespace="mlops-ml",statefulset="objects"}', "1x60", "2x60"))),
+    Case("MlQueueDown", *_both('kube_deployment_status_replicas_available{namespace="kueue-system"}', "0x60", "1x60")),
     Case("LogStoreDown", *_both('log_store_used_bytes{job="logging"}', "1x2 stale", "1x60")),
     Case("LogStoreFull", *_both('log_store_read_only{job="logging",node="w1"}', "1x60", "0x60")),
     *(

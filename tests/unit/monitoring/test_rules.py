@@ -38,7 +38,7 @@ def cluster() -> Cluster:
     on = {"monitoring": {"enabled": True}, "logging": {"store": "victorialogs"}}
     bucket = {"bucket": "backups", "access_key": "a", "secret_key": "s"}
     on |= {"backup": {"copies": [{"name": "s3", "s3": bucket}], "volumes": {"enabled": True}}}
-    on |= {"ingress": {"domain": "ml.example.org"}}
+    on |= {"ingress": {"domain": "ml.example.org"}, "ml": {"tracking": True, "queue": True}}
     return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **on})
 
 

@@ -45,7 +45,8 @@ def test_the_page_of_phases_has_them_all_in_order(make: Callable[..., Cluster], 
     everything = make(logging={"store": "victorialogs"})
     with_gpu = Host(name="w", address="10.0.0.9", gpu="nvidia")
     phases = install_phases(everything.with_hosts(workers=(with_gpu,)), replace(context, addons=()))
-    assert list(dict.fromkeys(told)) == [phase.name for phase in phases]
+    # These two need upstream's manifests.
+    assert list(dict.fromkeys(told)) == [*(phase.name for phase in phases), "ml-ready", "queue-ready"]
 
 
 def test_masters_join_one_after_the_other(cluster: Cluster, context: PhaseContext) -> None:
@@ -145,6 +146,8 @@ def test_without_a_load_balancer_the_only_master_is_the_endpoint(
     steps = steps_of(alone, context)
     assert {s.phase.removesuffix("-ready") for s in steps} == {
         "gpu",
+        "ml",
+        "queue",
         "hosts",
         "runtime",
         "volumes",

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from mlops_infra.app.access.listing import LABEL, Grant, Role, bindings, valid_name
 from mlops_infra.app.masters import on_first_master
+from mlops_infra.app.ml.logins import Logins
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kubeconfig import certified_name, server_url, store
 from mlops_infra.app.site.ssh_targets import targets_of
@@ -48,6 +49,7 @@ class Granted:
     open: tuple[str, ...] = ()
     """Namespaces without an enforced Pod Security level: the operator can start a pod there that is root on its
     node."""
+    logins: Logins | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +60,8 @@ class Revoked:
     revoked: tuple[Grant, ...]
     still_valid: tuple[Grant, ...]
     rights_left: tuple[str, ...]
+    problem: InfraError | None = None
+    """With the logins of the ML services."""
 
 
 def new_grant(cluster: Cluster, name: str, role: Role, span: timedelta) -> Grant:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from pathlib import Path
 
 from mlops_infra.app.access.grant import Granted, grant, new_grant
 from mlops_infra.app.access.listing import Grant, Role
 from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.ml.logins import add_logins, files_of
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
 
@@ -29,13 +30,25 @@ class GrantAccess(PlatformChange[Grant, Granted]):
     question: str = ""
 
     def plan(self, platform: Platform) -> Grant:
+        for path in files_of(platform.cluster, self.out) if self.out else ():
+            _refuse_existing(path)
         return new_grant(platform.cluster, self.name, self.role, self.span)
 
     def refuse(self, planned: Grant) -> None:
         del planned
-        if self.out is not None and self.out.exists():
-            raise InfraError(f"{self.out} exists already", remedy="Choose another file name.")
+        if self.out is not None:
+            _refuse_existing(self.out)
 
     def apply(self, platform: Platform, person: Person, planned: Grant) -> Granted:
         del person
-        return grant(platform.context, platform.transport, planned, out=self.out)
+        done = grant(platform.context, platform.transport, planned, out=self.out)
+        return (
+            replace(done, logins=add_logins(platform, done.grant, done.path))
+            if platform.cluster.ml.has_stores
+            else done
+        )
+
+
+def _refuse_existing(path: Path) -> None:
+    if path.exists():
+        raise InfraError(f"{path} exists already", remedy="Choose another file name.")

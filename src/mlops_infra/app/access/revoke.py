@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 
 from mlops_infra.app.access.grant import Revoked, revoke
 from mlops_infra.app.access.listing import Grant, read_register, select_grants
 from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.ml.logins import remove_logins
 from mlops_infra.app.platform import Platform
+from mlops_infra.phases.addons.ml.shared import ROOT
 
 __all__ = ["Revocation", "Revoke"]
 
@@ -38,4 +40,7 @@ class Revoke(PlatformChange[Revocation, Revoked]):
 
     def apply(self, platform: Platform, person: Person, planned: Revocation) -> Revoked:
         del person
-        return revoke(platform.context, platform.transport, planned.grants, planned.at)
+        # The logins first: the bindings are what lists a grant, so that an interrupted run can be repeated.
+        has_logins = bool(planned.grants) and (platform.cluster.ml.has_stores or ROOT in platform.record().secrets)
+        problem = remove_logins(platform, planned.grants) if has_logins else None
+        return replace(revoke(platform.context, platform.transport, planned.grants, planned.at), problem=problem)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from mlops_infra.app.addons.data import recover
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.keys import identities
@@ -113,6 +114,8 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         if run.exit_code is not ExitCode.DONE:
             return Restored(planned, run, self.steps.seconds, time.monotonic() - started)
         volumes, empty = restore_emptied(platform, volumes, emptied(context, planned))
+        empty, errors = recover(platform, empty)
+        volumes = replace(volumes, errors=(*volumes.errors, *errors))
         for error in volumes.errors:
             person.show(error)
         proof = _prove(platform, person, self.steps)

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from mlops_infra.app.addons.data import copies_on, run_data_script
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
 from mlops_infra.app.nodes.guards import foreign_hosts, obstacles, refuse_obstacles
@@ -24,6 +25,7 @@ from mlops_infra.model.edit import edited_text
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
+from mlops_infra.phases.addons.addon import AddonData
 from mlops_infra.phases.lifecycle.removal import removal_phases
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
@@ -90,9 +92,13 @@ class Departing(PlatformChange[Departure, Departed]):
         with rollout.locked(leaving.now):
             leaving = rollout.ask(leaving.hosts, leaving.now.platform)
             check_dead(leaving.now, planned.name, "Run this again in a minute.")
+            copies = copies_on(leaving.now, planned.name)
+            # Before the drain too: afterwards nothing shows the data that only this node has.
+            _spare(planned, copies, person)
             if planned.resets and leaving.now.is_ready(planned.name):
                 rollout.take_out(leaving)
                 with rollout.else_given_back(leaving):  # a drain can take long
+                    _spare(planned, copies, person)
                     leaving = rollout.ask(leaving.hosts, leaving.now.platform)
             if planned.resets:
                 refuse_obstacles(
@@ -106,6 +112,9 @@ class Departing(PlatformChange[Departure, Departed]):
             # Without another node nothing could use new claims, and the machine may return with its volumes.
             if self.is_for_good and leaving.now.places(leaving.hosts):
                 discard_own_claims(leaving.now, planned.name, planned.platform)
+            for data, claims in copies.items():
+                brief = f"The claims {', '.join(claims)} were not deleted"
+                run_data_script(planned.platform, data, ("discard", *claims), brief, "Delete them and their pods.")
             for run in rollout.runs:
                 person.show(run)
             converged = _follow(platform, person, planned)
@@ -136,7 +145,8 @@ def plan_departure(
 ) -> Departure:
     """`now`: of a platform that has this host. `volumes_to`: the node that gets its volumes."""
     moves = plan_moves(now, host.name, volumes_to, responds=resets) if volumes_to else None
-    allowed = replace(allowed, moved=frozenset(moves.claims if moves else ()))
+    copies = [claim for claims in copies_on(now, host.name).values() for claim in claims]
+    allowed = replace(allowed, moved=frozenset(moves.claims if moves else ()), copies=frozenset(copies))
     platform, leaving = now.platform, Leaving(now, (host,), Reason.REMOVAL, allowed)
     after = platform.reread()
     if edit is not None:
@@ -150,6 +160,19 @@ def plan_departure(
     follow_up = plan_follow_up(after, without=host.name)
     plan = replace(plan, notes=remarks_of((*leaving.warnings(), *(moves.warnings() if moves else ()))))
     return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, obstacles(leaving), moves)
+
+
+def _spare(planned: Departure, copies: Iterable[AddonData], person: Person) -> None:
+    """Raises InfraError unless other nodes have these copies too, or their loss is allowed."""
+    remedy = "Repair what `mlops-infra doctor` reports, or add a worker first. To go on anyway: --allow-volume-loss"
+    for data in copies:
+        person.note(f"· making sure that other nodes have the data of {planned.name}")
+        try:
+            run_data_script(planned.platform, data, ("spare", planned.name), f"{planned.name} still has data", remedy)
+        except InfraError as error:
+            if not (planned.leaving and planned.leaving.allowed.volumes):
+                raise
+            person.note(f"· they may not: {error.details}")
 
 
 def _follow(platform: Platform, person: Person, planned: Departure) -> Converged:

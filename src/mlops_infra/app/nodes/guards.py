@@ -119,7 +119,7 @@ def _bare_pods(leaving: Leaving, host: Host) -> _Found:
 
 def _volumes(leaving: Leaving, host: Host) -> _Found:
     claims = [f"{claim.namespace}/{claim.name}" for claim in leaving.now.claims if claim.node == host.name]
-    claims = [name for name in claims if name not in leaving.allowed.moved]
+    claims = [name for name in claims if name not in leaving.allowed.moved | leaving.allowed.copies]
     if claims and leaving.reason is Reason.REMOVAL and not leaving.allowed.volumes:
         now, remedy = leaving.now, "copy their data, and add --allow-volume-loss"
         if (others := now.places(leaving.hosts)) and not leaving.allowed.moved:

@@ -32,6 +32,8 @@ class Allowed:
     jobs: bool = False
     moved: frozenset[str] = frozenset()
     """The claims whose volumes go to another node before the removal."""
+    copies: frozenset[str] = frozenset()
+    """The claims that their add-on makes again."""
 
 
 @dataclass(frozen=True)

@@ -22,7 +22,7 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.edit import edited_text, remove_value
+from mlops_infra.model.edit import edited_text, remove_value, set_value
 from mlops_infra.model.load import load_text
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
@@ -57,10 +57,12 @@ class RemoveNode(Departing):
         )
         if cluster.hosts.masters == (host,):
             refuse_obstacles(obstacles(Leaving(now, [host], Reason.REMOVAL, self.allowed)))
-        # Raises ConfigProblems where the rest of the file needs this host.
-        edited_text(config, self._edit)
         rest = tuple(one for one in getattr(cluster.hosts, self.group) if one != host)
-        edit = Edit(cluster.with_hosts(**{self.group: rest}), self._edit, f"{self.name} was removed")
+        edit = _with_ml_replicas(
+            Edit(cluster.with_hosts(**{self.group: rest}), self._edit, f"{self.name} was removed"), cluster
+        )
+        # Raises ConfigProblems where the rest of the file needs this host.
+        edited_text(config, edit.write)
         return self._departure(now, host, edit)
 
     # ------------------------------------------------------------------------------------------------------------
@@ -104,6 +106,20 @@ class RemoveNode(Departing):
         place = self._place(config)
         if place is not None:
             remove_value(config, ("hosts", self.group, place))
+
+
+def _with_ml_replicas(edit: Edit, before: Cluster) -> Edit:
+    """Below three nodes the default is one instance, but the stores cannot shrink: the third waits for a new node."""
+    after, count = edit.cluster, before.ml_replicas
+    if not (after.ml.has_database or after.ml.has_object_store) or after.ml_replicas == count:
+        return edit
+
+    def write(config: Path) -> None:
+        set_value(config, ("ml", "replicas"), count)
+        edit.write(config)
+
+    pinned = after.model_copy(update={"ml": after.ml.model_copy(update={"replicas": count})})
+    return Edit(pinned, write, f"{edit.note}, and `ml.replicas` is {count}")
 
 
 def _can_be_reset(now: Situation, name: str) -> bool:

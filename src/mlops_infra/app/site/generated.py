@@ -17,12 +17,14 @@ from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addons.catalogue import ADDONS, enabled
 from mlops_infra.phases.addons.monitoring.alertmanager import secret_name
 from mlops_infra.phases.addons.monitoring.scrape import scrape_secret
 from mlops_infra.transport import Transport
 
 __all__ = [
     "GRAFANA_PASSWORD",
+    "LASTING",
     "LOGIN_PASSWORD",
     "LOG_PASSWORD",
     "NEW_KEY",
@@ -45,6 +47,8 @@ LOGIN_PASSWORD = "monitoring-login"  # noqa: S105 - as above
 VOLUMES_PASSWORD = "backup-volumes"  # noqa: S105 - as above
 RECORDED = (STATS_PASSWORD, GRAFANA_PASSWORD, LOG_PASSWORD, "log-readers", "log-writers", VOLUMES_PASSWORD)
 """The secrets that the masters record whatever their source is. They also record every generated one."""
+LASTING = (VOLUMES_PASSWORD, *(name for addon in ADDONS for name in addon.lasting_secrets))
+"""Stored data depends on these. They stay when their part is switched off, and cannot be rotated."""
 NEW_KEY = "the backup key"
 _BYTES = 24
 """192 bits, 32 characters of URL-safe base64."""
@@ -112,9 +116,9 @@ def generated_for(
             known = None if name in rotate else _known(name, site, record)
             secrets[name] = known or inventor.secret(name)
             new += [] if known else [name]
-    # The repositories stay when backups of volumes are switched off.
-    if not cluster.backup.saves_volumes and (earlier := _known(VOLUMES_PASSWORD, site, record)):
-        secrets[VOLUMES_PASSWORD] = earlier
+    for name in LASTING:
+        if name not in secret_sources(cluster) and (earlier := _known(name, site, record)):
+            secrets[name] = earlier
     own, recorded = key_state(cluster, site).public, _recorded_key(site, record)
     is_dropped = recorded in dropped
     recipient = own if is_dropped or not recorded else recorded
@@ -165,6 +169,7 @@ def secret_sources(cluster: Cluster) -> dict[str, SecretSource]:
     if cluster.logging.enabled:
         random = SecretSource(generate=True)
         found |= {LOG_PASSWORD: cluster.logging.password, "log-readers": random, "log-writers": random}
+    found |= {name: source for addon in enabled(cluster) for name, source in addon.secrets(cluster).items()}
     found |= {f"mirror-{host}": one.password for host, one in (cluster.mirrors.credentials or {}).items()}
     for place in cluster.backup.copies if cluster.backup.hosts_reach_copies else ():
         if place.s3 is not None:

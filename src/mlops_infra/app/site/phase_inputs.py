@@ -36,7 +36,7 @@ from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addons.catalogue import MANIFESTS
+from mlops_infra.phases.addons.catalogue import MANIFESTS, enabled
 from mlops_infra.phases.addons.user.inputs import Prepared
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch, version_key
@@ -87,9 +87,12 @@ def phase_context(
     if cluster.backup.hosts_reach_copies:
         backup = scheduled_inputs(context, generated, secrets)
     password, digests = secrets[STATS_PASSWORD], _image_digests(context)
+    files = {key: name for addon in enabled(cluster) for key, name in addon.files(cluster).items()}
+    texts = {key: _text(referenced_path(site.config.parent, name), key) for key, name in files.items()}
     return PhaseContext(
         password, manifest, apt_key, copies, seed, monitoring, backup, logins, digests, logging, context.maintenance,
         site_certificate(cluster, site.config.parent), _addons(context, logins) if with_addons else None,
+        secrets, texts,
     )  # fmt: skip
 
 

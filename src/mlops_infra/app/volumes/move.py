@@ -12,6 +12,7 @@ from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.app.volumes.restore import VolumeRestore, new_home, put_volume, run_kubectl
 from mlops_infra.errors import InfraError
 from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.phases.addons.catalogue import data_of
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.volumes import LEFT_OUT
 from mlops_infra.render import render
@@ -66,6 +67,7 @@ def plan_moves(now: Situation, source: str, target: str, *, responds: bool) -> M
     """Of a node that does not respond, the volumes that have a backup. Raises InfraError."""
     restic, target = Restic(now.platform), new_home(now, "", target, but=source)
     names = [f"{c.namespace}/{c.name}" for c in now.claims if (c.node, c.storage_class) == (source, LOCAL_PATH)]
+    names = [name for name in names if not any(data.is_copy(name) for data in data_of(now.cluster))]
     if responds and not now.is_ready(source):
         raise InfraError(
             "its pods cannot be stopped, because its kubelet is not Ready: their volumes would be copied while in use",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shlex import quote
 from typing import Any
 
-from mlops_infra.core import API, Probe
+from mlops_infra.core import API, ApiObject, Probe, Unknown
 from mlops_infra.doctor.check import (
     NO_API,
     OK,
@@ -26,7 +26,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addons.addon import Addon
 from mlops_infra.phases.addons.catalogue import ADDONS
-from mlops_infra.phases.addons.checks import AddonCheck, AlertCheck, Fault, HostCheck
+from mlops_infra.phases.addons.checks import AddonCheck, AlertCheck, ApiCheck, Fault, HostCheck
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.addons.user.resources import BROKEN
 
@@ -38,13 +38,34 @@ def _check(addon: Addon, declared: AddonCheck) -> Check:
         return _alert_check(addon, declared)
     if isinstance(declared, HostCheck):
         return _host_check(addon, declared)
+    if isinstance(declared, ApiCheck):
+        return _api_check(addon, declared)
+
+    def chosen(cluster: Cluster) -> list[ApiObject]:
+        return [one for name, one in addon.workloads_of(cluster).items() if declared.workload in ("", name)]
+
     return addon_check(
-        declared.id,
-        declared.title,
-        declared.explanation,
-        lambda cluster: next(iter(addon.workloads_of(cluster).values())),
-        addon.is_installed,
-    )
+        declared.id, declared.title, declared.explanation, lambda cluster: chosen(cluster)[0],
+        lambda cluster: bool(chosen(cluster)), group=declared.group,
+    )  # fmt: skip
+
+
+def _api_check(addon: Addon, declared: ApiCheck) -> Check:
+    def probes(cluster: Cluster) -> frozenset[Probe[Any]]:
+        return declared.probes(cluster) if addon.is_installed(cluster) else frozenset()
+
+    def judge(view: View, _: str) -> Verdict:
+        if not probes(view.cluster):
+            return OK
+        if any(isinstance(view.observation.api.answer(probe), Unknown) for probe in probes(view.cluster)):
+            return NO_API
+        fault = declared.judge(view.cluster, view.observation.api)
+        return Finding(fault.brief, fault.evidence, fault.cause, fault.script) if fault else OK
+
+    return Check(
+        declared.id, declared.title, Severity.WARNING, judge, declared.explanation, scope="cluster", api=probes,
+        depends_on=("node.ready", "cri.up", "kubelet.up", "cni.flannel", "api.lb", *declared.causes),
+    )  # fmt: skip
 
 
 def _alert_check(addon: Addon, declared: AlertCheck) -> Check:

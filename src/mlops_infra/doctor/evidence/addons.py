@@ -29,12 +29,13 @@ def addon_check(
     is_on: Callable[[Cluster], bool],
     *,
     off: str = "",
+    group: str = "",
 ) -> Check:
     """Judges one Deployment, which may depend on cluster.yaml; skipped if the add-on is off or no node can run it.
 
-    `off`: the reason for that, if it is another one.
+    `off`: the reason for that, if it is another one. `group`: of the commands that install it; default: its area.
     """
-    what, group = title.removeprefix("Does ").removesuffix(" run?"), id_.partition(".")[0]
+    what, group = title.removeprefix("Does ").removesuffix(" run?"), group or id_.partition(".")[0]
 
     def chosen(cluster: Cluster) -> ApiObject:
         return probe if isinstance(probe, ApiObject) else probe(cluster)

@@ -1,10 +1,9 @@
-"""Helm and the programs of Kubernetes from conda-forge: compiling Kubernetes takes us five minutes."""
+"""Programs from conda-forge: compiling Kubernetes takes us five minutes."""
 
 from __future__ import annotations
 
 import io
 import zipfile
-from dataclasses import replace
 from pathlib import Path
 
 from mlops_infra.lab.mirror.cache import Cache
@@ -12,7 +11,7 @@ from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.progress import Say
 from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, ArtifactError, fetch
 
-__all__ = ["helm_from_conda", "kubernetes_from_conda"]
+__all__ = ["helm_from_conda", "kubernetes_from_conda", "program_from_conda"]
 
 CHANNEL = "https://conda.anaconda.org/conda-forge/linux-64"
 PROGRAMS = {
@@ -66,11 +65,14 @@ def kubernetes_from_conda(version: str, cache: Cache, say: Say) -> Path | None:
 
 def helm_from_conda(cache: Cache) -> Path:
     """The program. Raises ArtifactError."""
-    item = replace(HELM_FROM_CONDA, sha256=_HELM, mirror_path=HELM_FROM_CONDA.url.partition(".org/")[2])
-    return (
-        cache.product("helm", {"kind": "conda", "sha256": _HELM}, lambda into: _unpack(item, ("helm",), into, cache))
-        / "helm"
-    )
+    return program_from_conda(Path(HELM_FROM_CONDA.url).stem, _HELM, "helm", cache)
+
+
+def program_from_conda(file: str, sha256: str, program: str, cache: Cache) -> Path:
+    """A static program of the package `file`.conda. Raises ArtifactError."""
+    item = Artifact(program, file, f"{CHANNEL}/{file}.conda", sha256, f"conda-forge/{file}.conda")
+    recipe = {"kind": "conda", "sha256": sha256}
+    return cache.product(program, recipe, lambda into: _unpack(item, (program,), into, cache)) / program
 
 
 def _unpack(item: Artifact, programs: tuple[str, ...], into: Path, cache: Cache) -> None:

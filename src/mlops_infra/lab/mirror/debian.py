@@ -25,6 +25,7 @@ __all__ = [
     "DebianSource",
     "base_packages",
     "closure",
+    "image_packages",
     "ingredients",
     "ingress_packages",
     "java_packages",
@@ -62,7 +63,7 @@ INGRESS_PACKAGES = (
 MONITORING_PACKAGES = ("prometheus", "promtool", "prometheus-alertmanager", "prometheus-node-exporter")
 """The packages whose programs are in the images of monitoring."""
 
-PYTHON_PACKAGES = ("python3", "ca-certificates")
+PYTHON_PACKAGES = ("python3", "python3-pip", "libstdc++6", "ca-certificates")
 """The packages in the Python image."""
 
 KEYRING = Path("/usr/share/keyrings/debian-archive-keyring.gpg")
@@ -263,6 +264,11 @@ def python_packages(cache: Cache, say: Say) -> Path:
 def java_packages(cache: Cache, say: Say) -> Path:
     """The directory with the .deb files of Java for OpenSearch; their other dependencies are in the Python image."""
     return _fetched("java-debs", BASE_CODENAME, ("openjdk-21-jre-headless", "libstdc++6"), cache, say, alone=True)
+
+
+def image_packages(name: str, packages: tuple[str, ...], cache: Cache, say: Say) -> Path:
+    """The directory with these .deb files and all their dependencies."""
+    return _fetched(f"{name}-debs", BASE_CODENAME, packages, cache, say, alone=False)
 
 
 def ingredients(codename: str, cache: Cache, say: Say) -> Path:

@@ -94,6 +94,8 @@ class Image:
             "created": "1970-01-01T00:00:00Z",
             "config": {name: value for name, value in settings.items() if value},
             "rootfs": {"type": "layers", "diff_ids": [layer.diff_id for layer in self.layers]},
+            # Without it buildah cannot build on the image.
+            "history": [{"created": "1970-01-01T00:00:00Z"} for _ in self.layers],
         }
         return json.dumps(document, sort_keys=True).encode()
 

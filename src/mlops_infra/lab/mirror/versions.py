@@ -56,6 +56,12 @@ class Versions:
     fluentd: str = "1.18"
     nvidia_device_plugin: str = "0.20.2"
     nvidia_toolkit: str = "1.20.2"
+    mlflow: str = "3.18.0"
+    cloudnative_pg: str = "1.30.2"
+    postgresql: str = "17.12"
+    seaweedfs: str = "4.18"
+    distribution: str = "3.1.2"
+    kueue: str = "0.17.8"
 
     @property
     def flannel_cni(self) -> str:

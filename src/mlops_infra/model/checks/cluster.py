@@ -16,6 +16,7 @@ from mlops_infra.model.checks.finding import ConfigFinding, added_later
 from mlops_infra.model.checks.gpu import check_gpus
 from mlops_infra.model.checks.kubeadm import check_kubeadm
 from mlops_infra.model.checks.kubelet import check_kubelet
+from mlops_infra.model.checks.ml import check_ml
 from mlops_infra.model.checks.programs import check_programs
 from mlops_infra.model.checks.text import check_characters
 from mlops_infra.model.checks.user_addons import check_user_addons
@@ -39,6 +40,7 @@ def check(cluster: Cluster, document: Mapping[str, Any], *, today: date) -> Iter
     yield from check_versions(cluster, today)
     yield from check_addons(cluster)
     yield from check_gpus(cluster)
+    yield from check_ml(cluster)
     yield from check_user_addons(cluster)
     yield from check_access(cluster)
     yield from added_later(check_kubeadm(cluster))

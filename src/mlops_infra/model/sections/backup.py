@@ -121,7 +121,7 @@ class S3Destination(Section):
     region: Region = "us-east-1"
     bucket: Bucket
     prefix: ObjectPrefix = ""
-    """Added before the names of bundles, such as `platform/`."""
+    """Added before the names of objects, such as `platform/`."""
     access_key: SecretSource
     secret_key: SecretSource
     ca_file: FileName | None = None

@@ -52,6 +52,14 @@ class Versions(Section):
     """Used on hosts with `gpu`, as the next one."""
     nvidia_toolkit: Version = "1.20.2"
     """The version of nvidia-container-toolkit-base."""
+    mlflow: Version = "3.18.0"
+    """Used with `ml`, as the next ones."""
+    cloudnative_pg: Version = "1.30.2"
+    postgresql: Annotated[str, matches(r"17\.[0-9]+", "a release of PostgreSQL 17"), example("17.12")] = "17.12"
+    seaweedfs: Annotated[str, matches(r"4\.[0-9]+", "a release such as 4.18"), example("4.18")] = "4.18"
+    distribution: Version = "3.1.2"
+    """The version of the registry for images."""
+    kueue: Version = "0.17.8"
 
     @model_validator(mode="before")
     @classmethod

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 from typing import Any
 
-from mlops_infra.core import API, ApiObject, Facts, Phase, Probe, Shell, StepId
+from mlops_infra.core import API, ApiObject, Facts, Phase, Probe, Resource, Shell, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.phases.addons.checks import AddonCheck
 from mlops_infra.phases.addons.monitoring.dashboard_json import Board
 from mlops_infra.phases.addons.objects import Manifest
@@ -18,7 +21,7 @@ from mlops_infra.phases.context import AptKey, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.render.catalogue import Artifact
 
-__all__ = ["Addon", "OnHost", "PackageSource", "StatusLine"]
+__all__ = ["Addon", "AddonData", "OnHost", "PackageSource", "StatusLine"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +48,25 @@ class PackageSource:
     url: str
     key: AptKey
     packages: Mapping[str, str]
+
+
+@dataclass(frozen=True, slots=True)
+class AddonData:
+    """What backups and the removal of nodes must know about an add-on's volumes. Claims are patterns `NAMESPACE/NAME`.
+
+    `saved` are in every backup of volumes, `left_out` in none. `copies` can be made again, so they need no flag when
+    their node is removed. `script` returns sh for a master, which has `kubectl`; its arguments are:
+    `spare NODE`, which puts the node's copies on other nodes, or fails; `discard CLAIM…` after the node has left;
+    and `recover CLAIM…` for the claims that a restore has created empty.
+    """
+
+    script: Callable[..., str]
+    saved: tuple[str, ...] = ()
+    left_out: tuple[str, ...] = ()
+    copies: tuple[str, ...] = ()
+
+    def is_copy(self, claim: str) -> bool:
+        return any(fnmatchcase(claim, pattern) for pattern in self.copies)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +101,17 @@ class Addon:
     """`up` waits for the Deployments and DaemonSets among them, and deletes those that are no longer returned."""
     before: Callable[[Cluster], tuple[Shell, ...]] = _none
     """Runs before they are applied."""
+    resources: Callable[[Cluster, PhaseContext, tuple[Resource, ...]], tuple[Resource, ...]] = lambda _, __, own: own
+    """For several stages: gets the resources of `objects`, and returns all. Also called while it is off."""
+    refusals: Callable[[Cluster, Facts], Iterable[PreflightFinding]] = _none
+    """Judges the objects in the API before they are changed."""
+    secrets: Callable[[Cluster], Mapping[str, SecretSource]] = lambda _: {}
+    """For `PhaseContext.secrets`, by name."""
+    lasting_secrets: tuple[str, ...] = ()
+    """Generated ones that its data depends on: they stay while it is off, and cannot be rotated."""
+    files: Callable[[Cluster], Mapping[str, FileName]] = lambda _: {}
+    """The user's files for `PhaseContext.texts`, by their keys in cluster.yaml."""
+    data: Callable[[Cluster], AddonData | None] = lambda _: None
     manifests: tuple[Artifact, ...] = ()
     """Upstream's manifests, for `PhaseContext.manifest`. Their names are those in `versions`."""
     images: Mapping[str, Callable[[Any], tuple[str, ...]]]
@@ -139,6 +172,7 @@ class Addon:
         objects = self.objects(cluster, context) if self.is_installed(cluster) else ()
         before = self.before(cluster) if objects else ()
         resources = addon_resources(self.objects_title or self.title, objects, inventory=self.name, before=before)
+        resources = self.resources(cluster, context, resources)
         needs = ["storage"] if objects and self.has_volume and cluster.storage.is_ours else []
         after = {StepId(name, API) for name in self.removed_after if not objects}
         if objects and self.hosts and self.needs_hosts:

@@ -4,22 +4,29 @@ from __future__ import annotations
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.addons.addon import Addon, OnHost
+from mlops_infra.phases.addons.addon import Addon, AddonData, OnHost
 from mlops_infra.phases.addons.gpu.addon import GPU
 from mlops_infra.phases.addons.logging.addon import LOGGING
 from mlops_infra.phases.addons.metrics import METRICS
+from mlops_infra.phases.addons.ml.addon import ML
+from mlops_infra.phases.addons.queue.addon import QUEUE
 from mlops_infra.phases.addons.storage import STORAGE
 from mlops_infra.render.catalogue import ARTIFACTS
 
-__all__ = ["ADDONS", "MANIFESTS", "enabled", "on_host"]
+__all__ = ["ADDONS", "MANIFESTS", "data_of", "enabled", "on_host"]
 
-ADDONS: tuple[Addon, ...] = (STORAGE, METRICS, LOGGING, GPU)
+ADDONS: tuple[Addon, ...] = (STORAGE, METRICS, LOGGING, GPU, ML, QUEUE)
 MANIFESTS = (*ARTIFACTS, *(item for addon in ADDONS for item in addon.manifests))
 """All pinned release files."""
 
 
 def enabled(cluster: Cluster) -> tuple[Addon, ...]:
     return tuple(addon for addon in ADDONS if addon.is_on(cluster))
+
+
+def data_of(cluster: Cluster) -> tuple[AddonData, ...]:
+    """Of the add-ons that replicate or back up their data themselves."""
+    return tuple(data for addon in enabled(cluster) if (data := addon.data(cluster)))
 
 
 def on_host(cluster: Cluster, host: Host) -> tuple[OnHost, ...]:

@@ -10,12 +10,12 @@ from mlops_infra.core import Facts, Probe
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 
-__all__ = ["AddonCheck", "AlertCheck", "Fault", "HostCheck", "RunsCheck"]
+__all__ = ["AddonCheck", "AlertCheck", "ApiCheck", "Fault", "HostCheck", "RunsCheck"]
 
 
 @dataclass(frozen=True, slots=True)
 class Fault:
-    """What a `HostCheck` has found. `script` fixes or shows it, as root on that host; `reboots`: a reboot follows."""
+    """What a check has found. `script` fixes or shows it, as root on that host; `reboots`: a reboot follows."""
 
     brief: str
     evidence: str
@@ -26,11 +26,26 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class RunsCheck:
-    """The Deployment in `Addon.workloads` is available."""
+    """The Deployment in `Addon.workloads` is available. `workload`: its name there, if there are several. `group`:
+    the commands that install it, if that is not the area of its id."""
 
     id: str
     title: str
     explanation: str
+    workload: str = ""
+    group: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class ApiCheck:
+    """Judges objects of the API, if `probes` returns some. The `script` of its fault is a command to type here."""
+
+    id: str
+    title: str
+    explanation: str
+    probes: Callable[[Cluster], frozenset[Probe[Any]]]
+    judge: Callable[[Cluster, Facts], Fault | None]
+    causes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,4 +76,4 @@ class HostCheck:
     causes: tuple[str, ...] = ()
 
 
-AddonCheck = RunsCheck | AlertCheck | HostCheck
+AddonCheck = RunsCheck | ApiCheck | AlertCheck | HostCheck

@@ -11,6 +11,7 @@ __all__ = [
     "NAME_LABEL",
     "NOBODY",
     "account",
+    "budget",
     "cluster_role",
     "cluster_role_binding",
     "config_map",
@@ -29,6 +30,7 @@ __all__ = [
     "rule",
     "secret",
     "service",
+    "stateful_set",
 ]
 
 Manifest = dict[str, Any]
@@ -201,6 +203,20 @@ def daemon_set(name: str, inside: str, pod: Manifest, *, notes: Mapping[str, str
     # Half of the pods at once: users are not served by them.
     update = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": "50%"}}
     return _workload("DaemonSet", name, inside, pod, {"updateStrategy": update}, notes=notes)
+
+
+def stateful_set(
+    name: str, inside: str, pod: Manifest, *, replicas: int, notes: Mapping[str, str] | None = None, **spec: Any
+) -> Manifest:
+    """Its pods start together."""
+    spec |= {"replicas": replicas, "podManagementPolicy": "Parallel"}
+    return _workload("StatefulSet", name, inside, pod, spec, notes=notes)
+
+
+def budget(name: str, inside: str) -> Manifest:
+    """Drains take one pod of the workload at a time."""
+    spec = {"maxUnavailable": 1, "selector": {"matchLabels": labels(name)}}
+    return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata(name, inside), "spec": spec}
 
 
 def digest(*texts: str) -> str:

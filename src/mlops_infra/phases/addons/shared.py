@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import json
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Shell, Step, StepId
@@ -12,7 +13,10 @@ from mlops_infra.phases.addons.objects import metadata, port, service
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of
 from mlops_infra.phases.kubeadm.first_master import seed_of
-from mlops_infra.resources import ApiObjects, ApiReady
+from mlops_infra.render import render
+from mlops_infra.resources import ApiObjects, ApiReady, kubectl_prelude
+from mlops_infra.resources.api_apply import APPLY
+from mlops_infra.resources.api_ownership import ADOPTED, KEEP
 
 __all__ = [
     "addon_phase",
@@ -20,9 +24,14 @@ __all__ = [
     "data_volume",
     "evict_early",
     "find_object",
+    "kept",
+    "on_masters",
     "restricted_service",
+    "spread",
     "unknown_manifest",
+    "until_accepted",
     "volume_claim",
+    "without_descriptions",
 ]
 
 _EVICTION_SECONDS = 30
@@ -128,6 +137,52 @@ def evict_early(pod: dict[str, Any]) -> None:
             for state in ("not-ready", "unreachable")
         ),
     ]
+
+
+def spread(pod: dict[str, Any], selected: Mapping[str, str]) -> None:
+    """The pods with these labels are on different nodes where that is possible, and leave a dead one early."""
+    rule = {
+        "maxSkew": 1,
+        "topologyKey": "kubernetes.io/hostname",
+        "whenUnsatisfiable": "ScheduleAnyway",
+        "labelSelector": {"matchLabels": dict(selected)},
+        "matchLabelKeys": ["pod-template-hash"],
+    }
+    pod["topologySpreadConstraints"] = [rule]
+    evict_early(pod)
+
+
+def on_masters(cluster: Cluster, workload: dict[str, Any]) -> None:
+    """For the Deployment of an operator, which has to act when a worker dies: up to two replicas, on masters."""
+    pod = workload["spec"]["template"]["spec"]
+    workload["spec"]["replicas"] = min(2, len(cluster.hosts.masters))
+    masters = {"key": "node-role.kubernetes.io/control-plane", "operator": "Exists"}
+    preferred = [{"weight": 100, "preference": {"matchExpressions": [masters]}}]
+    pod["affinity"] = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": preferred}}
+    pod["tolerations"] = [masters]
+    pod["priorityClassName"] = "system-cluster-critical"
+    spread(pod, workload["spec"]["selector"]["matchLabels"])
+
+
+def until_accepted(manifest: Mapping[str, Any]) -> Shell:
+    """Waits for the webhook that judges this object: it responds a moment after its pod is ready."""
+    script = kubectl_prelude() + render("addons/accepted.sh.j2", apply=APPLY.split())
+    return Shell(f"wait until the API accepts a {manifest['kind']}", script, 400, json.dumps(manifest).encode())
+
+
+def kept(manifest: dict[str, Any]) -> dict[str, Any]:
+    """The object, marked so that it stays when its add-on is switched off."""
+    manifest["metadata"].setdefault("annotations", {})[ADOPTED] = KEEP
+    return manifest
+
+
+def without_descriptions(schema: Any) -> Any:
+    """A definition without its help texts, which are three quarters of what every `plan` would read."""
+    if isinstance(schema, list):
+        return [without_descriptions(one) for one in schema]
+    if not isinstance(schema, dict):
+        return schema
+    return {k: without_descriptions(v) for k, v in schema.items() if k != "description" or not isinstance(v, str)}
 
 
 def unknown_manifest(what: str, why: str) -> InfraError:

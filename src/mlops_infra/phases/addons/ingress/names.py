@@ -13,6 +13,11 @@ from mlops_infra.resources import kubectl_prelude
 
 __all__ = ["until_ingresses_are_accepted", "web_name", "web_url"]
 
+_STREAMING = {
+    "body-size": "0", "request-buffering": "off", "buffering": "off", "buffer-size": "256k",
+    "read-timeout": "3600", "send-timeout": "3600", "connect-timeout": "2",
+}  # fmt: skip
+
 
 def web_url(cluster: Cluster, name: str) -> str:
     """Empty without a domain, and for a page without a login: the load balancer may be open to everybody."""
@@ -20,13 +25,19 @@ def web_url(cluster: Cluster, name: str) -> str:
     return f"https://{name}.{cluster.ingress.domain}" if cluster.ingress.domain and not is_open else ""
 
 
-def web_name(cluster: Cluster, name: str, inside: str, service: str) -> tuple[dict[str, Any], ...]:
-    """The Ingress of `web_url`, for the port `web` of a Service. Both controllers redirect HTTP to HTTPS."""
+def web_name(
+    cluster: Cluster, name: str, inside: str, service: str, *, streams: bool = False
+) -> tuple[dict[str, Any], ...]:
+    """The Ingress of `web_url`, for the port `web` of a Service. Both controllers redirect HTTP to HTTPS.
+
+    `streams`: for files of any size, which are not buffered.
+    """
     if not (host := web_url(cluster, name).removeprefix("https://")):
         return ()
     path = {"path": "/", "pathType": "Prefix", "backend": {"service": {"name": service, "port": {"name": "web"}}}}
     # The default of 1 MiB refuses large dashboards.
-    size = {"nginx.ingress.kubernetes.io/proxy-body-size": "32m"}
+    settings = _STREAMING if streams else {"body-size": "32m"}
+    size = {f"nginx.ingress.kubernetes.io/proxy-{key}": value for key, value in settings.items()}
     spec = {"ingressClassName": CLASS, "tls": [{"hosts": [host]}], "rules": [{"host": host, "http": {"paths": [path]}}]}
     made = metadata(name, inside, annotations=size)
     return ({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": made, "spec": spec},)

@@ -1,0 +1,1 @@
+"""The work of the `ml` commands, and the logins of the ML services."""

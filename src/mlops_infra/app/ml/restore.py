@@ -1,0 +1,57 @@
+"""`ml restore`: replaces the database and all objects by their last copy, the content of the claim `dump`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.follow_up import FollowUp, plan_follow_up
+from mlops_infra.app.masters import at_api
+from mlops_infra.app.platform import Platform
+from mlops_infra.app.preflight_report import refuse
+from mlops_infra.app.up import Converged
+from mlops_infra.errors import ConfigError, InfraError
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, has_dump
+from mlops_infra.phases.addons.ml.tool import tool
+
+__all__ = ["MlRestore", "RestoreMl"]
+
+
+@dataclass(frozen=True, slots=True)
+class MlRestore:
+    """`saved`: when the copy was made."""
+
+    saved: str
+    follow_up: FollowUp
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreMl(PlatformChange[MlRestore, Converged]):
+    question: str = "Delete the present data?"
+
+    def plan(self, platform: Platform) -> MlRestore:
+        """Raises InfraError if there is no complete copy."""
+        cluster, context = platform.cluster, platform.context
+        if not has_dump(cluster):
+            raise ConfigError("The ML stores have no backups", remedy="They need `ml` and `backup.volumes.enabled`.")
+        remedy = f"Get it from a backup: mlops-infra backup restore-volume {NAMESPACE}/dump"
+        failure = InfraError("The copy of the ML stores cannot be read", remedy=remedy)
+        if not (saved := at_api(context, platform.transport, tool(cluster, "saved"), failure).strip()):
+            raise InfraError("There is no complete copy of the ML stores", remedy=remedy)
+        return MlRestore(saved, plan_follow_up(platform))
+
+    def refuse(self, planned: MlRestore) -> None:
+        refuse(planned.follow_up.refusals)
+        if planned.follow_up.plan.problems:
+            hosts = ", ".join(sorted({one.host for one in planned.follow_up.plan.problems}))
+            remedy = "Repair them, or remove them: mlops-infra workers remove NAME"
+            raise InfraError(f"The stores cannot be deleted while these hosts do not respond: {hosts}", remedy=remedy)
+
+    def apply(self, platform: Platform, person: Person, planned: MlRestore) -> Converged:
+        with platform.locked(
+            [name for name in planned.follow_up.seen.facts if platform.cluster.role(name) == "master"]
+        ):
+            person.note("· deleting the stores")
+            failure = InfraError("The ML stores were not deleted completely", remedy="Run the same command again.")
+            at_api(platform.context, platform.transport, tool(platform.cluster, "wipe"), failure, deadline=900)
+            return planned.follow_up.apply(platform, person)

@@ -1,0 +1,139 @@
+"""`ml status`: the services, their volumes, and the Jobs in the queue."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+from mlops_infra.app.masters import at_api
+from mlops_infra.app.no_api import api_unreachable
+from mlops_infra.app.platform import Platform
+from mlops_infra.app.storage import CLAIMS, VOLUMES
+from mlops_infra.core import API, ApiList, Facts, Probe
+from mlops_infra.errors import InfraError
+from mlops_infra.kube.objects import Object, node_of_volume, quantity
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress.names import web_url
+from mlops_infra.phases.addons.ml.database import CLUSTER
+from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.registry import REGISTRY
+from mlops_infra.phases.addons.ml.shared import NAMESPACE
+from mlops_infra.phases.addons.ml.stages import ready_instances
+from mlops_infra.phases.addons.ml.tool import tool
+from mlops_infra.phases.addons.ml.tracking import MLFLOW
+from mlops_infra.phases.addons.queue.kueue import GROUP, KUEUE, VERSION
+
+__all__ = ["MlState", "QueuedJob", "Service", "Volume", "jobs_in", "read_state"]
+
+WORKLOADS = ApiList("workloads", api_version=f"{GROUP}/{VERSION}")
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """`wanted` is 0 while it is not installed."""
+
+    name: str
+    address: str
+    ready: int
+    wanted: int
+
+
+@dataclass(frozen=True, slots=True)
+class Volume:
+    """`used` and `free` in bytes; None without a ready pod."""
+
+    claim: str
+    node: str
+    path: str
+    used: int | None
+    free: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedJob:
+    """`requests`: of all its pods together. `reason`: why it waits; empty when it runs."""
+
+    namespace: str
+    name: str
+    since: str
+    pods: int
+    requests: Mapping[str, float]
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class MlState:
+    services: tuple[Service, ...]
+    volumes: tuple[Volume, ...]
+    jobs: tuple[QueuedJob, ...]
+
+    @property
+    def is_healthy(self) -> bool:
+        return all(0 < one.wanted <= one.ready for one in self.services)
+
+
+def read_state(platform: Platform) -> MlState:
+    """Raises UnreachableError if no API server responds."""
+    cluster = platform.cluster
+    probes: frozenset[Probe[Any]] = frozenset({CLUSTER, SERVERS, MLFLOW, REGISTRY, KUEUE, WORKLOADS, CLAIMS, VOLUMES})
+    with platform.engine_over(host.name for host in cluster.hosts.masters) as engine:
+        api = engine.observe({API: probes}).api
+    if api.value(CLAIMS) is None:
+        raise api_unreachable("the state of the ML services")
+    measured = ""
+    with suppress(InfraError):  # a pod on a node that has just died
+        if cluster.ml.has_stores:
+            measured = at_api(platform.context, platform.transport, tool(cluster, "space"), InfraError(""), deadline=20)
+    return MlState(tuple(_services(cluster, api)), tuple(_volumes(api, measured)), jobs_in(api.value(WORKLOADS) or ()))
+
+
+def _services(cluster: Cluster, api: Facts) -> Iterator[Service]:
+    ml = cluster.ml
+    primary = ((api.value(CLUSTER) or {}).get("status") or {}).get("currentPrimary")
+    for name, is_on, probe, address in (
+        ("MLflow", ml.tracking, MLFLOW, web_url(cluster, "mlflow")),
+        ("registry", ml.registry, REGISTRY, web_url(cluster, "registry")),
+        ("object store", ml.has_object_store, SERVERS, web_url(cluster, "s3")),
+        ("PostgreSQL", ml.has_database, CLUSTER, f"primary: {primary}" if primary else ""),
+        ("queue", ml.queue, KUEUE, f"for {', '.join(cluster.access.operator_namespaces)}"),
+    ):
+        if is_on:
+            spec = (api.value(probe) or {}).get("spec") or {}
+            yield Service(name, address, ready_instances(probe, api), spec.get("instances", spec.get("replicas", 0)))
+
+
+def _volumes(api: Facts, measured: str) -> Iterator[Volume]:
+    sizes = {words[0]: words[1:] for words in map(str.split, measured.splitlines()) if len(words) == 3}
+    volumes = {one["metadata"]["name"]: one for one in api.value(VOLUMES) or ()}
+    for claim in (one for one in map(Object, api.value(CLAIMS) or ()) if one.namespace == NAMESPACE):
+        volume = volumes.get(claim.spec.get("volumeName", ""), {})
+        used, free = (int(n) * 1024 if n.isdigit() else None for n in sizes.get(claim.name, ("", "")))
+        yield Volume(
+            claim.name, node_of_volume(volume), volume.get("spec", {}).get("local", {}).get("path", ""), used, free
+        )
+
+
+def jobs_in(workloads: tuple[Mapping[str, Any], ...]) -> tuple[QueuedJob, ...]:
+    """Those that have not ended, the oldest first."""
+    found = []
+    for one in map(Object, workloads):
+        holds = {name for name, condition in one.conditions.items() if condition.get("status") == "True"}
+        if "Finished" in holds:
+            continue
+        requests: Counter[str] = Counter()
+        for pods in one.spec["podSets"]:
+            for size in (c.get("resources") or {} for c in pods["template"]["spec"]["containers"]):
+                asked = {**size.get("limits", {}), **size.get("requests", {})}
+                requests.update({name: quantity(amount) * pods["count"] for name, amount in asked.items()})
+        why = one.conditions.get("QuotaReserved", {}).get("message") or "it was not considered yet"
+        name = next((owner["name"] for owner in one.metadata.get("ownerReferences", ())), one.name)
+        found.append(
+            QueuedJob(
+                one.namespace, name, one.metadata["creationTimestamp"], sum(p["count"] for p in one.spec["podSets"]),
+                {name: float(amount) for name, amount in requests.items()}, "" if "Admitted" in holds else why,
+            )
+        )  # fmt: skip
+    return tuple(sorted(found, key=lambda job: job.since))

@@ -1,0 +1,59 @@
+"""Checks of the section `ml`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from ipaddress import ip_network
+
+from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.releases.data import minor_of
+from mlops_infra.model.sections.ml import OWN_BUCKETS
+
+__all__ = ["check_ml"]
+
+_SUPPORTED = ("1.34", "1.35", "1.36")
+"""The Kubernetes of CloudNativePG 1.30 (its page "Supported releases")."""
+
+
+def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
+    ml, teams = cluster.ml, cluster.access.operator_namespaces
+    for team in (name for name in ml.shares if name not in teams):
+        yield ConfigFinding(("ml", "shares", team), f"{team} has no queue", "add it to `access.operator_namespaces`")
+    if ml.queue and not teams:
+        yield ConfigFinding(("ml", "queue"), "no namespace would use it", "set `access.operator_namespaces`")
+    for index, name in enumerate(ml.buckets):
+        if name in OWN_BUCKETS:
+            yield ConfigFinding(("ml", "buckets", index), f"the platform uses the bucket {name}", "choose another name")
+    if ml.password.value is not None and len(ml.password.value) < 12:
+        yield ConfigFinding(("ml", "password"), "MLflow needs at least 12 characters", "use `{generate: true}`")
+    if ml.registry and ip_network(cluster.network.service_cidr, strict=False).num_addresses < 32:
+        yield ConfigFinding(("ml", "registry"), "`network.service_cidr` has no room for its address", "use a /24")
+    if ml.has_stores:
+        yield from _check_stores(cluster)
+
+
+def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
+    ml, nodes = cluster.ml, len(cluster.pod_nodes)
+    keys = ("ml", "tracking" if ml.tracking else "registry")
+    if not cluster.ingress.domain:
+        yield ConfigFinding(keys, "it is served by its name, with TLS", "set `ingress.domain`")
+    if not (ml.has_database or ml.has_object_store):
+        return
+    if not cluster.storage.claimed:
+        yield ConfigFinding(keys, "its data needs volumes", "set `storage.class`, or `ml.database` and `ml.s3`")
+    if cluster.ml_replicas == 1:
+        message = "ML data has one copy: it is unavailable while its node is down, and lost with its disk"
+        yield ConfigFinding(keys, message, "three nodes for pods get two copies and a failover", warning=True)
+    elif nodes == 1:
+        yield ConfigFinding(("ml", "replicas"), "no two of three instances can run on one node", "add workers")
+    elif nodes == 2:
+        message = "only two of three instances of the ML stores can run: they take no writes while a node is out"
+        yield ConfigFinding(("ml", "replicas"), message, "add a worker", warning=True)
+    if not (cluster.backup.saves_volumes and cluster.storage.is_ours):
+        hint = "set `backup.volumes.enabled`; it needs the storage class local-path"
+        yield ConfigFinding(keys, "experiments, models and images are in no backup", hint, warning=True)
+    if ml.has_database and minor_of(cluster.versions.kubernetes) not in _SUPPORTED:
+        message = f"CloudNativePG 1.30 is supported on Kubernetes {_SUPPORTED[0]} to {_SUPPORTED[-1]}"
+        hint = "use one of these, or the site's own PostgreSQL (`ml.database`)"
+        yield ConfigFinding(("versions", "kubernetes"), message, hint, warning=True)

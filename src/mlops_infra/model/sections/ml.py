@@ -1,0 +1,79 @@
+"""The services for machine learning."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from pydantic import Field
+
+from mlops_infra.model.sections.backup import S3Destination
+from mlops_infra.model.sections.base import FileName, Port, Section
+from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.model.sections.units import Size
+from mlops_infra.model.sections.values import Bucket, HostOrAddress, NamespaceName, example, matches
+
+__all__ = ["OWN_BUCKETS", "Database", "Ml"]
+
+OWN_BUCKETS = ("mlflow", "images")
+"""Of MLflow's artifacts and of the registry; in a site's own bucket they are folders."""
+_SqlName = Annotated[str, matches(r"[A-Za-z_][A-Za-z0-9_-]{0,62}", "a name in PostgreSQL"), example("mlflow")]
+
+
+class Database(Section):
+    """An empty database of the site's own PostgreSQL, whose owner is `user`."""
+
+    address: HostOrAddress
+    port: Port = 5432
+    name: _SqlName
+    user: _SqlName
+    password: SecretSource
+    ca_file: FileName | None = None
+    """With this CA certificate TLS is required and verified. Without it TLS is used if the server offers it."""
+
+
+class Ml(Section):
+    """Services for machine learning. One that is switched off keeps its data."""
+
+    tracking: bool = False
+    """MLflow, for experiments and the model registry, at `mlflow.<ingress.domain>`."""
+    registry: bool = False
+    """A registry for images at `registry.<ingress.domain>`. All nodes can pull from it."""
+    queue: bool = False
+    """Kueue: Jobs in `access.operator_namespaces` wait until all their pods fit."""
+    shares: dict[NamespaceName, Annotated[int, Field(ge=1, le=1000)]] = Field(default_factory=dict)
+    """The weights of these namespaces when Jobs of several wait. Default: 1 each."""
+    replicas: Literal[1, 3] | None = None
+    """Instances of PostgreSQL and of the object store. Default: 3 with three nodes for pods, else 1. It cannot be
+    lowered."""
+    buckets: tuple[Bucket, ...] = ("datasets",)
+    """Buckets for your data at `s3.<ingress.domain>`. One that leaves the list stays, but no key opens it."""
+    volume: Size = "100Gi"
+    """Of each instance of the object store (`storage.class`). It cannot be changed later."""
+    database_volume: Size = "10Gi"
+    """A larger size counts for new instances of PostgreSQL."""
+    password: SecretSource = SecretSource(generate=True)
+    """Of MLflow's user `admin`, at least 12 characters. `mlops-infra secrets show mlflow-admin` prints it."""
+    database: Database | None = None
+    """The site's own PostgreSQL; ours is not installed then. No data is moved when this changes."""
+    s3: S3Destination | None = None
+    """The site's own bucket for artifacts and images; our object store is not installed then."""
+
+    @property
+    def has_stores(self) -> bool:
+        """Whether a service is on that keeps data."""
+        return self.tracking or self.registry
+
+    @property
+    def has_object_store(self) -> bool:
+        """Whether ours is installed."""
+        return self.has_stores and self.s3 is None
+
+    @property
+    def needs_database(self) -> bool:
+        """The object store keeps the names of its objects there."""
+        return self.tracking or self.has_object_store
+
+    @property
+    def has_database(self) -> bool:
+        """Whether ours is installed."""
+        return self.needs_database and self.database is None

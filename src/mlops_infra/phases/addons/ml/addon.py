@@ -1,0 +1,118 @@
+"""The add-on `ml`: MLflow and a registry for images, on PostgreSQL and an object store."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.base import FileName
+from mlops_infra.phases.addons.addon import Addon, AddonData
+from mlops_infra.phases.addons.ml.database import MANIFESTS, OPERATOR, operator_objects
+from mlops_infra.phases.addons.ml.dump import DUMP
+from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.registry import REGISTRY
+from mlops_infra.phases.addons.ml.report import CHECKS, refusals, smoke_tests
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, images, secret_sources
+from mlops_infra.phases.addons.ml.stages import stages
+from mlops_infra.phases.addons.ml.tool import hosts_phase, tool
+from mlops_infra.phases.addons.ml.tracking import MLFLOW
+from mlops_infra.phases.addons.monitoring.dashboard_json import Board, Graph
+from mlops_infra.phases.addons.objects import Manifest, namespace
+from mlops_infra.phases.addons.shared import kept
+from mlops_infra.phases.context import PhaseContext
+
+__all__ = ["ML"]
+
+_VERSIONS = {
+    "postgres": ("cloudnative_pg", "postgresql"),
+    "seaweedfs": ("seaweedfs",),
+    "mlflow": ("mlflow",),
+    "registry": ("distribution",),
+    "ml-backup": (),
+}
+"""By part."""
+_HERE = f'namespace="{NAMESPACE}"'
+_BOARD = Board(
+    "ml",
+    "ML services",
+    (
+        Graph(
+            "Ready pods", "short", ((f'sum by (pod) (kube_pod_status_ready{{{_HERE}, condition="true"}})', "{{pod}}"),)
+        ),
+        Graph(
+            "Memory",
+            "bytes",
+            ((f'sum by (pod) (container_memory_working_set_bytes{{{_HERE}, container!=""}})', "{{pod}}"),),
+        ),
+        Graph("Database", "bytes", (('max(cnpg_pg_database_size_bytes{datname="ml"})', "size"),)),
+        Graph("Replicas of the database", "short", (("max(cnpg_pg_replication_streaming_replicas)", "streaming"),)),
+        Graph(
+            "Objects by bucket, all copies",
+            "bytes",
+            (('sum by (collection) (SeaweedFS_volumeServer_total_disk_size{type="normal"})', "{{collection}}"),),
+        ),
+        Graph(
+            "Free for objects",
+            "bytes",
+            (('sum by (node) (SeaweedFS_volumeServer_resource{type="avail"})', "{{node}}"),),
+        ),
+        Graph("S3 requests", "reqps", (("sum by (code) (rate(SeaweedFS_s3_request_total[5m]))", "{{code}}"),)),
+    ),
+)
+
+
+def _parts(cluster: Cluster) -> tuple[str, ...]:
+    ml = cluster.ml
+    wanted = (ml.has_database, ml.has_object_store, ml.tracking, ml.registry, has_dump(cluster))
+    return tuple(part for part, is_on in zip(_VERSIONS, wanted, strict=True) if is_on)
+
+
+def _images(part: str, versions: Any) -> tuple[str, ...]:
+    return tuple(images(versions)[part].values())
+
+
+def _objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ...]:
+    operator = operator_objects(Stores(cluster, context)) if cluster.ml.has_database else ()
+    return (kept(namespace(NAMESPACE)), *operator)
+
+
+def _files(cluster: Cluster) -> dict[str, FileName]:
+    own = {"database": cluster.ml.database, "s3": cluster.ml.s3}
+    return {f"ml.{name}.ca_file": store.ca_file for name, store in own.items() if store and store.ca_file}
+
+
+def _data(cluster: Cluster) -> AddonData:
+    dump, instances = (f"{NAMESPACE}/{DUMP}",), (f"{NAMESPACE}/postgres-*", f"{NAMESPACE}/data-objects-*")
+    return AddonData(partial(tool, cluster), dump, instances, dump + instances if cluster.ml_replicas > 1 else ())
+
+
+ML = Addon(
+    name="ml",
+    title="ML services",
+    objects_title="ML namespace and operator",
+    parts=_parts,
+    objects=_objects,
+    resources=stages,
+    refusals=refusals,
+    secrets=secret_sources,
+    lasting_secrets=(ROOT,),
+    files=_files,
+    data=_data,
+    manifests=MANIFESTS,
+    images={part: partial(_images, part) for part in _VERSIONS},
+    has_volume=True,
+    namespace=NAMESPACE,
+    workloads={"cloudnative_pg": OPERATOR, "seaweedfs": SERVERS, "mlflow": MLFLOW, "distribution": REGISTRY},
+    versions=lambda cluster: tuple(name for part in _parts(cluster) for name in _VERSIONS[part]),
+    hosts=hosts_phase,
+    alerts=Path(__file__).with_name("alerts.yaml").read_text("utf-8"),
+    boards=lambda _: (_BOARD,),
+    logs={
+        "cloudnative-pg": f"{OPERATOR.namespace}_*/*",
+        **{name: f"{NAMESPACE}_{name}-*/*" for name in ("postgres", "objects", "mlflow", "registry")},
+    },
+    checks=CHECKS,
+    smoke=smoke_tests,
+)

@@ -1,0 +1,118 @@
+"""The checks, refusals and smoke tests of the ML services."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+from mlops_infra.core import ApiObject, Facts, Probe
+from mlops_infra.kube.objects import quantity
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.checks import AlertCheck, ApiCheck, Fault, RunsCheck
+from mlops_infra.phases.addons.ml.database import CLUSTER
+from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.registry import registry_address
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, S3_PORT
+from mlops_infra.phases.addons.ml.stages import own_stores, ready_instances
+from mlops_infra.phases.addons.smoke import Result, Smoke, SmokeCheck, SmokeTest, failed, pod_test, python_pod
+from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.render import render
+
+__all__ = ["CHECKS", "refusals", "smoke_tests"]
+
+_DOCTOR = "mlops-infra doctor --only ml"
+_ANONYMOUS = """\
+import urllib.error, urllib.request
+for url in URLS:
+    try:
+        urllib.request.urlopen(url, timeout=20)
+    except urllib.error.HTTPError as error:
+        assert error.code in (401, 403), f"{url}: HTTP {error.code}"
+    else:
+        raise SystemExit(f"{url} answers without a login")
+print(len(URLS), "services")
+"""
+
+
+def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
+    """Fewer instances would lose objects, and the size and class of a StatefulSet's volumes cannot be changed."""
+    for store in own_stores(cluster):
+        spec = (api.value(store) or {}).get("spec") or {}
+        if (has := spec.get("instances") or spec.get("replicas") or 0) > cluster.ml_replicas:
+            brief, cause = f"{store.name} has {has} instances, and would get one", "the others hold data too"
+            yield PreflightFinding("", "refuse", brief, cause, "set `ml.replicas: 3` in cluster.yaml")
+        for claim in spec.get("volumeClaimTemplates", ()):
+            size, kind = claim["spec"]["resources"]["requests"]["storage"], claim["spec"].get("storageClassName")
+            if (quantity(size), kind) != (quantity(cluster.ml.volume), cluster.storage.claimed):
+                brief = f"the volumes of the object store have the size {size} and the class {kind}"
+                remedy = f"set `ml.volume: {size}` and `storage.class: {kind}`; local-path does not enforce the size"
+                yield PreflightFinding("", "refuse", brief, "they cannot be changed", remedy)
+
+
+def _probes(store: ApiObject, cluster: Cluster) -> frozenset[Probe[Any]]:
+    return frozenset({store} & set(own_stores(cluster)))
+
+
+def _instances(store: ApiObject, what: str, cluster: Cluster, api: Facts) -> Fault | None:
+    ready, wanted = ready_instances(store, api), cluster.ml_replicas
+    if (found := api.value(store)) is None:
+        return Fault(f"{what} is not installed", "", "", "mlops-infra ml apply")
+    if ready >= wanted:
+        return None
+    status = found.get("status") or {}
+    effect = "one more failure stops writes" if ready * 2 > wanted else "MLflow and the registry cannot write"
+    cause = "there are fewer nodes for pods than instances" if len(cluster.pod_nodes) < wanted else ""
+    evidence = ": ".join(filter(None, (status.get("phase"), status.get("phaseReason"))))
+    return Fault(f"{what} has {ready} of {wanted} instances: {effect}", evidence, cause, "mlops-infra ml status")
+
+
+CHECKS = (
+    RunsCheck(
+        "ml.operator", "Does the operator of PostgreSQL run?", "Without it no replica takes over from a dead primary.",
+        "cloudnative_pg",
+    ),
+    ApiCheck(
+        "ml.database", "Are all instances of PostgreSQL ready?", "Of three, two are needed for writes.",
+        partial(_probes, CLUSTER), partial(_instances, CLUSTER, "PostgreSQL"), ("ml.operator",),
+    ),
+    ApiCheck(
+        "ml.objects", "Are all instances of the object store ready?", "Of three, two are needed for writes.",
+        partial(_probes, SERVERS), partial(_instances, SERVERS, "the object store"), ("ml.database",),
+    ),
+    AlertCheck(
+        "ml.copies", "Has every object two copies, and space?",
+        "Missing copies are made every ten minutes. The disks should be less than 85% full.",
+        {
+            "MlCopiesMissing": ("objects have one copy", "a node is down, or has no space for a second one"),
+            "MlObjectStoreFilling": ("the object store runs out of space", "less than 15% of its disk is free"),
+        },
+        ("ml.objects", "host.disk"), "mlops-infra ml status",
+    ),
+    RunsCheck("ml.tracking", "Does MLflow run?", "Models that are served already go on without it.", "mlflow"),
+    RunsCheck("ml.registry", "Does the registry run?", "Pods need it unless their node has the image.", "distribution"),
+)  # fmt: skip
+
+
+def _script_test(id_: str, title: str, script: str, smoke: Smoke) -> SmokeCheck:
+    said = smoke.run(script)
+    if "passed" in said:
+        return SmokeCheck(id_, title, Result.OK, "a master")
+    return failed(id_, title, "\n".join(said.get("error", ())), "", _DOCTOR)
+
+
+def smoke_tests(cluster: Cluster) -> Iterator[SmokeTest]:
+    ml, urls = cluster.ml, []
+    if ml.tracking:
+        script = render("ml/smoke-tracking.sh.j2", namespace=NAMESPACE)
+        yield partial(_script_test, "ml-tracking", "MLflow stores an artifact and returns it", script)
+        urls.append(f"http://mlflow.{NAMESPACE}:5000/api/2.0/mlflow/experiments/get?experiment_id=0")
+    if ml.registry:
+        script = render("ml/smoke-registry.sh.j2", namespace=NAMESPACE, address=registry_address(cluster))
+        yield partial(_script_test, "ml-registry", "the registry stores a layer and returns it", script)
+        urls.append(f"http://registry.{NAMESPACE}:5000/v2/_catalog")
+    if ml.has_object_store:
+        urls.append(f"http://s3.{NAMESPACE}:{S3_PORT}/mlflow")
+    if urls:
+        pod = python_pod("ml-logins", f"URLS = {urls!r}\n{_ANONYMOUS}")
+        yield partial(pod_test, "the ML services refuse a pod without a login", pod, "a pod", _DOCTOR)

@@ -1,0 +1,62 @@
+"""The script with which masters administer the ML services, and the files of these on hosts."""
+
+from __future__ import annotations
+
+from shlex import join
+
+from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.ml import OWN_BUCKETS
+from mlops_infra.phases.addons.ml.object_store import replication
+from mlops_infra.phases.addons.ml.registry import node_file
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, Stores, has_dump
+from mlops_infra.phases.context import PhaseContext
+from mlops_infra.render import render
+from mlops_infra.resources import File, UnitState, daemon_reload, kubectl_prelude
+
+__all__ = ["LOGIN_LABEL", "STATE", "hosts_phase", "tool"]
+
+LOGIN_LABEL = "mlops-infra-login"
+"""Of the Secrets with the logins of a grant; its value is the grant's id."""
+STATE = "state"
+"""The ConfigMap in which the script notes what it has done."""
+_PHASE, _UNIT = "ml-hosts", "mlops-infra-ml-logins"
+
+
+def tool(cluster: Cluster, *arguments: str) -> str:
+    """The script with its arguments, for a shell that has `kubectl`. templates/ml/tool.sh.j2 lists them."""
+    ml = cluster.ml
+    return f"set -- {join(arguments)}\n" + render(
+        "ml/tool.sh.j2",
+        namespace=NAMESPACE, label=LOGIN_LABEL, state=STATE, replicas=cluster.ml_replicas,
+        replication=replication(cluster), database=ml.has_database, objects=ml.has_object_store, tracking=ml.tracking,
+        registry=ml.registry, dump=has_dump(cluster), own_buckets=OWN_BUCKETS, buckets=ml.buckets,
+        shared=",".join(ml.buckets),
+    )  # fmt: skip
+
+
+def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
+    """Nodes learn the registry. Masters get a timer that deletes expired logins."""
+    stores = Stores(cluster, context)
+    steps = tuple(
+        Step(_PHASE, host.name, resources, needs=frozenset({StepId("runtime", host.name)}))
+        for host in (cluster.nodes if cluster.ml.has_stores and cluster.pod_nodes else ())
+        if (resources := _resources(stores, host))
+    )
+    return Phase(_PHASE, "ML services on hosts", steps, FailurePolicy(1.0))
+
+
+def _resources(stores: Stores, host: Host) -> tuple[Resource, ...]:
+    cluster = stores.cluster
+    pulls = (node_file(stores),) if cluster.ml.registry else ()
+    if host not in cluster.hosts.masters:
+        return pulls
+    script, unit, reload = f"/usr/local/lib/mlops-infra/{_UNIT}", f"/etc/systemd/system/{_UNIT}", (daemon_reload(),)
+    return (
+        *pulls,
+        File(script, f"#!/bin/sh\n# Written by mlops-infra.\n{kubectl_prelude()}{tool(cluster, 'logins')}", mode=0o755),
+        File(f"{unit}.service", render("ml/logins.service.j2", script=script), notifies=reload),
+        File(f"{unit}.timer", render("ml/logins.timer.j2"), notifies=reload),
+        UnitState(f"{_UNIT}.timer", enabled=True, active=True),
+    )

@@ -1,0 +1,210 @@
+"""A client of the ML services with the variables of a grant: `ml_client.py FUNCTION ARGUMENT…` prints JSON."""
+
+import base64
+import hashlib
+import http.client
+import json
+import os
+import signal
+import ssl
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
+from pathlib import Path
+from urllib.parse import urlsplit
+
+import boto3
+from botocore.exceptions import ClientError
+from ruamel.yaml import YAML
+
+E = os.environ
+TRUST = ssl.create_default_context(cafile=E["MLFLOW_TRACKING_SERVER_CERT_PATH"])
+MLFLOW = urlsplit(E["MLFLOW_TRACKING_URI"]).hostname
+REGISTRY = MLFLOW.replace("mlflow.", "registry.")
+LOGIN = base64.b64encode(f"{E['MLFLOW_TRACKING_USERNAME']}:{E['MLFLOW_TRACKING_PASSWORD']}".encode()).decode()
+
+
+class RefusedError(Exception):
+    """An answer with this status."""
+
+
+def request(host, method, path, body=None, kind="application/json", timeout=60):
+    connection = http.client.HTTPSConnection(host, timeout=timeout, context=TRUST)
+    try:
+        connection.request(method, path, body, {"Authorization": f"Basic {LOGIN}", "Content-Type": kind})
+        answer = connection.getresponse()
+        content = answer.read()
+    finally:
+        connection.close()
+    if answer.status >= 300:
+        raise RefusedError(answer.status)
+    return answer, content
+
+
+def mlflow(path, timeout=60, **fields):
+    body = json.dumps(fields) if fields else None
+    return json.loads(request(MLFLOW, "POST" if fields else "GET", f"/api/2.0/mlflow/{path}", body, timeout=timeout)[1])
+
+
+def artifact(run):
+    return f"/api/2.0/mlflow-artifacts/artifacts/0/{run}/artifacts/weights"
+
+
+def content_of(name):
+    return hashlib.sha256(name.encode()).digest() * 4000
+
+
+def log_run(acknowledged, timeout=60):
+    """Appends each write that was confirmed."""
+    now = int(time.time() * 1000)
+    run = mlflow("runs/create", timeout, experiment_id="0", start_time=now)["run"]["info"]["run_id"]
+    acknowledged.append(["run", run])
+    mlflow("runs/log-metric", timeout, run_id=run, key="loss", value=0.5, timestamp=now)
+    acknowledged.append(["metric", run])
+    request(MLFLOW, "PUT", artifact(run), content_of(run), "application/octet-stream", timeout)
+    acknowledged.append(["artifact", run])
+
+
+def push_layer(name):
+    place = request(REGISTRY, "POST", f"/v2/{name}/blobs/uploads/")[0].headers["Location"]
+    request(REGISTRY, "PUT", f"{place}&digest={digest_of(name)}", content_of(name), "application/octet-stream")
+
+
+def digest_of(name):
+    return f"sha256:{hashlib.sha256(content_of(name)).hexdigest()}"
+
+
+def put_object(name, bucket="datasets"):
+    boto3.client("s3").put_object(Bucket=bucket, Key=name, Body=content_of(name))
+
+
+def write(name):
+    """One run, one layer, and one object where there are keys for S3."""
+    done = []
+    log_run(done)
+    push_layer(name)
+    done.append(["layer", name])
+    if "AWS_ENDPOINT_URL" in E:
+        put_object(name)
+        done.append(["object", name])
+    return done
+
+
+def lost(file):
+    """Those of the writes in this file that cannot be read."""
+
+    def is_there(kind, name):
+        if kind == "artifact":
+            return request(MLFLOW, "GET", artifact(name))[1] == content_of(name)
+        if kind == "layer":
+            return request(REGISTRY, "GET", f"/v2/{name}/blobs/{digest_of(name)}")[1] == content_of(name)
+        if kind == "object":
+            return boto3.client("s3").get_object(Bucket="datasets", Key=name)["Body"].read() == content_of(name)
+        return bool(mlflow(f"runs/get?run_id={name}")["run"]["data"].get("metrics")) or kind == "run"
+
+    return [one for one in json.loads(Path(file).read_text()) if outcome(is_there, *one) is not True]
+
+
+def outcome(function, *arguments):
+    """Its result, or the status with which it was refused."""
+    try:
+        return function(*arguments)
+    except RefusedError as error:
+        return error.args[0]
+    except ClientError as error:
+        return error.response["ResponseMetadata"]["HTTPStatusCode"]
+
+
+def list_pods():
+    config = YAML().load(Path(E["KUBECONFIG"]))
+    server, user = urlsplit(config["clusters"][0]["cluster"]["server"]), config["users"][0]["user"]
+    trust = ssl._create_unverified_context()
+    with tempfile.NamedTemporaryFile() as pair:
+        pair.write(b"".join(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
+        pair.flush()
+        trust.load_cert_chain(pair.name)
+    connection = http.client.HTTPSConnection(server.hostname, server.port, context=trust)
+    connection.request("GET", "/api/v1/namespaces/apps/pods")
+    if (status := connection.getresponse().status) != 200:
+        raise RefusedError(status)
+
+
+def rights():
+    """200 for what it may do."""
+    tries = {
+        "read pods": list_pods,
+        "read runs": lambda: mlflow("experiments/get?experiment_id=0"),
+        "log runs": lambda: log_run([]),
+        "push": lambda: push_layer("rights"),
+        "read objects": lambda: boto3.client("s3").list_objects_v2(Bucket="datasets"),
+        "write objects": lambda: put_object("rights"),
+        "write the platform's objects": lambda: put_object("rights", "images"),
+    }
+    # Several times, so that each replica is asked.
+    found = {
+        name: {code if isinstance(code := outcome(one), int) else 200 for _ in range(6)} for name, one in tries.items()
+    }
+    return {name: min(codes) if len(codes) == 1 else sorted(codes) for name, codes in found.items()}
+
+
+def deleted_run():
+    log_run(done := [])
+    mlflow("runs/delete", run_id=done[0][1])
+    return done[0][1]
+
+
+def has_artifact(run):
+    return b"weights" in request(MLFLOW, "GET", f"/api/2.0/mlflow-artifacts/artifacts?path=0/{run}/artifacts")[1]
+
+
+def has_image(name):
+    return bool(json.loads(request(REGISTRY, "GET", f"/v2/{name}/tags/list")[1])["tags"])
+
+
+def upload(file, key):
+    boto3.client("s3").upload_file(file, "datasets", key)
+
+
+def chat(host, key, question):
+    """The answer, the number of pauses in it, and the status without the key."""
+    body = json.dumps(
+        {"messages": [{"role": "user", "content": question}], "stream": True, "temperature": 0, "max_tokens": 80}
+    )
+    while (refused := outcome(request, host, "POST", "/v1/chat/completions", body)) in (404, 503):
+        time.sleep(1)
+    connection = http.client.HTTPSConnection(host, timeout=120, context=TRUST)
+    connection.request("POST", "/v1/chat/completions", body, {"Authorization": f"Bearer {key}"})
+    answer, reads = connection.getresponse(), []
+    while piece := answer.read1():
+        reads.append((time.monotonic(), piece))
+    events = [line[6:] for line in b"".join(piece for _, piece in reads).splitlines() if line.startswith(b"data: {")]
+    text = "".join(json.loads(event)["choices"][0]["delta"].get("content") or "" for event in events)
+    # Reads of a buffered answer follow each other at once.
+    pauses = sum(later - earlier > 0.005 for (earlier, _), (later, _) in pairwise(reads))
+    return {"text": text, "without_key": refused, "pauses": pauses}
+
+
+def load():
+    """Logs runs until SIGTERM, a new one every half second. Returns the writes, and start, end and success of each."""
+    acknowledged, attempts, stopped = [], [], []
+    signal.signal(signal.SIGTERM, lambda *_: stopped.append(True))
+
+    def attempt():
+        began = time.time()
+        try:
+            log_run(acknowledged, timeout=10)
+            attempts.append((began, time.time(), True))
+        except (OSError, RefusedError, http.client.HTTPException):
+            attempts.append((began, time.time(), False))
+
+    with ThreadPoolExecutor(40) as pool:
+        while not stopped:
+            pool.submit(attempt)
+            time.sleep(0.5)
+    return {"acknowledged": acknowledged, "attempts": sorted(attempts)}
+
+
+if __name__ == "__main__":
+    json.dump(globals()[sys.argv[1]](*sys.argv[2:]), sys.stdout)

@@ -1,0 +1,127 @@
+"""What the tests and the benchmark of the ML services share: the example's platform, a login, and clients."""
+
+import json
+import shutil
+import subprocess
+import sys
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import mkdtemp
+from urllib.parse import quote
+
+from failure_site import configure, fetch
+from instances import free_instance
+from platform_lab import MAIN, PlatformLab, wait_for
+
+EXAMPLES = Path(__file__).parents[2] / "examples"
+LB, DOMAIN, WORKERS = "10.119.42.10", "ml.example.test", ("worker-1", "worker-2", "worker-3")
+
+
+@contextmanager
+def ml_platform(directory, **changes):
+    lab = PlatformLab(directory / "cluster.yaml", free_instance("m"))
+    shutil.copyfile(EXAMPLES / "train-and-serve/cluster.yaml", lab.config)
+    configure(lab.config, **changes)
+    try:
+        lab("lab", "up", "--install", "--yes", timeout=3000)
+        up(lab)
+        yield lab
+    finally:
+        lab.run("lab", "down", "--yes")
+
+
+def install(directory, *packages):
+    """Installs packages from PyPI beside the project's. Returns the start of a command that finds them."""
+    subprocess.run(
+        [sys.executable, "-m", "pip", "install", "-q", "--target", directory / "packages", *packages], check=True
+    )
+    return ["env", f"PYTHONPATH={directory / 'packages'}"]
+
+
+def program_on_path(lab):
+    """The environment of a shell that has `mlops-infra`."""
+    return lab.environment | {"PATH": f"{Path(sys.executable).parent}:{lab.environment['PATH']}"}
+
+
+def up(lab):
+    lab.json("up", "--yes", "--no-smoke", timeout=1500)
+    plan = lab.json("plan")
+    assert plan["empty"], lab.changes(plan)
+
+
+def wait_until_healthy(lab, timeout=300):
+    wait_for(lambda: lab.run("--lab", "ml", "status").returncode == 0, timeout, 3)
+
+
+def primary(lab):
+    """The node of PostgreSQL's primary."""
+    return lab.kubectl("-n mlops-ml get pods -l cnpg.io/instanceRole=primary -o jsonpath={..nodeName}")
+
+
+def series(lab, query):
+    _, body = fetch(lab, f"http://10.119.42.11:30900/api/v1/query?query={quote(query)}", "-K", prometheus_login(lab))
+    return json.loads(body or "{}").get("data", {}).get("result", [])
+
+
+def prometheus_login(lab):
+    file = lab.config.with_name("prometheus-login")
+    file.write_text(f'user = "admin:{(lab.state / "secrets/monitoring-login").read_text().strip()}"\n')
+    return str(file)
+
+
+def single_copies(lab):
+    """The volumes of the object store that lack their second copy."""
+    pod = lab.kubectl(
+        "-n mlops-ml get pods -l app.kubernetes.io/name=objects --field-selector=status.phase=Running -o name"
+    )
+    said = lab.kubectl(
+        f"-n mlops-ml exec -q {pod.split()[0]} -- sh -c 'echo volume.fix.replication -verbose | weed shell'"
+    )
+    checked = [line for line in said.splitlines() if "checking volume" in line]
+    assert checked, said
+    return [line for line in checked if " has 1 replicas" in line]
+
+
+@dataclass(frozen=True)
+class User:
+    """Somebody with a grant, on a machine in the lab's network."""
+
+    lab: PlatformLab
+    id: str
+    variables: Path
+
+    @classmethod
+    def granted(cls, lab, name, role="operator"):
+        out = Path(mkdtemp(dir=lab.config.parent)) / name
+        done = lab.json("access", "kubeconfig", "--for", name, "--role", role, "--out", str(out))
+        program = [sys.executable, "-c", MAIN, "lab", "exec", "master-1", "cat", "/usr/bin/kubectl"]
+        out.with_name("kubectl").write_bytes(subprocess.check_output(program, env=lab.environment))
+        out.with_name("kubectl").chmod(0o755)
+        return cls(lab, done["id"], Path(done["logins"]))
+
+    def command(self, *words):
+        loaded = ["bash", "-c", '. "$0" && PATH=${0%/*}:$PATH exec "$@"', str(self.variables)]
+        return [sys.executable, "-c", MAIN, "lab", "run", "--name", "wine", "--name", "chat", "--", *loaded, *words]
+
+    def run(self, *words, timeout=600):
+        command = self.command(*map(str, words))
+        return subprocess.run(
+            command, env=self.lab.environment, capture_output=True, text=True, timeout=timeout, check=False
+        )
+
+    def start(self, *words):
+        return subprocess.Popen(
+            self.command(*map(str, words)), env=self.lab.environment, stdout=subprocess.PIPE, text=True
+        )
+
+    def kubectl(self, *words):
+        done = self.run("kubectl", *words)
+        assert done.returncode == 0, done.stderr + self.lab.kubectl("-n apps get pods,events")[-3000:]
+        return done.stdout
+
+    def does(self, *words, timeout=600):
+        """Runs a function of ml_client.py, and returns its result."""
+        done = self.run(sys.executable, Path(__file__).with_name("ml_client.py"), *words, timeout=timeout)
+        assert done.returncode == 0, done.stderr[-3000:]
+        return json.loads(done.stdout)

@@ -1,0 +1,316 @@
+"""The ML services on the example's platform, from the first login to a restore on bare hosts.
+
+Each test uses the platform as the last one left it. All that a test has written must be readable in the later ones.
+"""
+
+import json
+import os
+import re
+import shlex
+import shutil
+import sys
+import time
+from pathlib import Path
+
+import pytest
+from failure_site import configure, vault
+from ml_site import (
+    DOMAIN,
+    EXAMPLES,
+    LB,
+    WORKERS,
+    User,
+    install,
+    ml_platform,
+    primary,
+    program_on_path,
+    series,
+    single_copies,
+    up,
+    wait_until_healthy,
+)
+from platform_lab import wait_for
+from ruamel.yaml import YAML
+
+from console_blocks import examples_of, matches, outputs_of
+from mlops_infra.phases.addons.ml.addon import ML
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+
+DOCS = EXAMPLES.parent / "docs"
+NOTHING = {"read pods": 403, "read runs": 401, "log runs": 401, "push": 401}
+NOTHING |= dict.fromkeys(("read objects", "write objects", "write the platform's objects"), 403)
+_ANONYMOUS = """
+import socket, ssl, sys, urllib.error, urllib.request
+def status(url):
+    try:
+        return urllib.request.urlopen(url, timeout=10).status
+    except urllib.error.HTTPError as error:
+        return error.code
+host, file = "objects-0.objects.mlops-ml", sys.argv[1]
+for path in ("8333/datasets/first", "8888/buckets/datasets/first", "9333/dir/assign", "9333/dir/lookup?volumeId=1"):
+    print(path, status(f"http://{host}:{path}"))
+print("file", {status(f"http://objects-{n}.objects.mlops-ml:8080/{file}") for n in range(3)})
+trust = ssl._create_unverified_context()
+trust.set_alpn_protocols(["h2"])
+for port in (18333, 18888, 18080, 19333):
+    try:
+        print(port, trust.wrap_socket(socket.create_connection((host, port))).recv(1))
+    except ssl.SSLError as error:
+        print(port, error.reason)
+"""
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory, can_have_a_lab):
+    with ml_platform(tmp_path_factory.mktemp("ml")) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def ada(lab):
+    return User.granted(lab, "ada")
+
+
+def written(lab, more=()):
+    """The file with all acknowledged writes."""
+    file = lab.config.with_name("written.json")
+    file.write_text(json.dumps([*(json.loads(file.read_text()) if file.exists() else ()), *more]))
+    return file
+
+
+def nothing_is_lost(lab, user, name):
+    assert user.does("lost", written(lab, user.does("write", name))) == []
+
+
+def job(name, pods, cpu, seconds):
+    step = {"name": "step", "image": "docker.io/library/python:3.13-slim", "command": ["sleep", str(seconds)]}
+    pod = {"restartPolicy": "Never", "terminationGracePeriodSeconds": 0}
+    pod["containers"] = [step | {"resources": {"requests": {"cpu": cpu}}}]
+    spec = {"parallelism": pods, "completions": pods, "template": {"spec": pod}}
+    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": spec}
+
+
+def submit(lab, namespace, made):
+    lab.kubectl(f"-n {namespace} create -f - <<'END'\n{json.dumps(made)}\nEND")
+
+
+def running(lab):
+    return {one["name"] for one in lab.json("ml", "status")["jobs"] if not one["reason"]}
+
+
+def test_the_services_work_and_are_watched(lab, ada):
+    wait_until_healthy(lab)
+    nothing_is_lost(lab, ada, "first")
+    checks = {one["id"]: one["result"] for one in lab.json("smoke", "--full", timeout=900)["checks"]}
+    assert [checks[f"ml-{name}"] for name in ("tracking", "registry", "logins", "queue")] == ["ok"] * 4
+    assert lab.json("doctor", "--only", "ml,queue")["findings"] == []
+    assert all(one["used"] and one["free"] for one in lab.json("ml", "status")["volumes"])
+    assert single_copies(lab) == []
+    for query in (query for graph in ML.boards(None)[0].graphs for query, _ in graph.lines):
+        wait_for(lambda q=query: series(lab, q), 120, 5)
+    assert series(lab, "SeaweedFS_master_replica_placement_mismatch and on (pod) SeaweedFS_master_is_leader == 1")
+    assert not series(lab, 'ALERTS{alertname=~"Ml(Database|Service|Queue|Copies).*"}')
+
+
+def test_the_files_of_objects_are_written_synchronously(lab):
+    program = "import array, fcntl, glob; a = array.array('l', [0]); "
+    program += "print({(fcntl.ioctl(open(f), 0x80086601, a), a[0] & 8)[1] for f in glob.glob('/data/store/*.dat')})"
+    claim = {"name": "data", "persistentVolumeClaim": {"claimName": "data-objects-0"}}
+    one = {"name": "look", "image": "python:3.13-slim", "command": ["python3", "-c", program]}
+    spec = {"containers": [one | {"volumeMounts": [{"name": "data", "mountPath": "/data"}]}], "volumes": [claim]}
+    options = f"--restart=Never --rm -iq --image=none --overrides={shlex.quote(json.dumps({'spec': spec}))}"
+    assert lab.kubectl(f"-n mlops-ml run look {options} </dev/null").split()[0] == "{8}"
+
+
+def test_no_port_of_the_stores_serves_a_pod_without_a_login(lab):
+    chunks = lab.kubectl(
+        "-n mlops-ml exec -q objects-0 -- sh -c 'echo fs.meta.cat /buckets/datasets/first | weed shell'"
+    )
+    file = chunks.split('"fileId":')[1].split('"')[1]
+    command = shlex.join(("python3", "-c", _ANONYMOUS, file))
+    lab.kubectl(f"-n apps run intruder --restart=Never --image=python:3.13-slim --command -- {command}")
+    lab.kubectl("-n apps wait pod/intruder --for=jsonpath={.status.phase}=Succeeded --timeout=60s")
+    said = [line.split(" ", 1)[1] for line in lab.kubectl("-n apps logs intruder").splitlines()]
+    lab.kubectl("-n apps delete pod intruder")
+    assert said == ["403", "404", "404", "404", "{401}", *["TLSV13_ALERT_CERTIFICATE_REQUIRED"] * 4]
+    psql = "-n mlops-ml exec -q postgres-1 -- psql -w -h postgres-rw -U ml -c 'select 1' 2>&1 || :"
+    assert "no password supplied" in lab.kubectl(psql)
+
+
+def test_one_grant_opens_all_and_its_end_closes_all(lab):
+    operator, viewer = User.granted(lab, "ci"), User.granted(lab, "bob@example.org", "viewer")
+    reads = dict.fromkeys(("read pods", "read runs", "read objects"), 200)
+    assert operator.does("rights") == dict.fromkeys(NOTHING, 200) | {"write the platform's objects": 403}
+    assert viewer.does("rights") == NOTHING | reads | {"log runs": 403}
+    assert oct(operator.variables.stat().st_mode) == "0o100600"
+    lab.json("access", "revoke", "ci", "--yes")
+    assert operator.does("rights") == NOTHING
+    # Grants last at least ten minutes: this one's Secret is made to say that it has expired.
+    get = f"-n mlops-ml get secret login-{viewer.id} -o go-template='{{{{base64decode .data.login}}}}'"
+    words = lab.kubectl(get).split()
+    patch = json.dumps({"stringData": {"login": " ".join((words[0], "1", *words[2:]))}})
+    lab.kubectl(f"-n mlops-ml patch secret login-{viewer.id} -p '{patch}'")
+    lab.on("master-1", "systemctl start mlops-infra-ml-logins.service")
+    assert viewer.does("rights") == NOTHING | {"read pods": 200}
+    assert viewer.id not in lab.kubectl("-n mlops-ml get secrets")
+
+
+def test_a_job_starts_whole_and_teams_get_their_shares(lab):
+    configure(lab.config, access={"operator_namespaces": ["apps", "research"]}, ml={"shares": {"research": 3}})
+    up(lab)
+    # More than half of a node, so that each has room for one such pod.
+    cpu = f"{os.cpu_count() * 505}m"
+    submit(lab, "apps", job("first", 2, cpu, 3600))
+    wait_for(lambda: running(lab) == {"first"}, 60, 2)
+    submit(lab, "apps", job("pair", 2, cpu, 3600))
+    wait_for(lambda: "allows to fit only 1 out of 2" in lab("--lab", "ml", "status"), 60, 2)
+    assert "pair" not in lab.kubectl("-n apps get pods")
+    submit(lab, "research", job("short", 1, cpu, 3600))
+    wait_for(lambda: running(lab) == {"first", "short"}, 60, 2)
+    submit(lab, "apps", job("older", 1, cpu, 3600))
+    time.sleep(2)
+    submit(lab, "research", job("newer", 1, cpu, 3600))
+    lab.kubectl("-n apps delete job pair")
+    lab.kubectl("-n research delete job short")
+    wait_for(lambda: len(running(lab)) == 2 and "short" not in running(lab), 60, 2)
+    assert running(lab) == {"first", "newer"}
+    lab.kubectl("delete jobs -A --field-selector metadata.namespace!=mlops-ml --cascade=foreground")
+
+
+def test_the_tutorial(lab):
+    examples = examples_of(DOCS / "tutorials/train-and-serve.md")
+    printed = outputs_of(examples, environment=program_on_path(lab), cwd=EXAMPLES / "train-and-serve", timeout=1800)
+    wrong = [
+        f"$ {example.command}\n--- the page shows\n{example.output}\n--- it printed\n{text}"
+        for example, text in zip(examples, printed, strict=True)
+        if not matches(example.output, text)
+    ]
+    assert not wrong, "\n\n".join(wrong)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "not json",
+        "{}",
+        '{"inputs": []}',
+        '{"inputs": [{"name": "a", "datatype": "FP64", "shape": [1, 2], "data": [1, 2]}]}',
+        '{"inputs": [{"name": "a", "datatype": "FP64", "shape": [1, 13], "data": [1]}]}',
+        '{"inputs": [{"name": "a", "datatype": "WORDS", "shape": [1, 1], "data": [1]}]}',
+        '{"inputs": [{"name": "a", "datatype": "BYTES", "shape": [1, 1], "data": ["red"]}]}',
+        json.dumps({"inputs": [{"name": "a", "datatype": "FP64", "shape": [1, 13], "data": [None] * 13}]}),
+    ],
+)
+def test_bad_input_gets_400(ada, body):
+    url, json_type = f"https://wine.{DOMAIN}/v2/models/wine/infer", "Content-Type: application/json"
+    said = ada.run("curl", "-sk", "-w", "%{http_code}", "-H", json_type, "-d", body, url).stdout
+    assert said.endswith("400"), said
+
+
+def test_a_browser_shows_the_runs_after_a_login(lab, ada, tmp_path):
+    picture = os.environ.get("MLOPS_INFRA_TEST_SCREENSHOT") or tmp_path / "mlflow.png"
+    script = Path(__file__).with_name("ml_browser.py")
+    done = ada.run(*install(tmp_path, "playwright"), sys.executable, script, shutil.which("chromium"), picture)
+    assert done.returncode == 0, done.stderr[-3000:]
+
+
+def test_the_commands_that_free_space(lab, ada):
+    run = ada.does("deleted_run")
+    for command in re.findall(r"^    kubectl (.*)", (DOCS / "how-to/ml.md").read_text(), re.MULTILINE):
+        lab.kubectl(command)
+    assert ada.does("has_artifact", run) is False
+    assert ada.does("has_image", "wine")
+    # The layers of these tests belong to no image.
+    file = written(lab)
+    file.write_text(json.dumps([one for one in json.loads(file.read_text()) if one[0] != "layer"]))
+    nothing_is_lost(lab, ada, "collected")
+
+
+def test_nothing_is_lost_when_the_primary_loses_power(lab, ada):
+    victim, load = primary(lab), ada.start(sys.executable, Path(__file__).with_name("ml_client.py"), "load")
+    time.sleep(10)
+    lab("lab", "fail", "power", victim)
+    try:
+        wait_for(lambda: primary(lab) not in ("", victim), 240, 3)
+        wait_for(
+            lambda: ada.run(sys.executable, Path(__file__).with_name("ml_client.py"), "write", "cut").returncode == 0,
+            240,
+        )
+        assert lab.run("--lab", "ml", "status").returncode == 2
+        assert "ml.database" in lab.run("--lab", "--json", "doctor").stdout
+    finally:
+        load.terminate()
+        done = json.loads(load.communicate()[0])
+    assert ada.does("lost", written(lab, done["acknowledged"])) == []
+    lab("lab", "heal", victim)
+    wait_until_healthy(lab)
+
+
+def test_patching_reboots_every_worker(lab, ada):
+    for name in WORKERS:
+        lab.on(name, "touch /run/reboot-required")
+    lab.json("hosts", "patch", *WORKERS, "--yes", timeout=2400)
+    wait_until_healthy(lab)
+    nothing_is_lost(lab, ada, "patched")
+
+
+def test_a_dead_worker_is_removed(lab, ada):
+    lab("lab", "fail", "power", "worker-3")
+    wait_for(lambda: not lab.nodes()["worker-3"], 120, 3)
+    wait_for(lambda: primary(lab) not in ("", "worker-3"), 240, 3)
+    # Prometheus' volume may be there too.
+    is_alone = all(
+        one["namespace"] == "mlops-ml" for one in lab.json("storage", "status")["claims"] if one["node"] == "worker-3"
+    )
+    lab.json("workers", "remove", "worker-3", "--yes", *(() if is_alone else ("--allow-volume-loss",)), timeout=1500)
+    assert YAML().load(lab.config)["ml"]["replicas"] == 3
+    assert single_copies(lab) == []
+    nothing_is_lost(lab, ada, "two-workers")
+
+
+def test_a_new_worker_gets_the_third_instances(lab, ada):
+    configure(lab.config, ml={"replicas": None})
+    assert "set `ml.replicas: 3`" in lab.run("--lab", "up", "--yes").stderr
+    configure(lab.config, hosts=YAML(typ="safe").load(EXAMPLES / "train-and-serve/cluster.yaml")["hosts"])
+    lab("lab", "reset", "worker-3", "--yes")
+    up(lab)
+    wait_until_healthy(lab)
+    nothing_is_lost(lab, ada, "three-again")
+
+
+def test_services_that_are_switched_off_keep_their_data(lab, ada):
+    configure(lab.config, ml=dict.fromkeys(("tracking", "registry", "queue"), False))
+    assert "the data stays" in lab("--lab", "plan", rc=2)
+    up(lab)
+    wait_for(lambda: not lab.kubectl("-n mlops-ml get pods -o name"), 120, 2)
+    volumes = lab.json("ml", "status")["volumes"]
+    assert len(volumes) == 6 and all(lab.on(one["node"], f"ls {one['path']}") for one in volumes)
+    configure(lab.config, ml=dict.fromkeys(("tracking", "registry", "queue"), True))
+    up(lab)
+    wait_until_healthy(lab)
+    nothing_is_lost(lab, ada, "on-again")
+
+
+def test_a_backup_brings_all_back_to_bare_hosts(lab, ada):
+    configure(lab.config, backup={"copies": [vault(lab.on, address=LB)], "volumes": {"enabled": True}})
+    lab("lab", "up", "--yes", timeout=900)  # the mirror gets rclone
+    up(lab)
+    saved = {one["claim"] for one in lab.json("backup", "volumes")["saved"]}
+    assert {name for name in saved if name.startswith("mlops-ml/")} == {"mlops-ml/dump"}
+    lab.json("backup", "etcd")
+    lab("lab", "reset", "master-1", *WORKERS, "--yes", timeout=600)
+    done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
+    assert done["exit_code"] in (0, 2) and "mlops-ml" not in str(done["empty_volumes"]), done
+    wait_until_healthy(lab)
+    assert ada.does("lost", written(lab)) == []
+    wait_for(lambda: "version 4: ok" in ada.run(EXAMPLES / "train-and-serve/client.py").stdout, 420, 5)
+
+
+def test_the_stores_go_back_to_their_backup(lab, ada, tmp_path):
+    later = tmp_path / "later.json"
+    later.write_text(json.dumps(ada.does("write", "later")))
+    assert lab.run("--lab", "ml", "restore").returncode != 0, "not without a confirmation"
+    lab.json("ml", "restore", "--yes", timeout=1500)
+    assert ada.does("lost", later) == json.loads(later.read_text())
+    nothing_is_lost(lab, ada, "restored")
