@@ -125,7 +125,7 @@ def serve(name, version):
         if run("kubectl", "get", "deployment", NAME, "-o", "jsonpath={.spec.replicas}") == "1":
             run("kubectl", "scale", f"deployment/{NAME}", "--replicas=2")
     run("kubectl", "rollout", "status", f"deployment/{name}", f"--timeout={PATIENCE}s")
-    host = os.environ["REGISTRY"].replace("registry.", f"{NAME}.", 1)
+    host = os.environ["REGISTRY"].replace("registry.", f"{NAME}.", 1).partition(":")[0]
     apply(manifest("ingress.yaml", NAME=name, HOST=host, CANARY=json.dumps(name == CANARY)))
     time.sleep(5)  # until all ingress controllers have read it
 

@@ -18,7 +18,8 @@ from mlops_infra.phases.addons.images import images_in
 from mlops_infra.phases.addons.ml.addon import ML
 from mlops_infra.phases.addons.ml.database import CLUSTER
 from mlops_infra.phases.addons.ml.object_store import SERVERS
-from mlops_infra.phases.addons.ml.registry import password_hash
+from mlops_infra.phases.addons.ml.registry import node_file, password_hash
+from mlops_infra.phases.addons.ml.shared import ROOT, Stores
 from mlops_infra.phases.addons.queue.addon import QUEUE
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.volumes import volume_script
@@ -152,3 +153,11 @@ def test_the_pinned_manifests_give_the_declared_images_and_keep_the_data(addon, 
     ]
     assert with_data and all(one["metadata"]["annotations"]["mlops-infra/adopted"] == "keep" for one in with_data)
     assert "mpod.kb.io" not in json.dumps(list(found.values()))
+
+
+@pytest.mark.parametrize(("port", "name"), [(443, "registry.ml.example.org"), (8443, "registry.ml.example.org:8443")])
+def test_nodes_know_the_registry_by_the_name_that_clients_push_to(port, name):
+    made = cluster(lb={"ingress": {"https_port": port}})
+    made = made.with_hosts(lb=(made.hosts.masters[0].model_copy(update={"name": "lb"}),))
+    stores = Stores(made, PhaseContext(Secret(""), None, None, secrets={ROOT: Secret("root")}))
+    assert node_file(stores).path == f"/etc/containerd/certs.d/{name}/hosts.toml"

@@ -16,9 +16,8 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.kubeconfig import store
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ingress.names import web_url
 from mlops_infra.phases.addons.ml.registry import password_hash
-from mlops_infra.phases.addons.ml.shared import NAMESPACE
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, public_host
 from mlops_infra.phases.addons.ml.tool import LOGIN_LABEL, STATE, tool
 from mlops_infra.phases.addons.objects import secret
 
@@ -60,19 +59,15 @@ def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
     path, *authority = files_of(cluster, kubeconfig)
     values, files, trusting = dict[str, str](), {"KUBECONFIG": kubeconfig}, []
     if cluster.ml.tracking:
-        values |= {"MLFLOW_TRACKING_URI": _url(cluster, "mlflow"), "MLFLOW_TRACKING_USERNAME": user}
-        values["MLFLOW_TRACKING_PASSWORD"] = password
+        values |= {"MLFLOW_TRACKING_URI": f"https://{public_host(cluster, 'mlflow')}"}
+        values |= {"MLFLOW_TRACKING_USERNAME": user, "MLFLOW_TRACKING_PASSWORD": password}
         trusting.append("MLFLOW_TRACKING_SERVER_CERT_PATH")
     # The registry has no roles: whoever can pull can also replace images.
     if cluster.ml.registry and grant.role == "operator":
-        values |= {
-            "REGISTRY": f"registry.{cluster.ingress.domain}",
-            "REGISTRY_USER": user,
-            "REGISTRY_PASSWORD": password,
-        }
+        values |= {"REGISTRY": public_host(cluster, "registry"), "REGISTRY_USER": user, "REGISTRY_PASSWORD": password}
         trusting.append("REGISTRY_CA")
     if cluster.ml.has_object_store and cluster.ml.buckets:
-        values |= {"AWS_ENDPOINT_URL": _url(cluster, "s3"), "AWS_DEFAULT_REGION": "us-east-1"}
+        values |= {"AWS_ENDPOINT_URL": f"https://{public_host(cluster, 's3')}", "AWS_DEFAULT_REGION": "us-east-1"}
         values |= {"AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": secret_key}
         trusting.append("AWS_CA_BUNDLE")
     for one in authority:
@@ -102,8 +97,3 @@ def _update(platform: Platform, before: str, brief: str) -> InfraError | None:
     except InfraError as error:
         return error
     return None
-
-
-def _url(cluster: Cluster, name: str) -> str:
-    port = cluster.lb.ingress.https_port
-    return web_url(cluster, name) + (f":{port}" if port != 443 else "")

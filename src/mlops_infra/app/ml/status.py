@@ -16,11 +16,10 @@ from mlops_infra.core import API, ApiList, Facts, Probe
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import Object, node_of_volume, quantity
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ingress.names import web_url
 from mlops_infra.phases.addons.ml.database import CLUSTER
 from mlops_infra.phases.addons.ml.object_store import SERVERS
 from mlops_infra.phases.addons.ml.registry import REGISTRY
-from mlops_infra.phases.addons.ml.shared import NAMESPACE
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, public_host
 from mlops_infra.phases.addons.ml.stages import ready_instances
 from mlops_infra.phases.addons.ml.tool import tool
 from mlops_infra.phases.addons.ml.tracking import MLFLOW
@@ -94,9 +93,9 @@ def _services(cluster: Cluster, api: Facts) -> Iterator[Service]:
     ml = cluster.ml
     primary = ((api.value(CLUSTER) or {}).get("status") or {}).get("currentPrimary")
     for name, is_on, probe, address in (
-        ("MLflow", ml.tracking, MLFLOW, web_url(cluster, "mlflow")),
-        ("registry", ml.registry, REGISTRY, web_url(cluster, "registry")),
-        ("object store", ml.has_object_store, SERVERS, web_url(cluster, "s3")),
+        ("MLflow", ml.tracking, MLFLOW, f"https://{public_host(cluster, 'mlflow')}"),
+        ("registry", ml.registry, REGISTRY, f"https://{public_host(cluster, 'registry')}"),
+        ("object store", ml.has_object_store, SERVERS, f"https://{public_host(cluster, 's3')}"),
         ("PostgreSQL", ml.has_database, CLUSTER, f"primary: {primary}" if primary else ""),
         ("queue", ml.queue, KUEUE, f"for {', '.join(cluster.access.operator_namespaces)}"),
     ):

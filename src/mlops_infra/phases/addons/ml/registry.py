@@ -9,7 +9,7 @@ from ipaddress import ip_network
 from mlops_infra.core import ApiObject, bracketed
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.ingress.names import web_name
-from mlops_infra.phases.addons.ml.shared import NAMESPACE, Stores
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, Stores, public_host
 from mlops_infra.phases.addons.objects import (
     NOBODY,
     Manifest,
@@ -65,7 +65,7 @@ def node_file(stores: Stores) -> File:
     settings = {"server": f"http://{registry_address(stores.cluster)}", "header": {"authorization": f"Basic {login}"}}
     # containerd 1.7 refuses a file without the table `host`.
     text = f"# Written by mlops-infra.\n{to_toml(settings)}\n[host]\n"
-    path = f"/etc/containerd/certs.d/{REGISTRY.name}.{stores.cluster.ingress.domain}/hosts.toml"
+    path = f"/etc/containerd/certs.d/{public_host(stores.cluster, REGISTRY.name)}/hosts.toml"
     return File(path, text, mode=0o600, sensitive=True)
 
 

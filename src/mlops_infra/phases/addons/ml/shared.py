@@ -24,6 +24,7 @@ __all__ = [
     "Stores",
     "has_dump",
     "images",
+    "public_host",
     "secret_sources",
 ]
 
@@ -58,6 +59,12 @@ def has_dump(cluster: Cluster) -> bool:
     """Whether a pod collects the data of our stores for the backups of volumes."""
     has_data = cluster.ml.has_database or cluster.ml.has_object_store
     return has_data and cluster.backup.saves_volumes and cluster.storage.is_ours
+
+
+def public_host(cluster: Cluster, name: str) -> str:
+    """What clients outside connect to: with the port of the load balancer, unless it is the default."""
+    port = cluster.lb.ingress.https_port
+    return f"{name}.{cluster.ingress.domain}" + (f":{port}" if cluster.hosts.lb and port != 443 else "")
 
 
 def secret_sources(cluster: Cluster) -> dict[str, SecretSource]:
