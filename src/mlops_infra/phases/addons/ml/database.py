@@ -54,7 +54,8 @@ def operator_objects(stores: Stores) -> list[Manifest]:
     del manager["resources"]["limits"]["cpu"]
     for probe in ("livenessProbe", "readinessProbe", "startupProbe"):
         manager[probe] |= {"timeoutSeconds": 5} | ({"failureThreshold": 24} if probe == "startupProbe" else {})
-    return [kept(without_descriptions(one)) if one["kind"] == "CustomResourceDefinition" else one for one in documents]
+    lasting = ("CustomResourceDefinition", "Namespace")
+    return [kept(without_descriptions(one)) if one["kind"] in lasting else one for one in documents]
 
 
 def database_objects(stores: Stores) -> tuple[Manifest, ...]:
