@@ -29,7 +29,8 @@ WORKERS = YAML(typ="safe").load(EXAMPLES / "train-and-serve/cluster.yaml")["host
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    changes = {"hosts": {"workers": WORKERS[:2]}, "versions": {"kubernetes": "1.33.4"}}
+    changes = {"hosts": {"workers": WORKERS[:2]}, "versions": {"kubernetes": "1.32.3"}}
+    changes["ingress"] = {"controller": "traefik"}  # what `init` writes; test_ml.py has the other one
     with ml_platform(tmp_path_factory.mktemp("ml"), monitoring={"enabled": False}, **changes) as made:
         yield made
 
@@ -47,8 +48,6 @@ def stand_in(manifest, package, program, *, is_entry):
         pytest.skip(f"micromamba is needed for conda-forge's {package}")
     *_, reference = (image for document in YAML(typ="safe").load_all(manifest) for image in images_in(document))
     layout = MirrorLayout(default_directory())
-    if layout.registry.has(reference):
-        return
 
     def make(into):
         words = ["create", "-qy", "-p", into / "root", "--relocate-prefix", "/opt/conda", "-c", "conda-forge", package]
@@ -57,6 +56,7 @@ def stand_in(manifest, package, program, *, is_entry):
     root = layout.products.product("conda-environment", {"package": package}, make) / "root"
     files = [one for one in files_below(root, "/opt/conda") if "/include/" not in one.path]
     files.append(LayerFile(b"", f"/usr/local/bin/{program}", link=f"/opt/conda/bin/{program}"))
+    files.append(LayerFile(Path("/bin/dash"), "/usr/bin/sh"))  # for conda's scripts
     layers = (*python_image(reference, layout.products, print).layers, layer_of_files(files, layout.products, "conda"))
     layout.registry.put(Image(reference, layers, (program,) if is_entry else ()))
 
@@ -71,12 +71,16 @@ def test_validate_says_what_two_workers_mean(lab, ada):
 def test_two_workers_train_together(lab, ada):
     stand_in(EXAMPLES / "two-workers/job.yaml", "pytorch-cpu", "torchrun", is_entry=False)
     ada.kubectl("apply", "-k", EXAMPLES / "two-workers")
-    ada.kubectl("wait", "job/two-workers", "--for=condition=Complete", "--timeout=400s")
-    lines = [line for line in ada.kubectl("logs", "-l", "job-name=two-workers").splitlines() if " of 2: " in line]
+    ending = "-n apps get job two-workers -o jsonpath={.status.completionTime}{.status.failed}"
+    wait_for(lambda: lab.kubectl(ending), 400, 3)
+    said = ada.kubectl("logs", "-l", "job-name=two-workers", "--tail=40")
+    assert not lab.kubectl(ending).isdigit(), said
+    lines = [line for line in said.splitlines() if " of 2: " in line]
     (weights,) = {line.partition(": ")[2] for line in lines}
     assert len(lines) == 2 and list(map(float, weights.split())) == pytest.approx([2, -1, 0.5], abs=0.02)
     nodes = ada.kubectl("get", "pods", "-l", "job-name=two-workers", "-o", "jsonpath={..nodeName}").split()
-    assert len(set(nodes)) == 2 or lab.on("worker-1", "nproc") != "2\n"
+    if lab.on("worker-1", "nproc") == "2\n":  # a larger node has room for both
+        assert len(set(nodes)) == 2
 
 
 def test_a_language_model_streams_through_the_load_balancer(lab, ada, tmp_path):
@@ -114,8 +118,9 @@ def test_a_third_worker_brings_second_copies(lab, ada):
 
 
 def test_an_upgrade_passes_all_nodes(lab, ada):
-    lab("mirror", "build", "--kubernetes", "1.34.3", timeout=3000)
-    lab.json("upgrade", "apply", "--to", "1.34.3", "--yes", timeout=3000)
+    """The step to 1.34 would pass 1.33.13, which must be compiled."""
+    lab("mirror", "build", "--kubernetes", "1.33.4", timeout=3000)
+    lab.json("upgrade", "apply", "--to", "1.33.4", "--yes", timeout=3000)
     wait_until_healthy(lab)
     assert ada.does("write", "upgraded") and ada.does("lost", lab.config.with_name("written.json")) == []
 
@@ -125,7 +130,7 @@ def test_a_running_worker_hands_its_data_over(lab, ada):
     assert single_copies(lab) == []
     assert ada.does("write", "removed") and ada.does("lost", lab.config.with_name("written.json")) == []
     refused = lab.run("--lab", "workers", "remove", "worker-2", "--yes")
-    assert refused.returncode == 1 and "no two of three instances" in refused.stderr
+    assert refused.returncode == 5 and "no two of three instances" in refused.stderr
 
 
 def test_the_site_has_its_own_stores_with_its_own_ca(lab, tmp_path):
