@@ -129,7 +129,7 @@ def _skip_where_no_lab_can_be() -> None:
         pytest.skip(f"not installed: {', '.join(missing)} (mlops-infra lab up --install)")
 
 
-ORDER = {"test_lab_hosts.py": 0, "test_platform.py": 1, "test_newest_versions.py": 3}
+ORDER = {"test_lab_hosts.py": 0, "test_ml_one_worker.py": 0, "test_platform.py": 1, "test_newest_versions.py": 3}
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -81,11 +81,12 @@ def put_object(name, bucket="datasets"):
 
 
 def write(name):
-    """One run, one layer, and one object where there are keys for S3."""
+    """One run, and a layer and an object where the grant has logins for them."""
     done = []
     log_run(done)
-    push_layer(name)
-    done.append(["layer", name])
+    if "REGISTRY" in E:
+        push_layer(name)
+        done.append(["layer", name])
     if "AWS_ENDPOINT_URL" in E:
         put_object(name)
         done.append(["object", name])

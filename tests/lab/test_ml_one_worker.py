@@ -1,0 +1,34 @@
+"""MLflow alone on one worker: the part of the ML services whose builds fit into CI. `make test-ml` has the rest."""
+
+import json
+
+import pytest
+from ml_site import EXAMPLES, User, ml_platform
+from ruamel.yaml import YAML
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory, can_have_a_lab):
+    workers = YAML(typ="safe").load(EXAMPLES / "train-and-serve/cluster.yaml")["hosts"]["workers"][:1]
+    changes = {"ml": {"registry": False, "queue": False}, "monitoring": {"enabled": False}}
+    with ml_platform(tmp_path_factory.mktemp("ml"), hosts={"workers": workers}, **changes) as made:
+        yield made
+
+
+def test_its_checks_pass(lab):
+    assert [one["name"] for one in lab.json("ml", "status")["services"]] == ["MLflow", "object store", "PostgreSQL"]
+    checks = {one["id"]: one["result"] for one in lab.json("smoke", "--full", timeout=900)["checks"]}
+    assert checks["ml-tracking"] == checks["ml-logins"] == "ok" and "ml-registry" not in checks
+    assert lab.json("doctor", "--only", "ml")["findings"] == []
+
+
+def test_a_grant_writes_and_reads_until_it_is_revoked(lab, tmp_path):
+    user, file = User.granted(lab, "ada"), tmp_path / "written.json"
+    written = user.does("write", "first")
+    file.write_text(json.dumps(written))
+    assert [kind for kind, _ in written] == ["run", "metric", "artifact", "object"]
+    assert user.does("lost", file) == []
+    lab.json("access", "revoke", "ada", "--yes")
+    assert user.does("lost", file) == written
