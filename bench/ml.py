@@ -1,0 +1,165 @@
+"""The ML services: their cost at rest, a large artifact, the way of a prediction, and the loss of the primary's worker.
+
+python bench/ml.py        exit 1: a target is missed
+"""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import tempfile
+import time
+from functools import partial
+from pathlib import Path
+from statistics import median
+
+from results import Part, measured, publish
+
+sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+from failure_site import configure
+from ml_site import EXAMPLES, User, ml_platform, primary, program_on_path, up, wait_until_healthy
+from platform_lab import PlatformLab, wait_for
+from webhook import PORT, Webhook
+
+BRIDGE, GIB = "10.119.42.1", 2**30
+CLIENT = (sys.executable, Path(__file__).with_name("ml_requests.py"))
+PARTS = ("tracking", "registry", "queue")
+
+
+def seconds_of_up(lab: PlatformLab) -> float:
+    times = []
+    for _ in range(9):
+        began = time.monotonic()
+        assert lab.json("up")["plan"]["empty"]
+        times.append(time.monotonic() - began)
+    return median(times)
+
+
+def at_rest(lab: PlatformLab, without: float) -> Part:
+    time.sleep(60)
+    used = [line.split() for line in lab.kubectl("top pods -A --no-headers").splitlines()]
+    memory = sum(
+        int(one[3].removesuffix("Mi")) for one in used if one[0] in ("mlops-ml", "cnpg-system", "kueue-system")
+    )
+    more = seconds_of_up(lab) - without
+    lines = [
+        f"- working set of all its pods at rest: {memory} MiB (target 2048)",
+        f"- `up` without changes takes {more:.2f} s more than {without:.2f} s without it (target 0.5; medians of 9)",
+    ]
+    return lines, memory <= 2048 and more <= 0.5
+
+
+def direct(lab: PlatformLab, namespace: str, name: str) -> str:
+    """The address of a pod, with a route to it from the lab's network."""
+    fields = "'jsonpath={.items[0].status.podIP} {.items[0].status.hostIP}'"
+    pod, node = lab.kubectl(f"-n {namespace} get pods -l app.kubernetes.io/name={name} -o {fields}").split()
+    subprocess.run(["ip", "-n", f"lab{lab.instance}-net", "route", "replace", pod, "via", node], check=True)
+    return pod
+
+
+def client(user: User, *words: object) -> dict:
+    done = user.run(*CLIENT, *words, timeout=1500)
+    assert done.returncode == 0, done.stderr[-1500:]
+    return json.loads(done.stdout)
+
+
+def peak(lab: PlatformLab) -> int:
+    """The sum of the peaks of resident memory of MLflow's processes, in MiB."""
+    pods = lab.kubectl("-n mlops-ml get pods -l app.kubernetes.io/name=mlflow -o name").split()
+    said = (lab.kubectl(f"-n mlops-ml exec -q {pod} -- sh -c 'grep -h VmHWM /proc/[0-9]*/status'") for pod in pods)
+    return sum(int(line.split()[1]) for text in said for line in text.splitlines()) // 1024
+
+
+def artifact(lab: PlatformLab, user: User) -> Part:
+    before, times = peak(lab), client(user, "artifact", direct(lab, "mlops-ml", "objects"), 2 * GIB)
+    grown = peak(lab) - before
+    shares = {way: times[f"store {way}"] / times[f"mlflow {way}"] for way in ("up", "down")}
+    lines = [
+        f"- 2 GiB {way} through the ingress and MLflow: {times[f'mlflow {way}']:.1f} s; the store directly "
+        f"{times[f'store {way}']:.1f} s: {share:.2f} of its speed (target 0.5)"
+        for way, share in shares.items()
+    ]
+    return [*lines, f"- the peak memory of both MLflow pods grew by {grown} MiB"], min(
+        shares.values()
+    ) >= 0.5 and grown < 512
+
+
+def latency(lab: PlatformLab, user: User) -> Part:
+    times = client(user, "latency", direct(lab, "apps", "wine"))
+    more = times["ingress"] - times["pod"]
+    line = (
+        f"- a prediction: {times['ingress']:.2f} ms through HAProxy and the ingress, {times['pod']:.2f} ms at the pod: "
+    )
+    return [f"{line}{more:.2f} ms more (target 2; medians of 1000, open connections)"], more <= 2
+
+
+def power_cut(lab: PlatformLab, user: User) -> Part:
+    victim = primary(lab)
+    # A replica of the model on each worker, so that one dies.
+    lab.kubectl("""-n apps patch hpa wine -p '{"spec": {"minReplicas": 3}}'""")
+    wait_for(lambda: lab.kubectl("-n apps get deployment wine -o jsonpath={.status.readyReplicas}") == "3", 180, 2)
+    assert victim in lab.kubectl("-n apps get pods -l app.kubernetes.io/name=wine -o jsonpath={..nodeName}")
+    hook = Webhook.start(lab.config.with_name("alerts"), lab.environment, BRIDGE)
+    loads = [
+        user.start(sys.executable, Path(__file__).parents[1] / "tests/lab/ml_client.py", "load"),
+        user.start(*CLIENT, "predictions"),
+    ]
+    try:
+        time.sleep(20)
+        lab("lab", "fail", "power", victim)
+        cut = time.time()
+        hook.wait("HostDown", 400)
+        alerted = time.time() - cut
+        time.sleep(max(cut + 180 - time.time(), 0))
+    finally:
+        hook.stop()
+        for load in loads:
+            load.terminate()
+        writes, predictions = (json.loads(load.communicate()[0]) for load in loads)
+    (file := lab.config.with_name("written.json")).write_text(json.dumps(writes["acknowledged"]))
+    lost = user.does("lost", file)
+    last = max(began for began, _, is_done in writes["attempts"] if not is_done) - cut
+    failed = [began - cut for began, is_done in predictions["attempts"] if not is_done]
+    latest = max(failed, default=0)
+    lines = [
+        "The worker with PostgreSQL's primary loses power. The lab keeps the page cache: this does not prove fsync.",
+        "",
+        f"- acknowledged runs, metrics and artifacts: {len(writes['acknowledged'])}; lost: {len(lost)}",
+        f"- the last write that failed began after {last:.0f} s (target 90)",
+        f"- predictions: {len(failed)} of {len(predictions['attempts'])} failed, the last after {latest:.0f} s",
+        f"- `HostDown` arrived after {alerted:.0f} s, with the shipped rules",
+    ]
+    return lines, not lost and last <= 90
+
+
+def all_parts(lab: PlatformLab, without: float) -> tuple[list[str], list[str]]:
+    lines, missed = measured({"rest": partial(at_rest, lab, without)})
+    steps = ". ./lab.sh && ./pipeline.py build && for s in push train compare release; do in_lab ./pipeline.py $s; done"
+    subprocess.run(["bash", "-ec", steps], cwd=EXAMPLES / "train-and-serve", env=program_on_path(lab), check=True)
+    user = User.granted(lab, "bench")
+    more, others = measured({part.__name__: partial(part, lab, user) for part in (latency, artifact, power_cut)})
+    return lines + more, missed + others
+
+
+def main() -> int:
+    receivers = [{"name": "hook", "webhook": {"url": f"http://{BRIDGE}:{PORT}/alerts"}}]
+    settings = {"ml": dict.fromkeys(PARTS, False), "monitoring": {"replicas": 2, "receivers": receivers}}
+    with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
+        time.sleep(20)
+        without = seconds_of_up(lab)
+        configure(lab.config, ml=dict.fromkeys(PARTS, True))
+        lab("lab", "up", "--yes", timeout=3000)
+        up(lab)
+        wait_until_healthy(lab)
+        lines, missed = all_parts(lab, without)
+    publish(
+        "ml",
+        "The ML services",
+        ["The platform of examples/train-and-serve: five hosts, three of them workers.", "", *lines],
+    )
+    return int(bool(missed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,90 @@
+"""The clients of ml.py, in the lab's network with the variables of a grant: `ml_requests.py FUNCTION ARGUMENT…`."""
+
+from __future__ import annotations
+
+import filecmp
+import http.client
+import json
+import os
+import shutil
+import signal
+import sys
+import tempfile
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from statistics import median
+
+import boto3
+
+sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests/lab", "examples/train-and-serve")]
+from client import WINES, ask
+from ml_client import LOGIN, MLFLOW, TRUST, request
+
+MODEL = MLFLOW.replace("mlflow.", "wine.")
+
+
+def artifact(store: str, size: str) -> dict[str, float]:
+    """Seconds, as MLflow's client and as boto3 do it."""
+    s3, path = boto3.client("s3", endpoint_url=f"http://{store}:8333"), "/api/2.0/mlflow-artifacts/artifacts/0/large"
+    with tempfile.TemporaryDirectory() as folder:
+        sent, received, times = Path(folder, "sent"), Path(folder, "received"), {}
+        with sent.open("wb") as file:
+            file.writelines(os.urandom(2**24) for _ in range(int(size) // 2**24))
+
+        def through_mlflow(method: str) -> None:
+            connection = http.client.HTTPSConnection(MLFLOW, timeout=600, context=TRUST, blocksize=2**20)
+            with sent.open("rb") as source, received.open("wb") as target:
+                body, length = (source, size) if method == "PUT" else (None, "0")
+                connection.request(method, path, body, {"Authorization": f"Basic {LOGIN}", "Content-Length": length})
+                answer = connection.getresponse()
+                assert answer.status == 200, answer.status
+                shutil.copyfileobj(answer, target, 2**20)
+
+        for name, work in {
+            "store up": lambda: s3.upload_file(str(sent), "datasets", "large"),
+            "store down": lambda: s3.download_file("datasets", "large", str(received)),
+            "mlflow up": lambda: through_mlflow("PUT"),
+            "mlflow down": lambda: through_mlflow("GET"),
+        }.items():
+            os.sync()
+            began = time.monotonic()
+            work()
+            times[name] = time.monotonic() - began
+            assert name.endswith("up") or filecmp.cmp(sent, received, shallow=False), name
+    s3.delete_object(Bucket="datasets", Key="large")
+    request(MLFLOW, "DELETE", path)
+    return times
+
+
+def latency(pod: str) -> dict[str, float]:
+    """Medians in milliseconds, of requests in turns."""
+    ways = {"ingress": http.client.HTTPSConnection(MODEL, context=TRUST), "pod": http.client.HTTPConnection(pod, 8080)}
+    times: dict[str, list[float]] = {name: [] for name in ways}
+    for _ in range(1000):
+        for name, connection in ways.items():
+            began = time.perf_counter()
+            assert ask(connection, WINES[0]).endswith("ok")
+            times[name].append(time.perf_counter() - began)
+    return {name: 1000 * median(found) for name, found in times.items()}
+
+
+def predictions() -> dict[str, list[tuple[float, bool]]]:
+    """Ten new connections a second until SIGTERM. Each must be answered within 5 s."""
+    attempts, stopped = [], []
+    signal.signal(signal.SIGTERM, lambda *_: stopped.append(True))
+
+    def attempt() -> None:
+        began, connection = time.time(), http.client.HTTPSConnection(MODEL, timeout=5, context=TRUST)
+        attempts.append((began, ask(connection, WINES[0]).endswith("ok")))
+        connection.close()
+
+    with ThreadPoolExecutor(60) as pool:
+        while not stopped:
+            pool.submit(attempt)
+            time.sleep(0.1)
+    return {"attempts": attempts}
+
+
+if __name__ == "__main__":
+    json.dump(globals()[sys.argv[1]](*sys.argv[2:]), sys.stdout)
