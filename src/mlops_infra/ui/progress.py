@@ -70,7 +70,10 @@ class Board:
     def rows(self, now: float, style: Style, limit: int = ROWS) -> list[str]:
         """Phases, then failures, then the steps that run longest; at most `limit` rows."""
         room = max(limit - len(self.phases), 4)
-        rows = [self._phase_row(name, state, style) for name, state in self.phases.items()][: limit - 4]
+        done = [name for name, state in self.phases.items() if state.finished >= state.total and not state.bad]
+        hidden = done[: max(len(self.phases) - (limit - 4), 0)]  # they make room for the later phases
+        shown = [name for name in self.phases if name not in hidden][: limit - 4]
+        rows = [self._phase_row(name, self.phases[name], style) for name in shown]
         slow = sorted(self.running.items(), key=lambda item: item[1][0])[: min(_SLOWEST, room)]
         failures = self.failures[-(room - len(slow)) :] if room > len(slow) else []
         rows += [style.bad(f"  ✗ {failure}") for failure in failures]

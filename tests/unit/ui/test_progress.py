@@ -51,6 +51,15 @@ def test_many_phases_leave_room_for_failures() -> None:
     assert any("h0: gone" in row for row in rows)
 
 
+def test_finished_phases_make_room_for_the_later_ones() -> None:
+    board = Board.of([phase(f"phase{i}", 1) for i in range(24)])
+    for i in range(23):
+        board.take(ended(f"phase{i}", "h0", Outcome.FAILED if i == 2 else Outcome.OK))
+    board.take(started("phase23", "h0"))
+    rows = [row.split()[:2] for row in board.rows(0, PLAIN)]
+    assert rows[0] == ["✗", "Phase2"] and ["▸", "Phase23"] in rows and len(rows) <= ROWS
+
+
 def test_without_a_terminal_progress_is_plain_lines() -> None:
     out = io.StringIO()
     with Progress([phase("runtime", 2)], out) as progress:
