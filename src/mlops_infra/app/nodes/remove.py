@@ -111,7 +111,7 @@ class RemoveNode(Departing):
 def _with_ml_replicas(edit: Edit, before: Cluster) -> Edit:
     """Below three nodes the default is one instance, but the stores cannot shrink: the third waits for a new node."""
     after, count = edit.cluster, before.ml_replicas
-    if not (after.ml.has_database or after.ml.has_object_store) or after.ml_replicas == count:
+    if not after.ml.has_own_stores or after.ml_replicas == count:
         return edit
 
     def write(config: Path) -> None:

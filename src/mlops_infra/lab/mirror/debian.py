@@ -243,12 +243,12 @@ def closure(
 
 def base_packages(cache: Cache, say: Say) -> Path:
     """The directory with the .deb files for the base image."""
-    return _fetched("base-debs", BASE_CODENAME, BASE_PACKAGES, cache, say, alone=False)
+    return image_packages("base", BASE_PACKAGES, cache, say)
 
 
 def ingress_packages(cache: Cache, say: Say) -> Path:
     """The directory with the .deb files for the image of the ingress controller."""
-    return _fetched("ingress-debs", BASE_CODENAME, INGRESS_PACKAGES, cache, say, alone=False)
+    return image_packages("ingress", INGRESS_PACKAGES, cache, say)
 
 
 def monitoring_packages(cache: Cache, say: Say) -> Path:
@@ -258,7 +258,7 @@ def monitoring_packages(cache: Cache, say: Say) -> Path:
 
 def python_packages(cache: Cache, say: Say) -> Path:
     """The directory with the .deb files for the Python image."""
-    return _fetched("python-debs", BASE_CODENAME, PYTHON_PACKAGES, cache, say, alone=False)
+    return image_packages("python", PYTHON_PACKAGES, cache, say)
 
 
 def java_packages(cache: Cache, say: Say) -> Path:

@@ -38,7 +38,7 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
     keys = ("ml", "tracking" if ml.tracking else "registry")
     if not cluster.ingress.domain:
         yield ConfigFinding(keys, "it is served by its name, with TLS", "set `ingress.domain`")
-    if not (ml.has_database or ml.has_object_store):
+    if not ml.has_own_stores:
         return
     if not cluster.storage.claimed:
         yield ConfigFinding(keys, "its data needs volumes", "set `storage.class`, or `ml.database` and `ml.s3`")

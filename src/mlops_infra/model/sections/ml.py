@@ -77,3 +77,8 @@ class Ml(Section):
     def has_database(self) -> bool:
         """Whether ours is installed."""
         return self.needs_database and self.database is None
+
+    @property
+    def has_own_stores(self) -> bool:
+        """Whether our database or our object store is installed."""
+        return self.has_database or self.has_object_store

@@ -57,8 +57,7 @@ def images(versions: Any) -> dict[str, dict[str, str]]:
 
 def has_dump(cluster: Cluster) -> bool:
     """Whether a pod collects the data of our stores for the backups of volumes."""
-    has_data = cluster.ml.has_database or cluster.ml.has_object_store
-    return has_data and cluster.backup.saves_volumes and cluster.storage.is_ours
+    return cluster.ml.has_own_stores and cluster.backup.saves_volumes and cluster.storage.is_ours
 
 
 def public_host(cluster: Cluster, name: str) -> str:

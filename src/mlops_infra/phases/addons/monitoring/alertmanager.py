@@ -13,10 +13,9 @@ from mlops_infra.phases.addons.monitoring.login import NAMESPACE, require_login
 from mlops_infra.phases.addons.monitoring.standby import anti_affinity
 from mlops_infra.phases.addons.objects import (
     NOBODY,
+    budget,
     container,
     deployment,
-    labels,
-    metadata,
     pod_security,
     port,
     secret,
@@ -67,12 +66,7 @@ def alertmanager_objects(cluster: Cluster, secrets: Mapping[str, Secret], *, mar
         restricted_service(
             cluster, "alertmanager-lb", ALERTMANAGER, 9093, inside=NAMESPACE, allow_from=cluster.monitoring.allow_from
         ),
-        {
-            "apiVersion": "policy/v1",
-            "kind": "PodDisruptionBudget",
-            "metadata": metadata(ALERTMANAGER, NAMESPACE),
-            "spec": {"maxUnavailable": 1, "selector": {"matchLabels": labels(ALERTMANAGER)}},
-        },
+        budget(ALERTMANAGER, NAMESPACE),
     )  # fmt: skip
 
 

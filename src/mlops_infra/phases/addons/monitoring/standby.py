@@ -15,12 +15,12 @@ from mlops_infra.phases.addons.monitoring.login import NAMESPACE
 from mlops_infra.phases.addons.objects import (
     NAME_LABEL,
     NOBODY,
+    budget,
     config_map,
     container,
     deployment,
     digest,
     labels,
-    metadata,
     pod_security,
     port,
     service,
@@ -92,12 +92,7 @@ def failover_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
         ),
         config_map(FAILOVER, NAMESPACE, {"failover.py": script}),
         deployment(FAILOVER, NAMESPACE, pod, replicas=2, notes={"mlops-infra/config": digest(script)}),
-        {
-            "apiVersion": "policy/v1",
-            "kind": "PodDisruptionBudget",
-            "metadata": metadata(FAILOVER, NAMESPACE),
-            "spec": {"maxUnavailable": 1, "selector": {"matchLabels": labels(FAILOVER)}},
-        },
+        budget(FAILOVER, NAMESPACE),
     )
 
 
