@@ -270,6 +270,12 @@ def test_several_objects_of_one_kind_are_taken_from_one_list() -> None:
         assert isinstance(answer_object(api, node, 2), Unknown), "no answer at all"
 
 
+def test_a_definition_is_read_from_the_cache_of_the_api_server():
+    probe = ApiObject("apiextensions.k8s.io/v1", "CustomResourceDefinition", "a.example.org")
+    (path,) = api_requests((probe,))
+    assert path == "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/a.example.org?resourceVersion=0"
+
+
 @pytest.mark.parametrize(
     ("ended", "said", "reason"),
     [

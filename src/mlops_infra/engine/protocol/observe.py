@@ -56,6 +56,9 @@ _PATTERN = re.compile(r"/[A-Za-z0-9_./*-]+")
 _NAME = re.compile(r"[a-z0-9][a-z0-9:._-]*")
 _WORD = re.compile(r"[A-Za-z0-9_.=!,()/ -]+")
 
+_CACHED = "?resourceVersion=0"
+"""The API server's cached copy, which lags by milliseconds. It halves the server's work for a CRD, which is large."""
+
 # Features that may be built into the kernel: then /sys/module has no entry, but these paths exist.
 _FEATURE_PATHS = {
     "br_netfilter": "/proc/sys/net/bridge/bridge-nf-call-iptables",
@@ -245,7 +248,8 @@ def api_requests(probes: tuple[Probe[Any], ...]) -> dict[str, list[int]]:
     for number, probe in enumerate(probes):
         if isinstance(probe, ApiObject):
             path = _collection_path(probe)
-            path = path if path in lists else f"{path}/{_name(probe.name)}"
+            if path not in lists:
+                path += f"/{_name(probe.name)}{_CACHED if probe.kind == 'CustomResourceDefinition' else ''}"
         elif isinstance(probe, ApiList) and probe.api_version:
             path = _list_path(probe)
         else:
