@@ -57,10 +57,14 @@ def objects(*arguments, **named):
 @pytest.mark.parametrize(
     ("made", "words", "is_warning"),
     [
-        (cluster(ingress={}), "served by its name", False),
+        (cluster(ingress={}), "`ml.tracking` needs a domain", False),
         (cluster(storage={"class": "none"}), "needs volumes", False),
         (cluster(ml={"shares": {"other": 2}}), "other has no queue", False),
         (cluster(ml={"buckets": ["images"]}), "uses the bucket images", False),
+        *(
+            (cluster(ml={"buckets": ["data.sets-2", name]}), "refuses the name", False)
+            for name in ("Data", "my_data", "ab", "a" * 64, "a..b", "data-", "10.0.0.1", "xn--a", "a-s3alias")
+        ),
         (cluster(ml={"password": "short"}), "12 characters", False),
         (cluster(1, {"replicas": 3}), "no two of three", False),
         (cluster(2), "one copy", True),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from ipaddress import ip_network
 
@@ -14,6 +15,8 @@ __all__ = ["check_ml"]
 
 _SUPPORTED = ("1.34", "1.35", "1.36")
 """The Kubernetes of CloudNativePG 1.30 (its page "Supported releases")."""
+_BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
+"""The rules of Amazon S3, which SeaweedFS follows. Buckets of a site's own store may be older than these."""
 
 
 def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
@@ -25,6 +28,9 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
     for index, name in enumerate(ml.buckets):
         if name in OWN_BUCKETS:
             yield ConfigFinding(("ml", "buckets", index), f"the platform uses the bucket {name}", "choose another name")
+        elif not _BUCKET.fullmatch(name):
+            hint = "use 3 to 63 lower-case letters, digits, `.` and `-`"
+            yield ConfigFinding(("ml", "buckets", index), f"the object store refuses the name {name}", hint)
     if ml.password.value is not None and len(ml.password.value) < 12:
         yield ConfigFinding(("ml", "password"), "MLflow needs at least 12 characters", "use `{generate: true}`")
     if ml.registry and ip_network(cluster.network.service_cidr, strict=False).num_addresses < 32:
@@ -37,7 +43,7 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
     ml, nodes = cluster.ml, len(cluster.pod_nodes)
     keys = ("ml", "tracking" if ml.tracking else "registry")
     if not cluster.ingress.domain:
-        yield ConfigFinding(keys, "it is served by its name, with TLS", "set `ingress.domain`")
+        yield ConfigFinding(keys, f"`{'.'.join(keys)}` needs a domain for its HTTPS address", "set `ingress.domain`")
     if not ml.has_own_stores:
         return
     if not cluster.storage.claimed:
