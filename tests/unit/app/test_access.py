@@ -192,6 +192,14 @@ def test_an_existing_file_is_not_overwritten(tmp_path: Path) -> None:
     assert masters.scripts == []
 
 
+def test_a_file_that_cannot_be_written_grants_nothing(tmp_path):
+    masters = Masters()
+    (tmp_path / "file").touch()
+    with pytest.raises(InfraError, match="file/ada cannot be written"):
+        given(tmp_path, masters, out=tmp_path / "file/ada")
+    assert masters.bound == []
+
+
 def test_a_shorter_certificate_is_reported(tmp_path: Path) -> None:
     done = given(tmp_path, Masters(timedelta(hours=1)), span="30d")
     assert done.shorter

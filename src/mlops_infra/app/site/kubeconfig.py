@@ -98,7 +98,15 @@ def ca_digest(text: str) -> str:
 
 
 def store(text: str, path: Path) -> None:
-    """Writes the file atomically with mode 0600."""
+    """Writes the file atomically with mode 0600. Raises InfraError if it cannot be written."""
+    try:
+        _write(text, path)
+    except OSError as error:
+        remedy = "Choose a directory that you can write to, with free space."
+        raise InfraError(f"{path} cannot be written: {error.strerror}", remedy=remedy) from error
+
+
+def _write(text: str, path: Path) -> None:
     path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     handle, staged = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)  # mkstemp creates it with mode 0600
     try:
