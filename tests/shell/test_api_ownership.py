@@ -88,6 +88,16 @@ def test_our_own_objects_are_deleted(master: Sandbox) -> None:
     assert switch_off(master, "own") == set()
 
 
+def test_objects_that_have_only_a_name_are_ours_too(master):
+    kinds = ("ServiceAccount", "Secret", "ConfigMap")
+    inside = [{"apiVersion": "v1", "kind": kind, "metadata": {"name": "x", "namespace": "bare"}} for kind in kinds]
+    around = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "bare", "labels": {}}, "spec": {}}
+    converge(master, ApiObjects("bare", (around, *inside), inventory="bare"))
+    converge(master, ApiObjects("bare", (), inventory="bare"))
+    assert master.run(f"{KUBECTL} -n bare get {','.join(kinds)} -o name") == ""
+    assert master.run(f"{KUBECTL} get namespace bare -o jsonpath={{.status.phase}}") == "Terminating"
+
+
 def test_so_are_those_that_we_applied_before_their_inventory(master: Sandbox) -> None:
     converge(master, ApiObjects("early", (namespace("early"),)))
     time.sleep(1.1)

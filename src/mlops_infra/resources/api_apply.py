@@ -87,7 +87,16 @@ def _has_node_port(manifest: Mapping[str, Any]) -> bool:
 
 def _listed(manifests: tuple[Mapping[str, Any], ...]) -> bytes:
     # A stream of JSON documents, which `kubectl -f -` reads.
-    return b"".join(json.dumps(m, default=_plain).encode() + b"\n" for m in manifests)
+    return b"".join(json.dumps(_with_a_field(m), default=_plain).encode() + b"\n" for m in manifests)
+
+
+def _with_a_field(manifest: Mapping[str, Any]) -> Mapping[str, Any]:
+    """The API records who applied each field. An object with only a name would look like that of somebody else."""
+    meta = manifest["metadata"]
+    content = (value for key, value in manifest.items() if key not in {"apiVersion", "kind", "metadata"})
+    if any(content) or meta.get("labels") or meta.get("annotations"):
+        return manifest
+    return {**manifest, "metadata": {**meta, "annotations": {f"{FIELD_MANAGER}/applied": "true"}}}
 
 
 def _plain(value: object) -> object:

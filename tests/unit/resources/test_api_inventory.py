@@ -107,7 +107,7 @@ def test_what_has_to_answer_first_runs_before_an_apply_and_not_before_a_removal(
 
 
 def test_a_controller_is_paused_while_objects_are_changed_or_deleted_but_not_for_new_ones() -> None:
-    pause = {**CONFIG, "metadata": {"name": "pause", "namespace": "shop"}}
+    pause = {**CONFIG, "metadata": {"name": "pause", "namespace": "shop"}, "data": {"paused": "true"}}
     changed = {**CONFIG, "data": {"a": "b"}}
     resource = ApiObjects("Shop", (changed,), inventory="shop", pause=pause)
     change = resource.diff(there(CONFIG, note=noted("v1 ConfigMap shop/c", "v1 ConfigMap shop/old")))
