@@ -9,6 +9,7 @@ import signal
 import ssl
 import sys
 import tempfile
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
@@ -21,7 +22,7 @@ from ruamel.yaml import YAML
 
 E = os.environ
 TRUST = ssl.create_default_context(cafile=E["MLFLOW_TRACKING_SERVER_CERT_PATH"])
-MLFLOW = urlsplit(E["MLFLOW_TRACKING_URI"]).hostname
+MLFLOW = urlsplit(E["MLFLOW_TRACKING_URI"]).netloc
 REGISTRY = MLFLOW.replace("mlflow.", "registry.")
 LOGIN = base64.b64encode(f"{E['MLFLOW_TRACKING_USERNAME']}:{E['MLFLOW_TRACKING_PASSWORD']}".encode()).decode()
 
@@ -166,6 +167,22 @@ def has_image(name):
 
 def upload(file, key):
     boto3.client("s3").upload_file(file, "datasets", key)
+
+
+def slow_download():
+    """Prints a line when the first bytes of a large artifact are here, and reads on after SIGTERM."""
+    content, path, resumed = os.urandom(2**20) * 200, artifact("large"), threading.Event()
+    signal.signal(signal.SIGTERM, lambda *_: resumed.set())
+    request(MLFLOW, "PUT", path, content, "application/octet-stream", 300)
+    connection = http.client.HTTPSConnection(MLFLOW, timeout=120, context=TRUST)
+    connection.request("GET", path, headers={"Authorization": f"Basic {LOGIN}"})
+    answer = connection.getresponse()
+    os.write(1, b"%d\n" % answer.status)
+    resumed.wait(600)
+    try:
+        return "whole" if answer.read() == content else "wrong"
+    except (OSError, http.client.HTTPException):
+        return "broken off"
 
 
 def chat(host, key, question):

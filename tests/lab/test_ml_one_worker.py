@@ -1,6 +1,8 @@
 """MLflow alone on one worker: the part of the ML services whose builds fit into CI. `make test-ml` has the rest."""
 
 import json
+import sys
+from pathlib import Path
 
 import pytest
 from ml_site import EXAMPLES, User, ml_platform
@@ -32,3 +34,17 @@ def test_a_grant_writes_and_reads_until_it_is_revoked(lab, tmp_path):
     assert user.does("lost", file) == []
     lab.json("access", "revoke", "ada", "--yes")
     assert user.does("lost", file) == written
+
+
+@pytest.mark.parametrize(("store_dies", "outcome"), [(False, "whole"), (True, "broken off")])
+def test_a_download_is_streamed_and_never_ends_short(lab, store_dies, outcome):
+    client = User.granted(lab, "eve").start(sys.executable, Path(__file__).with_name("ml_client.py"), "slow_download")
+    try:
+        assert client.stdout.readline() == "200\n"
+        kib = lab.kubectl("-n mlops-ml exec -q deployment/mlflow -- du -sk /tmp").split()[0]
+        assert int(kib) < 10_000, "MLflow has copied the artifact to its disk"
+        if store_dies:
+            lab.on("worker-1", "pkill -KILL -f '^weed .* filer'")
+    finally:
+        client.terminate()
+    assert json.loads(client.communicate()[0]) == outcome

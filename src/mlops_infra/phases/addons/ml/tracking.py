@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from mlops_infra.core import ApiObject
 from mlops_infra.phases.addons.ingress.names import web_name, web_url
 from mlops_infra.phases.addons.ml.shared import ADMIN, NAMESPACE, Stores
@@ -35,16 +37,22 @@ default_permission = READ
 auth_cache_ttl_seconds = 5
 """
 """Without its cache every request would compute a password hash."""
+_PLUGIN = {
+    "METADATA": "Metadata-Version: 2.1\nName: mlops-infra-downloads\nVersion: 1\n",
+    "entry_points.txt": "[mlflow.app]\nbasic-auth = downloads:create_app\n",
+}
+"""Makes downloads.py a plugin of MLflow. It takes the name of the app that it wraps, which MLflow treats specially."""
 
 
 def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, name = stores.cluster, MLFLOW.name
-    files = {"auth.ini": _LOGINS, "admin.py": plain_templates("ml", ".py")["admin"]}
+    files = {"auth.ini": _LOGINS, **_PLUGIN}
+    files |= {f"{module}.py": text for module, text in plain_templates("ml", ".py").items()}
     secrets = {
         "MLFLOW_AUTH_ADMIN_PASSWORD": stores.context.secrets[ADMIN].reveal(),
         "MLFLOW_FLASK_SERVER_SECRET_KEY": stores.derived("sessions"),
     }
-    pod = _pod(stores)
+    pod = _pod(stores, files)
     notes = stores.connect(pod, "database", "s3", settings=(files, secrets))
     spread(pod, labels(name))
     return (
@@ -57,7 +65,7 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     )
 
 
-def _pod(stores: Stores) -> Manifest:
+def _pod(stores: Stores, files: Iterable[str]) -> Manifest:
     cluster, inside = stores.cluster, f"{MLFLOW.name}.{NAMESPACE}"
     url = web_url(cluster, MLFLOW.name)
     hosts = (url.removeprefix("https://"), inside, f"{inside}.svc", f"{inside}.svc.{cluster.network.dns_domain}")
@@ -73,6 +81,7 @@ def _pod(stores: Stores) -> Manifest:
     )  # fmt: skip
     settings = {
         "HOME": "/tmp",  # noqa: S108 - in the container
+        "PYTHONPATH": "/etc/mlflow",
         "MLFLOW_BACKEND_STORE_URI": _DATABASE,
         "MLFLOW_AUTH_CONFIG_PATH": "/etc/mlflow/auth.ini",
         "MLFLOW_DISABLE_TELEMETRY": "true",
@@ -92,9 +101,15 @@ def _pod(stores: Stores) -> Manifest:
     server["readinessProbe"]["timeoutSeconds"] = 10
     # It serves until it has left the Service.
     server["lifecycle"] = {"preStop": {"exec": {"command": ["sleep", "5"]}}}
+    paths = [
+        {"key": key, "path": f"mlops_infra_downloads-1.dist-info/{key}" if key in _PLUGIN else key} for key in files
+    ]
     return {
         "securityContext": pod_security(NOBODY),
         "initContainers": [of("prepare", "python", "/etc/mlflow/admin.py", "prepare", ports={})],
         "containers": [server],
-        "volumes": [{"name": "settings", "configMap": {"name": MLFLOW.name}}, {"name": "tmp", "emptyDir": {}}],
+        "volumes": [
+            {"name": "settings", "configMap": {"name": MLFLOW.name, "items": paths}},
+            {"name": "tmp", "emptyDir": {}},
+        ],
     }

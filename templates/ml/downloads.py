@@ -1,0 +1,74 @@
+"""MLflow's app with logins, whose downloads are streamed from the object store.
+
+MLflow itself copies an artifact to its disk before it sends the first byte, and its client waits two minutes for that.
+Its API for presigned URLs checks the login, the path and the permission. Clients cannot follow such a URL, because it
+names the store as pods reach it.
+"""
+
+import asyncio
+import json
+import os
+import ssl
+import urllib.parse
+import urllib.request
+from collections.abc import Iterator
+from http.client import HTTPException, HTTPResponse, IncompleteRead
+
+from mlflow.server import auth
+from starlette.datastructures import MutableHeaders
+from starlette.responses import StreamingResponse
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+FILES, URLS = "/api/2.0/mlflow-artifacts/artifacts/", "/api/2.0/mlflow-artifacts/presigned/"
+TRUST = ssl.create_default_context(cafile=os.environ.get("AWS_CA_BUNDLE"))
+
+
+def create_app() -> ASGIApp:
+    mlflow = auth.create_app()
+
+    async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        is_download = scope.get("method") == "GET" and scope["path"].startswith(FILES)
+        # All else is left to MLflow, and so is every error.
+        answer = await download(mlflow, scope) if is_download else None
+        await (answer or mlflow)(scope, receive, send)
+
+    return app
+
+
+async def download(mlflow: ASGIApp, scope: Scope) -> StreamingResponse | None:
+    start, *body = await ask_for_url(mlflow, scope)
+    if start["status"] != 200:
+        return None
+    signed = json.loads(b"".join(part.get("body", b"") for part in body))
+    request = urllib.request.Request(signed["url"], headers=signed.get("headers") or {})  # noqa: S310 - of the store
+    try:
+        source = await asyncio.to_thread(urllib.request.urlopen, request, timeout=60, context=TRUST)
+    except (OSError, HTTPException):
+        return None
+    headers = MutableHeaders(raw=start["headers"])  # with MLflow's protections for browsers
+    del headers["Content-Length"]
+    headers["Content-Type"] = source.headers.get("Content-Type", "application/octet-stream")
+    headers["Content-Disposition"] = source.headers.get("Content-Disposition", "attachment")
+    return StreamingResponse(chunks(source), headers=headers)
+
+
+async def ask_for_url(mlflow: ASGIApp, scope: Scope) -> list[Message]:
+    """MLflow's answer to the same client, had it asked for a presigned URL."""
+    request, answer = asyncio.Queue[Message](), list[Message]()
+    request.put_nowait({"type": "http.request", "body": b""})
+
+    async def collect(message: Message) -> None:
+        answer.append(message)
+
+    path = scope["path"].replace(FILES, URLS, 1)
+    await mlflow({**scope, "path": path, "raw_path": urllib.parse.quote(path).encode()}, request.get, collect)
+    return answer
+
+
+def chunks(source: HTTPResponse) -> Iterator[bytes]:
+    """An exception breaks the connection before its last chunk, so that no client takes a part for the whole."""
+    with source:
+        while chunk := source.read(2**20):
+            yield chunk
+        if source.length:
+            raise IncompleteRead(b"", source.length)
