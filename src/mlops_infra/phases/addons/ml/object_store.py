@@ -45,6 +45,8 @@ except OSError as error:
 """
 """As `chattr +S`, which new files inherit on ext4 and XFS. SeaweedFS 4.18 applies `fs.configure -fsync` neither to
 writes through S3 nor to second copies (weed/s3api, weed/topology/store_replicate.go)."""
+_FIRST_WRITE = "echo fs.mkdir /started | timeout 20 weed shell -filer=localhost:8888 >/dev/null 2>&1"
+"""Until its first write a filer of 4.18 asks the database 400 times a second, with half a core (SeaweedFS 9035)."""
 
 
 def replication(cluster: Cluster) -> str:
@@ -100,6 +102,11 @@ def _programs(stores: Stores) -> list[Manifest]:
         if number := {"filer": S3_PORT, "volume": 8080}.get(name):
             asked = {"path": "/healthz", "port": number}
             program["readinessProbe"] = {"httpGet": asked, "periodSeconds": 3, "failureThreshold": 10}
+        if name == "filer":
+            # Not a hook, which would keep the master of this pod from starting. A failed write does not hold it up.
+            once = f"wget -qO /dev/null http://127.0.0.1:{S3_PORT}/healthz && {{ {_FIRST_WRITE} || :; }}"
+            patience = {"periodSeconds": 2, "timeoutSeconds": 30, "failureThreshold": 1800}
+            program["startupProbe"] = {"exec": {"command": ["sh", "-c", once]}, **patience}
         made.append(program)
     return made
 
