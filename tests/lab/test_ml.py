@@ -8,6 +8,7 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import sys
 import time
 from pathlib import Path
@@ -215,6 +216,22 @@ def test_a_browser_shows_the_runs_after_a_login(lab, ada, tmp_path):
     assert done.returncode == 0, done.stderr[-3000:]
 
 
+def test_the_training_gets_a_card_if_there_is_one(lab, ada):
+    """With the lab's stand-in for the driver: the card is in the pod, and nothing computes on it."""
+    workers = YAML(typ="safe").load(lab.config)["hosts"]["workers"]
+    configure(lab.config, hosts={"workers": [workers[0], workers[1] | {"gpu": "nvidia"}, workers[2]]})
+    lab("lab", "up", "--yes", timeout=3000)
+    up(lab)
+    wait_for(lambda: lab.json("status")["gpu"][-1]["free"] == 2, 90, 3)
+    done = ada.run(EXAMPLES / "train-and-serve/pipeline.py", "train")
+    assert done.returncode == 0 and "for one nvidia.com/gpu" in done.stdout, done.stdout + done.stderr
+    name = done.stdout.split()[0].partition("/")[2]
+    pod = json.loads(lab.kubectl(f"-n apps get pods -l job-name={name} -o json"))["items"][0]["spec"]
+    assert (pod["nodeName"], pod["containers"][0]["resources"]["limits"]) == ("worker-2", {"nvidia.com/gpu": "1"})
+    configure(lab.config, hosts={"workers": workers})
+    up(lab)
+
+
 def test_the_commands_that_free_space(lab, ada):
     run = ada.does("deleted_run")
     for command in re.findall(r"^    kubectl (.*)", (DOCS / "how-to/ml.md").read_text(), re.MULTILINE):
@@ -252,6 +269,9 @@ def test_patching_reboots_every_worker(lab, ada):
         lab.on(name, "touch /run/reboot-required")
     lab.json("hosts", "patch", *WORKERS, "--yes", timeout=2400)
     wait_until_healthy(lab)
+    # Before any write of ours: the restarted object store must not poll its database.
+    queries = "sum by (pod) (irate(SeaweedFS_filerStore_request_total[1m])) < 5"
+    wait_for(lambda: len(series(lab, queries)) == 3, 240, 5)
     nothing_is_lost(lab, ada, "patched")
 
 
@@ -311,6 +331,11 @@ def test_the_stores_go_back_to_their_backup(lab, ada, tmp_path):
     later = tmp_path / "later.json"
     later.write_text(json.dumps(ada.does("write", "later")))
     assert lab.run("--lab", "ml", "restore").returncode != 0, "not without a confirmation"
+    interrupted = lab.start("--lab", "ml", "restore", "--yes")
+    wait_for(lambda: "objects" not in lab.kubectl("-n mlops-ml get statefulsets"), 300)
+    interrupted.send_signal(signal.SIGINT)
+    said = interrupted.communicate(timeout=300)[1]
+    assert interrupted.returncode == 130 and "Traceback" not in said, said
     lab.json("ml", "restore", "--yes", timeout=1500)
     assert ada.does("lost", later) == json.loads(later.read_text())
     nothing_is_lost(lab, ada, "restored")

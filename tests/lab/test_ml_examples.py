@@ -133,6 +133,15 @@ def test_a_running_worker_hands_its_data_over(lab, ada):
     assert refused.returncode == 5 and "no two of three instances" in refused.stderr
 
 
+def test_a_grant_names_another_https_port(lab):
+    configure(lab.config, lb={"ingress": {"https_port": 8443}})
+    up(lab)
+    user, file = User.granted(lab, "bob"), lab.config.with_name("other-port.json")
+    assert user.variables.read_text().count(f".{DOMAIN}:8443") == 3
+    file.write_text(json.dumps(user.does("write", "other-port")))
+    assert len(json.loads(file.read_text())) == 5 and user.does("lost", file) == []
+
+
 def test_the_site_has_its_own_stores_with_its_own_ca(lab, tmp_path):
     with site_stores(lab) as (settings, count_runs):
         configure(lab.config, ml=settings)
