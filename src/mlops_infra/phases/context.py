@@ -68,7 +68,7 @@ class BackupInputs:
 
 @dataclass(frozen=True, slots=True)
 class PhaseContext:
-    """Values that `app` resolves before phases are created. Only the two callables do I/O."""
+    """Values that `app` resolves before phases are created. Only the callables do I/O."""
 
     stats_password: Secret
     manifest: Callable[[str], bytes]
@@ -96,3 +96,5 @@ class PhaseContext:
     """Those of `Addon.secrets`."""
     texts: Mapping[str, str] = field(default_factory=dict)
     """The contents of `Addon.files`."""
+    cached: Callable[[bytes, Callable[[], bytes]], bytes] = lambda _, make: make()
+    """The result of a slow function, by a key that names all that it depends on. Not for secrets."""

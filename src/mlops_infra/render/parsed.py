@@ -1,4 +1,4 @@
-"""Caches release manifests as JSON: parsing their YAML takes half a second in every run."""
+"""Caches what is slow to derive, such as release manifests as JSON: parsing their YAML takes half a second."""
 
 from __future__ import annotations
 
@@ -6,34 +6,40 @@ import contextlib
 import hashlib
 import json
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
 
 from mlops_infra.render.yaml import parse_documents
 
-__all__ = ["as_json"]
+__all__ = ["as_json", "cached"]
 
 
 def as_json(content: bytes, directory: Path) -> bytes:
-    """The documents of a YAML stream as one JSON list, which `parse_documents` reads as well.
+    """The documents of a YAML stream as one JSON list, which `parse_documents` reads as well. Cached in `directory`.
 
-    The list is cached in `directory` under the checksum of `content`, with a checksum of its own: a damaged copy is
-    replaced. Returns `content` unchanged when it is not YAML, or has values that JSON does not have.
+    Returns `content` unchanged when it is not YAML, or has values that JSON does not have.
     """
-    kept = directory / f"{_sum(content)}.json"
-    try:
+
+    def convert() -> bytes:
+        try:
+            documents = parse_documents(content.decode())
+            body = json.dumps(documents, ensure_ascii=False).encode()
+        except (ValueError, TypeError):
+            return content
+        return body if json.loads(body) == documents else content
+
+    return cached(directory, content, convert)
+
+
+def cached(directory: Path, key: bytes, make: Callable[[], bytes]) -> bytes:
+    """The result of `make`, which is not secret and depends on `key` alone. A damaged copy is replaced."""
+    kept = directory / _sum(key)
+    with contextlib.suppress(OSError):
         head, _, body = kept.read_bytes().partition(b"\n")
         if head.decode("ascii", "replace") == _sum(body):
             return body
-    except OSError:
-        pass
-    try:
-        documents = parse_documents(content.decode())
-        body = json.dumps(documents, ensure_ascii=False).encode()
-    except (ValueError, TypeError):
-        return content
-    if json.loads(body) != documents:
-        return content
-    # When the cache cannot be written the next run parses again.
+    body = make()
+    # When the cache cannot be written the next run does the work again.
     with contextlib.suppress(OSError):
         directory.mkdir(parents=True, exist_ok=True)
         with tempfile.NamedTemporaryFile(dir=directory, prefix=".parsed-", delete=False) as staged:

@@ -3,6 +3,7 @@
 import json
 import shutil
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import bcrypt
@@ -17,13 +18,14 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.images import images_in
 from mlops_infra.phases.addons.ml.addon import ML
 from mlops_infra.phases.addons.ml.database import CLUSTER
-from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.object_store import SERVERS, object_store_objects
 from mlops_infra.phases.addons.ml.registry import node_file, password_hash
 from mlops_infra.phases.addons.ml.shared import ROOT, Stores
 from mlops_infra.phases.addons.queue.addon import QUEUE
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.volumes import volume_script
 from mlops_infra.render.catalogue import IMAGES, fetch
+from mlops_infra.render.parsed import cached
 from mlops_infra.resources import ApiObjects
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.ml import state_text
@@ -165,3 +167,14 @@ def test_nodes_know_the_registry_by_the_name_that_clients_push_to(port, name):
     made = made.with_hosts(lb=(made.hosts.masters[0].model_copy(update={"name": "lb"}),))
     stores = Stores(made, PhaseContext(Secret(""), None, None, secrets={ROOT: Secret("root")}))
     assert node_file(stores).path == f"/etc/containerd/certs.d/{name}/hosts.toml"
+
+
+def test_the_cache_has_the_certificate_of_each_site_and_no_key(tmp_path):
+    def of(root, **more):
+        context = PhaseContext(Secret(""), None, None, secrets={ROOT: Secret(root)}, **more)
+        return object_store_objects(Stores(cluster(), context))
+
+    for root in ("one", "two", "one"):
+        assert of(root, cached=partial(cached, tmp_path)) == of(root)
+    assert [file.read_text().splitlines()[1] for file in tmp_path.iterdir()] == ["-----BEGIN CERTIFICATE-----"] * 2
+    assert not any("KEY-" in file.read_text() for file in tmp_path.iterdir())

@@ -40,7 +40,7 @@ from mlops_infra.phases.addons.catalogue import MANIFESTS, enabled
 from mlops_infra.phases.addons.user.inputs import Prepared
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch, version_key
-from mlops_infra.render.parsed import as_json
+from mlops_infra.render.parsed import as_json, cached
 
 __all__ = ["config_copy", "phase_context"]
 
@@ -65,9 +65,10 @@ def phase_context(
     def manifest(name: str) -> bytes:
         item = artifact(name, getattr(cluster.versions, version_key(name)), MANIFESTS)
         login = logins.get(urlsplit(cluster.mirrors.files or "").netloc)
-        return as_json(
-            fetch(item, cluster.mirrors, cache_directory() / "artifacts", login=login), cache_directory() / "parsed"
-        )
+        return as_json(fetch(item, cluster.mirrors, cache_directory() / "artifacts", login=login), parsed())
+
+    def parsed() -> Path:
+        return cache_directory() / "parsed"
 
     @cache
     def apt_key(key: AptKey) -> bytes:
@@ -92,7 +93,7 @@ def phase_context(
     return PhaseContext(
         password, manifest, apt_key, copies, seed, monitoring, backup, logins, digests, logging, context.maintenance,
         site_certificate(cluster, site.config.parent), _addons(context, logins) if with_addons else None,
-        secrets, texts,
+        secrets, texts, lambda key, make: cached(parsed(), key, make),
     )  # fmt: skip
 
 

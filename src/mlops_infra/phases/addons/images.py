@@ -14,4 +14,6 @@ _IMAGE = re.compile(r'"image\\*": \\*"([^"\\]+)')
 
 
 def images_in(manifest: Mapping[str, Any]) -> tuple[str, ...]:
+    if manifest.get("kind") == "CustomResourceDefinition":  # large, and nothing runs its defaults
+        return ()
     return tuple(_IMAGE.findall(json.dumps(manifest)))

@@ -13,7 +13,7 @@ from mlops_infra.phases.addons.objects import metadata, port, service
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.joins import join_of
 from mlops_infra.phases.kubeadm.first_master import seed_of
-from mlops_infra.render import render
+from mlops_infra.render import parse_documents, render
 from mlops_infra.resources import ApiObjects, ApiReady, kubectl_prelude
 from mlops_infra.resources.api_apply import APPLY
 from mlops_infra.resources.api_ownership import ADOPTED, KEEP
@@ -21,6 +21,7 @@ from mlops_infra.resources.api_ownership import ADOPTED, KEEP
 __all__ = [
     "addon_phase",
     "addon_resources",
+    "brief_documents",
     "data_volume",
     "evict_early",
     "find_object",
@@ -31,7 +32,6 @@ __all__ = [
     "unknown_manifest",
     "until_accepted",
     "volume_claim",
-    "without_descriptions",
 ]
 
 _EVICTION_SECONDS = 30
@@ -176,13 +176,23 @@ def kept(manifest: dict[str, Any]) -> dict[str, Any]:
     return manifest
 
 
-def without_descriptions(schema: Any) -> Any:
-    """A definition without its help texts, which are three quarters of what every `plan` would read."""
+def brief_documents(context: PhaseContext, name: str, version: str) -> list[dict[str, Any]]:
+    """A release manifest without the help texts of its CRDs: they are three quarters of what `plan` would read."""
+
+    def shorten() -> bytes:
+        documents = parse_documents(context.manifest(name).decode())
+        brief = [_without_descriptions(one) if one["kind"] == "CustomResourceDefinition" else one for one in documents]
+        return json.dumps(brief).encode()
+
+    return parse_documents(context.cached(f"{name} {version} without descriptions".encode(), shorten).decode())
+
+
+def _without_descriptions(schema: Any) -> Any:
     if isinstance(schema, list):
-        return [without_descriptions(one) for one in schema]
+        return [_without_descriptions(one) for one in schema]
     if not isinstance(schema, dict):
         return schema
-    return {k: without_descriptions(v) for k, v in schema.items() if k != "description" or not isinstance(v, str)}
+    return {k: _without_descriptions(v) for k, v in schema.items() if k != "description" or not isinstance(v, str)}
 
 
 def unknown_manifest(what: str, why: str) -> InfraError:

@@ -7,8 +7,7 @@ from dataclasses import dataclass, replace
 from mlops_infra.core import ApiObject, Change, Facts, Shell
 from mlops_infra.phases.addons.ml.shared import DATABASE, NAMESPACE, Stores
 from mlops_infra.phases.addons.objects import Manifest, metadata, secret
-from mlops_infra.phases.addons.shared import find_object, kept, on_masters, without_descriptions
-from mlops_infra.render import parse_documents
+from mlops_infra.phases.addons.shared import brief_documents, find_object, kept, on_masters
 from mlops_infra.render.catalogue import in_repository
 from mlops_infra.resources import ApiObjects, kubectl_prelude
 
@@ -45,7 +44,7 @@ kubectl -n {NAMESPACE} delete pods,jobs,poddisruptionbudgets -l cnpg.io/cluster=
 
 
 def operator_objects(stores: Stores) -> list[Manifest]:
-    documents = parse_documents(stores.context.manifest("cloudnative_pg").decode())
+    documents = brief_documents(stores.context, "cloudnative_pg", stores.cluster.versions.cloudnative_pg)
     workload = find_object(documents, OPERATOR.kind, OPERATOR.name, what="CloudNativePG")
     on_masters(stores.cluster, workload)
     (manager,) = workload["spec"]["template"]["spec"]["containers"]
@@ -55,7 +54,7 @@ def operator_objects(stores: Stores) -> list[Manifest]:
     for probe in ("livenessProbe", "readinessProbe", "startupProbe"):
         manager[probe] |= {"timeoutSeconds": 5} | ({"failureThreshold": 24} if probe == "startupProbe" else {})
     lasting = ("CustomResourceDefinition", "Namespace")
-    return [kept(without_descriptions(one)) if one["kind"] in lasting else one for one in documents]
+    return [kept(one) if one["kind"] in lasting else one for one in documents]
 
 
 def database_objects(stores: Stores) -> tuple[Manifest, ...]:

@@ -160,20 +160,26 @@ def _files(stores: Stores) -> dict[str, str]:
         "filer.toml": to_toml({"leveldb2": {"enabled": False}, "postgres": names}),
         "master.toml": to_toml({"master": master}),
         "s3.json": json.dumps({"identities": [{"name": "platform", "credentials": [login], "actions": ["Admin"]}]}),
-        **_certificate(stores.derived("grpc")),
+        **_certificate(stores),
     }
 
 
-def _certificate(seed: str) -> dict[str, str]:
+def _certificate(stores: Stores) -> dict[str, str]:
     """A certificate that is its own CA, and its key. Signatures of Ed25519 are not random, so it is always the same."""
-    from cryptography import x509  # a shared library that few commands need
-    from cryptography.hazmat.primitives import serialization as forms
+    from cryptography.hazmat.primitives import serialization as forms  # a shared library that few commands need
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-    key = Ed25519PrivateKey.from_private_bytes(bytes.fromhex(seed))
-    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, OBJECTS)])
+    key = Ed25519PrivateKey.from_private_bytes(bytes.fromhex(stores.derived("grpc")))
     start, end = datetime(2020, 1, 1, tzinfo=UTC), datetime(2120, 1, 1, tzinfo=UTC)
-    made = x509.CertificateBuilder(name, name, key.public_key(), 1, start, end)
-    signed = made.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True).sign(key, None)
+
+    def sign() -> bytes:
+        from cryptography import x509  # takes 50 ms
+
+        name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, OBJECTS)])
+        made = x509.CertificateBuilder(name, name, key.public_key(), 1, start, end)
+        signed = made.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True).sign(key, None)
+        return signed.public_bytes(forms.Encoding.PEM)
+
+    content = f"CA {OBJECTS} {start} {end} ".encode() + key.public_key().public_bytes_raw()
     private = key.private_bytes(forms.Encoding.PEM, forms.PrivateFormat.PKCS8, forms.NoEncryption())
-    return {"tls.crt": signed.public_bytes(forms.Encoding.PEM).decode(), "tls.key": private.decode()}
+    return {"tls.crt": stores.context.cached(content, sign).decode(), "tls.key": private.decode()}

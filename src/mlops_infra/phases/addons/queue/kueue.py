@@ -29,9 +29,8 @@ from mlops_infra.phases.addons.objects import (
     rule,
     service,
 )
-from mlops_infra.phases.addons.shared import kept, on_masters, without_descriptions
+from mlops_infra.phases.addons.shared import brief_documents, kept, on_masters
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.render import parse_documents
 from mlops_infra.render.catalogue import in_repository
 
 __all__ = ["GROUP", "KUEUE", "MANIFESTS", "VERSION", "images", "kueue_objects"]
@@ -83,10 +82,10 @@ def _teams(cluster: Cluster) -> Manifest:
 
 def _upstream(cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
     files = dict.fromkeys(item.name for item in MANIFESTS)
-    for one in (document for name in files for document in parse_documents(context.manifest(name).decode())):
+    for one in (document for name in files for document in brief_documents(context, name, cluster.versions.kueue)):
         if one["kind"] == "CustomResourceDefinition":
             spec = one["spec"]
-            spec["versions"] = [without_descriptions(v) for v in spec["versions"] if v["name"] == VERSION]
+            spec["versions"] = [v for v in spec["versions"] if v["name"] == VERSION]
             if spec["names"]["plural"] in _CONVERTED:
                 hook = {
                     "clientConfig": {"service": _SERVICE | {"path": "/convert"}},
