@@ -72,6 +72,11 @@ def test_a_missing_version_is_named_with_those_that_exist(world):
     assert (name.severity, name.brief) == ("refuse", "no repository has the package mistyped")
 
 
+def test_the_remedy_names_the_version_of_an_add_on(world):
+    (finding,) = world.findings({"nvidia-container-toolkit-base": "1.20.2-*"})
+    assert "`versions.nvidia_toolkit`" in finding.remedy
+
+
 def test_the_sources_of_the_host_count_and_are_read_only_if_needed(world, key):
     world.site.publish("/own", key, ["haproxy=3.0-1"])
     world.own.write_text(f"deb [trusted=yes] {world.site.url}/own ./\n")

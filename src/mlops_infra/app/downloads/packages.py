@@ -10,6 +10,7 @@ from fnmatch import fnmatchcase
 from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.catalogue import PACKAGES
 from mlops_infra.phases.host.mirror_logins import apt_logins
 from mlops_infra.phases.host.proxy import apt_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -115,7 +116,7 @@ def package_findings(cluster: Cluster, offer: Offer) -> Iterator[PreflightFindin
         cause = "; ".join((cause, *offer.problems))
         remedy = "correct the name if `host.extra_packages` has it, or give the host an apt source that has it"
         if version:
-            key = "containerd" if CONTAINERD.name in names else "kubernetes"
+            key = {CONTAINERD.name: "containerd", **PACKAGES}.get(names[0], "kubernetes")
             remedy = f"set `versions.{key}` in cluster.yaml to a version that exists"
         if cluster.mirrors.apt:
             build = (

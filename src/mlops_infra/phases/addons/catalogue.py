@@ -13,11 +13,13 @@ from mlops_infra.phases.addons.queue.addon import QUEUE
 from mlops_infra.phases.addons.storage import STORAGE
 from mlops_infra.render.catalogue import ARTIFACTS
 
-__all__ = ["ADDONS", "MANIFESTS", "data_of", "enabled", "on_host"]
+__all__ = ["ADDONS", "MANIFESTS", "PACKAGES", "data_of", "enabled", "on_host"]
 
 ADDONS: tuple[Addon, ...] = (STORAGE, METRICS, LOGGING, GPU, ML, QUEUE)
 MANIFESTS = (*ARTIFACTS, *(item for addon in ADDONS for item in addon.manifests))
 """All pinned release files."""
+PACKAGES = {name: key for addon in ADDONS if addon.packages for name, key in addon.packages.packages.items()}
+"""The Debian packages of add-ons, each with its name in `versions`."""
 
 
 def enabled(cluster: Cluster) -> tuple[Addon, ...]:
