@@ -216,10 +216,17 @@ def test_a_browser_shows_the_runs_after_a_login(lab, ada, tmp_path):
     assert done.returncode == 0, done.stderr[-3000:]
 
 
-def test_the_training_gets_a_card_if_there_is_one(lab, ada):
+@pytest.fixture
+def card(lab):
     """With the lab's stand-in for the driver: the card is in the pod, and nothing computes on it."""
     workers = YAML(typ="safe").load(lab.config)["hosts"]["workers"]
     configure(lab.config, hosts={"workers": [workers[0], workers[1] | {"gpu": "nvidia"}, workers[2]]})
+    yield
+    configure(lab.config, hosts={"workers": workers})
+    up(lab)
+
+
+def test_the_training_gets_a_card_if_there_is_one(lab, ada, card):
     lab("lab", "up", "--yes", timeout=3000)
     up(lab)
     wait_for(lambda: lab.json("status")["gpu"][-1]["free"] == 2, 90, 3)
@@ -228,8 +235,6 @@ def test_the_training_gets_a_card_if_there_is_one(lab, ada):
     name = done.stdout.split()[0].partition("/")[2]
     pod = json.loads(lab.kubectl(f"-n apps get pods -l job-name={name} -o json"))["items"][0]["spec"]
     assert (pod["nodeName"], pod["containers"][0]["resources"]["limits"]) == ("worker-2", {"nvidia.com/gpu": "1"})
-    configure(lab.config, hosts={"workers": workers})
-    up(lab)
 
 
 def test_the_commands_that_free_space(lab, ada):

@@ -32,7 +32,8 @@ def filled(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[MirrorPlan]:
         say("filling")
         debs = tmp_path / f"debs-{len(plans)}"
         debs.mkdir()
-        made = [Deb(name, plan.versions.kubernetes, "x", ()).write(debs) for name in ("kubelet", "haproxy")]
+        names = ("kubelet", "haproxy", *(["nvidia-container-toolkit-base"] if "gpu" in plan.components else ()))
+        made = [Deb(name, plan.versions.kubernetes, "x", ()).write(debs) for name in names]
         for codename in plan.codenames:
             repository = layout.repository(codename)
             repository.fill(made, keep=PLATFORM_PACKAGES)
@@ -91,6 +92,12 @@ def test_a_mirror_keeps_earlier_versions(filled: list[MirrorPlan], tmp_path: Pat
     assert {"registry.k8s.io/kube-proxy:v1.31.4", "registry.k8s.io/kube-proxy:v1.31.5"} <= set(facts.images)
     ensure_built(tmp_path / "m", None, "source", now)
     assert len(filled) == 2
+
+
+def test_a_build_without_an_add_on_keeps_its_packages(filled, tmp_path):
+    build_mirror(tmp_path / "m", None, "source", MirrorPlan().with_components("gpu"))
+    later = build_mirror(tmp_path / "m", None, "source", MirrorPlan(Versions(kubernetes="1.32.3")))
+    assert any(name.startswith("nvidia-container-toolkit-base_") for name in later.packages["trixie"])
 
 
 def test_a_missing_mirror_is_reported_with_a_remedy(tmp_path: Path) -> None:

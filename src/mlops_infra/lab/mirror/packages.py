@@ -11,11 +11,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.lab.mirror.deb import Deb, DebFile
+from mlops_infra.phases.addons.catalogue import PACKAGES
 
-PLATFORM_PACKAGES = ("kubelet", "kubeadm", "kubectl", "cri-tools", "kubernetes-cni", "containerd.io")
-"""A mirror keeps all versions of these packages: an upgrade needs the current and the next version."""
+DRIVER_PACKAGE = "nvidia-driver-stand-in"
+PLATFORM_PACKAGES = (
+    "kubelet", "kubeadm", "kubectl", "cri-tools", "kubernetes-cni", "containerd.io", *PACKAGES, DRIVER_PACKAGE,
+)  # fmt: skip
+"""A mirror keeps all versions of these packages: an upgrade needs the current and the next version, and a build for one
+platform must not remove those of another."""
 
-__all__ = ["PLATFORM_PACKAGES", "PackageVersions", "containerd_package", "kubernetes_packages"]
+__all__ = ["DRIVER_PACKAGE", "PLATFORM_PACKAGES", "PackageVersions", "containerd_package", "kubernetes_packages"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,6 +11,7 @@ from mlops_infra.lab.mirror.cache import Cache
 from mlops_infra.lab.mirror.deb import Deb, DebFile
 from mlops_infra.lab.mirror.golang import GoProgram, Toolchain
 from mlops_infra.lab.mirror.oci import Image
+from mlops_infra.lab.mirror.packages import DRIVER_PACKAGE
 from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.recipes import AddonRecipe
 from mlops_infra.lab.mirror.versions import Versions
@@ -20,7 +21,6 @@ from mlops_infra.phases.addons.gpu.host import TOOLKIT
 __all__ = ["DRIVER_PACKAGE", "DRIVER_VERSIONS", "RECIPE", "driver_package"]
 
 _PLUGIN_MODULE = "github.com/NVIDIA/k8s-device-plugin"
-DRIVER_PACKAGE = "nvidia-driver-stand-in"
 DRIVER_VERSIONS = ("580.95.05", "580.105.08")
 """Lab hosts get the first. The second is in the mirror, as an update for `hosts patch`."""
 _TOOLKIT_MODULE = "github.com/NVIDIA/nvidia-container-toolkit"
