@@ -29,7 +29,7 @@ PARTS = ("tracking", "registry", "queue")
 
 def seconds_of_up(lab: PlatformLab) -> float:
     times = []
-    for _ in range(9):
+    for _ in range(21):
         began = time.monotonic()
         assert lab.json("up")["plan"]["empty"]
         times.append(time.monotonic() - began)
@@ -45,7 +45,7 @@ def at_rest(lab: PlatformLab, without: float) -> Part:
     more = seconds_of_up(lab) - without
     lines = [
         f"- working set of all its pods at rest: {memory} MiB (target 2048)",
-        f"- `up` without changes takes {more:.2f} s more than {without:.2f} s without it (target 0.5; medians of 9)",
+        f"- `up` without changes takes {more:.2f} s more than {without:.2f} s without it (target 0.5; medians of 21)",
     ]
     return lines, memory <= 2048 and more <= 0.5
 
