@@ -381,7 +381,7 @@ def test_an_api_server_that_is_not_ready_yet_is_waited_for(sandbox: Sandbox) -> 
 
 def test_objects_are_applied_by_the_masters_own_api_server_and_by_standard_input(sandbox: Sandbox) -> None:
     sandbox.run(KUBECTL)
-    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "system"}}
+    namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "system", "labels": {"a": "b"}}}
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s"}, "stringData": {"p": "hush-hush"}}
     change = ApiObjects("things", (secret, namespace)).diff(Facts())
     assert change is not None
