@@ -33,9 +33,15 @@ _CONTENT = {
 """What keeps a namespace."""
 _CONTROLLERS = ("Deployment", "ReplicaSet", "DaemonSet", "Job", "CronJob")
 """What these own does not count: it is being deleted, or its controller counts."""
-_GENERATED = ("kube-root-ca.crt", "ingress-nginx-admission", "metallb-webhook-cert", "mlops-infra-wildcard")
+_GENERATED = (
+    "kube-root-ca.crt",
+    "ingress-nginx-admission",
+    "metallb-webhook-cert",
+    "mlops-infra-wildcard",
+    "kueue-webhook-server-cert",
+)
 """These do not count either: the ConfigMap in every namespace, and certificates that our scripts or add-ons make.
-That of MetalLB is empty in its manifest: on older platforms the API records no field of it as ours."""
+Those of MetalLB and Kueue are empty in their manifests: on older platforms the API records no field of them as ours."""
 
 _VERDICT = (
     '{{define "one"}}{{$made := .metadata.creationTimestamp}}{{$ours := false}}{{$first := false}}'
