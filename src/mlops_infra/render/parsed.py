@@ -21,14 +21,16 @@ def as_json(content: bytes, directory: Path) -> bytes:
     """
 
     def convert() -> bytes:
-        try:
-            documents = parse_documents(content.decode())
-            body = json.dumps(documents, ensure_ascii=False).encode()
-        except (ValueError, TypeError):
-            return content
-        return body if json.loads(body) == documents else content
+        documents = parse_documents(content.decode())
+        body = json.dumps(documents, ensure_ascii=False).encode()
+        if json.loads(body) != documents:
+            raise ValueError("JSON cannot hold these values")
+        return body
 
-    return cached(directory, content, convert)
+    try:
+        return cached(directory, content, convert)
+    except (ValueError, TypeError):
+        return content
 
 
 def cached(directory: Path, key: bytes, make: Callable[[], bytes]) -> bytes:

@@ -62,6 +62,7 @@ def test_another_manifest_is_another_file(tmp_path: Path) -> None:
 @pytest.mark.parametrize("stream", [b"at: 2020-01-01\n", b"1: one\n", b"\xff\n"])
 def test_what_json_cannot_hold_comes_back_as_it_is(stream: bytes, tmp_path: Path) -> None:
     assert [as_json(stream, tmp_path) for _ in range(2)] == [stream, stream]
+    assert list(tmp_path.iterdir()) == []
 
 
 def test_without_a_place_to_keep_it_it_is_parsed_each_time(tmp_path: Path) -> None:
