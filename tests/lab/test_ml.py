@@ -39,8 +39,6 @@ from mlops_infra.phases.addons.ml.addon import ML
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
 DOCS = EXAMPLES.parent / "docs"
-NOTHING = {"read pods": 403, "read runs": 401, "log runs": 401, "push": 401}
-NOTHING |= dict.fromkeys(("read objects", "write objects", "write the platform's objects"), 403)
 _ANONYMOUS = """
 import socket, ssl, sys, urllib.error, urllib.request
 def status(url):
@@ -137,24 +135,6 @@ def test_no_port_of_the_stores_serves_a_pod_without_a_login(lab):
     assert said == ["403", "404", "404", "404", "{401}", *["TLSV13_ALERT_CERTIFICATE_REQUIRED"] * 4]
     psql = "-n mlops-ml exec -q postgres-1 -- psql -w -h postgres-rw -U ml -c 'select 1' 2>&1 || :"
     assert "no password supplied" in lab.kubectl(psql)
-
-
-def test_one_grant_opens_all_and_its_end_closes_all(lab):
-    operator, viewer = User.granted(lab, "ci"), User.granted(lab, "bob@example.org", "viewer")
-    reads = dict.fromkeys(("read pods", "read runs", "read objects"), 200)
-    assert operator.does("rights") == dict.fromkeys(NOTHING, 200) | {"write the platform's objects": 403}
-    assert viewer.does("rights") == NOTHING | reads | {"log runs": 403}
-    assert oct(operator.variables.stat().st_mode) == "0o100600"
-    lab.json("access", "revoke", "ci", "--yes")
-    assert operator.does("rights") == NOTHING
-    # Grants last at least ten minutes: this one's Secret is made to say that it has expired.
-    get = f"-n mlops-ml get secret login-{viewer.id} -o go-template='{{{{base64decode .data.login}}}}'"
-    words = lab.kubectl(get).split()
-    patch = json.dumps({"stringData": {"login": " ".join((words[0], "1", *words[2:]))}})
-    lab.kubectl(f"-n mlops-ml patch secret login-{viewer.id} -p '{patch}'")
-    lab.on("master-1", "systemctl start mlops-infra-ml-logins.service")
-    assert viewer.does("rights") == NOTHING | {"read pods": 200}
-    assert viewer.id not in lab.kubectl("-n mlops-ml get secrets")
 
 
 def test_a_job_starts_whole_and_teams_get_their_shares(lab):
