@@ -82,22 +82,6 @@ def nothing_is_lost(lab, user, name):
     assert user.does("lost", written(lab, user.does("write", name))) == []
 
 
-def job(name, pods, cpu, seconds):
-    step = {"name": "step", "image": "docker.io/library/python:3.13-slim", "command": ["sleep", str(seconds)]}
-    pod = {"restartPolicy": "Never", "terminationGracePeriodSeconds": 0}
-    pod["containers"] = [step | {"resources": {"requests": {"cpu": cpu}}}]
-    spec = {"parallelism": pods, "completions": pods, "template": {"spec": pod}}
-    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": spec}
-
-
-def submit(lab, namespace, made):
-    lab.kubectl(f"-n {namespace} create -f - <<'END'\n{json.dumps(made)}\nEND")
-
-
-def running(lab):
-    return {one["name"] for one in lab.json("ml", "status")["jobs"] if not one["reason"]}
-
-
 def test_the_services_work_and_are_watched(lab, ada):
     wait_until_healthy(lab)
     nothing_is_lost(lab, ada, "first")
@@ -135,28 +119,6 @@ def test_no_port_of_the_stores_serves_a_pod_without_a_login(lab):
     assert said == ["403", "404", "404", "404", "{401}", *["TLSV13_ALERT_CERTIFICATE_REQUIRED"] * 4]
     psql = "-n mlops-ml exec -q postgres-1 -- psql -w -h postgres-rw -U ml -c 'select 1' 2>&1 || :"
     assert "no password supplied" in lab.kubectl(psql)
-
-
-def test_a_job_starts_whole_and_teams_get_their_shares(lab):
-    configure(lab.config, access={"operator_namespaces": ["apps", "research"]}, ml={"shares": {"research": 3}})
-    up(lab)
-    # More than half of a node, so that each has room for one such pod.
-    cpu = f"{os.cpu_count() * 505}m"
-    submit(lab, "apps", job("first", 2, cpu, 3600))
-    wait_for(lambda: running(lab) == {"first"}, 60, 2)
-    submit(lab, "apps", job("pair", 2, cpu, 3600))
-    wait_for(lambda: "allows to fit only 1 out of 2" in lab("--lab", "ml", "status"), 60, 2)
-    assert "pair" not in lab.kubectl("-n apps get pods")
-    submit(lab, "research", job("short", 1, cpu, 3600))
-    wait_for(lambda: running(lab) == {"first", "short"}, 60, 2)
-    submit(lab, "apps", job("older", 1, cpu, 3600))
-    time.sleep(2)
-    submit(lab, "research", job("newer", 1, cpu, 3600))
-    lab.kubectl("-n apps delete job pair")
-    lab.kubectl("-n research delete job short")
-    wait_for(lambda: len(running(lab)) == 2 and "short" not in running(lab), 60, 2)
-    assert running(lab) == {"first", "newer"}
-    lab.kubectl("delete jobs -A --field-selector metadata.namespace!=mlops-ml --cascade=foreground")
 
 
 def test_the_tutorial(lab):

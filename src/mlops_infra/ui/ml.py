@@ -5,8 +5,9 @@ from __future__ import annotations
 from dataclasses import asdict
 from typing import Any
 
+from mlops_infra.app.ml.jobs import QueuedJob
 from mlops_infra.app.ml.restore import MlRestore
-from mlops_infra.app.ml.status import MlState, QueuedJob, Service
+from mlops_infra.app.ml.status import MlState, Service
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.report import table
 

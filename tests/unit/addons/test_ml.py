@@ -9,7 +9,6 @@ from pathlib import Path
 import bcrypt
 import pytest
 
-from mlops_infra.app.ml.status import MlState, jobs_in
 from mlops_infra.core import ABSENT, Facts, Secret
 from mlops_infra.lab.mirror.golang import Toolchain
 from mlops_infra.lab.mirror.recipes import recipe_of
@@ -27,8 +26,6 @@ from mlops_infra.phases.volumes import volume_script
 from mlops_infra.render.catalogue import IMAGES, fetch
 from mlops_infra.render.parsed import cached
 from mlops_infra.resources import ApiObjects
-from mlops_infra.ui.console import Style
-from mlops_infra.ui.ml import state_text
 
 DATABASE = {"address": "db.example.org", "name": "ml", "user": "ml", "password": {"env": "A"}}
 S3 = {"bucket": "site", "prefix": "ml/", "access_key": {"env": "A"}, "secret_key": {"env": "A"}}
@@ -121,22 +118,6 @@ def test_backups_take_the_dump_and_only_replicas_may_be_lost():
     assert "mlops-ml" not in volume_script(cluster(ml={"tracking": False, "registry": False}), "w0")
     assert ML.data(cluster()).is_copy("mlops-ml/postgres-4") and not ML.data(cluster()).is_copy("shop/postgres-4")
     assert not ML.data(cluster(2)).is_copy("mlops-ml/postgres-1")
-
-
-def test_status_says_who_waits_for_what():
-    def workload(name, **conditions):
-        size = {"requests": {"cpu": "500m"}, "limits": {"nvidia.com/gpu": "1", "memory": "1Gi"}}
-        pods = {"count": 2, "template": {"spec": {"containers": [{"resources": size}]}}}
-        holds = [{"type": kind, "status": status, "message": "no room"} for kind, status in conditions.items()]
-        meta = {"namespace": "apps", "creationTimestamp": "2026-01-02T03:04:05Z", "ownerReferences": [{"name": name}]}
-        return {"metadata": meta, "spec": {"podSets": [pods]}, "status": {"conditions": holds}}
-
-    jobs = jobs_in(
-        (workload("a", Admitted="True"), workload("b", QuotaReserved="False"), workload("c", Finished="True"))
-    )
-    assert [(job.name, job.reason) for job in jobs] == [("a", ""), ("b", "no room")]
-    text = state_text(MlState((), (), jobs), Style(False))
-    assert "2 pods, 2 nvidia.com/gpu, 2.0 GiB memory, 1 cpu" in text and "apps/b waits: no room" in text
 
 
 @pytest.mark.tools

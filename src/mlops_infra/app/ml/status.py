@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from mlops_infra.app.masters import at_api
+from mlops_infra.app.ml.jobs import JOB_PROBES, QueuedJob, jobs_in
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.storage import CLAIMS, VOLUMES
-from mlops_infra.core import API, ApiList, Facts, Probe
+from mlops_infra.core import API, Facts, Probe
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.objects import Object, node_of_volume, quantity
+from mlops_infra.kube.objects import Object, node_of_volume
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.ml.database import CLUSTER
 from mlops_infra.phases.addons.ml.object_store import SERVERS
@@ -23,11 +23,9 @@ from mlops_infra.phases.addons.ml.shared import NAMESPACE, public_host
 from mlops_infra.phases.addons.ml.stages import ready_instances
 from mlops_infra.phases.addons.ml.tool import tool
 from mlops_infra.phases.addons.ml.tracking import MLFLOW
-from mlops_infra.phases.addons.queue.kueue import GROUP, KUEUE, VERSION
+from mlops_infra.phases.addons.queue.kueue import KUEUE
 
-__all__ = ["MlState", "QueuedJob", "Service", "Volume", "jobs_in", "read_state"]
-
-WORKLOADS = ApiList("workloads", api_version=f"{GROUP}/{VERSION}")
+__all__ = ["MlState", "Service", "Volume", "read_state"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,18 +50,6 @@ class Volume:
 
 
 @dataclass(frozen=True, slots=True)
-class QueuedJob:
-    """`requests`: of all its pods together. `reason`: why it waits; empty when it runs."""
-
-    namespace: str
-    name: str
-    since: str
-    pods: int
-    requests: Mapping[str, float]
-    reason: str
-
-
-@dataclass(frozen=True, slots=True)
 class MlState:
     services: tuple[Service, ...]
     volumes: tuple[Volume, ...]
@@ -77,16 +63,16 @@ class MlState:
 def read_state(platform: Platform) -> MlState:
     """Raises UnreachableError if no API server responds."""
     cluster = platform.cluster
-    probes: frozenset[Probe[Any]] = frozenset({CLUSTER, SERVERS, MLFLOW, REGISTRY, KUEUE, WORKLOADS, CLAIMS, VOLUMES})
+    probes: frozenset[Probe[Any]] = frozenset({CLUSTER, SERVERS, MLFLOW, REGISTRY, KUEUE, CLAIMS, VOLUMES})
     with platform.engine_over(host.name for host in cluster.hosts.masters) as engine:
-        api = engine.observe({API: probes}).api
+        api = engine.observe({API: probes | JOB_PROBES}).api
     if api.value(CLAIMS) is None:
         raise api_unreachable("the state of the ML services")
     measured = ""
     with suppress(InfraError):  # a pod on a node that has just died
         if cluster.ml.has_stores:
             measured = at_api(platform.context, platform.transport, tool(cluster, "space"), InfraError(""), deadline=20)
-    return MlState(tuple(_services(cluster, api)), tuple(_volumes(api, measured)), jobs_in(api.value(WORKLOADS) or ()))
+    return MlState(tuple(_services(cluster, api)), tuple(_volumes(api, measured)), jobs_in(api))
 
 
 def _services(cluster: Cluster, api: Facts) -> Iterator[Service]:
@@ -113,26 +99,3 @@ def _volumes(api: Facts, measured: str) -> Iterator[Volume]:
         yield Volume(
             claim.name, node_of_volume(volume), volume.get("spec", {}).get("local", {}).get("path", ""), used, free
         )
-
-
-def jobs_in(workloads: tuple[Mapping[str, Any], ...]) -> tuple[QueuedJob, ...]:
-    """Those that have not ended, the oldest first."""
-    found = []
-    for one in map(Object, workloads):
-        holds = {name for name, condition in one.conditions.items() if condition.get("status") == "True"}
-        if "Finished" in holds:
-            continue
-        requests: Counter[str] = Counter()
-        for pods in one.spec["podSets"]:
-            for size in (c.get("resources") or {} for c in pods["template"]["spec"]["containers"]):
-                asked = {**size.get("limits", {}), **size.get("requests", {})}
-                requests.update({name: quantity(amount) * pods["count"] for name, amount in asked.items()})
-        why = one.conditions.get("QuotaReserved", {}).get("message") or "it was not considered yet"
-        name = next((owner["name"] for owner in one.metadata.get("ownerReferences", ())), one.name)
-        found.append(
-            QueuedJob(
-                one.namespace, name, one.metadata["creationTimestamp"], sum(p["count"] for p in one.spec["podSets"]),
-                {name: float(amount) for name, amount in requests.items()}, "" if "Admitted" in holds else why,
-            )
-        )  # fmt: skip
-    return tuple(sorted(found, key=lambda job: job.since))
