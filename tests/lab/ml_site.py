@@ -1,6 +1,7 @@
 """What the tests and the benchmark of the ML services share: the example's platform, a login, and clients."""
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -20,6 +21,10 @@ LB, DOMAIN, WORKERS = "10.119.42.10", "ml.example.test", ("worker-1", "worker-2"
 
 @contextmanager
 def ml_platform(directory, **changes):
+    """A new platform; or, as it is, the running lab of the cluster.yaml that MLOPS_INFRA_TEST_PLATFORM names."""
+    if running := os.environ.get("MLOPS_INFRA_TEST_PLATFORM"):
+        yield PlatformLab(Path(running), os.environ.get("MLOPS_INFRA_LAB_INSTANCE", ""))
+        return
     lab = PlatformLab(directory / "cluster.yaml", free_instance("m"))
     shutil.copyfile(EXAMPLES / "train-and-serve/cluster.yaml", lab.config)
     configure(lab.config, **changes)

@@ -82,7 +82,8 @@ def test_good_files_have_no_findings():
 
 def test_the_stores_of_the_site_replace_ours():
     made = objects(cluster(ml={"database": DATABASE, "s3": S3}))
-    assert {name for kind, name in made if kind in ("Deployment", "StatefulSet", "Cluster")} == {"mlflow", "registry"}
+    workloads = {name for kind, name in made if kind in ("Deployment", "StatefulSet", "Cluster")}
+    assert workloads == {"mlflow", "registry", "keeper"}
     assert "--artifacts-destination=s3://site/ml/mlflow" in json.dumps(made["Deployment", "mlflow"])
 
 

@@ -30,6 +30,7 @@ _VERSIONS = {
     "seaweedfs": ("seaweedfs",),
     "mlflow": ("mlflow",),
     "registry": ("distribution",),
+    "ml-keeper": (),
     "ml-backup": (),
 }
 """By part."""
@@ -65,7 +66,7 @@ _BOARD = Board(
 
 def _parts(cluster: Cluster) -> tuple[str, ...]:
     ml = cluster.ml
-    wanted = (ml.has_database, ml.has_object_store, ml.tracking, ml.registry, has_dump(cluster))
+    wanted = (ml.has_database, ml.has_object_store, ml.tracking, ml.registry, ml.has_stores, has_dump(cluster))
     return tuple(part for part, is_on in zip(_VERSIONS, wanted, strict=True) if is_on)
 
 

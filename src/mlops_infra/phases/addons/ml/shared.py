@@ -51,6 +51,7 @@ def images(versions: Any) -> dict[str, dict[str, str]]:
         },
         "mlflow": {"mlflow": f"ghcr.io/mlflow/mlflow:v{versions.mlflow}-full"},
         "registry": {"registry": f"ghcr.io/distribution/distribution:{versions.distribution}"},
+        "ml-keeper": {"python": f"docker.io/{PYTHON}"},
         "ml-backup": {"rclone": f"docker.io/rclone/rclone:{RCLONE}", **client},
     }
 

@@ -11,6 +11,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.ingress.names import until_ingresses_are_accepted
 from mlops_infra.phases.addons.ml.database import CLUSTER, Operator, database_objects
 from mlops_infra.phases.addons.ml.dump import dump_objects
+from mlops_infra.phases.addons.ml.keeper import keeper_objects
 from mlops_infra.phases.addons.ml.object_store import SERVERS, object_store_objects
 from mlops_infra.phases.addons.ml.registry import node_login, registry_objects
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, Stores, has_dump
@@ -92,6 +93,7 @@ def stages(cluster: Cluster, context: PhaseContext, first: tuple[Resource, ...])
 def _stored(stores: Stores) -> Iterator[Manifest]:
     ml = stores.cluster.ml
     yield from stores.secrets()
+    yield from keeper_objects(stores)
     yield from database_objects(stores) if ml.has_database else ()
     yield from object_store_objects(stores) if ml.has_object_store else ()
     yield from dump_objects(stores) if has_dump(stores.cluster) else ()
