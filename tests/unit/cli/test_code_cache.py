@@ -68,7 +68,7 @@ def test_an_edited_template_is_compiled_again(home: Path) -> None:
         pytest.param(
             lambda file: os.chown(file, 65534, 65534),
             id="another owner",
-            marks=pytest.mark.skipif(os.geteuid() != 0, reason="needs root"),
+            marks=[pytest.mark.tools, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")],
         ),
     ],
 )

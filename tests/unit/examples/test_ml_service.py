@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import products
 import pytest
 from ruamel.yaml import YAML
 
@@ -43,6 +44,7 @@ def test_training_is_reproducible(tmp_path: Path) -> None:
     assert (tmp_path / "golden.json").read_text() == (HOME / "app" / "golden.json").read_text()
 
 
+@pytest.mark.tools
 def test_its_alert_rules_pass_their_tests() -> None:
     if shutil.which("promtool") is None:
         pytest.skip("no promtool on this machine")
@@ -50,10 +52,13 @@ def test_its_alert_rules_pass_their_tests() -> None:
     assert done.returncode == 0, done.stdout + done.stderr
 
 
+@pytest.mark.tools
 def test_the_build_writes_one_manifest(tmp_path: Path) -> None:
-    if shutil.which("kubectl") is None:
-        pytest.skip("no kubectl on this machine")
-    done = run("ci/build.sh", tmp_path / "out.yaml", VALIDATE="no", HOME=str(tmp_path))
+    kubectl = products.KUBECTL or shutil.which("kubectl")
+    if kubectl is None:
+        pytest.skip("kubectl is not here, and the lab has not built it")
+    path = f"{Path(kubectl).parent}:{os.environ['PATH']}"
+    done = run("ci/build.sh", tmp_path / "out.yaml", VALIDATE="no", HOME=str(tmp_path), PATH=path)
     assert done.returncode == 0, done.stderr
     made = parse_documents((tmp_path / "out.yaml").read_text())
     kinds = [one["kind"] for one in made]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import hashlib
 import re
-import shutil
 from pathlib import Path
 
 import pytest
@@ -14,7 +13,7 @@ from mlops_infra.lab.mirror.deb import Deb, DebFile
 from mlops_infra.lab.mirror.progress import MirrorError
 from mlops_infra.lab.mirror.upstream_apt import parse_index, verified_text
 
-needs_gpg = pytest.mark.skipif(shutil.which("gpg") is None, reason="gpg is not installed")
+pytestmark = pytest.mark.tools
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +28,6 @@ def deb(directory: Path, name: str, version: str = "1") -> Path:
     return Deb(name, version, f"about {name}", (DebFile(f"/usr/share/{name}", name.encode()),)).write(directory)
 
 
-@pytest.mark.tools
 def test_the_index_has_the_size_and_digest_of_packages(tmp_path: Path) -> None:
     path = deb(tmp_path, "one")
     deb(tmp_path, "two", "1:2-3")
@@ -44,7 +42,6 @@ def test_the_index_has_the_size_and_digest_of_packages(tmp_path: Path) -> None:
     )
 
 
-@needs_gpg
 def test_release_has_the_digests_of_the_indices_and_is_signed(tmp_path: Path, key: SigningKey) -> None:
     repository = FlatRepository(tmp_path / "apt", "trixie")
     repository.fill([deb(tmp_path / "in", "one")])
@@ -56,7 +53,6 @@ def test_release_has_the_digests_of_the_indices_and_is_signed(tmp_path: Path, ke
         assert re.search(rf"^ {digest} +\d+ {re.escape(name)}$", text, re.M)
 
 
-@needs_gpg
 def test_a_changed_release_or_another_key_is_refused(tmp_path: Path, key: SigningKey) -> None:
     signed = key.clearsign(b"Origin: here\n")
     with pytest.raises(MirrorError, match="could not verify the signature"):
@@ -65,7 +61,6 @@ def test_a_changed_release_or_another_key_is_refused(tmp_path: Path, key: Signin
         verified_text(signed, key.armoured(), "A" * 40, "a")
 
 
-@needs_gpg
 def test_filling_again_removes_other_packages(tmp_path: Path, key: SigningKey) -> None:
     repository = FlatRepository(tmp_path / "apt", "trixie")
     one, two = deb(tmp_path / "in", "one"), deb(tmp_path / "in", "two")
@@ -79,7 +74,6 @@ def test_filling_again_removes_other_packages(tmp_path: Path, key: SigningKey) -
     assert not repository.has("one")
 
 
-@needs_gpg
 def test_a_run_without_changes_keeps_the_signed_files(tmp_path: Path, key: SigningKey) -> None:
     repository = FlatRepository(tmp_path / "apt", "trixie")
     repository.fill([deb(tmp_path / "in", "one")])
@@ -89,7 +83,6 @@ def test_a_run_without_changes_keeps_the_signed_files(tmp_path: Path, key: Signi
     assert (repository.directory / "InRelease").stat().st_mtime_ns == before
 
 
-@needs_gpg
 def test_an_incomplete_package_is_found(tmp_path: Path, key: SigningKey) -> None:
     repository = FlatRepository(tmp_path / "apt", "trixie")
     repository.fill([deb(tmp_path / "in", "one")])

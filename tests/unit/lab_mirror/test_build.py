@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import http.server
-import shutil
 import threading
 from pathlib import Path
 
@@ -19,7 +18,7 @@ from mlops_infra.lab.mirror.packages import PLATFORM_PACKAGES
 from mlops_infra.lab.mirror.progress import MirrorError, Say
 from mlops_infra.lab.mirror.versions import MirrorPlan, Versions
 
-pytestmark = pytest.mark.skipif(shutil.which("gpg") is None, reason="gpg is not installed")
+pytestmark = pytest.mark.tools
 
 
 @pytest.fixture

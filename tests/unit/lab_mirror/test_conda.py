@@ -17,7 +17,7 @@ from mlops_infra.lab.mirror import conda
 from mlops_infra.lab.mirror.cache import Cache
 from mlops_infra.lab.mirror.progress import Say, silent
 
-pytestmark = pytest.mark.skipif(shutil.which("zstd") is None, reason="zstd is not installed")
+pytestmark = pytest.mark.tools
 
 PROGRAMS = {program for programs in conda.PROGRAMS.values() for program in programs}
 

@@ -6,7 +6,6 @@ import gzip
 import hashlib
 import http.server
 import json
-import shutil
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -30,7 +29,7 @@ from mlops_infra.lab.mirror.versions import MirrorPlan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.render.catalogue import Artifact
 
-pytestmark = pytest.mark.skipif(shutil.which("gpg") is None, reason="gpg is not installed")
+pytestmark = pytest.mark.tools
 
 LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
 MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"

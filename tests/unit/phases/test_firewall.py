@@ -97,6 +97,7 @@ def test_without_flannel_pods_are_recognised_only_by_their_address(make: Callabl
 
 @pytest.mark.parametrize("role", ["lb", "masters", "workers"])
 @pytest.mark.parametrize("more", [{}, {"allow_from": ["198.51.100.0/24", "10.0.0.0/8", "2001:db8::/32"]}])
+@pytest.mark.tools
 def test_nftables_accepts_the_rules(
     make: Callable[..., Cluster], tmp_path: Path, role: str, more: dict[str, object]
 ) -> None:

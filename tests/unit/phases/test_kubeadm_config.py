@@ -69,6 +69,7 @@ def test_the_audit_log_is_mounted_and_its_limits_can_be_changed(make: Callable[.
     ],
     ids=["plain", "closed", "external", "extended"],
 )
+@pytest.mark.tools
 def test_kubeadm_accepts_the_configuration(
     make: Callable[..., Cluster], kubeadm: str, tmp_path: Path, parts: dict[str, Any]
 ) -> None:
@@ -78,6 +79,7 @@ def test_kubeadm_accepts_the_configuration(
 
 
 @pytest.mark.parametrize(("name", "role"), [("master-2", "master"), ("worker-1", "worker")])
+@pytest.mark.tools
 def test_kubeadm_accepts_a_join(cluster: Cluster, kubeadm: str, tmp_path: Path, name: str, role: Any) -> None:
     host = cluster.host_named(name)
     joiner = Joiner(name, host.node_address, role, api_server(cluster), join_document(cluster, host))

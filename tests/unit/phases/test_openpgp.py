@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from datetime import UTC, datetime
 
 import pytest
@@ -85,7 +84,7 @@ def test_a_file_without_a_readable_key_is_refused(text: bytes) -> None:
         check_key(text, None, "there")
 
 
-@pytest.mark.skipif(shutil.which("gpg") is None, reason="gpg is not installed")
+@pytest.mark.tools
 @pytest.mark.parametrize("version", [3, 4])
 @pytest.mark.parametrize("expires", [PAST, FUTURE])
 def test_a_mirror_can_be_built_from_what_apt_refuses(version: int, expires: datetime) -> None:

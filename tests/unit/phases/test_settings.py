@@ -248,6 +248,7 @@ def test_what_left_the_file_reaches_no_new_node(make: Callable[..., Cluster], co
     assert record(make(), context).diff(Facts()) is None
 
 
+@pytest.mark.tools
 def test_kubeadm_sets_the_flags_that_return(make: Callable[..., Cluster], kubeadm: str, tmp_path: Path) -> None:
     cluster = make()
     config = tmp_path / "init.yaml"

@@ -79,6 +79,7 @@ def test_keepalived_starts_after_haproxy(make: Callable[..., Cluster], context: 
         assert ids.index("unit:haproxy.service") < ids.index("packages:keepalived")
 
 
+@pytest.mark.tools
 def test_keepalived_accepts_the_configuration(make: Callable[..., Cluster], tmp_path: Path) -> None:
     if shutil.which("keepalived") is None:
         pytest.skip("no keepalived on this machine")

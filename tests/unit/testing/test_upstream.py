@@ -1,7 +1,6 @@
 """The check of the catalogue, against a local server that stands in for all public sources."""
 
 import hashlib
-import shutil
 
 import pytest
 from download_servers import serving
@@ -16,7 +15,7 @@ from mlops_infra.render.catalogue import IMAGES, Artifact
 from mlops_infra.testing import upstream
 from mlops_infra.transport.registry import ImageName, origin_of
 
-pytestmark = pytest.mark.skipif(not (shutil.which("gpg") and shutil.which("dpkg-deb")), reason="needs gpg and dpkg")
+pytestmark = pytest.mark.tools
 
 VERSION = "1.37.3"
 CONTAINERD = versions.tested_with(VERSION)["containerd"]

@@ -33,7 +33,7 @@ def test_how_commands_become_root_follows_user_and_setting(user: str, sudo: str,
     assert root_method_of(target(user, sudo)) == way
 
 
-@pytest.mark.parametrize("shell", ["dash", "bash", "busybox sh"])
+@pytest.mark.parametrize("shell", ["dash", "bash", pytest.param("busybox sh", marks=pytest.mark.tools)])
 def test_a_wrapped_command_prints_ready_and_keeps_its_quotes_and_status(shell: str) -> None:
     words = wrap("printf '%s|' 'a  b' \"it's\"; exit 5", "root", 10)
     done = subprocess.run([*shell.split(), "-c", words.line], capture_output=True, check=False)
