@@ -23,13 +23,15 @@ export PATH := $(BIN):$(PATH):/usr/sbin:/sbin
 INSTALL := $(BIN)/pip install --quiet --disable-pip-version-check --no-compile --cache-dir $(CACHE)/pip
 
 # What the checks use beside the lab (which names and installs its own): a private sshd, several shells, real sudo,
-# nft, Prometheus' promtool and amtool, shellcheck, zstd, and the PAM library for sudo-rs. With cargo 1.85 (on Debian 12:
+# nft, keepalived, promtool and amtool, shellcheck, zstd, and the PAM library for sudo-rs. With cargo 1.85 (on Debian 12:
 # apt-get install cargo-web) they also run the sudo of Ubuntu 26.04, and with cargo 1.88 test-full runs its coreutils.
-PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash busybox haproxy iproute2 nftables age prometheus prometheus-alertmanager restic shellcheck zstd
+PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash busybox haproxy keepalived gpg gpg-agent iproute2 nftables age prometheus prometheus-alertmanager restic shellcheck zstd
 LINTED := src tests bench templates $(filter-out examples/ml-service,$(wildcard examples/*))
 # On all cores. Tests of one file share what they have set up.
 PARALLEL := pytest --numprocesses auto --dist loadfile
 UNIT := tests/test_*.py tests/unit
+# CI runs each unit test once, so one that is skipped there runs nowhere.
+NO_SKIPS := $(if $(CI),--no-skips)
 
 demo: fit $(VENV)/.done  ## Build the reference platform on this machine: seven hosts in a lab, then one `up`. Needs root.
 	mlops-infra lab up --install --yes
@@ -51,14 +53,16 @@ env:  ## Install the program, and print the line that puts it on PATH: eval "$(m
 	@echo 'export PATH="$(BIN):$$PATH"'
 
 test: lint  ## Style, types, and the tests that need neither root nor apt: at most five minutes.
-	$(PARALLEL) -q -m "not long and not tools" $(UNIT)
-	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need Debian packages or downloads.'
+	$(PARALLEL) -q $(NO_SKIPS) -m "not long and not tools" $(UNIT)
+	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need root, packages or downloads.'
 	@echo '`make test-lab` runs them.'
 
+# The unit tests are last, because some use the kubeadm, kubectl and etcdctl that the lab builds.
 test-lab: root packages setup $(VENV)/.go  ## The other tests, with one life of a lab platform: about an hour. Needs root.
-	$(PARALLEL) -m "tools and not long" $(UNIT)
+	python -m mlops_infra.testing.shellcheck
 	$(PARALLEL) -m "not long" tests/shell tests/ssh
 	pytest -m "not long" --durations=10 tests/lab
+	$(PARALLEL) $(NO_SKIPS) -m "tools and not long" $(UNIT)
 
 test-vm: root setup  ## The lab and `up` on a Debian guest with its own kernel, in QEMU. Needs root.
 	$(MAKE) --no-print-directory packages PACKAGES=qemu-system-x86
@@ -83,7 +87,7 @@ lint: setup  ## Style, types, who may import whom, and the scripts that reach ho
 	mypy
 	lint-imports
 	@if command -v shellcheck >/dev/null; then python -m mlops_infra.testing.shellcheck; \
-	else echo 'Skipped: the check of the scripts, because shellcheck is not installed.'; fi
+	else echo 'Skipped: the check of the scripts, because shellcheck is not installed. `make test-lab` runs it.'; fi
 
 docs: setup  ## Write the generated pages of docs/reference again.
 	python -m mlops_infra.cli.reference docs/reference/commands.md
