@@ -9,14 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import AbstractContextManager, nullcontext
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.core import Emit, Phase, Secret
 from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.engine.result import RunResult
 
-__all__ = ["Person", "PlatformChange", "apply_proposal", "change"]
+__all__ = ["Person", "PlatformChange", "StaleTolerant", "apply_proposal", "change"]
 
 Planned = TypeVar("Planned")
 Result = TypeVar("Result")
@@ -68,6 +68,13 @@ class PlatformChange(Protocol[Planned, Result_co]):
         """Writes. Where nothing would change it only gives the result that says so."""
 
 
+@runtime_checkable
+class StaleTolerant(Protocol):
+    """A kind of change that may go on with a stale cluster.yaml. `change` refuses that file for all other kinds."""
+
+    def accepts_stale_file(self, platform: Platform, planned: Any) -> bool: ...
+
+
 def change(platform: Platform, person: Person, kind: PlatformChange[Planned, Result], *, word: str = "") -> Result:
     """Brings one change about and returns its result. `word`: what the person has to type instead of yes, where a yes
     out of habit would destroy too much.
@@ -78,6 +85,8 @@ def change(platform: Platform, person: Person, kind: PlatformChange[Planned, Res
     if kind.is_needed(planned):
         person.show(planned)
         kind.refuse(planned)
+        if not (isinstance(kind, StaleTolerant) and kind.accepts_stale_file(platform, planned)):
+            platform.refuse_stale_file(person.note)
         if kind.question:
             person.confirm(kind.question, word)
     result = kind.apply(platform, person, planned)

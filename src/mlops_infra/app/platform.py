@@ -8,7 +8,7 @@ from copy import copy
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes
+from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
 from mlops_infra.app.site.context import SiteContext, open_site
@@ -176,6 +176,14 @@ class Platform:
     def record(self) -> Record:
         """What the masters recorded, as last observed. Asks them if no observation had them all."""
         return self.truth.record or self._learn(Observation({}))
+
+    def refuse_stale_file(self, note: Callable[[str], None]) -> None:
+        """Raises InfraError if the masters have a newer cluster.yaml. `note` gets a doubt that no plan has shown."""
+        was_shown = self.truth.has_compared
+        found = self.truth.staleness(self.context.site, self.record(), overwrite=self.request.overwrite)
+        refuse(found)
+        for doubt in () if was_shown else found:
+            note(doubt.brief)
 
     def look(self, probes: ProbesByHost) -> Observation:
         """Queries these hosts and nothing else. The API is asked on the masters among them."""

@@ -110,7 +110,8 @@ def given(
     context = context_of(tmp_path)
     transport = transport or masters.transport()
     platform: Any = SimpleNamespace(context=context, cluster=context.cluster, transport=transport)
-    person: Any = SimpleNamespace(show=lambda value: None)  # who is not asked
+    platform.refuse_stale_file = lambda _: None
+    person: Any = SimpleNamespace(show=lambda value: None, note=None)  # who is not asked
     return change(platform, person, GrantAccess(name, role, parse_span(span), out))
 
 

@@ -51,6 +51,8 @@ PARTS = {"mlops_infra.app.follow_up._Confirmed", "mlops_infra.app.metallb.set_po
 """Kinds without a command: parts of a larger change, to which the person has agreed."""
 NOT_ASKED = {"mlops_infra.app.access.kubeconfig.GrantAccess"}
 """The command line names all that they do."""
+WITH_A_STALE_FILE = {"mlops_infra.app.access.revoke.Revoke", "mlops_infra.app.backup.put_back.PutBack"}
+"""They apply nothing of cluster.yaml."""
 WRITERS = {
     "mlops_infra.app.access.grant.grant",
     "mlops_infra.app.access.grant.revoke",
@@ -128,13 +130,13 @@ class Recorded:
 
 
 def steps_of(recorded: Recorded) -> list[str]:
-    platform: Any = None
+    platform: Any = SimpleNamespace(refuse_stale_file=lambda _: recorded.steps.append("compare cluster.yaml"))
     change(platform, recorded, recorded)
     return recorded.steps
 
 
 def test_a_change_is_shown_refused_or_confirmed_and_only_then_applied() -> None:
-    shown = ["plan", "show the plan", "refuse", "Continue?"]
+    shown = ["plan", "show the plan", "refuse", "compare cluster.yaml", "Continue?"]
     assert steps_of(Recorded()) == [*shown, "apply", "show the result"]
     declined = Recorded(answer=False)
     with pytest.raises(Declined):
@@ -212,17 +214,21 @@ class Keyboard(io.StringIO):
 
 
 @pytest.fixture
-def platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "cluster.yaml").write_text(CONFIG)
+    made = SimpleNamespace(context=None, cluster=SimpleNamespace(name="c"), refuse_stale_file=lambda _: None)
 
     @contextmanager
     def opened(asked: Any, *_: Any) -> Iterator[Any]:
-        yield SimpleNamespace(request=asked, context=None, cluster=SimpleNamespace(name="c"))
+        made.request = asked
+        yield made
 
     monkeypatch.setattr("mlops_infra.app.platform.open_platform", opened)
     monkeypatch.setattr("mlops_infra.app.up.open_platform", opened)
     monkeypatch.setattr("mlops_infra.ui.terminal.Terminal.show", lambda self, value: None)
+    monkeypatch.setattr(run_restore.RestoreCluster, "accepts_stale_file", lambda *_: False)
+    return made
 
 
 @pytest.mark.usefixtures("platform")
@@ -250,6 +256,25 @@ def test_no_command_writes_what_is_refused_or_not_confirmed(
     assert cli.run([*line, "--yes"]) == 1
     assert "it would lose data" in capsys.readouterr().err
     assert applied == []
+
+
+@pytest.mark.parametrize(("kind", "line"), WRITES.items(), ids=lambda value: value if isinstance(value, str) else "")
+def test_no_command_applies_a_stale_file(kind, line, platform, monkeypatch, capsys):
+    def stop(why):
+        def stopped(*_):
+            raise InfraError(why)
+
+        return stopped
+
+    module, _, name = kind.rpartition(".")
+    found = getattr(importlib.import_module(module), name)
+    for step in ("plan", "is_needed", "refuse"):
+        monkeypatch.setattr(found, step, lambda *_: True)
+    monkeypatch.setattr(found, "apply", stop("it goes on"))
+    monkeypatch.setattr("mlops_infra.app.backup.age_question.ask_about_age", lambda *_: None)
+    platform.refuse_stale_file = stop("it is stale")
+    assert cli.run([*line, "--yes"]) == 1
+    assert ("it goes on" if kind in WITH_A_STALE_FILE else "it is stale") in capsys.readouterr().err
 
 
 def test_the_up_that_ends_a_restore_obeys_preflight(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,15 +17,18 @@ import pytest
 from mlops_infra.app import platform as platform_module
 from mlops_infra.app.backup.keys import ensure_key, identities, key_path, key_state, new_key
 from mlops_infra.app.backup.recover_site import is_config_of, recover_generated
+from mlops_infra.app.backup.run_restore import RestoreCluster
 from mlops_infra.app.backup.shared_key import shared_recipients
 from mlops_infra.app.change import change
 from mlops_infra.app.doctor import fix
+from mlops_infra.app.nodes.reset import Reset
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.difference import difference
 from mlops_infra.app.site.guards import downgrade_findings
 from mlops_infra.app.site.pull import pull_config
 from mlops_infra.app.site.record import PROBES, ask_masters
+from mlops_infra.app.site.staleness import why_not_prune
 from mlops_infra.app.up import Converge
 from mlops_infra.cli import main as cli
 from mlops_infra.core import API, Facts, PackageFact, Phase, Shell, Stat, StatFact, Step
@@ -405,6 +408,54 @@ def test_doctor_fixes_nothing_from_a_stale_file(world, first, monkeypatch):
         change(platform, Person(), fix.Fix(frozenset({"host.sysctl"})))
     assert "cluster.yaml is stale" in f"{refused.value} {refused.value.details}"
     assert "/etc/old" not in world.hosts["w1"].files
+
+
+def goes_on(desk, kind, monkeypatch, planned=None):
+    """Whether this kind of change reaches its `apply`."""
+    for step, result in (("plan", planned), ("is_needed", True), ("refuse", None), ("apply", True)):
+        monkeypatch.setattr(type(kind), step, lambda *_, result=result: result)
+    with open_platform(Request(desk.config)) as platform:
+        try:
+            return change(platform, Person(), kind)
+        except InfraError as error:
+            if "cluster.yaml is stale" not in error.details:
+                raise
+            return False
+
+
+def bundle_with(text):
+    files = {"cluster/cluster.yaml": (len(text), hashlib.sha256(text.encode()).hexdigest())}
+    return SimpleNamespace(manifest=SimpleNamespace(files=files))
+
+
+def test_restore_and_reset_refuse_a_stale_file_unless_no_record_can_be_read(world, first, monkeypatch):
+    first.write(NEWER).up()
+    second, kinds = world.desk("second"), (RestoreCluster("last", None), Reset((), None))
+    assert [goes_on(second, kind, monkeypatch, bundle_with(NEWER)) for kind in kinds] == [False, False]
+    for name in MASTERS:
+        world.hosts[name].down = True
+    assert [goes_on(second, kind, monkeypatch, bundle_with(NEWER)) for kind in kinds] == [True, True]
+
+
+def test_an_earlier_file_restores_its_own_bundle_and_resets_a_host_that_has_left(world, first, monkeypatch):
+    first.write(NEWER).up()
+    second = world.desk("second")
+    assert goes_on(second, RestoreCluster("last", None), monkeypatch, bundle_with(CONFIG))
+    assert goes_on(second, Reset(("w1",), None), monkeypatch)
+
+
+def test_a_backup_prunes_only_by_a_file_that_is_known_to_be_current(world, first):
+    def why(desk):
+        with open_platform(Request(desk.config)) as platform:
+            return why_not_prune(desk.site, platform.record())
+
+    assert why(first) == why(first.write(NEWER)) == ""
+    assert "may be stale" in why(world.desk("unknown", NEWER))
+    first.up()
+    assert "is stale" in why(world.desk("second"))
+    for name in MASTERS:
+        world.hosts[name].down = True
+    assert "cannot be compared with the applied one on m1, m2, m3" in why(first)
 
 
 def test_a_saved_plan_that_another_release_would_not_make_names_that_release(world, first):

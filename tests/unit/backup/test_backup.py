@@ -19,6 +19,7 @@ from mlops_infra.app.backup.create import NewBundle, StepTimer, back_up_etcd, ta
 from mlops_infra.app.backup.keys import export_key, identities, key_path, key_state
 from mlops_infra.app.backup.store import bundles, new_name, staged
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.record import PROBES, digest_of
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.transport.errors import LinkLost, Refused
 
@@ -293,6 +294,20 @@ def test_retention_ignores_other_files_and_clusters(tmp_path: Path, hosts: Hosts
     done = take(context, hosts)
     assert {p.name for p in store.iterdir()} == {*others, done.bundle.name}
     assert [b.path for b in bundles(store, "demo") if b.ca == CA[:12]] == [done.bundle]
+
+
+def test_with_a_stale_file_a_backup_removes_nothing_and_has_the_applied_file(tmp_path, hosts):
+    context = open_demo(tmp_path, "backup: {keep: 1}\n")
+    take(context, hosts)
+    own = context.site.config.read_text()
+    applied = own.replace("keep: 1", "keep: 90")
+    log = "".join(f"2026-01-0{day}T00:00:00Z {digest_of(text)} ops\n" for day, text in ((1, own), (2, applied)))
+    files = {"cluster.yaml": applied, "applied.log": log}
+    hosts.record = {one: files[name] for one in PROBES for name in files if one.path.endswith(f"infra/{name}")}
+    done = take(context, hosts, now=NOW + timedelta(minutes=1))
+    assert done.removed == () and len(left(context)) == 2
+    assert done.notes[-1].startswith("no old bundle was removed: cluster.yaml is stale")
+    assert b"keep: 90" in hosts.asked[-1][1]
 
 
 def test_nothing_is_removed_while_the_clocks_of_master_and_workstation_differ(tmp_path: Path, hosts: Hosts) -> None:

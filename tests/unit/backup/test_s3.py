@@ -105,7 +105,7 @@ def test_the_masters_timer_works_with_a_bucket(bucket: S3CopyStore, running: Sto
     name = f"demo-20260105T030405Z-ca{'0' * 12}.tar.age"
     (tmp_path / name).write_bytes(b"a bundle")
     digest = hashlib.sha256(b"a bundle").hexdigest()
-    script = render("backup/destinations.sh.j2", put="''", commit="''", list="''", remove="''") + (
+    script = render("backup/destinations.sh.j2", put="''", commit="''", list="''", remove="''", has_s3=True) + (
         f"settings={tmp_path}/settings directory={tmp_path} cluster=demo name={name} sum={digest}\n"
         f"use cloud && put && names && printf '%s\\n' {old[0]} {old[1]} | drop\n"
     )

@@ -46,6 +46,7 @@ def opened(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Any]:
     asked: list[Any] = []
     monkeypatch.chdir(tmp_path)
     platform = SimpleNamespace(request=None, context=SimpleNamespace(site=Site(tmp_path / "cluster.yaml")))
+    platform.refuse_stale_file = lambda _: None
 
     @contextmanager
     def open_platform(what: Any, *_: Any) -> Iterator[object]:

@@ -55,6 +55,9 @@ class FakePlatform:
         engine: Any = None
         return Proposal(self.made, self.findings, (), Observation({}), 1, engine, self)
 
+    def refuse_stale_file(self, _: object) -> None:
+        pass
+
     def observe(self) -> Observation:
         return Observation({})
 

@@ -38,6 +38,11 @@ class Revoke(PlatformChange[Revocation, Revoked]):
     def is_needed(self, planned: Revocation) -> bool:
         return bool(planned.grants)
 
+    def accepts_stale_file(self, platform: Platform, planned: Revocation) -> bool:
+        """It works from what the cluster has, and must not wait."""
+        del platform, planned
+        return True
+
     def apply(self, platform: Platform, person: Person, planned: Revocation) -> Revoked:
         del person
         # The logins first: the bindings are what lists a grant, so that an interrupted run can be repeated.

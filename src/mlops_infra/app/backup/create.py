@@ -26,8 +26,9 @@ from mlops_infra.app.backup.site_files import site_files
 from mlops_infra.app.backup.store import SUFFIX, bundles, directory_of, new_name, remove, staged
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.record import ask_masters
+from mlops_infra.app.site.record import Record, ask_masters
 from mlops_infra.app.site.ssh_targets import targets
+from mlops_infra.app.site.staleness import doubt_about, why_not_prune
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.operations.etcd_snapshot import (
     SCRIPT_COMMAND,
@@ -154,6 +155,10 @@ def take_backup(
             own = {f"cluster/{name}": content for name, content in site_files(context, record).items()}
             member, notes = _choose_member(observed, source)
             notes = (*notes, *observed.notes)
+            if (doubt := doubt_about(site, record)) and doubt.is_stale:
+                # A restore applies the file of its bundle.
+                own["cluster/cluster.yaml"] = record.config.encode("utf-8", "surrogateescape")
+                notes = (*notes, f"{site.config.name} is stale: the bundle has the masters' file instead")
             payload = snapshot_payload(
                 node=member.host,
                 address=cluster.host_named(member.host).node_address,
@@ -174,7 +179,7 @@ def take_backup(
             if cluster.monitoring.enabled:
                 notes = (*notes, *write_age_metric(observed.sessions[member.host]))
             steps.start("")
-    removed, kept_because = _remove_expired(context, manifest, bundle, when)
+    removed, kept_because = _remove_expired(context, record, manifest, bundle, when)
     return NewBundle(
         bundle, size, digest, manifest, member.host, steps.seconds, round(time.monotonic() - steps.started, 3),
         key_state(cluster, site), key_is_new, removed, tuple(observed.missing),
@@ -183,7 +188,7 @@ def take_backup(
 
 
 def _remove_expired(
-    context: SiteContext, manifest: Manifest, bundle: Path, now: datetime
+    context: SiteContext, record: Record, manifest: Manifest, bundle: Path, now: datetime
 ) -> tuple[tuple[Path, ...], tuple[str, ...]]:
     """After a new bundle was verified: what retention removed, and notes on why it removed nothing."""
     cluster = context.cluster
@@ -192,6 +197,8 @@ def _remove_expired(
     refused = expired.refused or (expired.removable and clocks_differ(manifest.host, manifest.created_at, now))
     if refused:
         return (), (f"no old bundle was removed: {refused}. Check the clocks: mlops-infra hosts exec -- date -u",)
+    if expired.removable and (why := why_not_prune(context.site, record)):
+        return (), (f"no old bundle was removed: {why}",)
     return remove(expired.removable), ()
 
 

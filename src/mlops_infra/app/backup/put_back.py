@@ -60,6 +60,11 @@ class PutBack(PlatformChange[ObjectChanges, PutBackResult]):
     def is_needed(self, planned: ObjectChanges) -> bool:
         return bool(planned.differences)
 
+    def accepts_stale_file(self, platform: Platform, planned: ObjectChanges) -> bool:
+        """It takes only the addresses of the masters from cluster.yaml."""
+        del platform, planned
+        return True
+
     def apply(self, platform: Platform, person: Person, planned: ObjectChanges) -> PutBackResult:
         if not planned.differences:
             return PutBackResult(planned)

@@ -93,12 +93,15 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         path, keys = bundle_named(context, self.bundle), identities_of(context, self.keys)
         return plan_restore(context, platform.transport, path, keys, self.steps, roll_back=self.roll_back)
 
+    def accepts_stale_file(self, platform: Platform, planned: RestorePlan) -> bool:
+        """The file of the bundle goes back with the data."""
+        return is_config_of(planned.manifest, platform.context.site)
+
     def apply(self, platform: Platform, person: Person, planned: RestorePlan) -> Restored:
         started, context = time.monotonic(), platform.context
         platform = platform.with_context(context, restores=True)
         recover_generated(planned.bundle, planned.keys, planned.manifest, context.site)
-        if is_config_of(planned.manifest, context.site):
-            # The file goes back with the data.
+        if self.accepts_stale_file(platform, planned):
             platform = platform.with_context(context, overwrite=True)
         if planned.needs_preparing:
             self.steps.start("prepare")

@@ -17,7 +17,6 @@ from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import refuse
-from mlops_infra.app.site.staleness import stale_findings
 from mlops_infra.app.user_files.harm import refuse_new_values
 from mlops_infra.core import API, Change, Command, Facts, Kind, Phase, Probe, Shell
 from mlops_infra.doctor.checks.net import RESTART_FLANNEL
@@ -233,10 +232,7 @@ class Fix:
             return FixPlan(found, repairs, None)
         refuse_new_values(platform.context, platform.record)
         # Preflight refuses the same platforms as for `up`, for example a cluster that mlops-infra did not create.
-        findings = (
-            *judge(platform.cluster, {**observation.facts, API: observation.api}),
-            *stale_findings(platform.context.site, platform.record(), overwrite=False),
-        )
+        findings = tuple(judge(platform.cluster, {**observation.facts, API: observation.api}))
         return FixPlan(found, repairs, platform.plan_only(repairs.phases, findings))
 
     def is_needed(self, planned: FixPlan) -> bool:

@@ -10,8 +10,7 @@ from mlops_infra.app.nodes.leaving import Allowed, Leaving
 from mlops_infra.app.nodes.rollout import Rollout, outages
 from mlops_infra.app.nodes.situation import look
 from mlops_infra.app.platform import Platform, Proposal
-from mlops_infra.app.preflight_report import refuse, refuse_problems, remarks_of
-from mlops_infra.app.site.staleness import stale_findings
+from mlops_infra.app.preflight_report import refuse_problems, remarks_of
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.kube.node import REMOVAL
@@ -57,9 +56,6 @@ class _Maintenance:
 
     def refuse(self, planned: MaintenancePlan) -> None:
         refuse_obstacles(planned.obstacles)
-        # It writes the configuration of HAProxy from cluster.yaml.
-        platform = planned.proposal.platform
-        refuse(stale_findings(platform.context.site, platform.record(), overwrite=False))
         refuse_problems(planned.proposal.plan.problems)
 
 

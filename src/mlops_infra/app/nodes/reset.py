@@ -142,6 +142,11 @@ class Reset:
     def is_needed(self, planned: ResetPlan) -> bool:
         return not planned.proposal.plan.is_empty
 
+    def accepts_stale_file(self, platform: Platform, planned: ResetPlan) -> bool:
+        """Only an earlier file names a host that was removed. The cluster itself tells whether that host is in use."""
+        del platform, planned
+        return bool(self.names)
+
     def refuse(self, planned: ResetPlan) -> None:
         if planned.reasons:
             raise InfraError("Nothing was changed: something would be lost", details="\n".join(planned.reasons))

@@ -16,7 +16,7 @@ from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["Doubt", "doubt_about", "note_applied", "noted_as_applied", "stale_findings"]
+__all__ = ["Doubt", "doubt_about", "note_applied", "noted_as_applied", "stale_findings", "why_not_prune"]
 
 _LINES = 30
 
@@ -51,6 +51,16 @@ def stale_findings(site: Site, record: Record, *, overwrite: bool) -> Iterator[P
         )
     else:
         yield PreflightFinding("", "warn", f"{site.config.name} {doubt.why}, and {last}. {shown}")
+
+
+def why_not_prune(site: Site, record: Record) -> str:
+    """Why a backup must not remove old ones by this file; empty if it may. Nobody is asked, so a doubt is enough."""
+    if not record.config and record.silent:
+        return f"{site.config.name} cannot be compared with the applied one on {', '.join(record.silent)}"
+    if (doubt := doubt_about(site, record)) is None:
+        return ""
+    verdict = "is stale" if doubt.is_stale else "may be stale"
+    return f"{site.config.name} {verdict}: it {doubt.why} (`git pull`, or `mlops-infra config pull`)"
 
 
 def doubt_about(site: Site, record: Record) -> Doubt | None:

@@ -22,6 +22,7 @@ class Truth:
 
     def __init__(self) -> None:
         self.record: Record | None = None
+        self.has_compared = False
         self._inventors = {False: Inventor(), True: Inventor(stands_in=True)}
         self._edited_from = ""
 
@@ -32,11 +33,15 @@ class Truth:
     def findings(self, context: SiteContext, request: Request, seen: Observation) -> Iterator[PreflightFinding]:
         if (record := self.record) is None:
             return
-        if record.config != self._edited_from:
-            yield from stale_findings(context.site, record, overwrite=request.overwrite)
+        yield from self.staleness(context.site, record, overwrite=request.overwrite)
         generated = self.generated(context, request)
         yield from secret_findings(context, record, generated, seen)
         yield from recipient_findings(context.cluster, record, generated, request.drop_recipient)
+
+    def staleness(self, site: Site, record: Record, *, overwrite: bool) -> tuple[PreflightFinding, ...]:
+        """What speaks against cluster.yaml, unless this command has edited it itself."""
+        self.has_compared = True
+        return () if record.config == self._edited_from else tuple(stale_findings(site, record, overwrite=overwrite))
 
     def before_edit(self, site: Site, record: Record) -> None:
         """If cluster.yaml is current, so is what the command makes of it: for this command and for the next."""

@@ -8,6 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.site.staleness import why_not_prune
 from mlops_infra.app.volumes.restic import Line, Restic
 from mlops_infra.errors import ExitCode, InfraError
 
@@ -42,7 +43,10 @@ def save_volumes(platform: Platform, report: Callable[[Line], None]) -> Saved:
     with_record = [name for name in nodes if name in platform.record().members]
     keeper = next(iter((*with_record, *nodes)), "")
     lines = restic.run_all({n: ("save", "create" if n == keeper else str(_PATIENCE)) for n in nodes}, report)
-    if saved := [line for line in lines if line.word == "saved"]:
+    saved = [line for line in lines if line.word == "saved"]
+    if saved and (why := why_not_prune(platform.context.site, platform.record())):
+        lines.append(Line("", "kept", "", "", why))
+    elif saved:
         with suppress(InfraError):
             lines += restic.first([saved[0].node], "prune", "0", *dict.fromkeys(line.place for line in saved))
     return Saved(tuple(lines), time.monotonic() - started)
