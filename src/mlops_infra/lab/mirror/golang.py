@@ -94,6 +94,8 @@ class GoProgram:
     """Packages of this module (paths below it) that it only registers, such as plugins, and that are not built in."""
     cgo: bool = False
     """It is linked with the C library, and with functions that it finds only while it runs."""
+    kubernetes: str = ""
+    """The release whose libraries it is always built with, because `replaced` fits no others."""
 
     def recipe(self, toolchain: Toolchain) -> Recipe:
         """The versions of the libraries are no part of it: a second version of Kubernetes reuses the other
@@ -180,8 +182,9 @@ def build(
 
     def make(into: Path) -> None:
         say(f"building {program.name} {program.version}")
+        shared = libraries_of(program.kubernetes, cache, toolchain) if program.kubernetes else libraries
         try:
-            _compile(program, toolchain, into, libraries, compiled)
+            _compile(program, toolchain, into, shared, compiled)
         except MirrorError:
             if program.module == KUBERNETES:
                 raise

@@ -23,6 +23,7 @@ def _program(version: str) -> GoProgram:
         packages=330,
         own=("github.com/google/cel-go", "golang.org/x/exp") if shares else ("",),
         replaced={"k8s.io/apiserver": "v0.30.14"} if shares else {},
+        kubernetes="1.31.4" if shares else "",
         commands={"metrics-server": f"{module}/cmd/metrics-server"},
         stamps={"k8s.io/client-go/pkg/version.gitVersion": f"v{version}"},
     )
