@@ -41,6 +41,7 @@ from mlops_infra.doctor.probes import API_ENDPOINTS, DNS_ENDPOINTS
 from mlops_infra.doctor.view import KnownBackup, Local
 from mlops_infra.phases.addons.ml.database import CLUSTER
 from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.streaming import STREAMING
 
 COPIED = {"copies": [{"name": "s3", "s3": {"bucket": "b", "access_key": {"env": "A"}, "secret_key": {"env": "B"}}}]}
 KUBELET_PEM = "/var/lib/kubelet/pki/kubelet-client-current.pem"
@@ -572,6 +573,8 @@ class TestWhatIsSwitchedOn:
                 (probe,) = check.api(made.cluster) - {p.OBJECTS}
                 made.api[probe] = deployment(0, 1) if check.id in down else deployment(1, 1)
         made.api[CLUSTER] = {"status": {"readyInstances": int("ml.database" not in down)}}
+        primary = '{"isPrimary": true, "currentLsn": "0/1", "pod": {"metadata": {"name": "postgres-1"}}}'
+        made.facts["m2"][STREAMING] = CommandFact(0, f"postgres-1=w1\n{primary}")
         made.api[SERVERS] = {"status": {"readyReplicas": int("ml.objects" not in down)}}
         return made
 

@@ -21,6 +21,7 @@ from mlops_infra.phases.addons.ml.object_store import SERVERS
 from mlops_infra.phases.addons.ml.registry import REGISTRY
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, public_host
 from mlops_infra.phases.addons.ml.stages import ready_instances
+from mlops_infra.phases.addons.ml.streaming import STREAMING, Streaming, streaming_in
 from mlops_infra.phases.addons.ml.tool import tool
 from mlops_infra.phases.addons.ml.tracking import MLFLOW
 from mlops_infra.phases.addons.queue.kueue import KUEUE
@@ -64,20 +65,26 @@ def read_state(platform: Platform) -> MlState:
     """Raises UnreachableError if no API server responds."""
     cluster = platform.cluster
     probes: frozenset[Probe[Any]] = frozenset({CLUSTER, SERVERS, MLFLOW, REGISTRY, KUEUE, CLAIMS, VOLUMES})
-    with platform.engine_over(host.name for host in cluster.hosts.masters) as engine:
-        api = engine.observe({API: probes | JOB_PROBES}).api
+    masters = [host.name for host in cluster.hosts.masters]
+    asked = dict.fromkeys(masters if cluster.ml.has_database else (), frozenset({STREAMING}))
+    with platform.engine_over(masters) as engine:
+        seen = engine.observe({API: probes | JOB_PROBES, **asked})
+    api = seen.api
+    answers = (streaming_in(seen.of(name)) for name in masters)
+    streaming = next((one for one in answers if isinstance(one, Streaming)), None)
     if api.value(CLAIMS) is None:
         raise api_unreachable("the state of the ML services")
     measured = ""
     with suppress(InfraError):  # a pod on a node that has just died
         if cluster.ml.has_stores:
             measured = at_api(platform.context, platform.transport, tool(cluster, "space"), InfraError(""), deadline=20)
-    return MlState(tuple(_services(cluster, api)), tuple(_volumes(api, measured)), jobs_in(api))
+    return MlState(tuple(_services(cluster, api, streaming)), tuple(_volumes(api, measured)), jobs_in(api))
 
 
-def _services(cluster: Cluster, api: Facts) -> Iterator[Service]:
+def _services(cluster: Cluster, api: Facts, streaming: Streaming | None) -> Iterator[Service]:
     ml = cluster.ml
     primary = ((api.value(CLUSTER) or {}).get("status") or {}).get("currentPrimary")
+    primary = f"{primary}, which does not answer" if primary and not streaming else primary
     for name, is_on, probe, address in (
         ("MLflow", ml.tracking, MLFLOW, f"https://{public_host(cluster, 'mlflow')}"),
         ("registry", ml.registry, REGISTRY, f"https://{public_host(cluster, 'registry')}"),
@@ -87,7 +94,10 @@ def _services(cluster: Cluster, api: Facts) -> Iterator[Service]:
     ):
         if is_on:
             spec = (api.value(probe) or {}).get("spec") or {}
-            yield Service(name, address, ready_instances(probe, api), spec.get("instances", spec.get("replicas", 0)))
+            ready = ready_instances(probe, api)
+            if probe == CLUSTER:
+                ready = min(ready, len(streaming.instances) if streaming else 0)
+            yield Service(name, address, ready, spec.get("instances", spec.get("replicas", 0)))
 
 
 def _volumes(api: Facts, measured: str) -> Iterator[Volume]:

@@ -54,17 +54,24 @@ def _api_check(addon: Addon, declared: ApiCheck) -> Check:
     def probes(cluster: Cluster) -> frozenset[Probe[Any]]:
         return declared.probes(cluster) if addon.is_installed(cluster) else frozenset()
 
+    def needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+        is_asked = host in cluster.hosts.masters and probes(cluster)
+        return frozenset({declared.on_masters} if declared.on_masters and is_asked else ())
+
     def judge(view: View, _: str) -> Verdict:
         if not probes(view.cluster):
             return OK
         if any(isinstance(view.observation.api.answer(probe), Unknown) for probe in probes(view.cluster)):
             return NO_API
-        fault = declared.judge(view.cluster, view.observation.api)
+        facts, asked = view.observation.api, declared.on_masters
+        if asked and (said := [one for host in view.observation.facts.values() if (one := host.value(asked))]):
+            facts = facts.merged({asked: max(said, key=lambda one: len(one.stdout))})
+        fault = declared.judge(view.cluster, facts)
         return Finding(fault.brief, fault.evidence, fault.cause, fault.script) if fault else OK
 
     return Check(
         declared.id, declared.title, Severity.WARNING, judge, declared.explanation, scope="cluster", api=probes,
-        depends_on=("node.ready", "cri.up", "kubelet.up", "cni.flannel", "api.lb", *declared.causes),
+        needs=needs, depends_on=("node.ready", "cri.up", "kubelet.up", "cni.flannel", "api.lb", *declared.causes),
     )  # fmt: skip
 
 

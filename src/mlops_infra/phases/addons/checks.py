@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.core import Facts, Probe
+from mlops_infra.core import Command, Facts, Probe
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 
@@ -38,7 +38,10 @@ class RunsCheck:
 
 @dataclass(frozen=True, slots=True)
 class ApiCheck:
-    """Judges objects of the API, if `probes` returns some. The `script` of its fault is a command to type here."""
+    """Judges objects of the API, if `probes` returns some. The `script` of its fault is a command to type here.
+
+    `on_masters`: a probe that each master is asked too. The facts have the longest of their answers.
+    """
 
     id: str
     title: str
@@ -46,6 +49,7 @@ class ApiCheck:
     probes: Callable[[Cluster], frozenset[Probe[Any]]]
     judge: Callable[[Cluster, Facts], Fault | None]
     causes: tuple[str, ...] = ()
+    on_masters: Command | None = None
 
 
 @dataclass(frozen=True, slots=True)

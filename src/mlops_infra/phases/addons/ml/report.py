@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from mlops_infra.core import ApiObject, Facts, Probe
+from mlops_infra.core import ApiObject, Facts, Probe, Unknown
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.checks import AlertCheck, ApiCheck, Fault, RunsCheck
@@ -15,6 +15,7 @@ from mlops_infra.phases.addons.ml.object_store import SERVERS
 from mlops_infra.phases.addons.ml.registry import registry_address
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, S3_PORT
 from mlops_infra.phases.addons.ml.stages import own_stores, ready_instances
+from mlops_infra.phases.addons.ml.streaming import STREAMING, streaming_in
 from mlops_infra.phases.addons.smoke import Result, Smoke, SmokeCheck, SmokeTest, failed, pod_test, python_pod
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.render import render
@@ -67,14 +68,28 @@ def _instances(store: ApiObject, what: str, cluster: Cluster, api: Facts) -> Fau
     return Fault(f"{what} has {ready} of {wanted} instances: {effect}", evidence, cause, "mlops-infra ml status")
 
 
+def _database(cluster: Cluster, facts: Facts) -> Fault | None:
+    if fault := _instances(CLUSTER, "PostgreSQL", cluster, facts):
+        return fault
+    if isinstance(found := streaming_in(facts), Unknown):
+        return Fault("it is unknown which instances of PostgreSQL work", found.reason, "", "mlops-infra ml status")
+    if not (behind := sorted(found.nodes.keys() - set(found.instances))):
+        return None
+    effect = "one more failure stops writes" if found.replicas else "MLflow cannot write"
+    brief = f"PostgreSQL does not stream to {' and '.join(f'{name} on {found.nodes[name]}' for name in behind)}"
+    evidence = f"pg_stat_replication of the primary {found.primary}"
+    return Fault(f"{brief}: {effect}", evidence, "", f"mlops-infra logs {NAMESPACE}/{behind[0]} -n 20")
+
+
 CHECKS = (
     RunsCheck(
         "ml.operator", "Does the operator of PostgreSQL run?", "Without it no replica takes over from a dead primary.",
         "cloudnative_pg",
     ),
     ApiCheck(
-        "ml.database", "Are all instances of PostgreSQL ready?", "Of three, two are needed for writes.",
-        partial(_probes, CLUSTER), partial(_instances, CLUSTER, "PostgreSQL"), ("ml.operator",),
+        "ml.database", "Are all instances of PostgreSQL ready, and do the replicas stream?",
+        "Of three, two are needed for writes.", partial(_probes, CLUSTER), _database, ("ml.operator", "host.disk"),
+        on_masters=STREAMING,
     ),
     ApiCheck(
         "ml.objects", "Are all instances of the object store ready?", "Of three, two are needed for writes.",
