@@ -12,7 +12,7 @@ from mlops_infra.errors import InfraError
 from mlops_infra.phases.addons.addon import AddonData
 from mlops_infra.phases.addons.catalogue import data_of
 
-__all__ = ["copies_on", "recover", "run_data_script"]
+__all__ = ["copies_on", "discard", "recover", "run_data_script", "spare"]
 
 _LONGEST = 86400
 """Seconds: it may copy all data of a node."""
@@ -28,6 +28,19 @@ def run_data_script(platform: Platform, data: AddonData, arguments: Sequence[str
     """Raises InfraError."""
     failure = InfraError(brief, remedy=remedy)
     at_api(platform.context, platform.transport, data.script(*arguments), failure, deadline=_LONGEST)
+
+
+def spare(platform: Platform, node: str) -> None:
+    """Raises InfraError unless other nodes have all data of which this one has copies."""
+    for data in data_of(platform.cluster):
+        run_data_script(platform, data, ("spare", node), f"{node} still has data", "mlops-infra doctor")
+
+
+def discard(platform: Platform, claims: Sequence[str]) -> None:
+    """Deletes these copies, `NAMESPACE/NAME`, so that their pods get new claims. Raises InfraError."""
+    for data in data_of(platform.cluster):
+        brief = f"The claims {', '.join(claims)} were not deleted"
+        run_data_script(platform, data, ("discard", *claims), brief, "Run the same command again.")
 
 
 def recover(platform: Platform, empty: Sequence[str]) -> tuple[tuple[str, ...], tuple[InfraError, ...]]:
