@@ -84,7 +84,7 @@ def test_the_stores_of_the_site_replace_ours():
     made = objects(cluster(ml={"database": DATABASE, "s3": S3}))
     workloads = {name for kind, name in made if kind in ("Deployment", "StatefulSet", "Cluster")}
     assert workloads == {"mlflow", "registry", "keeper"}
-    assert "--artifacts-destination=s3://site/ml/mlflow" in json.dumps(made["Deployment", "mlflow"])
+    assert "s3://site/ml/mlflow" in json.dumps(made["Deployment", "mlflow"])
 
 
 def test_secrets_are_in_no_plan_and_no_pod_and_are_always_the_same():

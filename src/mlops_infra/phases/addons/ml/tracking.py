@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from mlops_infra.core import ApiObject
 from mlops_infra.phases.addons.ingress.names import web_name, web_url
 from mlops_infra.phases.addons.ml.shared import ADMIN, NAMESPACE, Stores
@@ -37,22 +35,19 @@ default_permission = READ
 auth_cache_ttl_seconds = 5
 """
 """Without its cache every request would compute a password hash."""
-_PLUGIN = {
-    "METADATA": "Metadata-Version: 2.1\nName: mlops-infra-downloads\nVersion: 1\n",
-    "entry_points.txt": "[mlflow.app]\nbasic-auth = downloads:create_app\n",
-}
-"""Makes downloads.py a plugin of MLflow. It takes the name of the app that it wraps, which MLflow treats specially."""
+_UPLOADS = "4Gi"
+"""An upload passes through a file. Under disk pressure the kubelet first evicts pods that exceed their request."""
 
 
 def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, name = stores.cluster, MLFLOW.name
-    files = {"auth.ini": _LOGINS, **_PLUGIN}
+    files = {"auth.ini": _LOGINS}
     files |= {f"{module}.py": text for module, text in plain_templates("ml", ".py").items()}
     secrets = {
         "MLFLOW_AUTH_ADMIN_PASSWORD": stores.context.secrets[ADMIN].reveal(),
         "MLFLOW_FLASK_SERVER_SECRET_KEY": stores.derived("sessions"),
     }
-    pod = _pod(stores, files)
+    pod = _pod(stores)
     notes = stores.connect(pod, "database", "s3", settings=(files, secrets))
     spread(pod, labels(name))
     return (
@@ -65,51 +60,37 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     )
 
 
-def _pod(stores: Stores, files: Iterable[str]) -> Manifest:
+def _pod(stores: Stores) -> Manifest:
     cluster, inside = stores.cluster, f"{MLFLOW.name}.{NAMESPACE}"
     url = web_url(cluster, MLFLOW.name)
     hosts = (url.removeprefix("https://"), inside, f"{inside}.svc", f"{inside}.svc.{cluster.network.dns_domain}")
     bucket, folder = stores.place("mlflow")
-    options = (
-        "--app-name=basic-auth", "--host=0.0.0.0", f"--port={PORT}", "--workers=1",
-        f"--artifacts-destination=s3://{bucket}/{folder}",
-        # A name does not match a header with a port.
-        f"--allowed-hosts={','.join(f'{host},{host}:*' for host in (*hosts, 'localhost'))}",
-        f"--cors-allowed-origins={url},{url}:{cluster.lb.ingress.https_port}",
-        # Longer than the ingress controller keeps idle connections.
-        "--uvicorn-opts=--timeout-keep-alive 100",
-    )  # fmt: skip
     settings = {
         "HOME": "/tmp",  # noqa: S108 - in the container
         "PYTHONPATH": "/etc/mlflow",
         "MLFLOW_BACKEND_STORE_URI": _DATABASE,
         "MLFLOW_AUTH_CONFIG_PATH": "/etc/mlflow/auth.ini",
         "MLFLOW_DISABLE_TELEMETRY": "true",
+        # It would encrypt its users' API keys with a published passphrase.
+        "MLFLOW_ENABLE_AI_GATEWAY": "false",
         "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false",
+        # A name does not match a header with a port.
+        "MLFLOW_SERVER_ALLOWED_HOSTS": ",".join(f"{host},{host}:*" for host in (*hosts, "localhost")),
+        "MLFLOW_SERVER_CORS_ALLOWED_ORIGINS": f"{url},{url}:{cluster.lb.ingress.https_port}",
     }
-
-    def of(name: str, *command: str, ports: dict[str, int]) -> Manifest:
-        return container(
-            name, stores.image("mlflow"), command[1:], ports=ports, cpu="50m", memory="512Mi",
-            mounts={"/etc/mlflow": "settings", settings["HOME"]: "tmp"}, command=[command[0]],
-            ready=("/health", "web") if ports else None, workingDir=settings["HOME"],
-            env=[{"name": key, "value": value} for key, value in settings.items()],
-            envFrom=[{"secretRef": {"name": MLFLOW.name}}],
-        )  # fmt: skip
-
-    server = of("mlflow", "mlflow", "server", *options, ports={"web": PORT})
+    server = container(
+        MLFLOW.name, stores.image("mlflow"), ("-m", "serve", str(PORT), f"s3://{bucket}/{folder}"), command=["python"],
+        ports={"web": PORT}, cpu="50m", memory="384Mi", ready=("/health", "web"),
+        mounts={"/etc/mlflow": "settings", settings["HOME"]: "tmp"}, workingDir=settings["HOME"],
+        env=[{"name": key, "value": value} for key, value in settings.items()],
+        envFrom=[{"secretRef": {"name": MLFLOW.name}}],
+    )  # fmt: skip
+    server["resources"]["requests"]["ephemeral-storage"] = _UPLOADS
     server["readinessProbe"]["timeoutSeconds"] = 10
     # It serves until it has left the Service.
     server["lifecycle"] = {"preStop": {"exec": {"command": ["sleep", "5"]}}}
-    paths = [
-        {"key": key, "path": f"mlops_infra_downloads-1.dist-info/{key}" if key in _PLUGIN else key} for key in files
-    ]
     return {
         "securityContext": pod_security(NOBODY),
-        "initContainers": [of("prepare", "python", "/etc/mlflow/admin.py", "prepare", ports={})],
         "containers": [server],
-        "volumes": [
-            {"name": "settings", "configMap": {"name": MLFLOW.name, "items": paths}},
-            {"name": "tmp", "emptyDir": {}},
-        ],
+        "volumes": [{"name": "settings", "configMap": {"name": MLFLOW.name}}, {"name": "tmp", "emptyDir": {}}],
     }

@@ -1,0 +1,44 @@
+"""MLflow's server in one process: `python -m serve PORT DESTINATION`, where DESTINATION is the place of artifacts.
+
+`mlflow server` loads all of MLflow only to start uvicorn, and then stays in memory beside it.
+"""
+
+import multiprocessing
+import os
+import sys
+
+
+def serve(port: str, destination: str) -> None:
+    # What `mlflow server` tells its workers. MLflow reads some of it when it is imported.
+    os.environ.update(
+        _MLFLOW_SERVER_FILE_STORE=os.environ["MLFLOW_BACKEND_STORE_URI"],
+        _MLFLOW_SERVER_ARTIFACT_ROOT="mlflow-artifacts:/",
+        _MLFLOW_SERVER_ARTIFACT_DESTINATION=destination,
+        _MLFLOW_SERVER_SERVE_ARTIFACTS="true",
+        _MLFLOW_SGI_NAME="uvicorn",
+    )
+    import admin
+    import downloads
+    import places
+    import uvicorn
+    from mlflow import server
+
+    # A child has MLflow loaded already, and its exit releases the lock in the database.
+    preparation = multiprocessing.get_context("fork").Process(target=admin.prepare)
+    preparation.start()
+    preparation.join()
+    if preparation.exitcode:
+        sys.exit("MLflow's database could not be prepared")
+    server.handlers.initialize_backend_stores()
+    places.confine(destination)
+    uvicorn.run(
+        downloads.create_app(),
+        host="0.0.0.0",  # noqa: S104 - in the pod
+        port=int(port),
+        log_config=str(server._UVICORN_LOG_CONFIG),
+        timeout_keep_alive=100,  # longer than the ingress controller keeps idle connections
+    )
+
+
+if __name__ == "__main__":
+    serve(*sys.argv[1:])
