@@ -100,6 +100,9 @@ def _settings(stores: Stores) -> Manifest:
     """Clients are not redirected to the object store, which they may not reach."""
     (bucket, folder), s3 = stores.place("images"), stores.s3
     where: Manifest = {"bucket": bucket, "rootdirectory": f"/{folder}", "region": s3["AWS_DEFAULT_REGION"]}
+    # An upload ends with a copy in parts of 32 MiB, by default 100 at once, which the store holds in memory. Chunks of
+    # half that size end where those parts do, so that a store which shares blocks need not write them again.
+    where |= {"multipartcopymaxconcurrency": 4, "chunksize": 16 * 2**20}
     if endpoint := s3.get("AWS_ENDPOINT_URL"):
         where |= {"regionendpoint": endpoint, "forcepathstyle": True}
     return {
