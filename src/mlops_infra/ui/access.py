@@ -41,6 +41,11 @@ def register_text(register: Register, style: Style) -> str:
         namespaces = ", ".join(one.namespaces)
         rows.append((one.name, one.role, one.id, _state(one, register.at), _at(one.expires), namespaces, one.issued_by))
     lines = table(rows, style)
+    lines += [
+        f"{style.warn('warning:')} the ML logins of {one.name} may still work: mlops-infra access revoke {one.id}"
+        for one in register.grants
+        if one.is_partly_revoked
+    ]
     lines += ["", style.strong("What can be revoked")]
     lines += [f"  {text}" for text in REVOCABLE]
     lines += [style.strong("What cannot be revoked")]
@@ -49,7 +54,12 @@ def register_text(register: Register, style: Style) -> str:
 
 def register_shape(register: Register) -> dict[str, Any]:
     """docs/reference/json.md, `access list`."""
-    return {"grants": [{**_shape(g), "expired": g.has_expired(register.at)} for g in register.grants]}
+    return {
+        "grants": [
+            {**_shape(g), "expired": g.has_expired(register.at), "partly_revoked": g.is_partly_revoked}
+            for g in register.grants
+        ]
+    }
 
 
 def granted_text(done: Granted, style: Style) -> str:
@@ -92,7 +102,8 @@ def granted_shape(done: Granted) -> dict[str, Any]:
 def revoked_text(done: Revoked, style: Style) -> str:
     if not done.revoked:
         return "There is nothing to revoke."
-    lines = [f"{style.strong(g.name)} ({g.role}, {g.id}) has no rights anymore." for g in done.revoked]
+    left = " at the API, and stays listed until its ML logins are gone: run this again" if done.problem else " anymore"
+    lines = [f"{style.strong(g.name)} ({g.role}, {g.id}) has no rights{left}." for g in done.revoked]
     lines += [
         f"{style.note('note:')} the certificate of {g.name} ({g.id}) is valid until {_at(g.expires)} UTC, for a user "
         "without rights"
@@ -130,6 +141,8 @@ def _shape(one: Grant) -> dict[str, Any]:
 
 
 def _state(one: Grant, now: datetime) -> str:
+    if one.is_partly_revoked:
+        return "partly revoked"
     if one.has_expired(now):
         return "expired"
     minutes = int((one.expires - now).total_seconds() // 60)

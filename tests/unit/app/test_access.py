@@ -19,11 +19,22 @@ from cryptography.hazmat.primitives.asymmetric import ec
 
 from mlops_infra.app.access.grant import Granted, revoke
 from mlops_infra.app.access.kubeconfig import GrantAccess
-from mlops_infra.app.access.listing import CLUSTER_WIDE, IN_NAMESPACES, bindings, parse_span, register_of, select_grants
+from mlops_infra.app.access.listing import (
+    CLUSTER_WIDE,
+    IN_NAMESPACES,
+    LOGINS,
+    ML_NAMESPACE,
+    PROBES,
+    bindings,
+    parse_span,
+    register_of,
+    select_grants,
+)
+from mlops_infra.app.access.revoke import Revoke
 from mlops_infra.app.change import change
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.cli import main as cli
-from mlops_infra.core import API, Phase, Step
+from mlops_infra.core import API, UNKNOWN, Phase, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.run import Engine, Settings
@@ -255,18 +266,18 @@ def test_unsafe_names_are_refused(tmp_path: Path, name: str) -> None:
 # --- the register ---------------------------------------------------------------------------------------------------
 
 
-def looked(tmp_path: Path, *found: dict[str, Any]) -> Observation:
+def looked(tmp_path: Path, *found: dict[str, Any], ml: Any = ()) -> Observation:
     """What the engine reads from a ready master."""
     platform = FakePlatform("m1", "m2")
     platform.serving = {"m2"}
     platform.hosts["m2"].files["/etc/kubernetes/admin.conf"] = b"a kubeconfig"
     wide = tuple(o for o in found if o["kind"] == "ClusterRoleBinding")
-    platform.api = {CLUSTER_WIDE: wide, IN_NAMESPACES: tuple(o for o in found if o not in wide)}
+    platform.api = {CLUSTER_WIDE: wide, IN_NAMESPACES: tuple(o for o in found if o not in wide), **dict(ml)}
     masters = (Master("m1", "10.0.0.1"), Master("m2", "10.0.0.2"))
     phases = (Phase("read_register", "Look", (Step("read_register", "m1"), Step("read_register", "m2"))),)
     settings = Settings("demo", masters, tmp_path)
     with Engine(platform, platform.targets(), phases, settings, wire=FakeWire(platform)) as engine:
-        return engine.observe({API: frozenset({CLUSTER_WIDE, IN_NAMESPACES})})
+        return engine.observe({API: PROBES})
 
 
 def granted(tmp_path: Path, role: Any = "operator") -> list[dict[str, Any]]:
@@ -316,7 +327,7 @@ def test_without_an_api_server_the_grants_are_unknown(tmp_path: Path) -> None:
     settings = Settings("demo", (Master("m1", "10.0.0.1"),), tmp_path)
     phases = (Phase("read_register", "Look", (Step("read_register", "m1"),)),)
     with Engine(platform, platform.targets(), phases, settings, wire=FakeWire(platform)) as engine:
-        seen = engine.observe({API: frozenset({CLUSTER_WIDE, IN_NAMESPACES})})
+        seen = engine.observe({API: PROBES})
     with pytest.raises(InfraError, match="No API server responds"):
         register_of(seen, NOW)
 
@@ -362,3 +373,52 @@ def test_half_an_answer_never_says_that_all_rights_are_gone(tmp_path: Path) -> N
     transport = FakeTransport(default=lambda *_: Reply(0, b"= gone 1\n", ""))
     with pytest.raises(TruncatedAnswer):
         revoke(context, transport, [], now)
+
+
+def login(grant_id, namespace="mlops-ml"):
+    words = f"{grant_id} 4102444800 operator ada@example.org+{grant_id} password hash KEY secret"
+    meta = {"namespace": namespace, "creationTimestamp": "2026-11-01T00:00:00Z"}
+    return {"metadata": meta, "data": {"login": base64.b64encode(words.encode()).decode()}}
+
+
+def test_a_grant_of_which_only_the_logins_are_left_is_listed(tmp_path):
+    found = granted(tmp_path)
+    whole = found[0]["metadata"]["labels"]["mlops-infra-access"]
+    secrets = (login(whole), login("0000000a"), login("0000000b", "apps"))
+    register = register_of(looked(tmp_path, *found, ml={LOGINS: secrets}), NOW)
+    listed = [(one["user"], one["partly_revoked"]) for one in register_shape(register)["grants"]]
+    assert listed == [(f"ada:{whole}", False), ("ada@example.org:0000000a", True)]
+    assert select_grants(register, ["ada@example.org"]) == register.grants[1:]
+    assert "mlops-infra access revoke 0000000a" in register_text(register, Style())
+
+
+@pytest.mark.parametrize("probe", [LOGINS, ML_NAMESPACE])
+def test_logins_that_cannot_be_read_do_not_count_as_none(tmp_path, probe):
+    with pytest.raises(InfraError):
+        register_of(looked(tmp_path, ml={probe: UNKNOWN}), NOW)
+
+
+def test_revoking_can_be_repeated_until_the_logins_are_gone(tmp_path, monkeypatch):
+    """cluster.yaml has no `ml`: the cluster decides."""
+    masters, found, problems = Masters(), granted(tmp_path), [InfraError("MLflow is down"), None]
+    platform = SimpleNamespace(context=context_of(tmp_path), transport=masters.transport())
+    ml = {ML_NAMESPACE: {"metadata": {"name": "mlops-ml"}}}
+
+    def register(_=None):
+        return register_of(looked(tmp_path, *found, ml=ml), NOW)
+
+    monkeypatch.setattr("mlops_infra.app.access.revoke.read_register", register)
+    monkeypatch.setattr("mlops_infra.app.access.revoke.remove_logins", lambda *_: problems.pop(0))
+    kind = Revoke(("ada",))
+    assert "run this again" in revoked_text(kind.apply(platform, None, kind.plan(platform)), Style())
+    found = documents(masters.scripts[-1][1])
+    assert [one["subjects"] for one in found] == [[]] and register().grants[0].is_partly_revoked
+    assert kind.apply(platform, None, kind.plan(platform)).problem is None
+    assert not problems and documents(masters.scripts[-1][1]) == []
+
+
+def test_a_released_file_with_an_ml_namespace_loads_but_makes_no_operator(tmp_path):
+    platform = SimpleNamespace(cluster=open_demo(tmp_path, "access: {operator_namespaces: [mlops-ml]}\n").cluster)
+    assert GrantAccess("ada", "viewer", timedelta(days=1)).plan(platform).namespaces == ()
+    with pytest.raises(InfraError, match="namespace of the platform"):
+        GrantAccess("ada", "operator", timedelta(days=1)).plan(platform)

@@ -103,14 +103,21 @@ def grant(context: SiteContext, transport: Transport, requested: Grant, *, out: 
     return Granted(granted, path, server_url(cluster), shorter, open=open_namespaces)
 
 
-def revoke(context: SiteContext, transport: Transport, grants: Sequence[Grant], now: datetime) -> Revoked:
-    """Deletes the bindings, then checks through the API whether the users still have rights. Raises InfraError."""
+def revoke(
+    context: SiteContext, transport: Transport, grants: Sequence[Grant], now: datetime, *, keep_listed: bool = False
+) -> Revoked:
+    """Deletes the bindings, then checks through the API whether the users still have rights. Raises InfraError.
+
+    `keep_listed`: leaves a binding without a user for each grant, so that it can be revoked again.
+    """
     pairs = [(g.id, g.user) for g in grants]
+    cluster_wide = (next(iter(bindings(g, VIEWER, OPERATOR))) for g in grants if keep_listed)
+    records = [json.dumps(binding | {"subjects": []}) for binding in cluster_wide]
     reported: list[tuple[str, str]] = []
     _on_a_master(
         context,
         transport,
-        lambda server: render("access/revoke.sh.j2", server=server, label=LABEL, granted=pairs),
+        lambda server: render("access/revoke.sh.j2", server=server, label=LABEL, granted=pairs, records=records),
         collect=reported,
     )
     rights_left = tuple(user for kind, user in reported if kind == "more")

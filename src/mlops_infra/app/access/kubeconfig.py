@@ -12,6 +12,7 @@ from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.ml.logins import add_logins, files_of
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
+from mlops_infra.model.checks.cluster import check_access
 
 __all__ = ["GrantAccess"]
 
@@ -32,6 +33,9 @@ class GrantAccess(PlatformChange[Grant, Granted]):
     def plan(self, platform: Platform) -> Grant:
         for path in files_of(platform.cluster, self.out) if self.out else ():
             _refuse_existing(path)
+        # A file of an earlier release still loads with such a namespace.
+        for wrong in check_access(platform.cluster) if self.role == "operator" else ():
+            raise InfraError(wrong.message, remedy="Remove it from `access.operator_namespaces` in cluster.yaml.")
         return new_grant(platform.cluster, self.name, self.role, self.span)
 
     def refuse(self, planned: Grant) -> None:

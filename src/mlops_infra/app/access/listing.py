@@ -2,11 +2,13 @@
 
 Kubernetes cannot revoke a client certificate: the API server accepts it until it expires. So a certificate contains
 only a user name (`NAME:ID`, with a new id for each grant), and all rights come from role bindings to this one user.
-Deleting the bindings revokes the access. The bindings are also the only record of grants.
+Deleting the bindings revokes the access. The bindings are also the record of grants, together with the Secrets that
+hold their logins for the ML services.
 """
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -15,9 +17,11 @@ from typing import Any, Literal
 
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.platform import Platform
-from mlops_infra.core import API, ApiList
+from mlops_infra.core import API, Absent, ApiList, ApiObject, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError
+from mlops_infra.phases.addons.ml.shared import NAMESPACE
+from mlops_infra.phases.addons.ml.tool import LOGIN_LABEL
 
 __all__ = [
     "LABEL",
@@ -37,6 +41,10 @@ LABEL = "mlops-infra-access"
 """The label of our bindings, with the id of the grant, and their annotation with its details."""
 CLUSTER_WIDE = ApiList("clusterrolebindings", LABEL)
 IN_NAMESPACES = ApiList("rolebindings", LABEL)
+LOGINS = ApiList("secrets", LOGIN_LABEL, "v1", f"metadata.namespace={NAMESPACE}")
+ML_NAMESPACE = ApiObject("v1", "Namespace", NAMESPACE)
+_OF_ML: tuple[Probe[Any], ...] = (LOGINS, ML_NAMESPACE)
+PROBES = frozenset({CLUSTER_WIDE, IN_NAMESPACES, *_OF_ML})
 SHORTEST, LONGEST = timedelta(seconds=600), timedelta(days=365)
 """The signer accepts no shorter time (`expirationSeconds` of a CertificateSigningRequest is at least 600), and by
 default
@@ -55,6 +63,8 @@ class Grant:
     issued_by: str = ""
     namespaces: tuple[str, ...] = ()
     """The namespaces in which an operator may deploy."""
+    is_partly_revoked: bool = False
+    """It has no rights at the API anymore, but its logins for the ML services may still work."""
 
     @property
     def user(self) -> str:
@@ -74,23 +84,25 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """All grants at one time, sorted by their end."""
+    """All grants at one time, sorted by their end. `has_ml`: the cluster has the ML services, or their data."""
 
     grants: tuple[Grant, ...]
     at: datetime
+    has_ml: bool = False
 
 
 def read_register(platform: Platform) -> Register:
     """Reads the grants from the API. Raises InfraError if no API server responds."""
     with platform.engine_over(host.name for host in platform.cluster.hosts.masters) as engine:
-        observation = engine.observe({API: frozenset({CLUSTER_WIDE, IN_NAMESPACES})})
+        observation = engine.observe({API: PROBES})
     return register_of(observation, datetime.now(UTC))
 
 
 def register_of(observation: Observation, now: datetime) -> Register:
     """The grants in an observation. Raises InfraError if the API did not respond."""
     cluster_wide, in_namespaces = observation.api.value(CLUSTER_WIDE), observation.api.value(IN_NAMESPACES)
-    if cluster_wide is None or in_namespaces is None:
+    is_ml_known = all(isinstance(observation.api.answer(one), tuple | Mapping | Absent) for one in _OF_ML)
+    if cluster_wide is None or in_namespaces is None or not is_ml_known:
         raise no_api("who has access", observation)
     namespaces: dict[str, list[str]] = {}
     for one in in_namespaces:
@@ -100,7 +112,12 @@ def register_of(observation: Observation, now: datetime) -> Register:
         grant = _grant(one, tuple(sorted(namespaces.get(_id(one), ()))))
         if grant is not None:
             found.setdefault(grant.id, grant)
-    return Register(tuple(sorted(found.values(), key=lambda g: (g.expires, g.name))), now)
+    for one in observation.api.value(LOGINS) or ():
+        # Operators can give this label to Secrets in their own namespaces.
+        if one["metadata"]["namespace"] == NAMESPACE and (grant := _of_login(one)):
+            found.setdefault(grant.id, grant)
+    grants = tuple(sorted(found.values(), key=lambda g: (g.expires, g.name)))
+    return Register(grants, now, has_ml=observation.api.value(ML_NAMESPACE) is not None)
 
 
 def select_grants(register: Register, wanted: Sequence[str], *, expired: bool = False) -> tuple[Grant, ...]:
@@ -149,9 +166,21 @@ def _grant(binding: Mapping[str, Any], namespaces: tuple[str, ...]) -> Grant | N
         note = json.loads(binding["metadata"]["annotations"][LABEL])
         expires, issued = (datetime.fromisoformat(note[key].replace("Z", "+00:00")) for key in ("expires", "issued"))
         by = str(note.get("by", ""))
-        return Grant(_id(binding), str(note["for"]), str(note["role"]), expires, issued, by, namespaces)
+        name, role, is_empty = str(note["for"]), str(note["role"]), not binding.get("subjects")
+        return Grant(_id(binding), name, role, expires, issued, by, namespaces, is_partly_revoked=is_empty)
     except (KeyError, ValueError, TypeError, AttributeError):
         return None
+
+
+def _of_login(secret: Mapping[str, Any]) -> Grant | None:
+    """The grant that a login belongs to. None for a Secret that has our label but not our content."""
+    try:
+        grant_id, end, role, user, *_ = base64.b64decode(secret["data"]["login"]).decode().split()
+        expires = datetime.fromtimestamp(int(end), UTC)
+        issued = datetime.fromisoformat(secret["metadata"]["creationTimestamp"])
+    except (KeyError, ValueError):
+        return None
+    return Grant(grant_id, user.removesuffix(f"+{grant_id}"), role, expires, issued, is_partly_revoked=True)
 
 
 def _id(binding: Mapping[str, Any]) -> str:

@@ -10,17 +10,17 @@ from mlops_infra.app.access.listing import Grant, read_register, select_grants
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.ml.logins import remove_logins
 from mlops_infra.app.platform import Platform
-from mlops_infra.phases.addons.ml.shared import ROOT
 
 __all__ = ["Revocation", "Revoke"]
 
 
 @dataclass(frozen=True, slots=True)
 class Revocation:
-    """The grants to be revoked, and when they were listed."""
+    """The grants to be revoked, and when they were listed. `has_ml`: they may have logins for the ML services."""
 
     grants: tuple[Grant, ...]
     at: datetime
+    has_ml: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class Revoke(PlatformChange[Revocation, Revoked]):
 
     def plan(self, platform: Platform) -> Revocation:
         register = read_register(platform)
-        return Revocation(select_grants(register, self.names, expired=self.expired), register.at)
+        return Revocation(select_grants(register, self.names, expired=self.expired), register.at, register.has_ml)
 
     def is_needed(self, planned: Revocation) -> bool:
         return bool(planned.grants)
@@ -46,6 +46,6 @@ class Revoke(PlatformChange[Revocation, Revoked]):
     def apply(self, platform: Platform, person: Person, planned: Revocation) -> Revoked:
         del person
         # The logins first: the bindings are what lists a grant, so that an interrupted run can be repeated.
-        has_logins = bool(planned.grants) and (platform.cluster.ml.has_stores or ROOT in platform.record().secrets)
-        problem = remove_logins(platform, planned.grants) if has_logins else None
-        return replace(revoke(platform.context, platform.transport, planned.grants, planned.at), problem=problem)
+        problem = remove_logins(platform, planned.grants) if planned.grants and planned.has_ml else None
+        done = revoke(platform.context, platform.transport, planned.grants, planned.at, keep_listed=problem is not None)
+        return replace(done, problem=problem)

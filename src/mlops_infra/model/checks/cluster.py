@@ -160,17 +160,18 @@ def _clashes(ports: tuple[tuple[Keys, int], ...]) -> Iterator[ConfigFinding]:
 
 PLATFORM_NAMESPACES = ("kube-", "metallb-system", "ingress-nginx", "monitoring", "central-logs", "local-path-storage")
 """Prefixes of namespace names."""
+_ML_NAMESPACES = ("mlops-ml", "cnpg-system", "kueue-system")
+"""Whole names. This layer cannot import the add-ons, so a test compares both lists with their namespaces."""
 
 
 def check_access(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Operators must not have access to namespaces of the platform."""
     for index, name in enumerate(cluster.access.operator_namespaces):
-        if name.startswith(PLATFORM_NAMESPACES):
+        if name.startswith(PLATFORM_NAMESPACES) or name in _ML_NAMESPACES:
             message = f"`{name}` is a namespace of the platform: operators could take the permissions of its components"
             hint = "use a namespace for your own applications"
-            yield ConfigFinding(
-                ("access", "operator_namespaces", index), message, hint, later=name.startswith("central-")
-            )
+            later = name.startswith("central-") or name in _ML_NAMESPACES
+            yield ConfigFinding(("access", "operator_namespaces", index), message, hint, later=later)
 
 
 def check_containerd(value: Any, keys: Keys) -> Iterator[ConfigFinding]:
