@@ -135,6 +135,7 @@ _OWN: tuple[Check, ...] = (
     ingress.NODEPORTS,
     ingress.PROXYPROTO,
     ingress.ALLOWLISTS,
+    ingress.NAMES,
     metallb.WAITING,
     lb.INGRESS,
     *addons.EARLY,

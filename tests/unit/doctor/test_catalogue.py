@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from sick import Platform, cluster_of, deployment, node, service, status_line
 from test_checks import ADDONS, CASES, COPIED, TestWhatIsSwitchedOn, no_api_server, system
-from test_failures import with_allow_list, with_volume, with_volume_backups
+from test_failures import with_allow_list, with_claimed_name, with_volume, with_volume_backups
 from test_more_checks import ADVISED, MORE, POOL, has, watched
 from test_obstacles import dead_webhook, two_budgets
 
@@ -158,6 +158,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "exposure.monitoring": [lambda: watched([])],
     "monitoring.replicas": [lambda: watched([])],
     "ingress.allowlists": [with_allow_list],
+    "ingress.names": [with_claimed_name],
     "backup.volumes": [with_volume_backups],
     "backup.unsaved": [with_volume],
     "logging.space": [lambda: alerted("LogStoreFilling")],

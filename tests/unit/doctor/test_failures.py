@@ -36,6 +36,13 @@ def with_allow_list(**more):
     return made
 
 
+def with_claimed_name():
+    made = Platform(cluster=cluster_of(ingress={"domain": "ml.example.org"}, monitoring={"enabled": True}))
+    spec = {"rules": [{"host": "grafana.ml.example.org"}]}
+    made.api[p.INGRESSES] = (item("Ingress", "login", spec=spec), item("Ingress", "grafana", "monitoring", spec=spec))
+    return made
+
+
 def with_volume(claim="shop/db", **more):
     made = Platform(cluster=cluster_of(**more))
     has(made, volume(claim, "w1"))
@@ -77,6 +84,11 @@ def test_two_replicas_on_one_node_are_advice():
 def test_allow_lists_are_reported_until_the_proxy_protocol_is_on():
     assert with_allow_list().only.finding.evidence == "shop/admin"
     assert not with_allow_list(lb={"ingress": {"proxy_protocol": True}}).findings
+
+
+def test_an_ingress_that_claims_a_name_of_the_platform_is_named():
+    (found,) = (one.finding for one in with_claimed_name().findings if one.check == "ingress.names")
+    assert found.evidence == "shop/login: grafana.ml.example.org" and "-n shop delete ingress login" in found.remedy
 
 
 def test_only_volumes_of_users_need_a_backup():

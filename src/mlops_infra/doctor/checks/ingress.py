@@ -21,8 +21,9 @@ from mlops_infra.doctor.probes import INGRESS_CONFIG, INGRESS_LB, INGRESSES, OBJ
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ingress.reserved import claims, reserved_hosts
 
-__all__ = ["ADDRESS", "ALLOWLISTS", "NODEPORTS", "PROXYPROTO", "UP"]
+__all__ = ["ADDRESS", "ALLOWLISTS", "NAMES", "NODEPORTS", "PROXYPROTO", "UP"]
 
 _INGRESS = "ingress-nginx/ingress-nginx-controller"
 _RANGES = tuple(f"ingress.kubernetes.io/{kind}-source-range" for kind in ("whitelist", "allowlist", "denylist"))
@@ -93,6 +94,26 @@ def _hides_clients(cluster: Cluster) -> bool:
     return bool(cluster.hosts.lb) and cluster.ingress.controller != "none" and not cluster.lb.ingress.proxy_protocol
 
 
+def _names(view: View, _: str) -> Verdict:
+    if not reserved_hosts(view.cluster):
+        return OK
+    listed = view.api(INGRESSES)
+    if listed is None or isinstance(listed, Absent):
+        return NO_API
+    found = {one: claimed for one in map(Object, listed) if (claimed := claims(view.cluster, one))}
+    if not found:
+        return OK
+    first = next(iter(found))
+    return Finding(
+        f"{f'the Ingress {first.full_name}' if len(found) == 1 else f'{len(found)} Ingresses'} can get requests for "
+        "the platform's host names, with their passwords",
+        first_lines([f"{one.full_name}: {', '.join(claimed)}" for one, claimed in found.items()], 6),
+        "the API refuses such Ingresses only while they are created or changed",
+        kubectl(view.a_master, f"-n {first.namespace} delete ingress {first.name}"),
+        is_root_cause=True,
+    )
+
+
 def _ingress(view: View) -> Verdict:
     return deployment_runs(view, ingress(view.cluster), "the ingress controller", "mlops-infra up", replicas=2)
 
@@ -144,6 +165,18 @@ ALLOWLISTS = Check(
     "allow or deny by address.",
     scope="cluster",
     api=lambda cluster: frozenset({INGRESSES} if _hides_clients(cluster) else ()),
+)
+
+
+NAMES = Check(
+    "ingress.names",
+    "Do only the platform's Ingresses claim its host names?",
+    Severity.ERROR,
+    _names,
+    "An admission policy reserves the names of Grafana, MLflow and the other services below `ingress.domain`. Reports "
+    "Ingresses that claimed one before it was reserved.",
+    scope="cluster",
+    api=lambda cluster: frozenset({INGRESSES} if reserved_hosts(cluster) else ()),
 )
 
 

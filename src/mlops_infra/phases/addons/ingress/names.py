@@ -11,11 +11,13 @@ from mlops_infra.phases.addons.objects import metadata
 from mlops_infra.render import render
 from mlops_infra.resources import kubectl_prelude
 
-__all__ = ["until_ingresses_are_accepted", "web_name", "web_url"]
+__all__ = ["TRANSFER_SECONDS", "until_ingresses_are_accepted", "web_name", "web_url"]
 
+TRANSFER_SECONDS = 3600
+"""The time for one layer or artifact, which is one request: 4 GiB at 10 Mbit/s."""
 _STREAMING = {
     "body-size": "0", "request-buffering": "off", "buffering": "off", "buffer-size": "256k",
-    "read-timeout": "3600", "send-timeout": "3600", "connect-timeout": "2",
+    "read-timeout": str(TRANSFER_SECONDS), "send-timeout": str(TRANSFER_SECONDS), "connect-timeout": "2",
 }  # fmt: skip
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from mlops_infra.model.cluster import Cluster
@@ -15,13 +15,14 @@ from mlops_infra.phases.addons.ingress.entry_points import (
     select_any_controller,
     spread_over_nodes,
 )
+from mlops_infra.phases.addons.ingress.names import TRANSFER_SECONDS
 from mlops_infra.phases.addons.ingress.wildcard import CERTIFICATE
 from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.addons.shared import evict_early, find_object, unknown_manifest
 from mlops_infra.render import parse_documents
 from mlops_infra.render.catalogue import IMAGES
 
-__all__ = ["CONTROLLER", "SECRET", "WEBHOOK", "WEBHOOK_SERVICE", "objects"]
+__all__ = ["CONTROLLER", "SECRET", "WEBHOOK", "WEBHOOK_SERVICE", "objects", "shares_settings"]
 
 CONTROLLER = "ingress-nginx-controller"
 SECRET = WEBHOOK = "ingress-nginx-admission"  # noqa: S105 - names of objects
@@ -44,6 +45,8 @@ _ACCESS_LOG = {
     ),
 }
 """JSON, which a log store keeps as fields. The names are Traefik's, so that queries outlive a change of controller."""
+_FOR_STORES = {"worker-shutdown-timeout": f"{TRANSFER_SECONDS}s", "enable-underscores-in-headers": "true"}
+"""By default nginx cuts transfers 240 s after a reload, and drops signed headers of S3 such as `x-amz-meta-run_id`."""
 _GRACE = 10
 """Seconds for which a terminating controller still serves. Load balancers and kube-proxy need them to notice: HAProxy
 makes two checks 2 s apart."""
@@ -59,7 +62,8 @@ def objects(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
         _patch_service(find_object(documents, "Service", NODE_PORTS, what=_WHAT), cluster)
         _patch_deployment(find_object(documents, "Deployment", CONTROLLER, what=_WHAT), cluster)
         settings = nginx_settings(cluster) if cluster.lb.ingress.proxy_protocol else {}
-        if settings := settings | (_ACCESS_LOG if cluster.logging.enabled else {}):
+        settings |= (_ACCESS_LOG if cluster.logging.enabled else {}) | (_FOR_STORES if cluster.ml.has_stores else {})
+        if settings:
             config = find_object(documents, "ConfigMap", CONTROLLER, what=_WHAT)
             config["data"] = (config.get("data") or {}) | settings
         made = find_object(documents, "IngressClass", "nginx", what=_WHAT)["metadata"]
@@ -68,6 +72,11 @@ def objects(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
     except (KeyError, IndexError, StopIteration) as error:
         raise unknown_manifest(_WHAT, f"{error} is missing") from error
     return (*documents, load_balancer_service(), disruption_budget(), *proxy_service(cluster))
+
+
+def shares_settings(made: Iterable[Mapping[str, Any]]) -> bool:
+    """Whether the ConfigMap among these objects has only the entries for the stores, which leave the site's own."""
+    return any(one["kind"] == "ConfigMap" and one.get("data") == _FOR_STORES for one in made)
 
 
 def _of_certgen(document: Mapping[str, Any]) -> bool:

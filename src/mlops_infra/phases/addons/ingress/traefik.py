@@ -18,6 +18,7 @@ from mlops_infra.phases.addons.ingress.entry_points import (
     probe_often,
     spread_over_nodes,
 )
+from mlops_infra.phases.addons.ingress.names import TRANSFER_SECONDS
 from mlops_infra.phases.addons.objects import (
     account,
     cluster_role,
@@ -131,6 +132,7 @@ def _arguments(cluster: Cluster) -> list[str]:
         "--global.checknewversion=false",
         "--global.sendanonymoususage=false",
     ]
+    read = TRANSFER_SECONDS if cluster.ml.has_stores else _READ
     for name, number in _ports(cluster).items():
         ends = f"--entrypoints.{name}.transport"
         words += [
@@ -139,7 +141,7 @@ def _arguments(cluster: Cluster) -> list[str]:
             f"{ends}.lifecycle.gracetimeout={_LAST_REQUESTS}s",
         ]
         if name != "metrics":
-            words.append(f"{ends}.respondingtimeouts.readtimeout={_READ}s")
+            words.append(f"{ends}.respondingtimeouts.readtimeout={read}s")
         if name != "metrics" and cluster.lb.ingress.proxy_protocol:
             words.append(f"--entrypoints.{name}.proxyprotocol.trustedips={','.join(trusted(cluster))}")
     return words
