@@ -8,7 +8,6 @@ import os
 import signal
 import ssl
 import sys
-import tempfile
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -18,7 +17,6 @@ from urllib.parse import urlsplit
 
 import boto3
 from botocore.exceptions import ClientError
-from ruamel.yaml import YAML
 
 E = os.environ
 TRUST = ssl.create_default_context(cafile=E["MLFLOW_TRACKING_SERVER_CERT_PATH"])
@@ -117,38 +115,6 @@ def outcome(function, *arguments):
         return error.args[0]
     except ClientError as error:
         return error.response["ResponseMetadata"]["HTTPStatusCode"]
-
-
-def list_pods():
-    config = YAML().load(Path(E["KUBECONFIG"]))
-    server, user = urlsplit(config["clusters"][0]["cluster"]["server"]), config["users"][0]["user"]
-    trust = ssl._create_unverified_context()
-    with tempfile.NamedTemporaryFile() as pair:
-        pair.write(b"".join(base64.b64decode(user[f"client-{part}-data"]) for part in ("certificate", "key")))
-        pair.flush()
-        trust.load_cert_chain(pair.name)
-    connection = http.client.HTTPSConnection(server.hostname, server.port, context=trust)
-    connection.request("GET", "/api/v1/namespaces/apps/pods")
-    if (status := connection.getresponse().status) != 200:
-        raise RefusedError(status)
-
-
-def rights():
-    """200 for what it may do."""
-    tries = {
-        "read pods": list_pods,
-        "read runs": lambda: mlflow("experiments/get?experiment_id=0"),
-        "log runs": lambda: log_run([]),
-        "push": lambda: push_layer("rights"),
-        "read objects": lambda: boto3.client("s3").list_objects_v2(Bucket="datasets"),
-        "write objects": lambda: put_object("rights"),
-        "write the platform's objects": lambda: put_object("rights", "images"),
-    }
-    # Several times, so that each replica is asked.
-    found = {
-        name: {code if isinstance(code := outcome(one), int) else 200 for _ in range(6)} for name, one in tries.items()
-    }
-    return {name: min(codes) if len(codes) == 1 else sorted(codes) for name, codes in found.items()}
 
 
 def deleted_run():

@@ -97,9 +97,9 @@ class User:
     variables: Path
 
     @classmethod
-    def granted(cls, lab, name, role="operator"):
+    def granted(cls, lab, name, role="operator", *options):
         out = Path(mkdtemp(dir=lab.config.parent)) / name
-        done = lab.json("access", "kubeconfig", "--for", name, "--role", role, "--out", str(out))
+        done = lab.json("access", "kubeconfig", "--for", name, "--role", role, "--out", str(out), *options)
         program = [sys.executable, "-c", MAIN, "lab", "exec", "master-1", "cat", "/usr/bin/kubectl"]
         out.with_name("kubectl").write_bytes(subprocess.check_output(program, env=lab.environment))
         out.with_name("kubectl").chmod(0o755)

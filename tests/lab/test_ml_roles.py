@@ -1,14 +1,48 @@
-"""What each role may do at the API and the ML services."""
+"""Every cell of the table of roles in docs/how-to/access.md."""
 
 import json
+import shlex
+import sys
+from datetime import UTC, datetime
+from pathlib import Path
 
 import pytest
-from ml_site import User, ml_platform
+from ml_site import DOMAIN, EXAMPLES, User, ml_platform
+from platform_lab import wait_for
+from ruamel.yaml import YAML
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
-NOTHING = {"read pods": 403, "read runs": 401, "log runs": 401, "push": 401}
-NOTHING |= dict.fromkeys(("read objects", "write objects", "write the platform's objects"), 403)
+CLIENT = Path(__file__).with_name("ml_rights.py")
+INSIDE = {
+    "MLFLOW_TRACKING_URI": "http://mlflow.mlops-ml:5000",
+    "REGISTRY_URL": "http://registry.mlops-ml:5000",
+    "AWS_ENDPOINT_URL": "http://s3.mlops-ml:8333",
+    "AWS_DEFAULT_REGION": "us-east-1",
+    "AWS_EC2_METADATA_DISABLED": "true",
+}
+
+
+def column(title):
+    """The cells of a column, by action."""
+    lines = (EXAMPLES.parent / "docs/how-to/access.md").read_text().splitlines()
+    head, *rows = ([cell.strip() for cell in line.split("|")] for line in lines if line.startswith("| "))
+    return {row[head.index("Action")]: row[head.index(title)] for row in rows}
+
+
+def client(user, *words, changes=()):
+    """`changes`: the arguments of `env`."""
+    done = user.run("env", *changes, sys.executable, CLIENT, *words)
+    assert done.returncode == 0, done.stderr[-3000:]
+    return done.stdout
+
+
+def rights(user, theirs, changes=()):
+    return json.loads(client(user, "rights", DOMAIN, theirs, changes=changes))
+
+
+def listed(lab, user):
+    return next((one for one in lab.json("access", "list")["grants"] if one["id"] == user.id), None)
 
 
 @pytest.fixture(scope="module")
@@ -17,19 +51,75 @@ def lab(tmp_path_factory, can_have_a_lab):
         yield made
 
 
-def test_one_grant_opens_all_and_its_end_closes_all(lab):
-    operator, viewer = User.granted(lab, "ci"), User.granted(lab, "bob@example.org", "viewer")
-    reads = dict.fromkeys(("read pods", "read runs", "read objects"), 200)
-    assert operator.does("rights") == dict.fromkeys(NOTHING, 200) | {"write the platform's objects": 403}
-    assert viewer.does("rights") == NOTHING | reads | {"log runs": 403}
-    assert oct(operator.variables.stat().st_mode) == "0o100600"
-    lab.json("access", "revoke", "ci", "--yes")
-    assert operator.does("rights") == NOTHING
-    # Grants last at least ten minutes: this one's Secret is made to say that it has expired.
-    get = f"-n mlops-ml get secret login-{viewer.id} -o go-template='{{{{base64decode .data.login}}}}'"
-    words = lab.kubectl(get).split()
-    patch = json.dumps({"stringData": {"login": " ".join((words[0], "1", *words[2:]))}})
-    lab.kubectl(f"-n mlops-ml patch secret login-{viewer.id} -p '{patch}'")
-    lab.on("master-1", "systemctl start mlops-infra-ml-logins.service")
-    assert viewer.does("rights") == NOTHING | {"read pods": 200}
-    assert viewer.id not in lab.kubectl("-n mlops-ml get secrets")
+@pytest.fixture(scope="module")
+def expiring(lab):
+    """An operator for the shortest time that Kubernetes signs, which passes during the other tests."""
+    return User.granted(lab, "intern", "operator", "--expires", "10m")
+
+
+@pytest.fixture(scope="module")
+def theirs(expiring):
+    """The data of another user. Making it also shows that the grant worked before it expired."""
+    return client(expiring, "prepare")
+
+
+@pytest.fixture(scope="module")
+def viewer(lab):
+    return User.granted(lab, "bob@example.org", "viewer")
+
+
+def test_a_viewer(viewer, theirs):
+    assert rights(viewer, theirs) == column("viewer")
+    assert sorted(file.name for file in viewer.variables.parent.glob("bob*")) == [
+        f"bob@example.org{ending}" for ending in ("", ".ca.crt", ".env")
+    ]
+    assert oct(viewer.variables.stat().st_mode) == "0o100600"
+
+
+def test_an_operator_before_and_after_revoke(lab, theirs):
+    operator = User.granted(lab, "ci")
+    assert rights(operator, theirs) == column("operator")
+    lab.json("access", "revoke", operator.id, "--yes")
+    assert rights(operator, theirs) == column("revoked")
+
+
+def test_no_login(viewer, theirs):
+    config = YAML().load(viewer.variables.with_suffix(""))
+    # Without any login kubectl would ask for one. The API server ignores passwords.
+    config["users"][0]["user"] = {"username": "nobody", "password": "none"}
+    YAML().dump(config, anonymous := viewer.variables.with_name("anonymous"))
+    names = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+    changes = (*(f"--unset={name}" for name in names), "AWS_EC2_METADATA_DISABLED=true", f"KUBECONFIG={anonymous}")
+    assert rights(viewer, theirs, changes) == column("no login")
+
+
+def test_a_pod_without_a_login(lab, theirs):
+    # MLflow's image has boto3.
+    image = lab.kubectl("-n mlops-ml get deployment mlflow -o jsonpath={..image}")
+    variables = " ".join(f"--env={name}={value}" for name, value in INSIDE.items())
+    lab.kubectl(f"-n apps run roles --image={image} {variables} --command -- sleep 900")
+    try:
+        lab.kubectl("-n apps wait pod/roles --for=condition=Ready --timeout=240s")
+        copy = "import shutil, sys; shutil.copyfileobj(sys.stdin.buffer, open(sys.argv[1], 'wb'))"
+        copy += "; shutil.copymode(sys.executable, sys.argv[1])"
+        lab.kubectl(f"-n apps exec -i roles -- python -c {shlex.quote(copy)} /usr/local/bin/kubectl </usr/bin/kubectl")
+        command = shlex.join(("python", "-c", CLIENT.read_text(), "rights", DOMAIN, theirs))
+        assert json.loads(lab.kubectl(f"-n apps exec roles -- {command}")) == column("pod")
+    finally:
+        lab.kubectl("-n apps delete pod roles --grace-period=1")
+
+
+def test_a_grant_of_which_only_the_logins_are_left_can_be_revoked(lab, theirs):
+    operator = User.granted(lab, "half")
+    lab.kubectl(f"delete clusterrolebindings,rolebindings -A -l mlops-infra-access={operator.id}")
+    assert listed(lab, operator)["partly_revoked"]
+    lab.json("access", "revoke", "half", "--yes")
+    assert listed(lab, operator) is None
+    assert rights(operator, theirs) == column("revoked")
+
+
+def test_an_expired_grant(lab, expiring, theirs):
+    left = datetime.fromisoformat(listed(lab, expiring)["expires"]) - datetime.now(UTC)
+    wait_for(lambda: expiring.id not in lab.kubectl("-n mlops-ml get secrets"), max(left.total_seconds(), 0) + 600, 20)
+    assert rights(expiring, theirs) == column("expired")
+    lab.json("access", "revoke", expiring.id, "--yes")
