@@ -35,6 +35,7 @@ def test_kubeadm_gets_its_limits_times_the_factor(make):
     assert "timeouts" not in join_document(make(), cluster.nodes[-1])
 
 
+@pytest.mark.tools
 def test_kubeadm_knows_these_limits(make, kubeadm, tmp_path):
     cluster, path = make(timeouts={"scale": 100}), tmp_path / "init.yaml"
     path.write_text(init_yaml(cluster, cluster.nodes[0]))

@@ -36,6 +36,7 @@ def adopted(cluster):
 
 
 @pytest.mark.parametrize("settings", [{}, {"security": {"audit": True, "expose_metrics": False}}])
+@pytest.mark.tools
 def test_what_a_real_kubeadm_writes_is_no_finding(make, kubeadm, tmp_path, settings):
     version = subprocess.run([kubeadm, "version", "-o", "short"], check=True, capture_output=True, text=True).stdout
     settings = {**settings, "versions": {"kubernetes": version.strip()[1:]}}
