@@ -1,5 +1,6 @@
 """Charts, rendered by the real Helm, and what a plan makes of them and of Helm's records."""
 
+import base64
 import gzip
 import json
 import shutil
@@ -11,7 +12,7 @@ import pytest
 from mlops_infra.app.addons.helm import Helm, cached, chart_path
 from mlops_infra.app.addons.prepare import prepare
 from mlops_infra.app.scope import Request
-from mlops_infra.core import Facts, Secret
+from mlops_infra.core import Facts, Secret, Shell
 from mlops_infra.lab.mirror import default_directory
 from mlops_infra.lab.mirror.conda import helm_from_conda
 from mlops_infra.lab.mirror.layout import MirrorLayout
@@ -19,6 +20,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.user.helm import LABEL
 from mlops_infra.phases.addons.user.phase import with_user_addons
+from mlops_infra.phases.addons.user.removal import Removed
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render.catalogue import HELM_FROM_CONDA
 
@@ -114,3 +116,25 @@ def test_restores_and_other_commands_leave_add_ons_alone():
     assert Request(Path()).has_addons and Request(Path(), phases=frozenset({"addons"})).has_addons
     for other in ({"restores": True}, {"follows": True}, {"phases": frozenset({"lb"})}):
         assert not Request(Path(), **other).has_addons
+
+
+@pytest.mark.parametrize(
+    ("metadata", "namespace"),
+    [
+        ("metadata:\n  name: orders\n", "shop"),
+        ("metadata:\n  name: orders\n  namespace:\n", "shop"),
+        ("metadata:\n  name: orders\n  labels:\n    namespace: label\nspec:\n  namespace: field\n", "shop"),
+        ('metadata:\n  name: orders\n\n# where\n  namespace: "databases" # shared\n', "databases"),
+        ("metadata:\n    name: orders\n    namespace: databases\n", "databases"),
+        ("x: &there databases\nmetadata:\n  name: orders\n  namespace: *there\n", "databases"),
+        ("metadata: {name: orders, namespace: databases}\n", "databases"),
+    ],
+)
+def test_the_claims_of_a_removed_chart_are_kept_in_the_namespace_of_their_owner(metadata, namespace):
+    release = json.dumps({"manifest": f"---\napiVersion: postgresql.cnpg.io/v1\nkind: Cluster\n{metadata}"})
+    record = base64.b64encode(base64.b64encode(gzip.compress(release.encode()))).decode()
+    labels = {"name": "shop", "version": "1", "status": "deployed"}
+    secret = {"metadata": {"name": "s", "namespace": "shop", "labels": labels}, "data": {"release": record}}
+    removed = Removed((), Shell("helm", ""))
+    change = removed.diff(Facts({removed._releases: (secret,)}))
+    assert change.actions[1].stdin == f"Cluster {namespace} orders\n".encode()

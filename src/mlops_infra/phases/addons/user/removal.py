@@ -22,6 +22,7 @@ __all__ = ["Removed"]
 
 _INVENTORIES = ApiList("configmaps", "app.kubernetes.io/component=inventory", "v1", "metadata.namespace=kube-system")
 _PREFIX = f"mlops-infra-{INVENTORY}"
+_PLAIN = re.compile(r""" +(["']?)(?!null\b)(\w[\w.:-]*)\1\s*(?: #.*)?""")
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,10 +83,11 @@ class Removed:
             ]
             lines = [
                 f"- Helm release {namespace}/{name}",
-                *(f"    - {' '.join(_head(text))}" for text in gone if _head(text)[0]),
+                *(f"    - {' '.join(_head(text)[:2])}" for text in gone if _head(text)[0]),
             ]
-            lines += (f"= {' '.join(_head(text))} stays: it may hold data" for text in documents if text not in gone)
-            owners = (f"{kind} {namespace}/{owner}" for kind, owner in map(_head, gone) if kind)
+            stay = (_head(text) for text in documents if text not in gone)
+            lines += (f"= {kind} {kept} stays: it may hold data" for kind, kept, _ in stay)
+            owners = (f"{kind} {own or namespace}/{owner}" for kind, owner, own in map(_head, gone) if kind)
             actions = (self.helm, *keep_claims(owners), _uninstall(last, gone))
             change = Change("", name, Kind.REMOVE, "", actions, "\n".join(lines), deletes=(lines[0][2:],))
             first = last.release.get("info", {}).get("first_deployed")
@@ -93,15 +95,20 @@ class Removed:
 
 
 @lru_cache(maxsize=1024)
-def _head(document: str) -> tuple[str, str]:
-    """Kind and name. Only what is not in the usual block style is parsed: large charts would take seconds."""
-    kind, name = (
-        re.search(rf"""(?m)^{key}: *["']?([^\s"']+)""", document) for key in ("kind", "metadata:\n(?: .*\n)*?  name")
-    )
-    if kind and name:
-        return kind[1], name[1]
+def _head(document: str) -> tuple[str, str, str]:
+    """Kind, name, and the namespace if the object names one. Only what is not in the usual block style is parsed: large
+    charts would take seconds."""
+    block = re.search(r"(?m)^metadata:(?:\n(?:[ #].*)?$)+", document)
+    own = dict(re.findall(r"(?m)^  (name|namespace|<<):(.*)$", block[0] if block else ""))
+    kind = re.search(r"(?m)^kind:(.*)$", document)
+    values = (kind[1] if kind else "", own.get("name", ""), own.get("namespace"))
+    found = [_PLAIN.fullmatch(value) for value in values if value is not None]
+    if all(found) and "<<" not in own:
+        first, name, *namespace = (one[2] for one in found if one)
+        return first, name, "".join(namespace)
     parsed = next(iter(kubernetes_documents(document)), {})
-    return str(parsed.get("kind", "")), str((parsed.get("metadata") or {}).get("name", ""))
+    meta = parsed.get("metadata") or {}
+    return str(parsed.get("kind", "")), str(meta.get("name", "")), str(meta.get("namespace") or "")
 
 
 def _uninstall(last: Revision, documents: Sequence[str]) -> Shell:
