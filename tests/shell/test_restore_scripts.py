@@ -140,6 +140,14 @@ def test_missing_directories_of_volumes_are_created_and_reported(host: Sandbox) 
     assert host.run(f"ls {STATE}") == f"{TOKEN}\n"
 
 
+def test_a_later_restore_reports_the_volumes_that_are_still_empty(host):
+    host.run(f"mkdir -p {STATE}/earlier /srv/empty/sub /srv/filled /srv/unused; : >/srv/filled/rows")
+    host.run(f"printf '%s\\n' /srv/empty /srv/filled >{STATE}/earlier/volumes")
+    script = RESTORE.volumes("w1", M1, "local-path").script({"volumes": Secret("/srv/empty /srv/filled /srv/unused")})
+    assert host.send(host.batch(script=script)).operation_rc == 0
+    assert host.run(emptied_command(TOKEN)) == "/srv/empty\n"
+
+
 def test_an_interrupted_data_step_runs_again_and_keeps_the_original_data(host: Sandbox) -> None:
     run(host, RESTORE.stop(M1))
     run(host, RESTORE.data(M1))

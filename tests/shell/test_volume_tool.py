@@ -2,6 +2,7 @@
 
 import json
 import shutil
+from itertools import count
 
 import pytest
 from sandbox import Sandbox, needs_root
@@ -10,7 +11,8 @@ from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.packed import tar_of
 from mlops_infra.phases.context import BackupInputs
-from mlops_infra.phases.volumes import METRICS, volume_script, volume_settings
+from mlops_infra.phases.volumes import METRICS, is_selected, volume_script, volume_settings
+from mlops_infra.render import render
 
 pytestmark = [needs_root, pytest.mark.skipif(not shutil.which("restic"), reason="restic is not installed")]
 
@@ -18,7 +20,7 @@ HOST_KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIFDYWOCYXsx/YEGKrwzFq1h/QsJXCohA
 CLAIMS = {"shop/db": '{"backup":"yes"}', "shop/cache": "", "ml/db": "", "monitoring/prometheus": "", "shop/new": ""}
 DB = "/tmp/volumes/pvc-0_shop_db"
 STAND_INS = """
-mkdir -p /tmp/vault /var/lib/prometheus/node-exporter; cd /usr/local/bin
+mkdir -p /tmp/vault /var/lib/prometheus/node-exporter; touch /tmp/declared /tmp/timeout; cd /usr/local/bin
 printf '#!/bin/sh\\ncase "$*" in *dead.test*) echo "no route to host" >&2; exit 255 ;; esac\\n' >ssh
 echo 'exec /usr/lib/openssh/sftp-server' >>ssh
 printf '#!/bin/sh\\nshift 2; exec "$@"\\n' >crictl
@@ -26,7 +28,9 @@ cat >kubectl <<'END'
 #!/bin/sh
 case "$*" in
 *pv,pvc*) cat /tmp/listed ;;
+*pods,deployments*) cat /tmp/declared ;;
 *'get pods'*) [ ! -e /tmp/hook ] || echo shop/db db-0 ;;
+*'before-backup-timeout}') cat /tmp/timeout ;;
 *'before-backup}') cat /tmp/hook ;;
 *) echo containerd://db ;;
 esac
@@ -52,7 +56,7 @@ def box():
     made.close()
 
 
-def install(box, *places, **volumes):
+def install(box, *places, more=None, **volumes):
     ssh = {"user": "u", "directory": "/tmp/vault", "identity": "key", "host_key": HOST_KEY}
     copies = [{"name": name, "ssh": {"address": f"{name}.test", **ssh}} for name in places or ["vault"]]
     cluster = Cluster.model_validate(
@@ -62,6 +66,7 @@ def install(box, *places, **volumes):
             "hosts": {"masters": [{"name": "w1", "address": "10.0.0.1"}]},
             "storage": {"path": "/tmp/volumes"},
             "backup": {"keep": 1, "copies": copies, "volumes": {"enabled": True, **volumes}},
+            **(more or {}),
         }
     )
     given = BackupInputs(
@@ -69,6 +74,7 @@ def install(box, *places, **volumes):
     )
     files = {"script": volume_script(cluster, "w1"), **volume_settings(cluster, given)}
     box.exchange("mkdir -p /tmp/s; tar -C /tmp/s -xf -", tar_of({k: v.encode() for k, v in files.items()}))
+    return cluster
 
 
 def tool(box, words, rc=0):
@@ -90,7 +96,9 @@ def snapshots(box):
     ],
 )
 def test_the_selected_volumes_of_this_node_are_saved_unless_they_are_empty(box, volumes, saved):
-    install(box, **volumes)
+    cluster = install(box, **volumes)
+    chosen = {claim for claim, labels in CLAIMS.items() if is_selected(cluster, claim, json.loads(labels or "{}"))}
+    assert chosen - {"shop/new"} == saved, "the workstation expects what the node saves"
     assert {line[1] for line in tool(box, "save create") if line[0] == "saved"} == saved
     assert f"backup_volumes {len(saved)}\n" in box.run(f"cat {METRICS}")
 
@@ -102,7 +110,7 @@ def test_a_restore_moves_the_present_data_aside_and_the_drill_finds_a_difference
     (one,) = snapshots(box)
     box.run(f"echo other >{DB}/data")
     assert tool(box, f"drill vault {one['id']} {DB} 4000000000")[0][3] == "2 1 1"
-    assert tool(box, f"restore vault {one['id']} {DB} missing") == []
+    assert tool(box, f"restore vault {one['id']} {DB} missing")[0][0] == "present"
     assert tool(box, f"restore vault 0000 {DB}", rc=1)[0][0] == "failed"
     aside = tool(box, f"restore vault {one['id']} {DB}")[0][3]
     assert box.run(f"cat {DB}/data {DB}/dump {aside}/data; stat -c '%u %a' {DB}") == "shop/db\ndumped\nother\n999 700\n"
@@ -127,6 +135,123 @@ def test_the_command_fills_a_volume_that_is_only_for_dumps(box):
     assert tool(box, "list")[0][0] == "absent"
     box.run(f"rm {DB}/data; echo 'echo dumped >{DB}/dump' >/tmp/hook")
     assert tool(box, "save create")[0][:2] == ["saved", "shop/db"]
+
+
+@pytest.mark.parametrize("file", ["/tmp/declared", "/tmp/s/declared"])
+def test_a_volume_whose_command_has_no_running_pod_is_not_saved_unless_it_moves(box, file):
+    install(box, claims=["shop/db"])
+    box.run(f"echo shop/db Deployment/db >{file}")
+    ((word, claim, _, why),) = tool(box, "timer", rc=1)
+    assert (word, claim) == ("failed", "shop/db") and why.startswith("Deployment/db declares a command")
+    assert snapshots(box) == [] and "last_success" not in box.run(f"cat {METRICS}")
+    assert tool(box, "save create shop/db")[0][0] == "saved"
+
+
+def test_a_stateful_set_declares_its_command_for_the_claims_of_its_pods(box):
+    install(box, claims=["shop/data-*"])
+    for name in ("data-db-1", "data-db-2", "data-db-old-0"):
+        box.run(f"mkdir /tmp/{name}; echo PersistentVolume {name} 'local-path|/tmp/{name}|w1|' >>/tmp/listed")
+        box.run(f"echo PersistentVolumeClaim {name} 'local-path|{name}|shop|' >>/tmp/listed")
+    box.run("echo shop/data-db- StatefulSet/db 2 >/tmp/declared")
+    said = {line[1]: line[0] for line in tool(box, "save create", rc=1)}
+    assert said == {"shop/data-db-1": "failed", "shop/data-db-2": "empty", "shop/data-db-old-0": "empty"}
+
+
+def test_the_dump_of_the_ml_stores_needs_its_command_even_if_no_pod_exists(box):
+    install(box, more={"ingress": {"domain": "ml.example.org"}, "ml": {"tracking": True}}, claims=["none/none"])
+    box.run("sed -i 's/Claim db local-path|pvc-0|shop/Claim dump local-path|pvc-0|mlops-ml/' /tmp/listed")
+    assert [line[:2] for line in tool(box, "timer", rc=1)] == [["failed", "mlops-ml/dump"]]
+    assert snapshots(box) == []
+
+
+@pytest.mark.parametrize(
+    ("limit", "why"), [("1s", "has not ended after 1s"), ("0", "not a time"), ("1 h", "not a time")]
+)
+def test_an_annotation_limits_the_time_of_the_command(box, limit, why):
+    install(box, claims=["shop/db"])
+    box.run(f"echo 'exec sleep 3' >/tmp/hook; printf '{limit}' >/tmp/timeout")
+    assert why in tool(box, "save create", rc=1)[0][3]
+
+
+def test_a_command_whose_stream_ends_early_has_not_succeeded(box):
+    install(box, claims=["shop/db"])
+    box.run("echo true >/tmp/hook; printf '#!/bin/sh\\n' >/usr/local/bin/crictl")
+    assert "has not run to its end" in tool(box, "save create", rc=1)[0][3]
+
+
+def test_an_empty_volume_never_pushes_out_a_snapshot(box):
+    install(box, claims=["shop/db"])
+    tool(box, "timer")
+    (good,) = snapshots(box)
+    box.run(f"echo 'rm {DB}/data; mkdir {DB}/lost+found' >/tmp/hook")
+    assert tool(box, "timer") == [["empty", "shop/db", "-"]]
+    box.run("rm /tmp/hook")
+    assert tool(box, "save create shop/db")[0][0] == "saved", "a volume that moves needs a snapshot"
+    tool(box, "prune 0 vault")
+    assert good in snapshots(box)
+
+
+FAILING = """
+mkdir -p /tmp/failing; cd /tmp/failing
+for name in kubectl crictl restic; do
+  cat >$name <<END
+#!/bin/sh
+printf '%s\\n' "$name \\$*" >>/tmp/calls
+[ "\\$(wc -l </tmp/calls)" != "\\$(cat /tmp/nth)" ] || { echo 'Fatal: no answer' >&2; exit 1; }
+exec $(command -v $name) "\\$@"
+END
+  chmod 755 $name
+done
+"""
+
+
+def each_call_failing(box, words, script="/tmp/s/script /tmp/s"):
+    """Runs a script once for each of its calls of kubectl, crictl and restic, and lets that call fail."""
+    box.run(FAILING)
+    for nth in count(1):
+        box.run(f"echo {nth} >/tmp/nth; : >/tmp/calls")
+        reply = box.exchange(f"PATH=/tmp/failing:$PATH sh {script} {words}")
+        calls = box.run("cat /tmp/calls").splitlines()
+        if len(calls) < nth:
+            assert reply.rc == 0 and nth > 1, reply
+            return
+        yield calls[nth - 1], reply.rc, reply.stdout.decode()
+
+
+@pytest.mark.parametrize("has_command", [True, False])
+def test_no_failed_call_of_a_backup_passes_for_a_success(box, has_command):
+    install(box, claims=["shop/db"])
+    box.run(f"echo 'date +%N >{DB}/dump' >/tmp/hook" if has_command else ":")
+    tool(box, "timer")
+    before = box.run(f"ls /tmp/vault/volumes-site/snapshots; grep ^mlops.*last_success {METRICS}")
+    for call, rc, said in each_call_failing(box, "timer"):
+        after = box.run(f"ls /tmp/vault/volumes-site/snapshots; grep ^mlops.*last_success {METRICS}")
+        if "snapshots --json" in call or "forget" in call:
+            assert rc == 0 and "saved shop/db" in said and "kept - vault" in said, call
+        else:
+            assert rc == 1 and "saved" not in said and after == before, call
+
+
+def test_no_failed_call_of_a_restore_or_a_listing_passes_for_a_success(box):
+    install(box, claims=["shop/db"])
+    tool(box, "timer")
+    box.run(f"echo newer >{DB}/data")
+    for words in ("list", f"restore vault {snapshots(box)[0]['id']} {DB}"):
+        for call, rc, said in each_call_failing(box, words):
+            assert (rc, said.split()[0], box.run(f"cat {DB}/data")) == (1, "failed", "newer\n"), call
+
+
+def test_no_failed_call_of_the_scripts_that_change_claims_passes_for_a_success(box):
+    box.run("printf '#!/bin/sh\\necho found\\n' >/usr/local/bin/kubectl")
+    bind = {"namespace": "shop", "claim": "db", "node": "w2", "volume": "v", "manifest": "{}"}
+    for script in (
+        render("backup/volume-discard.sh.j2", claims=[("monitoring", "grafana")]),
+        render("backup/volume-bind.sh.j2", **bind, running=["db-0"], stuck=["db-1"]),
+    ):
+        box.exchange("cat >/tmp/claims.sh", script.encode())
+        passed = [call for call, rc, _ in each_call_failing(box, "", "/tmp/claims.sh") if rc == 0]
+        # The volume may be gone before it is patched. If it is not, the next call cannot create it.
+        assert all("patch pv" in call for call in passed), passed
 
 
 def test_a_file_that_cannot_be_read_is_a_failure(box):

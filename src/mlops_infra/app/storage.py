@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.app.no_api import api_unreachable
@@ -36,6 +36,11 @@ class Claim:
     storage_class: str
     size: str
     node: str = ""
+    labels: Mapping[str, str] = field(default_factory=dict, compare=False)
+
+    @property
+    def full_name(self) -> str:
+        return f"{self.namespace}/{self.name}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +65,7 @@ def read_state(platform: Platform) -> StorageState:
 def state_of(facts: Facts) -> StorageState:
     """The state from the objects of the API."""
     classes, claims = facts.value(CLASSES), facts.value(CLAIMS)
-    if classes is None or claims is None:
+    if classes is None or claims is None or facts.value(VOLUMES) is None:
         return StorageState(known=False)
     volumes = {item["metadata"]["name"]: item for item in facts.value(VOLUMES) or ()}
     released = [name for name, item in volumes.items() if item.get("status", {}).get("phase") in ("Released", "Failed")]
@@ -85,5 +90,5 @@ def _claim(item: Mapping[str, Any], volumes: Mapping[str, Mapping[str, Any]]) ->
     volume = volumes.get(spec.get("volumeName", ""), {})
     return Claim(
         meta["namespace"], meta["name"], status.get("phase", "Pending"), spec.get("storageClassName", ""), size,
-        node_of_volume(volume),
+        node_of_volume(volume), meta.get("labels") or {},
     )  # fmt: skip

@@ -20,12 +20,16 @@ def restore(
     bundle: str = typer.Argument("last", help="A path, a file name, or `last`."),
     keys: list[Path] = _KEYS,
     roll_back: bool = typer.Option(False, "--roll-back", help="Restore although etcd works: discards its changes."),
+    allow_volume_loss: bool = typer.Option(
+        False, "--allow-volume-loss", help="Go on with empty volumes where their backups cannot be read."
+    ),
 ) -> int:
     """Restore the whole cluster from a bundle.
 
     The hosts may still hold the cluster, or be bare machines with the same names. Shows what will be lost, and asks.
     Run the same command again to continue an interrupted restore. Without a cluster.yaml it is taken out of the bundle:
-    a bundle, its private key and SSH access are enough. Ends with up, smoke and doctor.
+    a bundle, its private key and SSH access are enough. Ends with up, smoke and doctor, and names the grants that
+    are valid again.
 
     If a single master is lost, do not restore: `masters replace` needs no backup.
 
@@ -42,7 +46,8 @@ def restore(
         raise UsageError("--limit is not possible: a restore always covers all masters")
     terminal = flow.terminal_of(options, restore_views(verbose=options.verbose))
     recover_missing_site(options.config, bundle, keys, terminal, lab=options.lab)
+    wanted = RestoreCluster(bundle, steps_of(terminal.out), keys, roll_back, allow_volume_loss)
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, RestoreCluster(bundle, steps_of(terminal.out), keys, roll_back))
+        done = change(platform, terminal, wanted)
     terminal.out.answer(restored_shape(done))
     return done.exit_code

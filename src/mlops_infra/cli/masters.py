@@ -6,7 +6,7 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.cli.part import group
-from mlops_infra.cli.remove import EVICT_JOBS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS, check_limit
+from mlops_infra.cli.remove import EVICT_JOBS, ML_DATA_LOSS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS, check_limit
 from mlops_infra.cli.remove import remove as remove_node
 
 app = group(
@@ -23,6 +23,7 @@ def remove(
     name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
     *,
     allow_volume_loss: bool = VOLUME_LOSS,
+    allow_ml_data_loss: bool = ML_DATA_LOSS,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
     move_volumes_to: str = MOVE_VOLUMES,
@@ -41,6 +42,7 @@ def remove(
         volumes=allow_volume_loss,
         pods=allow_pod_loss,
         jobs=evict_jobs,
+        ml_data=allow_ml_data_loss,
         volumes_to=move_volumes_to,
     )
 
@@ -61,6 +63,7 @@ def replace(
         False, "--allow-reset", help="Reset a machine that still has the files of a master."
     ),
     allow_volume_loss: bool = VOLUME_LOSS,
+    allow_ml_data_loss: bool = ML_DATA_LOSS,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
 ) -> int:
@@ -88,7 +91,7 @@ def replace(
     wanted = ReplaceMaster(
         name,
         address,
-        Allowed(allow_volume_loss, allow_pod_loss, evict_jobs),
+        Allowed(allow_volume_loss, allow_pod_loss, evict_jobs, allow_ml_data_loss),
         lambda context: trust(context, terminal, [name], fingerprint, replace=True),
         allow_reset,
     )

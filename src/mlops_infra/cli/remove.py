@@ -10,9 +10,12 @@ from mlops_infra.cli import flow
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
 
-__all__ = ["EVICT_JOBS", "MOVE_VOLUMES", "POD_LOSS", "VOLUME_LOSS", "check_limit", "remove"]
+__all__ = ["EVICT_JOBS", "ML_DATA_LOSS", "MOVE_VOLUMES", "POD_LOSS", "VOLUME_LOSS", "check_limit", "remove"]
 
 VOLUME_LOSS = typer.Option(False, "--allow-volume-loss", help="Accept that the data of local volumes is lost.")
+ML_DATA_LOSS = typer.Option(
+    False, "--allow-ml-data-loss", help="Go on although the node may have the only copy of data of the ML stores."
+)
 POD_LOSS = typer.Option(
     False, "--allow-pod-loss", help="Delete pods without a controller, and those that no other node can run."
 )
@@ -30,6 +33,7 @@ def remove(
     volumes: bool,
     pods: bool,
     jobs: bool,
+    ml_data: bool,
     volumes_to: str,
 ) -> int:
     """Removes a node and returns the exit code."""
@@ -44,7 +48,7 @@ def remove(
     after = f"cluster.yaml loses {name}, and load balancer, firewall, monitoring and certificates follow."
     terminal = flow.terminal_of(options, departure_views(after))
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, RemoveNode(name, group, Allowed(volumes, pods, jobs), volumes_to))
+        done = change(platform, terminal, RemoveNode(name, group, Allowed(volumes, pods, jobs, ml_data), volumes_to))
     terminal.out.answer(departed_shape(done))
     return done.exit_code
 

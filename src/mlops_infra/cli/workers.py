@@ -5,7 +5,7 @@ import typer
 from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import AllHosts
 from mlops_infra.cli.part import group
-from mlops_infra.cli.remove import EVICT_JOBS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS
+from mlops_infra.cli.remove import EVICT_JOBS, ML_DATA_LOSS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS
 from mlops_infra.cli.remove import remove as remove_node
 
 app = group("Worker nodes", Part(frozenset({"workers"}), ("nodes",), ("worker",)))
@@ -20,6 +20,7 @@ def remove(
     name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
     *,
     allow_volume_loss: bool = VOLUME_LOSS,
+    allow_ml_data_loss: bool = ML_DATA_LOSS,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
     move_volumes_to: str = MOVE_VOLUMES,
@@ -39,5 +40,6 @@ def remove(
         volumes=allow_volume_loss,
         pods=allow_pod_loss,
         jobs=evict_jobs,
+        ml_data=allow_ml_data_loss,
         volumes_to=move_volumes_to,
     )

@@ -219,4 +219,4 @@ def keys_script() -> bytes:
 
 def emptied_command(token: str) -> str:
     """Lists the empty directories that this restore created for volumes on a host."""
-    return f"cat {quote(f'{STATE}/{token}/volumes')} 2>/dev/null || :"
+    return f"cat {quote(f'{STATE}/{token}/volumes')}"

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
+from fnmatch import fnmatchcase
 
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
@@ -18,10 +20,12 @@ from mlops_infra.render import render
 from mlops_infra.resources import ApiObjects, Directory, File, Packages, daemon_reload
 
 __all__ = [
+    "DECLARING",
     "LEFT_OUT",
     "METRICS",
     "SINCE",
     "UNIT",
+    "is_selected",
     "restic_phase",
     "volume_script",
     "volume_settings",
@@ -43,6 +47,19 @@ _HOOKS = (
     '{{$pod.namespace}}/{{.claimName}} {{$pod.name}}{{"\\n"}}{{end}}{{end}}{{end}}{{end}}{{end}}'
 )
 """A line with claim and pod for each pod that has a command to run before a backup."""
+DECLARING = (
+    "pods,deployments.apps,statefulsets.apps",
+    "-o",
+    'go-template={{range .items}}{{$it := .}}{{$pod := .}}{{if ne .kind "Pod"}}{{$pod = .spec.template}}{{end}}'
+    '{{if not (eq (print .status.phase) "Succeeded" "Failed")}}{{with $pod.metadata.annotations}}'
+    '{{if index . "mlops-infra.io/before-backup"}}{{$at := $it.metadata}}'
+    "{{range $pod.spec.volumes}}{{with .persistentVolumeClaim}}"
+    '{{$at.namespace}}/{{.claimName}} {{$it.kind}}/{{$at.name}}{{"\\n"}}{{end}}{{end}}'
+    "{{range $it.spec.volumeClaimTemplates}}{{$at.namespace}}/{{.metadata.name}}-{{$at.name}}- "
+    '{{$it.kind}}/{{$at.name}} {{$it.spec.replicas}}{{"\\n"}}{{end}}{{end}}{{end}}{{end}}{{end}}',
+)
+"""Arguments of `kubectl get` for a line with claim and owner for each pod or workload with such a command, whether it
+runs or not. A StatefulSet's line has the beginning of the names of its claims, and its number of pods."""
 
 
 def restic_phase(cluster: Cluster, _: PhaseContext) -> Phase:
@@ -61,7 +78,11 @@ def volumes_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     binding = cluster_role_binding(UNIT, UNIT, "", "")
     binding["subjects"] = [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]
     # A kubelet may read only the claims of its running pods.
-    role = cluster_role(UNIT, (rule("core", "persistentvolumes persistentvolumeclaims", "list"),))
+    rules = [rule("core", "persistentvolumes persistentvolumeclaims", "list")]
+    if cluster.backup.schedule.enabled:
+        # The timer has to know of commands whose pods are on no node.
+        rules += [rule("core", "pods", "list"), rule("apps", "deployments statefulsets", "list")]
+    role = cluster_role(UNIT, rules)
     allowed = ApiObjects("Permission of nodes to list volumes", (role, binding) if is_on else (), inventory="volumes")
     steps = [Step("volumes", API, (allowed,), needs=frozenset({StepId("control-plane", seed_of(cluster, context))}))]
     for name in (host.name for host in cluster.nodes if is_on):
@@ -70,13 +91,26 @@ def volumes_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     return Phase("volumes", "Backups of volumes", tuple(steps), FailurePolicy(1.0))
 
 
+def is_selected(cluster: Cluster, claim: str, labels: Mapping[str, str]) -> bool:
+    """Whether backups must have this claim. The timers have no Python, so their script has the same rule."""
+    wanted, data = cluster.backup.volumes, data_of(cluster)
+    if any(fnmatchcase(claim, pattern) for one in data for pattern in one.saved):
+        return True
+    if any(fnmatchcase(claim, pattern) for one in data for pattern in one.left_out):
+        return False
+    if not wanted.claims and not wanted.labels:
+        return claim not in LEFT_OUT
+    has_labels = bool(wanted.labels) and wanted.labels.items() <= labels.items()
+    return has_labels or any(fnmatchcase(claim, pattern) for pattern in wanted.claims)
+
+
 def volume_script(cluster: Cluster, node: str) -> str:
     """The first node for pods creates the repositories, and removes old snapshots."""
     settings = cluster.backup
     return render(
         "backup/volume-tool.sh.j2",
         node=node, keep=settings.keep, volumes=cluster.storage.path, storage_class=LOCAL_PATH, metrics=METRICS,
-        places=[place.name for place in settings.copies], hooks=_HOOKS, left_out=LEFT_OUT,
+        places=[place.name for place in settings.copies], hooks=_HOOKS, declaring=DECLARING, left_out=LEFT_OUT,
         claims=settings.volumes.claims, always=[claim for data in data_of(cluster) for claim in data.saved],
         never=[claim for data in data_of(cluster) for claim in data.left_out],
         labels=[f"{json.dumps(key)}:{json.dumps(value)}" for key, value in settings.volumes.labels.items()],

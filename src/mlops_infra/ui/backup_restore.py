@@ -167,9 +167,34 @@ def _result(out: Output, done: Restored) -> None:
         out.text("\n" + restore_text(done.plan, done.steps, done.seconds, done.empty_volumes, out.style))
         for one in done.volumes.snapshots:
             out.text(f"volume     {one.claim} on {one.node}, as of {one.time:%Y-%m-%d %H:%M} UTC")
+        if lines := _grant_lines(done, out.style):
+            out.text(joined(lines))
         return
     out.text("\n" + results_text(done.run.results, out.style))
     out.aside(f"full log: {done.run.directory}; the same command continues from here")
+
+
+def _grant_lines(done: Restored, style: Style) -> list[str]:
+    if done.grants is None:
+        return [
+            f"{style.warn('access:')} revoked grants may be valid again, and cannot be listed: mlops-infra access list"
+        ]
+    states = {True: ": revoked after the backup", False: "", None: ": it may have been revoked after the backup"}
+    lines = [
+        f"access     {one.name} ({one.id}) is {one.role} until {one.expires:%Y-%m-%d %H:%M} UTC"
+        + states[done.was_revoked(one)]
+        for one in done.grants
+    ]
+    if command := _revoke_command(done):
+        is_known = any(map(done.was_revoked, done.grants))
+        lines.append(f"{style.warn('to revoke them again:' if is_known else 'to revoke all of them:')} {command}")
+    return lines
+
+
+def _revoke_command(done: Restored) -> str | None:
+    """For the grants that were revoked after the backup, or may have been."""
+    ids = [one.id for one in done.grants or () if done.was_revoked(one) is not False]
+    return f"mlops-infra access revoke {' '.join(ids)}" if ids else None
 
 
 def restored_shape(done: Restored) -> dict[str, Any]:
@@ -180,4 +205,9 @@ def restored_shape(done: Restored) -> dict[str, Any]:
     smoked = {"ok": False, **error_shape(smoke)} if isinstance(smoke, InfraError) else smoke_shape(smoke)
     whole = {"empty_volumes": list(done.empty_volumes), "exit_code": int(done.exit_code)}
     whole |= {"volumes": list(map(snapshot_shape, done.volumes.snapshots))} if done.plan.has_volumes else {}
+    grants = [
+        {"id": g.id, "name": g.name, "role": g.role, "expires": g.expires.isoformat(), "revoked": done.was_revoked(g)}
+        for g in done.grants or ()
+    ]
+    whole |= {"grants": None if done.grants is None else grants, "revoke": _revoke_command(done)}
     return {**shape, **whole, "smoke": smoked, "doctor": diagnosis}

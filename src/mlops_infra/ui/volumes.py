@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.app.volumes.drill import VolumeDrill
 from mlops_infra.app.volumes.restic import Line, Snapshot, Snapshots
-from mlops_infra.app.volumes.restore import VolumeRestore, VolumeRestored
+from mlops_infra.app.volumes.restore import VolumeRestore, VolumeRestored, next_step
 from mlops_infra.app.volumes.save import Saved
 from mlops_infra.ui.backup import size_text
 from mlops_infra.ui.console import Style, count_of, joined
@@ -142,7 +142,9 @@ def _plan_text(plan: VolumeRestore, style: Style) -> str:
 
 def _restored_text(done: VolumeRestored, style: Style) -> str:
     aside = f"\nold data   {done.aside} on {done.plan.node}" if done.aside else ""
-    return f"{style.good('restored')}   {done.plan.snapshot.claim} on {done.plan.node}{aside}"
+    step = next_step(done.plan.now.cluster, done.plan.snapshot.claim)
+    then = f"\nnext       this is only a copy; to load it into the stores: {step}" if step else ""
+    return f"{style.good('restored')}   {done.plan.snapshot.claim} on {done.plan.node}{aside}{then}"
 
 
 def _saved(line: Line) -> dict[str, Any]:

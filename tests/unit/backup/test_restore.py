@@ -126,6 +126,17 @@ def test_a_single_lost_member_needs_no_restore(context: SiteContext, hosts: Host
     assert planned(context, hosts, roll_back=True).rebuilt == ()
 
 
+@pytest.mark.parametrize("reply", [Reply(1, b"", "no answer"), Reply(0, b"", ""), Reply(0, WHOLE.encode(), "")])
+def test_no_failed_query_lets_a_working_etcd_pass_for_a_dead_one(context, hosts, reply):
+    hosts.lives("m1", "m2", "m3")
+    path, keys = sealed(context), identities([key_path(context.site)])
+    for failing in hosts.said:
+        replies = {name: Reply(0, said.encode(), "") for name, said in hosts.said.items()} | {failing: reply}
+        transport = FakeTransport({name: lambda *_, one=one: one for name, one in replies.items()})
+        with pytest.raises(InfraError):
+            plan_restore(context, transport, path, keys, StepTimer(lambda step: None), patience=0)
+
+
 def test_an_election_does_not_count_as_a_dead_etcd(hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     """On a machine under load, a restore once replaced a working etcd that had just lost its leader."""
     masters = ("m1", "m2", "m3")

@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path, PurePosixPath
+from shlex import join, quote
 from typing import Any
 
 from mlops_infra.app.backup.bundle import KEYS, SNAPSHOT, Manifest, extract, identity_of, verify
@@ -35,19 +37,20 @@ from mlops_infra.app.backup.upload import upload
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.site.ssh_targets import targets_of
+from mlops_infra.app.wait import attempts
 from mlops_infra.core import Emit, Phase
 from mlops_infra.engine.connect import Master as Asked
 from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.engine.result import RunResult
 from mlops_infra.engine.run import Engine, Settings
-from mlops_infra.errors import InfraError
+from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import ENCRYPTION_FILE, Cluster
 from mlops_infra.operations.restore import STATE, Master, Restore, emptied_command
 from mlops_infra.phases.kubeadm.config import init_yaml
 from mlops_infra.phases.programs import restore_phases
 from mlops_infra.transport import Session, Transport
 
-__all__ = ["BARE_PHASES", "RestorePlan", "apply_restore", "emptied", "phases_of", "plan_restore"]
+__all__ = ["BARE_PHASES", "RestorePlan", "apply_restore", "emptied", "phases_of", "plan_restore", "volumes_on_nodes"]
 
 BARE_PHASES = frozenset({"hosts", "runtime", "lb", "masters", "restic"})
 """What `up` installs on bare hosts before a cluster can be restored to them."""
@@ -182,19 +185,44 @@ def apply_restore(
     return done
 
 
-def emptied(context: SiteContext, plan: RestorePlan) -> tuple[str, ...]:
-    """Volumes that were restored empty, as `namespace/claim on node`. A host that does not respond is left out."""
+def volumes_on_nodes(context: SiteContext, plan: RestorePlan) -> set[str]:
+    """The names of the volumes that are known to have a directory on some node."""
+    found = set()
+    for host in context.cluster.nodes:
+        with suppress(InfraError):
+            reply = plan.sessions[host.name].exchange(join(("ls", context.cluster.storage.path)), b"", deadline=20)
+            found |= {name.partition("_")[0] for name in reply.stdout.decode("utf-8", "replace").split()}
+    return found
+
+
+def emptied(context: SiteContext, transport: Transport, plan: RestorePlan) -> tuple[str, ...]:
+    """Volumes that were restored empty, as `namespace/claim on node`. Raises InfraError if a node does not tell."""
     found = []
-    for host in context.cluster.pod_nodes:
-        try:
-            reply = plan.sessions[host.name].exchange(emptied_command(plan.token), b"", deadline=20)
-        except InfraError:
-            continue
-        for path in reply.stdout.decode("utf-8", "replace").splitlines():
+    for host in context.cluster.pod_nodes if context.cluster.storage.is_ours else ():
+        for path in _emptied_on(context, transport, plan, host.name):
             # local-path names them pvc-<uid>_<namespace>_<claim>; no part contains a `_`.
             _, _, claim = PurePosixPath(path).name.partition("_")
             found.append(f"{claim.replace('_', '/') or path} on {host.name}")
     return tuple(found)
+
+
+def _emptied_on(context: SiteContext, transport: Transport, plan: RestorePlan, node: str) -> list[str]:
+    for _ in attempts(PATIENCE * context.cluster.timeouts.scale, 3):
+        try:
+            reply = transport.connect(targets_of(context)[node]).exchange(emptied_command(plan.token), b"", deadline=20)
+        except InfraError as error:
+            problem = error.brief
+            continue
+        if reply.rc == 0:
+            return reply.stdout.decode("utf-8", "replace").splitlines()
+        problem = reply.stderr[-300:]
+    raise InfraError(
+        "etcd is restored, but this node does not tell which of its volumes are empty",
+        host=node,
+        details=problem,
+        remedy=f"Once it responds: mlops-infra backup restore {quote(str(plan.bundle))} --roll-back",
+        exit_code=ExitCode.PARTLY,
+    )
 
 
 def _engine(

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from mlops_infra.app.access.listing import Grant, read_register
 from mlops_infra.app.addons.data import recover
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.keys import identities
 from mlops_infra.app.backup.recover_site import is_config_of, recover_generated, recover_site
 from mlops_infra.app.backup.restore import BARE_PHASES, RestorePlan, apply_restore, emptied, plan_restore
+from mlops_infra.app.backup.restore_preflight import PATIENCE
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.platform import Platform, open_platform
@@ -20,6 +23,7 @@ from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
 from mlops_infra.app.up import Converge, Converged, smoke_after
 from mlops_infra.app.volumes.missing import Refilled, restore_emptied, restore_missing
+from mlops_infra.app.wait import attempts
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UsageError
@@ -60,7 +64,7 @@ class Proof:
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """`steps`: seconds by step. `empty_volumes` and `proof` are there when the data was restored."""
+    """`steps`: seconds by step. The fields from `empty_volumes` on are there when the data was restored."""
 
     plan: RestorePlan
     run: RunResult
@@ -69,12 +73,19 @@ class Restored:
     empty_volumes: tuple[str, ...] = ()
     proof: Proof | None = None
     volumes: Refilled = field(default_factory=Refilled)
+    grants: tuple[Grant, ...] | None = ()
+    """The grants that are valid in the restored cluster; None if they cannot be read."""
+
+    def was_revoked(self, grant: Grant) -> bool | None:
+        """Whether it was deleted after the backup; None where no etcd member could tell."""
+        loss = self.plan.loss
+        return any(name.endswith(f":{grant.id}") for name in loss.deleted) if loss.known and loss.back_known else None
 
     @property
     def exit_code(self) -> ExitCode:
         code = self.proof.exit_code if self.proof else self.run.exit_code
-        is_partly = self.volumes.errors and self.empty_volumes and code in (ExitCode.DONE, ExitCode.CHANGES)
-        return ExitCode.PARTLY if is_partly else code
+        is_partly = (self.volumes.errors and self.empty_volumes) or self.grants is None
+        return ExitCode.PARTLY if is_partly and code in (ExitCode.DONE, ExitCode.CHANGES) else code
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +96,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
     steps: StepTimer
     keys: Sequence[Path] = ()
     roll_back: bool = False
+    allow_volume_loss: bool = False
     question: str = "Continue?"
 
     def plan(self, platform: Platform) -> RestorePlan:
@@ -109,20 +121,21 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         volumes = Refilled()
         if planned.has_volumes:
             self.steps.start("volumes")
-            volumes = restore_missing(platform, planned, person.note)
+            volumes = restore_missing(platform, planned, person.note, allow_loss=self.allow_volume_loss)
         run = apply_restore(
             context, platform.transport, planned, self.steps, progress=person.progress,
             report=lambda done, size: person.show(Uploaded(done, size)),
         )  # fmt: skip
         if run.exit_code is not ExitCode.DONE:
             return Restored(planned, run, self.steps.seconds, time.monotonic() - started)
-        volumes, empty = restore_emptied(platform, volumes, emptied(context, planned))
+        volumes, empty = restore_emptied(platform, volumes, emptied(context, platform.transport, planned))
         empty, errors = recover(platform, empty)
         volumes = replace(volumes, errors=(*volumes.errors, *errors))
         for error in volumes.errors:
             person.show(error)
         proof = _prove(platform, person, self.steps)
-        return Restored(planned, run, self.steps.seconds, time.monotonic() - started, empty, proof, volumes)
+        grants = _grants(platform)
+        return Restored(planned, run, self.steps.seconds, time.monotonic() - started, empty, proof, volumes, grants)
 
 
 def recover_missing_site(config: Path, bundle: str, keys: Sequence[Path], person: Person, *, lab: bool) -> None:
@@ -159,6 +172,14 @@ def _prepare(platform: Platform, person: Person) -> None:
             cause="What failed is listed above.",
             remedy="Fix it; the same command continues from there.",
         )
+
+
+def _grants(platform: Platform) -> tuple[Grant, ...] | None:
+    for _ in attempts(PATIENCE * platform.cluster.timeouts.scale, 3):
+        with suppress(InfraError):
+            register = read_register(platform)
+            return tuple(grant for grant in register.grants if not grant.has_expired(register.at))
+    return None
 
 
 def _prove(platform: Platform, person: Person, steps: StepTimer) -> Proof:

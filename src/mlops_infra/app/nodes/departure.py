@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from mlops_infra.app.addons.data import copies_on, run_data_script
+from mlops_infra.app.addons.data import copies_on, discard, spare
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
 from mlops_infra.app.nodes.guards import foreign_hosts, obstacles, refuse_obstacles
@@ -16,7 +16,7 @@ from mlops_infra.app.nodes.situation import Situation
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse, remarks_of
 from mlops_infra.app.up import Converged
-from mlops_infra.app.volumes.move import Moves, discard_own_claims, plan_moves
+from mlops_infra.app.volumes.move import Moves, discard_own_claims, own_claims, plan_moves
 from mlops_infra.core import Phase, Plan
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError
@@ -25,11 +25,10 @@ from mlops_infra.model.edit import edited_text
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
-from mlops_infra.phases.addons.addon import AddonData
 from mlops_infra.phases.lifecycle.removal import removal_phases
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["Departed", "Departing", "Departure", "Edit", "check_dead", "concerns", "plan_departure"]
+__all__ = ["Departed", "Departing", "Departure", "Edit", "check_dead", "concerns", "plan_departure", "with_left_claims"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +38,14 @@ class Edit:
     cluster: Cluster
     write: Callable[[Path], None]
     note: str
+
+
+@dataclass(frozen=True, slots=True)
+class LeftBehind:
+    """An earlier run has removed the node, and the platform's own claims on it are still to be deleted."""
+
+    now: Situation
+    allowed: Allowed
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +64,7 @@ class Departure:
     resets: bool = False
     obstacles: tuple[PreflightFinding, ...] = ()
     moves: Moves | None = None
+    left_behind: LeftBehind | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,18 +95,21 @@ class Departing(PlatformChange[Departure, Departed]):
     def apply(self, platform: Platform, person: Person, planned: Departure) -> Departed:
         """Takes the node out of the cluster, edits cluster.yaml, and lets the platform follow."""
         if (leaving := planned.leaving) is None:
+            if left := planned.left_behind:
+                with platform.locked([host.name for host in left.now.responding(platform.cluster.hosts.masters)]):
+                    _spare(planned, left.now, left.allowed, person)
+                    self._discard(planned, left.now, has_other_nodes=bool(left.now.places(())))
             return Departed(planned, (), _follow(platform, person, planned))
         rollout, converged = Rollout(planned.platform, person, Reason.REMOVAL, leaving.allowed), None
         with rollout.locked(leaving.now):
             leaving = rollout.ask(leaving.hosts, leaving.now.platform)
             check_dead(leaving.now, planned.name, "Run this again in a minute.")
-            copies = copies_on(leaving.now, planned.name)
             # Before the drain too: afterwards nothing shows the data that only this node has.
-            _spare(planned, copies, person)
+            _spare(planned, leaving.now, leaving.allowed, person)
             if planned.resets and leaving.now.is_ready(planned.name):
                 rollout.take_out(leaving)
                 with rollout.else_given_back(leaving):  # a drain can take long
-                    _spare(planned, copies, person)
+                    _spare(planned, leaving.now, leaving.allowed, person)
                     leaving = rollout.ask(leaving.hosts, leaving.now.platform)
             if planned.resets:
                 refuse_obstacles(
@@ -109,18 +120,21 @@ class Departing(PlatformChange[Departure, Departed]):
                     planned.moves.apply(leaving.now, person.note)
                     leaving = rollout.ask(leaving.hosts, leaving.now.platform)
             rollout.apply(_removal(leaving, resets=planned.resets))
-            # Without another node nothing could use new claims, and the machine may return with its volumes.
-            if self.is_for_good and leaving.now.places(leaving.hosts):
-                discard_own_claims(leaving.now, planned.name, planned.platform)
-            for data, claims in copies.items():
-                brief = f"The claims {', '.join(claims)} were not deleted"
-                run_data_script(planned.platform, data, ("discard", *claims), brief, "Delete them and their pods.")
+            self._discard(planned, leaving.now, has_other_nodes=bool(leaving.now.places(leaving.hosts)))
             for run in rollout.runs:
                 person.show(run)
             converged = _follow(platform, person, planned)
         if rollout.failed:
             person.show(rollout.failed)
         return Departed(planned, tuple(rollout.runs), converged)
+
+    def _discard(self, planned: Departure, now: Situation, *, has_other_nodes: bool) -> None:
+        """Deletes the platform's own claims on the node that has left. Raises InfraError."""
+        # Without another node nothing could use new claims, and the machine may return with its volumes.
+        if self.is_for_good and has_other_nodes:
+            discard_own_claims(now, planned.name, planned.platform)
+        if copies := _copies(now, planned.name):
+            discard(planned.platform, copies)
 
 
 def concerns(plan: Plan, name: str) -> bool:
@@ -145,8 +159,9 @@ def plan_departure(
 ) -> Departure:
     """`now`: of a platform that has this host. `volumes_to`: the node that gets its volumes."""
     moves = plan_moves(now, host.name, volumes_to, responds=resets) if volumes_to else None
-    copies = [claim for claims in copies_on(now, host.name).values() for claim in claims]
+    copies = _copies(now, host.name)
     allowed = replace(allowed, moved=frozenset(moves.claims if moves else ()), copies=frozenset(copies))
+    allowed = replace(allowed, named=frozenset(one.full_name for one in now.claims if one.node == host.name))
     platform, leaving = now.platform, Leaving(now, (host,), Reason.REMOVAL, allowed)
     after = platform.reread()
     if edit is not None:
@@ -158,21 +173,43 @@ def plan_departure(
     out = leaving.outage(host).leave() if resets and now.is_ready(host.name) else ()
     plan = platform.plan_only((*out, *_removal(leaving, resets=resets))).plan
     follow_up = plan_follow_up(after, without=host.name)
-    plan = replace(plan, notes=remarks_of((*leaving.warnings(), *(moves.warnings() if moves else ()))))
+    warnings = (*leaving.warnings(), *_copy_warnings(host.name, copies, allowed), *(moves.warnings() if moves else ()))
+    plan = replace(plan, notes=remarks_of(warnings))
     return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, obstacles(leaving), moves)
 
 
-def _spare(planned: Departure, copies: Iterable[AddonData], person: Person) -> None:
-    """Raises InfraError unless other nodes have these copies too, or their loss is allowed."""
-    remedy = "Repair what `mlops-infra doctor` reports, or add a worker first. To go on anyway: --allow-volume-loss"
-    for data in copies:
-        person.note(f"· making sure that other nodes have the data of {planned.name}")
-        try:
-            run_data_script(planned.platform, data, ("spare", planned.name), f"{planned.name} still has data", remedy)
-        except InfraError as error:
-            if not (planned.leaving and planned.leaving.allowed.volumes):
-                raise
-            person.note(f"· they may not: {error.details}")
+def with_left_claims(planned: Departure, now: Situation, allowed: Allowed) -> Departure:
+    """Adds the platform's own claims that an earlier run has not deleted after the node had left."""
+    own, copies = own_claims(now, planned.name) if now.places(()) else [], _copies(now, planned.name)
+    if not own and not copies:
+        return planned
+    lost = [PreflightFinding(planned.name, "warn", f"the claim {name} is deleted: its node has left") for name in own]
+    notes = (*planned.plan.notes, *remarks_of((*lost, *_copy_warnings(planned.name, copies, allowed))))
+    return replace(planned, plan=replace(planned.plan, notes=notes), left_behind=LeftBehind(now, allowed))
+
+
+def _copies(now: Situation, node: str) -> list[str]:
+    return [claim for claims in copies_on(now, node).values() for claim in claims]
+
+
+def _copy_warnings(node: str, copies: Sequence[str], allowed: Allowed) -> Iterator[PreflightFinding]:
+    if copies:
+        when = "even if they have the ONLY copy of ML data" if allowed.ml_data else "once other nodes have their data"
+        yield PreflightFinding(node, "warn", f"these claims are deleted {when}: {', '.join(copies)}")
+
+
+def _spare(planned: Departure, now: Situation, allowed: Allowed, person: Person) -> None:
+    """Raises InfraError unless other nodes have the data of this node's copies too, or its loss is allowed."""
+    if not _copies(now, planned.name):
+        return
+    person.note(f"· making sure that other nodes have the data of {planned.name}")
+    try:
+        spare(planned.platform, planned.name)
+    except InfraError as error:
+        if not allowed.ml_data:
+            error.remedy = f"{error.remedy}   To lose the ML data that only this node has: --allow-ml-data-loss"
+            raise
+        person.note(f"· they may not: {error.details or error.brief}")
 
 
 def _follow(platform: Platform, person: Person, planned: Departure) -> Converged:

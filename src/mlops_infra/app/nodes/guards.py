@@ -118,9 +118,10 @@ def _bare_pods(leaving: Leaving, host: Host) -> _Found:
 
 
 def _volumes(leaving: Leaving, host: Host) -> _Found:
-    claims = [f"{claim.namespace}/{claim.name}" for claim in leaving.now.claims if claim.node == host.name]
-    claims = [name for name in claims if name not in leaving.allowed.moved | leaving.allowed.copies]
-    if claims and leaving.reason is Reason.REMOVAL and not leaving.allowed.volumes:
+    claims, allowed = leaving.lost_claims(host), leaving.allowed
+    if allowed.volumes and allowed.named is not None and (new := [one for one in claims if one not in allowed.named]):
+        yield f"it has volumes that the plan did not name: {', '.join(new)}", "run the same command again"
+    if claims and not allowed.volumes:
         now, remedy = leaving.now, "copy their data, and add --allow-volume-loss"
         if (others := now.places(leaving.hosts)) and not leaving.allowed.moved:
             emptiest = now.emptiest([one.name for one in others], {name.partition("/")[0] for name in claims})

@@ -30,6 +30,10 @@ class Allowed:
     volumes: bool = False
     pods: bool = False
     jobs: bool = False
+    ml_data: bool = False
+    """`copies` may be deleted although no other node has their data."""
+    named: frozenset[str] | None = None
+    """The claims whose loss a plan has shown: `volumes` covers no others. None until then."""
     moved: frozenset[str] = frozenset()
     """The claims whose volumes go to another node before the removal."""
     copies: frozenset[str] = frozenset()
@@ -98,7 +102,15 @@ class Leaving:
         found = ((host, text) for host in self.hosts for text in self._warnings(host))
         return tuple(PreflightFinding(host.name, "warn", text) for host, text in found)
 
+    def lost_claims(self, host: Host) -> list[str]:
+        """The claims whose data goes with this host."""
+        kept = self.allowed.moved | self.allowed.copies
+        there = (claim.full_name for claim in self.now.claims if claim.node == host.name)
+        return [name for name in there if name not in kept and self.reason is Reason.REMOVAL]
+
     def _warnings(self, host: Host) -> Iterator[str]:
+        if self.allowed.volumes and (lost := self.lost_claims(host)):
+            yield f"the data of these volumes is lost: {', '.join(lost)}"
         timeouts, pods = self.now.cluster.timeouts, self.evicted(host)
         if (jobs := self.jobs(host)) and self.allowed.jobs:
             yield f"running Jobs are evicted, which can fail them for good: {names_of(jobs)}"

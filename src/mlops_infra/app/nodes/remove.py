@@ -14,6 +14,7 @@ from mlops_infra.app.nodes.departure import (
     check_dead,
     concerns,
     plan_departure,
+    with_left_claims,
 )
 from mlops_infra.app.nodes.guards import foreign_platform, obstacles, refuse_obstacles
 from mlops_infra.app.nodes.leaving import Allowed, Leaving
@@ -73,7 +74,8 @@ class RemoveNode(Departing):
 
     def _undeclared(self, platform: Platform) -> Departure:
         """A node that is in the cluster only, or one of which an interrupted run has left settings on other hosts."""
-        if (node := look(platform).nodes.get(self.name)) is not None:
+        now = look(platform)
+        if (node := now.nodes.get(self.name)) is not None:
             platform = platform.with_cluster(_with_node(platform.cluster, node))
             self._check_group(platform.cluster)
             now = look(platform, [host := platform.cluster.host_named(self.name)])
@@ -82,13 +84,14 @@ class RemoveNode(Departing):
             )
             return self._departure(now, host, None)
         follow_up = plan_follow_up(platform)
-        if not concerns(follow_up.plan, self.name):
+        rest = with_left_claims(Departure(self.name, follow_up.plan, platform, follow_up), now, self.allowed)
+        if not rest.left_behind and not concerns(follow_up.plan, self.name):
             names = ", ".join(host.name for host in getattr(platform.cluster.hosts, self.group))
             raise UsageError(
                 f"There is no node {self.name}, in cluster.yaml or in the cluster",
                 remedy=f"The {self.group} are {names or 'none'}.",
             )
-        return Departure(self.name, follow_up.plan, platform, follow_up)
+        return rest
 
     def _check_group(self, cluster: Cluster) -> None:
         role = cluster.role(self.name)

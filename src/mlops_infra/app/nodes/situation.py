@@ -20,12 +20,14 @@ from mlops_infra.operations.removal import MEMBERS, members_of
 
 __all__ = ["Situation", "look", "situation_probes"]
 
+_NEEDED = (NODES, PODS, BUDGETS, CLASSES, CLAIMS, VOLUMES, *WEBHOOKS, *WORKLOADS.values())
+
 
 class Situation:
     """The nodes, their pods, etcd and the load balancers. Raises InfraError if the API did not tell them."""
 
     def __init__(self, platform: Platform, seen: Observation) -> None:
-        if any(seen.api.value(probe) is None for probe in (NODES, PODS, BUDGETS, CLAIMS, VOLUMES)):
+        if any(seen.api.value(probe) is None for probe in _NEEDED):
             raise no_api("what the nodes run", seen)
         self.platform, self.seen, cluster = platform, seen, platform.cluster
         self.cluster = cluster
@@ -73,7 +75,7 @@ class Situation:
 
 def situation_probes(cluster: Cluster) -> ProbesByHost:
     return {
-        API: frozenset({NODES, PODS, BUDGETS, CLASSES, CLAIMS, VOLUMES, *WEBHOOKS, *WORKLOADS.values()}),
+        API: frozenset(_NEEDED),
         **{master.name: frozenset({MEMBERS, CLUSTER_CA}) for master in cluster.hosts.masters},
         **{lb.name: frozenset({HAPROXY, KEEPALIVED}) for lb in cluster.hosts.lb},
     }

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from mlops_infra.app.backup.bundle import KEYS, extract
-from mlops_infra.app.backup.restore import RestorePlan
+from mlops_infra.app.backup.restore import RestorePlan, volumes_on_nodes
 from mlops_infra.app.nodes.situation import look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
-from mlops_infra.app.volumes.restore import VolumeRestore, put_volume
+from mlops_infra.app.volumes.restore import VolumeRestore, next_step, put_volume
 from mlops_infra.errors import InfraError
+from mlops_infra.model.cluster import Cluster
 
 __all__ = ["Refilled", "restore_emptied", "restore_missing"]
 
-_UNREAD = "Backups of volumes cannot be read"
-_REMEDY = "Fix what is listed. Then, for each empty volume: mlops-infra backup restore-volume CLAIM"
+_VOLUMES = "/registry/persistentvolumes/"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,51 +29,88 @@ class Refilled:
     """Of the volumes of the bundle, by claim."""
 
 
-def restore_missing(platform: Platform, plan: RestorePlan, note: Callable[[str], None]) -> Refilled:
-    """Runs before the cluster is back, so that no pod starts with an empty volume. Errors are returned."""
-    keys = extract(plan.bundle, plan.keys, lambda name: name == KEYS).get(KEYS, b"").decode("utf-8", "replace").split()
-    nodes, done, errors, newest = {host.name for host in platform.cluster.nodes}, [], [], {}
-    try:
-        restic = Restic(platform)
-        listed = restic.snapshots()
-        newest = {
-            one.claim: one for one in reversed(listed.found) if f"/registry/persistentvolumes/{one.volume}" in keys
-        }
-        for one in newest.values():
-            if one.node in nodes:
-                note(f"· volume of {one.claim} on {one.node}")
-                lines = restic.run(one.node, "restore", one.place, one.id, one.path, "missing")
-                done += [one for line in lines if line.word == "restored"]
-                try:
-                    raise_failure(lines, f"{one.claim} was not restored")
-                except InfraError as error:
-                    errors.append(error)
-        raise_failure(listed.failures if listed.found else listed.failures + listed.absent, _UNREAD)
-    except InfraError as error:
-        errors.append(error)
-    for failure in errors:
-        failure.remedy = _REMEDY
-    return Refilled(tuple(done), tuple(errors), newest)
+def restore_missing(
+    platform: Platform, plan: RestorePlan, note: Callable[[str], None], *, allow_loss: bool
+) -> Refilled:
+    """Runs before etcd is touched, so that no pod starts with an empty volume.
+
+    Raises InfraError where a missing volume may have a backup that was not fetched, unless `allow_loss`.
+    """
+    volumes = _volumes_of(plan)
+    found, unread = _listed(platform)
+    newest = {one.claim: one for one in reversed(found) if volumes is None or one.volume in volumes}
+    if unread and not allow_loss and (volumes is None or volumes - volumes_on_nodes(platform.context, plan)):
+        raise _stop("The backups of volumes cannot be listed", unread)
+    nodes, done, errors = {host.name for host in platform.cluster.nodes}, [], []
+    for one in (one for one in newest.values() if one.node in nodes):
+        note(f"· volume of {one.claim} on {one.node}")
+        try:
+            done += [one] if Restic(platform).restore(one, one.node, one.path, "missing") is not None else []
+        except InfraError as error:
+            errors.append(error)
+    if errors and not allow_loss:
+        raise _stop("Volumes cannot be fetched from their backups", errors)
+    return Refilled(tuple(done), (*unread, *errors), newest)
 
 
 def restore_emptied(platform: Platform, before: Refilled, empty: Sequence[str]) -> tuple[Refilled, tuple[str, ...]]:
-    """A volume that has moved is on another node than its snapshot says, which only the restored cluster shows.
+    """Fills the volumes that are empty although they have a backup: those that an earlier restore has created, and
+    those on another node than their snapshot says, which only the restored cluster shows.
 
     `empty`: `CLAIM on NODE` for each volume that was created empty. Returns those that still are, too.
     """
     done, errors, left = {one.claim: one for one in before.snapshots}, [*before.errors], []
     for text in empty:
         name, _, node = text.partition(" on ")
-        if (one := before.newest.get(name)) is None or one.node == node:
+        if (one := before.newest.get(name)) is None:
             left.append(text)
             continue
         try:
             now = look(platform)
-            claim = next(c for c in now.claims if f"{c.namespace}/{c.name}" == name)
-            put_volume(platform, Restic(platform), VolumeRestore(claim, one, node, now))
-            done[name] = replace(one, node=node)
+            # A volume can outlive its claim.
+            if claim := next((claim for claim in now.claims if claim.full_name == name), None):
+                put_volume(platform, Restic(platform), VolumeRestore(claim, one, node, now))
+                done[name] = replace(one, node=node)
         except InfraError as error:
-            error.remedy = _REMEDY
             errors.append(error)
             left.append(text)
+    for failure in errors:
+        failure.remedy = _remedy(platform.cluster, [text.partition(" on ")[0] for text in left])
     return Refilled(tuple(done.values()), tuple(errors)), tuple(left)
+
+
+def _volumes_of(plan: RestorePlan) -> set[str] | None:
+    """The names of the provisioned volumes in the bundle; None if it is too old to list them."""
+    if (listed := extract(plan.bundle, plan.keys, lambda name: name == KEYS).get(KEYS)) is None:
+        return None
+    keys = listed.decode("utf-8", "replace").split()
+    return {key.removeprefix(_VOLUMES) for key in keys if key.startswith(f"{_VOLUMES}pvc-")}
+
+
+def _listed(platform: Platform) -> tuple[Sequence[Snapshot], Sequence[InfraError]]:
+    """The snapshots, and why there may be more. A disk that is not mounted looks like a missing repository."""
+    found: Sequence[Snapshot] = ()
+    try:
+        listed = Restic(platform).snapshots()
+        found = listed.found
+        raise_failure(
+            listed.failures if found else listed.failures + listed.absent, "Backups of volumes cannot be read"
+        )
+    except InfraError as error:
+        return found, (error,)
+    return found, ()
+
+
+def _stop(brief: str, errors: Sequence[InfraError]) -> InfraError:
+    return InfraError(
+        f"{brief}: the restore stops before it changes etcd",
+        details="\n".join(f"{error.brief}\n{error.details}".strip() for error in errors),
+        cause="Their pods would start without their data, and later backups would push out the good ones.",
+        remedy="Fix what is listed; the same command continues from here. To start with empty volumes: "
+        "--allow-volume-loss",
+    )
+
+
+def _remedy(cluster: Cluster, empty: Collection[str]) -> str:
+    steps = (f"   For {claim} afterwards: {step}" for claim in empty if (step := next_step(cluster, claim)))
+    return f"Fix what is listed. Then, for each empty volume: mlops-infra backup restore-volume CLAIM{''.join(steps)}"

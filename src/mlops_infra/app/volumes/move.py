@@ -17,7 +17,7 @@ from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.volumes import LEFT_OUT
 from mlops_infra.render import render
 
-__all__ = ["Moves", "discard_own_claims", "plan_moves"]
+__all__ = ["Moves", "discard_own_claims", "own_claims", "plan_moves"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,13 +52,18 @@ class Moves:
             put_volume(now.platform, restic, VolumeRestore(claim, snapshot, self.target, now))
 
 
+def own_claims(now: Situation, node: str) -> list[str]:
+    """The claims of monitoring and logs on this node."""
+    there = (one.full_name for one in now.claims if one.node == node)
+    return [name for name in there if name in (*LEFT_OUT, "monitoring/grafana")]
+
+
 def discard_own_claims(now: Situation, node: str, platform: Platform) -> None:
     """Deletes the claims of monitoring and logs whose node has left, so that `up` creates new ones. Raises InfraError.
 
     Claims of users stay: `backup restore-volume` can fill them again. `platform`: without a master that is dead.
     """
-    claims = ((one.namespace, one.name) for one in now.claims if one.node == node)
-    if ours := [one for one in claims if "/".join(one) in (*LEFT_OUT, "monitoring/grafana")]:
+    if ours := [name.split("/") for name in own_claims(now, node)]:
         script = render("backup/volume-discard.sh.j2", claims=ours)
         run_kubectl(look(platform), script, "The claims of the lost volumes were not deleted")
 
@@ -68,7 +73,7 @@ def plan_moves(now: Situation, source: str, target: str, *, responds: bool) -> M
     restic, target = Restic(now.platform), new_home(now, "", target, but=source)
     names = [f"{c.namespace}/{c.name}" for c in now.claims if (c.node, c.storage_class) == (source, LOCAL_PATH)]
     names = [name for name in names if not any(data.is_copy(name) for data in data_of(now.cluster))]
-    if responds and not now.is_ready(source):
+    if names and responds and not now.is_ready(source):
         raise InfraError(
             "its pods cannot be stopped, because its kubelet is not Ready: their volumes would be copied while in use",
             host=source,

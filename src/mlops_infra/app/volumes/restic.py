@@ -81,6 +81,10 @@ class Restic:
         if VOLUMES_PASSWORD in platform.generated.new:
             raise ConfigError("The password for backups of volumes does not exist yet", remedy="mlops-infra up")
 
+    def add_file(self, name: str, text: str) -> None:
+        """Later runs have this file among the settings of the script."""
+        self._settings[name] = text
+
     def run(self, node: str, *words: str) -> list[Line]:
         """A node that cannot be used gives a line `unreachable`. Ctrl-C stops the work on the node too."""
         return self.run_all({node: words})
@@ -113,6 +117,14 @@ class Restic:
         newest = sorted(found, key=lambda one: one.time, reverse=True)
         failed, absent = (tuple(line for line in lines if line.word == word) for word in ("failed", "absent"))
         return Snapshots(tuple(newest), failed, absent)
+
+    def restore(self, snapshot: Snapshot, node: str, path: str, *options: str) -> str | None:
+        """Puts the snapshot at `path`. Returns the directory with the data that was there, if there was any; None if
+        the option `missing` has left it in place. Raises InfraError."""
+        lines = self.run(node, "restore", snapshot.place, snapshot.id, path, *options)
+        raise_failure(lines, f"{snapshot.claim} was not restored")
+        said = {line.word: line.text for line in lines}
+        return None if "present" in said else said.get("aside", "")
 
     def _run(
         self, node: str, words: Sequence[str], report: Callable[[Line], None], cancel: threading.Event
@@ -152,4 +164,5 @@ def raise_failure(lines: Iterable[Line], brief: str) -> None:
 
 def _snapshot(place: str, listed: Mapping[str, Any]) -> Snapshot:
     time = datetime.fromisoformat(re.sub(r"(\.\d{6})\d+", r"\1", listed["time"])).astimezone(UTC)
-    return Snapshot(listed["id"][:8], listed["tags"][0], place, listed["hostname"], listed["paths"][0], time)
+    claim = next((tag for tag in listed["tags"] if "/" in tag), listed["tags"][0])
+    return Snapshot(listed["id"][:8], claim, place, listed["hostname"], listed["paths"][0], time)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from typing import Any
 
 from mlops_infra.app.change import Person, PlatformChange
@@ -15,12 +16,14 @@ from mlops_infra.app.storage import CLAIMS, VOLUMES, Claim
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.kube.pod import Pod
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
+from mlops_infra.phases.addons.catalogue import data_of
 from mlops_infra.render import render
 from mlops_infra.resources import kubectl_prelude
 
-__all__ = ["RestoreVolume", "VolumeRestore", "VolumeRestored", "new_home", "put_volume", "run_kubectl"]
+__all__ = ["RestoreVolume", "VolumeRestore", "VolumeRestored", "new_home", "next_step", "put_volume", "run_kubectl"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +112,12 @@ def new_home(now: Situation, namespace: str, wanted: str = "", but: str = "") ->
     return wanted or now.emptiest(places, {namespace})
 
 
+def next_step(cluster: Cluster, claim: str) -> str:
+    """The command that has to follow the restore of this claim; empty unless it only has a copy of the data in use."""
+    is_copy = any(fnmatchcase(claim, pattern) for data in data_of(cluster) for pattern in data.saved)
+    return "mlops-infra ml restore" if is_copy else ""
+
+
 def put_volume(platform: Platform, restic: Restic, plan: VolumeRestore) -> str:
     """Restores the data, leads the claim to it, and restarts its pods. Returns `aside`. Raises InfraError.
 
@@ -117,8 +126,7 @@ def put_volume(platform: Platform, restic: Restic, plan: VolumeRestore) -> str:
     now, snapshot, claim = plan.now, plan.snapshot, plan.claim
     volume = _volume(now, claim, plan.node)
     source = volume["spec"].get("local") or volume["spec"]["hostPath"]
-    lines = restic.run(plan.node, "restore", snapshot.place, snapshot.id, source["path"])
-    raise_failure(lines, f"{snapshot.claim} was not restored")
+    aside = restic.restore(snapshot, plan.node, source["path"])
     try:
         _bind(platform, plan, volume)
     except (InfraError, KeyboardInterrupt) as error:
@@ -127,7 +135,7 @@ def put_volume(platform: Platform, restic: Restic, plan: VolumeRestore) -> str:
             details=f"{error.brief}\n{error.details}".strip() if isinstance(error, InfraError) else "interrupted",
             remedy=f"mlops-infra backup restore-volume {snapshot.claim} --to {plan.node}",
         ) from error
-    return next((line.text for line in lines if line.word == "aside"), "")
+    return aside or ""
 
 
 def _bind(platform: Platform, plan: VolumeRestore, volume: Mapping[str, Any]) -> None:
