@@ -6,6 +6,7 @@ import json
 import shlex
 import threading
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import count
 from types import SimpleNamespace
 
@@ -240,7 +241,7 @@ def lost_disks(make_site, monkeypatch):
         site.disks.clear()
 
         def restore_etcd(*_, **__):
-            site.log.append("etcd")
+            site.log.append("etcd" if all(map(site.has_data, claims)) else "etcd, before the volumes")
             places = [(node, path_of(claim)) for claim, node in site.homes.items()]
             site.created_empty = [place for place in places if site.disks.setdefault(place, "") == ""]
             return SimpleNamespace(exit_code=ExitCode.DONE)
@@ -271,7 +272,7 @@ def restore(site, loss=NO_ETCD, **options):
 @FAULTS
 def test_a_restore_succeeds_only_with_all_volumes_and_a_second_run_brings_the_rest(lost_disks, fault):
     for site, code in in_turn(lost_disks, restore, fault):
-        assert site.has_data("shop/files") or "etcd" not in site.log, site.failed
+        assert "etcd, before the volumes" not in site.log, site.failed
         assert code is not ExitCode.DONE or site.has_data(DB), site.failed
         assert exit_code(restore, site) is ExitCode.DONE and all(map(site.has_data, site.homes)), site.failed
 
@@ -281,7 +282,7 @@ def test_without_its_destination_a_restore_stops_before_etcd_unless_the_loss_is_
     site.is_vault_down = True
     with pytest.raises(InfraError, match="cannot be listed") as stopped:
         restore(site)
-    assert "--allow-volume-loss" in stopped.value.remedy and "etcd" not in site.log
+    assert "--allow-volume-loss" in stopped.value.remedy and not site.did("etcd")
     done = restore(site, allow_volume_loss=True)
     assert done.exit_code is ExitCode.PARTLY and set(done.empty_volumes) == {f"{DB} on w1", f"{DUMP} on w2"}
     assert done.volumes.errors[0].remedy.endswith(f"For {DUMP} afterwards: mlops-infra ml restore")
@@ -325,7 +326,9 @@ def test_no_failed_query_lets_a_node_with_a_volume_go(make_site, fault):
     site = make_site(THREE, {DB: "w3"})
     for nth in count(1):
         site.failing, site.queries, site.fault, site.failed = nth, 0, fault, ""
-        assert exit_code(remove, site) is not ExitCode.DONE and site.has_data(DB), site.failed
+        person = Person()
+        assert exit_code(partial(remove, person=person), site) is not ExitCode.DONE, site.failed
+        assert site.has_data(DB) and not person.asked, site.failed
         if not site.failed:
             break
 
