@@ -190,7 +190,7 @@ ml:
   queue: false                    # Jobs of operators wait until all their pods fit
   shares: {}                      # of their namespaces in the queue, such as {apps: 2}
   buckets: [datasets]
-  volume: 100Gi                   # of each instance of the object store
+  volume: 100Gi                   # the limit for all objects together
   database_volume: 10Gi
   password: {generate: true}      # of MLflow's admin
   # database: {address: db.example.com, name: mlflow, user: mlflow, password: {env: MLOPS_ML_DATABASE}}   # instead of ours

@@ -19,7 +19,7 @@ spec:
       initContainers:
         - name: download
           image: docker.io/rclone/rclone:1.73.3
-          args: [copy, --s3-provider=SeaweedFS, --s3-env-auth, "--s3-endpoint=http://s3.mlops-ml:8333", ":s3:datasets/chat", /model]
+          args: [copy, --s3-provider=Other, --s3-env-auth, "--s3-endpoint=http://s3.mlops-ml:8333", ":s3:datasets/chat", /model]
           envFrom: [{secretRef: {name: chat}}]
           volumeMounts: [{name: model, mountPath: /model}]
       containers:

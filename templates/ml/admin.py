@@ -3,15 +3,12 @@
 import base64
 import json
 import os
-import re
 import sys
 import time
 import urllib.request
 
 PASSWORD = os.environ["MLFLOW_AUTH_ADMIN_PASSWORD"]
 ROLE = "mlops-infra-operator"
-GRANTED = re.compile(r".+\+[0-9a-f]{8}")
-"""The users of `mlops-infra access`. Others are left alone."""
 LOCK = 7_102_026
 """Any number that all replicas agree on."""
 
@@ -53,25 +50,6 @@ def prepare() -> None:
             store.add_role_permission(role.id, kind, "*", "MANAGE")
 
 
-def users() -> None:
-    """Makes the granted users those on standard input, a line with name, role and password for each."""
-    wanted = {name: (role, password) for name, role, password in map(str.split, sys.stdin)}
-    present = {one["username"] for one in call("GET", "2.0/mlflow/users/list")["users"]}
-    gone = [name for name in present - wanted.keys() if GRANTED.fullmatch(name)]
-    for name in gone:
-        call("DELETE", "2.0/mlflow/users/delete", username=name)
-    roles = call("GET", "3.0/mlflow/roles/list?workspace=default")["roles"]
-    operators = next(one["id"] for one in roles if one["name"] == ROLE)
-    for name, (role, password) in wanted.items():
-        if name not in present:
-            call("POST", "2.0/mlflow/users/create", username=name, password=password)
-        has = call("GET", f"3.0/mlflow/users/roles/list?username={urllib.request.quote(name)}").get("roles", ())
-        if role == "operator" and all(one["id"] != operators for one in has):
-            call("POST", "3.0/mlflow/roles/assign", username=name, role_id=operators)
-    if gone:
-        time.sleep(5)  # the other replica has cached their passwords
-
-
 def smoke() -> None:
     """Writes, reads and deletes an artifact, which needs both stores."""
     content = os.urandom(100_000)
@@ -93,4 +71,4 @@ def collect() -> None:
 
 
 if __name__ == "__main__":
-    {"prepare": prepare, "users": users, "smoke": smoke, "collect": collect}[sys.argv[1]]()
+    {"prepare": prepare, "smoke": smoke, "collect": collect}[sys.argv[1]]()

@@ -8,8 +8,10 @@ from typing import TYPE_CHECKING
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Change, Facts, Phase, Plan
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.addons.catalogue import ADDONS, enabled
 from mlops_infra.phases.addons.logging.store import log_loss_findings
+from mlops_infra.phases.addons.ml.shared import ROOT
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import ApiObjects
@@ -46,6 +48,9 @@ def object_findings(
     cluster = context.cluster
     changes = {(step.id, change.resource): change for step in plan.steps for change in step.changes}
     yield from (found for addon in enabled(cluster) for found in addon.refusals(cluster, api))
+    if ROOT in request.rotate and SEAWEEDFS in cluster.ml_stores:
+        cause = "instances of SeaweedFS with different secrets cannot talk to each other"
+        yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated yet", cause, "mlops-infra ml migrate")
     for step in (step for phase in phases for step in phase.steps if step.host == API):
         part, taken = step.phase.removesuffix(READY), dict[Owned, None]()
         # The log store has a refusal and an option of its own.

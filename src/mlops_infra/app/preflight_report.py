@@ -20,6 +20,7 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
 from mlops_infra.phases.addons.logging.store import log_loss_findings
+from mlops_infra.phases.addons.ml.object_store import STORE_PROBES
 from mlops_infra.phases.addons.user.resources import BROKEN
 from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.preflight import checks as preflight
@@ -43,7 +44,7 @@ def preflight_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
         asked[host.name] |= RECORD_PROBES
         for operation in ("kubeadm-init", "kubeadm-join"):
             asked[host.name] |= evidence_probes(host.name, operation)
-    return {**asked, API: version_probes() | ASSIGNMENTS}
+    return {**asked, API: version_probes() | ASSIGNMENTS | (STORE_PROBES if cluster.ml.has_object_store else set())}
 
 
 def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]) -> Proposal:

@@ -1,4 +1,4 @@
-"""What only its own command may change: `up` keeps running versions, unfinished upgrades and maintenance."""
+"""What only its own command may change: `up` keeps running versions and stores, unfinished upgrades and maintenance."""
 
 from __future__ import annotations
 
@@ -7,11 +7,13 @@ from dataclasses import replace
 
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kept import with_earlier_readings
+from mlops_infra.app.site.record import record_of
 from mlops_infra.core import Facts
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import nodes_in
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.phases.addons.ml.object_store import as_observed
 from mlops_infra.phases.adopted import managed_components
 from mlops_infra.phases.kubeadm.drift import cluster_version
 from mlops_infra.phases.lifecycle.outage import maintained
@@ -34,6 +36,7 @@ def as_running(
     `upgrade`: the components that get the version of cluster.yaml.
     """
     context, found = with_earlier_readings(context, seen)
+    context = _with_running_store(context, seen)
     managed = managed_components(context.cluster)
     # Kubernetes is the first: others follow it.
     for name, version in running_versions(seen.api).items():
@@ -56,6 +59,17 @@ def as_running(
         for name, since in away.items()
     )
     return replace(kept, maintenance=frozenset(away)), tuple(found), tuple(notes)
+
+
+def _with_running_store(context: SiteContext, seen: Observation) -> SiteContext:
+    """The platform with the object store that it has. Hosts that have no cluster have none."""
+    if not context.cluster.ml.has_object_store:
+        return context
+    record = record_of(context.cluster, seen.facts)
+    is_new = not record.members and not record.silent
+    return replace(
+        context, cluster=as_observed(context.cluster.with_ml_store("") if is_new else context.cluster, seen.api)
+    )
 
 
 def _not_upgraded(context: SiteContext, api: Facts) -> frozenset[str] | None:

@@ -16,6 +16,7 @@ from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.phase_inputs import config_copy, phase_context
 from mlops_infra.app.site.record import digest_of
+from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.status import Status
@@ -128,6 +129,8 @@ def smoke_after(person: Person, smoke: Callable[[], SmokeResult]) -> SmokeResult
 def _recorded(planned: Proposal) -> Iterator[None]:
     """Around a run: this workstation and the masters get its secrets and its cluster.yaml before they are used."""
     platform, record = planned.platform, planned.record
+    if platform.cluster.ml.has_object_store:
+        keep(platform.context.site, platform.context.site.object_store, f"{platform.cluster.ml_store}\n")
     if record is None:
         yield
         return

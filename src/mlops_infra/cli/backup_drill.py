@@ -24,7 +24,8 @@ def drill(
 
     An etcd and an API server run in containers on a master, without network and with limited memory and CPU; the
     cluster is not touched, and everything is removed. Reports the time it took and the age of the data. With
-    backup.volumes, one volume is restored beside itself and compared. Exit 2: something did not come back.
+    backup.volumes, one volume is restored beside itself and compared; and the database of the ML services is loaded,
+    and the files of its models are looked for. Exit 2: something did not come back.
 
     Example:  mlops-infra backup drill
     """
@@ -40,13 +41,18 @@ def drill(
     if not (context.cluster.backup.saves_volumes or volume):
         out.answer(drill_shape(done))
         return done.exit_code
+    from mlops_infra.app.ml.drill import drill_ml
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.volumes.drill import drill_volume
-    from mlops_infra.ui import volumes
+    from mlops_infra.phases.addons.ml.shared import has_dump
+    from mlops_infra.ui import ml, volumes
 
     with open_platform(flow.request_of(options_of(ctx)), out.ask_secret) as platform:
         tried = drill_volume(platform, volume)
-    is_ok = done.ok and not (tried and tried.different)
-    out.text(volumes.drill_text(tried, out.style))
-    out.answer({**drill_shape(done), "ok": is_ok, "volume": volumes.drill_shape(tried)})
+        out.text(volumes.drill_text(tried, out.style))
+        stores = drill_ml(platform) if has_dump(platform.cluster) else None
+    is_ok = done.ok and not (tried and tried.different) and (stores is None or stores.ok)
+    if stores:
+        out.text(ml.drill_text(stores, out.style))
+    out.answer({**drill_shape(done), "ok": is_ok, "volume": volumes.drill_shape(tried), "ml": ml.drill_shape(stores)})
     return ExitCode.DONE if is_ok else ExitCode.CHANGES

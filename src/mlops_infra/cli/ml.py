@@ -1,4 +1,4 @@
-"""`ml apply|status|restore`."""
+"""`ml apply|status|restore|migrate`."""
 
 from __future__ import annotations
 
@@ -51,5 +51,39 @@ def restore(ctx: typer.Context) -> int:
     terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), MlRestore: as_text(restore_text)})
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
         done = change(platform, terminal, RestoreMl(), word=platform.cluster.name)
+    terminal.out.answer(up_shape(UpResult(done)))
+    return done.exit_code
+
+
+@app.command(epilog="Examples:  mlops-infra ml migrate  |  mlops-infra ml migrate --delete-old-data")
+def migrate(
+    ctx: typer.Context,
+    *,
+    delete_old_data: bool = typer.Option(False, "--delete-old-data", help="Delete the volumes of the replaced store."),
+) -> int:
+    """Move all objects from SeaweedFS to Garage, or from one copy to three.
+
+    Copies while the services run. Then S3 is closed, every object is compared, and the new store takes over. The old
+    data stays until you delete it. After an interruption run it again. Exit codes: as `up`.
+    """
+    from mlops_infra.app.change import change
+    from mlops_infra.app.ml.migrate import DeleteOldData, Migrate, Migration, OldData, OldDataDeleted
+    from mlops_infra.app.platform import open_platform
+    from mlops_infra.app.up import UpResult
+    from mlops_infra.ui.ml import deleted_text, migration_text, old_data_text
+    from mlops_infra.ui.terminal import as_text
+    from mlops_infra.ui.up import up_shape, up_views
+
+    options = options_of(ctx)
+    if options.limit:
+        raise UsageError("--limit is not possible: the stores are on several nodes")
+    texts = {Migration: as_text(migration_text), OldData: as_text(old_data_text), OldDataDeleted: as_text(deleted_text)}
+    terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), **texts})
+    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
+        if delete_old_data:
+            deleted = change(platform, terminal, DeleteOldData(), word=platform.cluster.name)
+            terminal.out.answer({"deleted": list(deleted.claims)})
+            return ExitCode.DONE
+        done = change(platform, terminal, Migrate())
     terminal.out.answer(up_shape(UpResult(done)))
     return done.exit_code

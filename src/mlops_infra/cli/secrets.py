@@ -36,13 +36,13 @@ def rotate(ctx: typer.Context, name: str = _NAME) -> int:
     Exit codes: as `up`.
     """
     from mlops_infra.app.site.context import open_site
-    from mlops_infra.app.site.generated import LASTING, source_named
+    from mlops_infra.app.site.generated import VOLUMES_PASSWORD, source_named
 
     options = options_of(ctx)
     if options.limit:
         raise UsageError("a secret cannot be rotated on some hosts only", remedy="Leave `--limit` out.")
     source = source_named(open_site(options.config, options.lab).cluster, name)
-    if name in LASTING:
+    if name == VOLUMES_PASSWORD:
         raise UsageError(f"{name} cannot be rotated: the stored data would not open with a new value")
     if not source.generate:
         where = source.file or (f"${source.env}" if source.env else options.config)

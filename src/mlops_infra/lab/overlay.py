@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.lab.mirror.versions import from_debian
+from mlops_infra.lab.mirror.versions import prebuilt
 from mlops_infra.lab.twin import Twin
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.catalogue import enabled
@@ -50,9 +50,9 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
     """
     http = f"http://{twin.bridge_address}:{APT_PORT}"
     registry = f"http://{twin.bridge_address}:{REGISTRY_PORT}"
-    debian = {
-        name: has for name, has in from_debian(cluster.versions).items() if has != getattr(cluster.versions, name)
-    }
+    older = {name: has for name, has in prebuilt(cluster.versions).items() if has != getattr(cluster.versions, name)}
+    if not cluster.ml.has_object_store:
+        older.pop("garage", None)
     of_addons = (image.partition("/")[0] for addon in enabled(cluster) for image in addon.images_of(cluster))
     overlay: dict[str, Any] = {
         "ssh": {
@@ -87,7 +87,7 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
         },
         # The version that the lab can build without a public registry (lab/mirror/ingress.py). Its digest differs from
         # upstream.
-        "versions": {"ingress_nginx": INGRESS_VERSION, **debian},
+        "versions": {"ingress_nginx": INGRESS_VERSION, **older},
         "ingress": {"image": f"registry.k8s.io/ingress-nginx/controller:v{INGRESS_VERSION}"},
         "kubeadm": {
             "ignore_preflight_errors": ["HTTPProxyCIDR"],

@@ -16,7 +16,7 @@ from mlops_infra.model.sections.logging import Logging
 from mlops_infra.model.sections.metallb import MetalLB
 from mlops_infra.model.sections.metrics import Metrics
 from mlops_infra.model.sections.mirrors import Mirrors
-from mlops_infra.model.sections.ml import Ml
+from mlops_infra.model.sections.ml import GARAGE, SINGLE_GARAGE, Ml, RunningStore
 from mlops_infra.model.sections.monitoring import Monitoring
 from mlops_infra.model.sections.network import Network
 from mlops_infra.model.sections.ranges import is_address
@@ -137,6 +137,27 @@ class Cluster(Section):
     def ml_replicas(self) -> int:
         """Instances of the database and of the object store."""
         return self.ml.replicas or (3 if len(self.pod_nodes) >= 3 else 1)
+
+    @property
+    def new_ml_store(self) -> str:
+        """The object store that a new platform gets, and that `ml migrate` moves to."""
+        return GARAGE if self.ml_replicas > 1 else SINGLE_GARAGE
+
+    @property
+    def ml_store(self) -> str:
+        """The object store that has the platform's objects."""
+        return self.ml.running.name or self.new_ml_store
+
+    @property
+    def ml_stores(self) -> tuple[str, ...]:
+        """The object stores that run: none with the site's own, and two during a migration."""
+        names = filter(None, (self.ml_store, self.ml.running.target)) if self.ml.has_object_store else ()
+        return tuple(dict.fromkeys(names))
+
+    def with_ml_store(self, name: str, *, target: str = "", claim_size: str = "") -> Cluster:
+        """The same platform with the object store that it runs; an empty name stands for a new one."""
+        running = RunningStore("" if name == self.new_ml_store else name, "" if target == name else target, claim_size)
+        return self if running == self.ml.running else self.model_copy(update={"ml": self.ml.with_running(running)})
 
     @property
     def nodes(self) -> tuple[Host, ...]:

@@ -51,6 +51,11 @@ class Site:
         return self.directory / "applied.json"
 
     @property
+    def object_store(self) -> Path:
+        """The name of the object store of the ML services, as the last `up` saw it."""
+        return self.directory / "object-store"
+
+    @property
     def overlay(self) -> Path:
         """The settings of the lab that override cluster.yaml (YAML), written by `lab up`; only if `lab`."""
         return self.directory / "overlay.yaml"

@@ -202,6 +202,7 @@ IMAGES: tuple[Image, ...] = (
     *(Image(f"quay.io/prometheus/prometheus:v{version}") for version in ("2.53.3", "3.13.5")),
     Image("nvcr.io/nvidia/k8s-device-plugin:v0.20.2"),
     Image("docker.io/chrislusf/seaweedfs:4.18"),
+    Image("docker.io/dxflrs/garage:v2.5.0"),
     Image("docker.io/rclone/rclone:1.73.3"),
     Image("ghcr.io/cloudnative-pg/cloudnative-pg:1.30.2"),
     Image("ghcr.io/cloudnative-pg/postgresql:17.12-minimal-trixie"),

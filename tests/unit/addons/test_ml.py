@@ -9,37 +9,26 @@ from pathlib import Path
 import bcrypt
 import pytest
 
+from ml_cluster import DATABASE, S3, cluster
+from mlops_infra.app.site.secrets import keep
+from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.core import ABSENT, Facts, Secret
 from mlops_infra.lab.mirror.golang import Toolchain
 from mlops_infra.lab.mirror.recipes import recipe_of
 from mlops_infra.model.checks.ml import check_ml
-from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.images import images_in
 from mlops_infra.phases.addons.ml.addon import ML
 from mlops_infra.phases.addons.ml.database import CLUSTER
-from mlops_infra.phases.addons.ml.object_store import SERVERS, object_store_objects
+from mlops_infra.phases.addons.ml.object_store import STORE_PROBES, as_observed, object_store_objects, servers_of
 from mlops_infra.phases.addons.ml.registry import node_file, password_hash
-from mlops_infra.phases.addons.ml.shared import ROOT, Stores
+from mlops_infra.phases.addons.ml.shared import ROOT, STATE, Stores
 from mlops_infra.phases.addons.queue.addon import QUEUE
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.volumes import volume_script
 from mlops_infra.render.catalogue import IMAGES, fetch
 from mlops_infra.render.parsed import cached
 from mlops_infra.resources import ApiObjects
-
-DATABASE = {"address": "db.example.org", "name": "ml", "user": "ml", "password": {"env": "A"}}
-S3 = {"bucket": "site", "prefix": "ml/", "access_key": {"env": "A"}, "secret_key": {"env": "A"}}
-BACKUP = {"copies": [{"name": "s3", "s3": S3}], "volumes": {"enabled": True, "claims": ["shop/*"]}}
-
-
-def cluster(workers=3, ml=(), **more):
-    hosts = {
-        "masters": [{"name": "m1", "address": "10.0.1.1"}],
-        "workers": [{"name": f"w{n}", "address": f"10.0.2.{n + 1}"} for n in range(workers)],
-    }
-    document = {"ingress": {"domain": "ml.example.org"}, "versions": {"kubernetes": "1.34.3"}, "backup": BACKUP}
-    document |= {"ml": {"tracking": True, "registry": True, "queue": True, **dict(ml)}, **more}
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **document})
 
 
 def resources(made, addon=ML, manifest=None):
@@ -93,7 +82,7 @@ def test_secrets_are_in_no_plan_and_no_pod_and_are_always_the_same():
         change.diff for one in resources(made) if (change := one.diff(Facts(dict.fromkeys(one.probes(), ABSENT))))
     )
     others = json.dumps([one for (kind, _), one in objects(made).items() if kind != "Secret"])
-    assert "StatefulSet mlops-ml/objects" in plan and "secret-ml" not in plan + others
+    assert "StatefulSet mlops-ml/garage" in plan and "secret-ml" not in plan + others
     assert objects(made) == objects(made)
     assert bcrypt.checkpw(b"word", password_hash("word").encode())
 
@@ -104,14 +93,72 @@ def test_services_are_deleted_before_their_stores_and_operators():
     assert [one.inventory for one in resources(off, QUEUE)] == ["queues", "queue"]
 
 
-def test_the_stores_do_not_shrink_and_their_volumes_do_not_change():
-    claim = {"spec": {"storageClassName": "local-path", "resources": {"requests": {"storage": "100Gi"}}}}
-    api = Facts(
-        {CLUSTER: {"spec": {"instances": 3}}, SERVERS: {"spec": {"replicas": 3, "volumeClaimTemplates": [claim]}}}
+def test_the_stores_do_not_shrink_and_keep_their_storage_class():
+    def refusals(made):
+        return {one.remedy for one in ML.refusals(made.with_ml_store("garage"), api) if one.severity == "refuse"}
+
+    servers = {"spec": {"replicas": 3, "volumeClaimTemplates": [{"spec": {"storageClassName": "local-path"}}]}}
+    api = Facts({CLUSTER: {"spec": {"instances": 3}}, servers_of("garage"): servers})
+    assert not refusals(cluster(2, {"replicas": 3}))
+    assert refusals(cluster(2)) == {"set `ml.replicas: 3` in cluster.yaml"}
+    assert refusals(cluster(storage={"class": "longhorn"})) == {"set `storage.class: local-path`"}
+
+
+def observed(made, noted, *claims):
+    size = {"spec": {"resources": {"requests": {"storage": "100Gi"}}}}
+    found = {probe: size if probe.name in claims else ABSENT for probe in STORE_PROBES}
+    return as_observed(made, Facts(found | {STATE: {"data": noted} if noted else ABSENT}))
+
+
+@pytest.mark.parametrize(
+    ("noted", "claims", "running", "warning"),
+    [
+        ({}, (), ["garage"], ""),
+        ({"copies": "001"}, ("data-objects-0",), ["objects"], "SeaweedFS"),
+        ({}, ("data-objects-0",), ["objects"], "SeaweedFS"),
+        ({"copies": "001"}, (), ["objects"], "SeaweedFS"),
+        ({"store": "objects", "target": "garage"}, ("data-garage-0",), ["objects", "garage"], "SeaweedFS"),
+        ({"store": "garage", "target": "garage", "copies": "001"}, ("data-objects-0",), ["garage"], ""),
+        ({"store": "garage-single"}, ("data-garage-single-0",), ["garage-single"], "one copy"),
+    ],
+)
+def test_up_keeps_the_object_store_that_has_the_data(noted, claims, running, warning):
+    made = observed(cluster(ml={"database": DATABASE}), noted, *claims)
+    found = objects(made)
+    assert [name for kind, name in found if kind == "StatefulSet"] == running
+    assert list(found["Service", "s3"]["spec"]["selector"].values()) == running[:1]
+    said = [(one.severity, warning in one.brief, one.remedy) for one in ML.refusals(made, Facts())]
+    assert said == [("warn", True, "mlops-infra ml migrate")] * bool(warning)
+    assert as_observed(made, Facts()) == made, "an API that does not answer changes nothing"
+
+
+def test_a_larger_limit_leaves_the_claims_as_they_are():
+    found = objects(observed(cluster(ml={"database": DATABASE, "volume": "1Ti"}), {}, "data-garage-0"))
+    assert json.loads(found["ConfigMap", "keeper"]["data"]["settings.json"])["limit"] == 2**40
+    assert "1Ti" not in json.dumps([found["StatefulSet", "garage"], found["PersistentVolumeClaim", "dump"]])
+
+
+def test_a_registry_on_garage_needs_no_database():
+    made = cluster(ml={"tracking": False})
+    assert "postgres" not in ML.parts(made) and "postgres" in ML.parts(made.with_ml_store("objects"))
+    assert ("Secret", "database") not in objects(made) and "database" not in json.dumps(
+        objects(made)["Deployment", "dump"]
     )
-    assert not list(ML.refusals(cluster(2, {"replicas": 3}), api))
-    assert {one.remedy for one in ML.refusals(cluster(2), api)} == {"set `ml.replicas: 3` in cluster.yaml"}
-    assert "ml.volume: 100Gi" in next(iter(ML.refusals(cluster(ml={"volume": "1Ti"}), api))).remedy
+
+
+def test_validate_names_the_store_that_this_workstation_saw(tmp_path):
+    def warnings():
+        return [one.message for one in validate_site(site.config).warnings if "object store" in one.message]
+
+    site = Site(tmp_path / "cluster.yaml")
+    document = cluster(backup={}).model_dump(mode="json", exclude_unset=True, by_alias=True)
+    site.config.write_text(json.dumps(document))
+    assert warnings() == []
+    site.runs.mkdir(parents=True)
+    keep(site, site.secrets / "ml-stores", "as an earlier release has left it")
+    assert len(warnings()) == 1 and "aws s3 sync --delete" in warnings()[0]
+    keep(site, site.object_store, "garage\n")
+    assert warnings() == []
 
 
 def test_backups_take_the_dump_and_only_replicas_may_be_lost():
@@ -154,7 +201,7 @@ def test_nodes_know_the_registry_by_the_name_that_clients_push_to(port, name):
 def test_the_cache_has_the_certificate_of_each_site_and_no_key(tmp_path):
     def of(root, **more):
         context = PhaseContext(Secret(""), None, None, secrets={ROOT: Secret(root)}, **more)
-        return object_store_objects(Stores(cluster(), context))
+        return list(object_store_objects(Stores(cluster().with_ml_store("objects"), context)))
 
     for root in ("one", "two", "one"):
         assert of(root, cached=partial(cached, tmp_path)) == of(root)

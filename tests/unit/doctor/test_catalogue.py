@@ -167,6 +167,8 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "logging.journals": [lambda: stored(660)],
     "ml.database": [lambda: TestWhatIsSwitchedOn().platform("ml.database")],
     "ml.objects": [lambda: TestWhatIsSwitchedOn().platform("ml.objects")],
+    "ml.keeper": [lambda: TestWhatIsSwitchedOn().platform("ml.keeper")],
+    "ml.store": [lambda: TestWhatIsSwitchedOn().platform("ml.store")],
     "ml.copies": [lambda: alerted("MlCopiesMissing", made=TestWhatIsSwitchedOn().platform())],
     "gpu.nouveau": [lambda: with_gpu("error NVIDIA-SMI has failed\nnouveau loaded\n")],
     "gpu.driver": [lambda: with_gpu("error nvidia-smi is not installed\n")],

@@ -39,8 +39,11 @@ from mlops_infra.doctor.diagnosis import diagnose
 from mlops_infra.doctor.outside import Reply, Target
 from mlops_infra.doctor.probes import API_ENDPOINTS, DNS_ENDPOINTS
 from mlops_infra.doctor.view import KnownBackup, Local
+from mlops_infra.model.sections.ml import STORE_NAMES
 from mlops_infra.phases.addons.ml.database import CLUSTER
-from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.keeper import KEEPER
+from mlops_infra.phases.addons.ml.object_store import STORE_PROBES, servers_of
+from mlops_infra.phases.addons.ml.shared import STATE
 from mlops_infra.phases.addons.ml.streaming import STREAMING
 
 COPIED = {"copies": [{"name": "s3", "s3": {"bucket": "b", "access_key": {"env": "A"}, "secret_key": {"env": "B"}}}]}
@@ -575,7 +578,10 @@ class TestWhatIsSwitchedOn:
         made.api[CLUSTER] = {"status": {"readyInstances": int("ml.database" not in down)}}
         primary = '{"isPrimary": true, "currentLsn": "0/1", "pod": {"metadata": {"name": "postgres-1"}}}'
         made.facts["m2"][STREAMING] = CommandFact(0, f"postgres-1=w1\n{primary}")
-        made.api[SERVERS] = {"status": {"readyReplicas": int("ml.objects" not in down)}}
+        made.api |= dict.fromkeys(STORE_PROBES, ABSENT) | {STATE: {"data": {"store": "objects" * ("ml.store" in down)}}}
+        for name in STORE_NAMES:
+            made.api[servers_of(name)] = {"status": {"readyReplicas": int("ml.objects" not in down)}}
+        made.api[KEEPER] = {"status": {"readyReplicas": int("ml.keeper" not in down)}}
         return made
 
     def test_running_addons_have_no_finding(self) -> None:

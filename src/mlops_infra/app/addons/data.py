@@ -5,17 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
-from mlops_infra.app.masters import at_api
+from mlops_infra.app.ml import stores
 from mlops_infra.app.nodes.situation import Situation
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.addons.addon import AddonData
 from mlops_infra.phases.addons.catalogue import data_of
 
-__all__ = ["copies_on", "discard", "recover", "run_data_script", "spare"]
+__all__ = ["copies_on", "discard", "recover", "spare"]
 
-_LONGEST = 86400
-"""Seconds: it may copy all data of a node."""
+_RESTORE = "To replace them by their last backup: mlops-infra ml restore"
 
 
 def copies_on(now: Situation, node: str) -> dict[AddonData, list[str]]:
@@ -24,23 +23,15 @@ def copies_on(now: Situation, node: str) -> dict[AddonData, list[str]]:
     return {data: found for data in data_of(now.cluster) if (found := list(filter(data.is_copy, claims)))}
 
 
-def run_data_script(platform: Platform, data: AddonData, arguments: Sequence[str], brief: str, remedy: str) -> None:
-    """Raises InfraError."""
-    failure = InfraError(brief, remedy=remedy)
-    at_api(platform.context, platform.transport, data.script(*arguments), failure, deadline=_LONGEST)
-
-
 def spare(platform: Platform, node: str) -> None:
     """Raises InfraError unless other nodes have all data of which this one has copies."""
-    for data in data_of(platform.cluster):
-        run_data_script(platform, data, ("spare", node), f"{node} still has data", "mlops-infra doctor")
+    stores.spare(stores.StoreAdmin(platform, f"{node} still has data", "mlops-infra doctor"), node)
 
 
 def discard(platform: Platform, claims: Sequence[str]) -> None:
     """Deletes these copies, `NAMESPACE/NAME`, so that their pods get new claims. Raises InfraError."""
-    for data in data_of(platform.cluster):
-        brief = f"The claims {', '.join(claims)} were not deleted"
-        run_data_script(platform, data, ("discard", *claims), brief, "Run the same command again.")
+    brief = f"The claims {', '.join(claims)} were not deleted"
+    stores.discard(stores.StoreAdmin(platform, brief, "Run the same command again."), _names(claims))
 
 
 def recover(platform: Platform, empty: Sequence[str]) -> tuple[tuple[str, ...], tuple[InfraError, ...]]:
@@ -54,10 +45,14 @@ def recover(platform: Platform, empty: Sequence[str]) -> tuple[tuple[str, ...], 
         own = [name for name in claims if any(fnmatchcase(name, pattern) for pattern in data.left_out)]
         try:
             if own:
-                run_data_script(platform, data, ("recover", *own), "Volumes stay empty", "mlops-infra doctor")
+                stores.recover(stores.StoreAdmin(platform, "The ML stores stay empty", _RESTORE), _names(own))
         except InfraError as error:
             errors.append(error)
             continue
         if not any(fnmatchcase(name, pattern) for name in claims for pattern in data.saved):
             left = [text for text in left if text not in map(claims.get, own)]
     return tuple(left), tuple(errors)
+
+
+def _names(claims: Sequence[str]) -> list[str]:
+    return [claim.partition("/")[2] for claim in claims]

@@ -6,15 +6,17 @@ from dataclasses import dataclass
 
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
-from mlops_infra.app.masters import at_api
+from mlops_infra.app.ml.stores import StoreAdmin, wipe
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.up import Converged
 from mlops_infra.errors import ConfigError, InfraError
+from mlops_infra.model.sections.ml import Ml
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, has_dump
-from mlops_infra.phases.addons.ml.tool import tool
 
 __all__ = ["MlRestore", "RestoreMl"]
+
+_AGAIN = "Run the same command again."
 
 
 @dataclass(frozen=True, slots=True)
@@ -23,6 +25,7 @@ class MlRestore:
 
     saved: str
     follow_up: FollowUp
+    ml: Ml
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,14 +34,15 @@ class RestoreMl(PlatformChange[MlRestore, Converged]):
 
     def plan(self, platform: Platform) -> MlRestore:
         """Raises InfraError if there is no complete copy."""
-        cluster, context = platform.cluster, platform.context
+        cluster = platform.cluster
         if not has_dump(cluster):
             raise ConfigError("The ML stores have no backups", remedy="They need `ml` and `backup.volumes.enabled`.")
         remedy = f"Get it from a backup: mlops-infra backup restore-volume {NAMESPACE}/dump"
-        failure = InfraError("The copy of the ML stores cannot be read", remedy=remedy)
-        if not (saved := at_api(context, platform.transport, tool(cluster, "saved"), failure).strip()):
+        if not (
+            saved := StoreAdmin(platform, "The copy of the ML stores cannot be read", remedy).tool("dump", "saved")
+        ):
             raise InfraError("There is no complete copy of the ML stores", remedy=remedy)
-        return MlRestore(saved, plan_follow_up(platform))
+        return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml)
 
     def refuse(self, planned: MlRestore) -> None:
         refuse(planned.follow_up.refusals)
@@ -52,6 +56,6 @@ class RestoreMl(PlatformChange[MlRestore, Converged]):
             [name for name in planned.follow_up.seen.facts if platform.cluster.role(name) == "master"]
         ):
             person.note("· deleting the stores")
-            failure = InfraError("The ML stores were not deleted completely", remedy="Run the same command again.")
-            at_api(platform.context, platform.transport, tool(platform.cluster, "wipe"), failure, deadline=900)
+            StoreAdmin(platform, "Nothing was deleted", _AGAIN).tool("dump", "hold", planned.saved)
+            wipe(StoreAdmin(platform, "The ML stores were not deleted completely", _AGAIN))
             return planned.follow_up.apply(platform, person)

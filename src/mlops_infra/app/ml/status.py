@@ -16,8 +16,9 @@ from mlops_infra.core import API, Facts, Probe
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import Object, node_of_volume
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.ml import STORE_NAMES
 from mlops_infra.phases.addons.ml.database import CLUSTER
-from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.phases.addons.ml.registry import REGISTRY
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, public_host
 from mlops_infra.phases.addons.ml.stages import ready_instances
@@ -64,12 +65,13 @@ class MlState:
 def read_state(platform: Platform) -> MlState:
     """Raises UnreachableError if no API server responds."""
     cluster = platform.cluster
-    probes: frozenset[Probe[Any]] = frozenset({CLUSTER, SERVERS, MLFLOW, REGISTRY, KUEUE, CLAIMS, VOLUMES})
+    probes: frozenset[Probe[Any]] = frozenset({CLUSTER, MLFLOW, REGISTRY, KUEUE, CLAIMS, VOLUMES})
+    probes |= STORE_PROBES | set(map(servers_of, STORE_NAMES))
     masters = [host.name for host in cluster.hosts.masters]
     asked = dict.fromkeys(masters if cluster.ml.has_database else (), frozenset({STREAMING}))
     with platform.engine_over(masters) as engine:
         seen = engine.observe({API: probes | JOB_PROBES, **asked})
-    api = seen.api
+    api, cluster = seen.api, as_observed(cluster, seen.api)
     answers = (streaming_in(seen.of(name)) for name in masters)
     streaming = next((one for one in answers if isinstance(one, Streaming)), None)
     if api.value(CLAIMS) is None:
@@ -88,7 +90,7 @@ def _services(cluster: Cluster, api: Facts, streaming: Streaming | None) -> Iter
     for name, is_on, probe, address in (
         ("MLflow", ml.tracking, MLFLOW, f"https://{public_host(cluster, 'mlflow')}"),
         ("registry", ml.registry, REGISTRY, f"https://{public_host(cluster, 'registry')}"),
-        ("object store", ml.has_object_store, SERVERS, f"https://{public_host(cluster, 's3')}"),
+        ("object store", ml.has_object_store, servers_of(cluster.ml_store), f"https://{public_host(cluster, 's3')}"),
         ("PostgreSQL", ml.has_database, CLUSTER, f"primary: {primary}" if primary else ""),
         ("queue", ml.queue, KUEUE, f"for {', '.join(cluster.access.operator_namespaces)}"),
     ):

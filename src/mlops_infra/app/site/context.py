@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from mlops_infra.app.site.object_store import with_noted_store
 from mlops_infra.app.site.package_sources import check_package_sources
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.errors import ConfigError
@@ -90,7 +91,7 @@ def open_site(
 
     overlay = _shown(site.overlay) if lab else None
     loaded = load_cluster(_shown(config), overlay, extra_check=extra_check, strict=strict_with is not None)
-    cluster = loaded.cluster
+    cluster = with_noted_store(loaded.cluster, site)
     if lab:
         cluster = with_lab_credentials(cluster)
     return SiteContext(cluster, site, (*loaded.harmful, *loaded.warnings), loaded.document, loaded)

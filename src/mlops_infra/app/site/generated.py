@@ -24,7 +24,6 @@ from mlops_infra.transport import Transport
 
 __all__ = [
     "GRAFANA_PASSWORD",
-    "LASTING",
     "LOGIN_PASSWORD",
     "LOG_PASSWORD",
     "NEW_KEY",
@@ -48,7 +47,7 @@ VOLUMES_PASSWORD = "backup-volumes"  # noqa: S105 - as above
 RECORDED = (STATS_PASSWORD, GRAFANA_PASSWORD, LOG_PASSWORD, "log-readers", "log-writers", VOLUMES_PASSWORD)
 """The secrets that the masters record whatever their source is. They also record every generated one."""
 LASTING = (VOLUMES_PASSWORD, *(name for addon in ADDONS for name in addon.lasting_secrets))
-"""Stored data depends on these. They stay when their part is switched off, and cannot be rotated."""
+"""Stored data depends on these. They stay when their part is switched off."""
 NEW_KEY = "the backup key"
 _BYTES = 24
 """192 bits, 32 characters of URL-safe base64."""

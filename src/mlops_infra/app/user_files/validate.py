@@ -6,10 +6,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.app.site.object_store import with_noted_store
 from mlops_infra.app.user_files.secrets_and_keys import check_secrets_and_keys
 from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.checks.ml import outdated_store
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import references_in
+from mlops_infra.model.site import Site
 
 __all__ = ["validate_site"]
 
@@ -31,6 +34,8 @@ def validate_site(config: Path, *, lab: bool = False, secrets: bool = True) -> S
             from mlops_infra.app.addons.prepare import check_files as check_addons  # slow to import
 
             found += check_addons(cluster, base)
+        if fault := outdated_store(with_noted_store(cluster, Site(config.absolute(), lab))):
+            found.append(ConfigFinding(("ml",), fault, "run `mlops-infra ml migrate`", warning=True))
         # The lab has its own login.
         yield from (one for one in found if not (lab and one.keys[0] in ("ssh", "hosts")))
 

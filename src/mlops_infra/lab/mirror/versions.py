@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields, replace
 from typing import Any
@@ -18,7 +19,9 @@ from mlops_infra.model.sections.versions import following, tested_with
 from mlops_infra.phases.addons.addon import Addon
 from mlops_infra.phases.addons.catalogue import ADDONS
 
-__all__ = ["MirrorPlan", "Versions", "from_debian"]
+__all__ = ["CONDA_GARAGE", "MirrorPlan", "Versions", "from_debian", "prebuilt"]
+
+CONDA_GARAGE = "2.2.0"
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +62,7 @@ class Versions:
     mlflow: str = "3.18.0"
     cloudnative_pg: str = "1.30.2"
     postgresql: str = "17.12"
+    garage: str = "2.5.0"
     seaweedfs: str = "4.18"
     distribution: str = "3.1.2"
     kueue: str = "0.17.8"
@@ -124,6 +128,14 @@ def from_debian(versions: Any) -> dict[str, str]:
     }
 
 
+def prebuilt(versions: Any) -> dict[str, str]:
+    """The versions that replace those which would have to be compiled: Debian's, and conda-forge's Garage.
+
+    With the variable MLOPS_INFRA_COMPILE_GARAGE, Garage is compiled from crates.io.
+    """
+    return from_debian(versions) | ({} if os.environ.get("MLOPS_INFRA_COMPILE_GARAGE") else {"garage": CONDA_GARAGE})
+
+
 @dataclass(frozen=True, slots=True)
 class MirrorPlan:
     """The required contents of a mirror."""
@@ -144,9 +156,11 @@ class MirrorPlan:
         """The plan for the versions and add-ons of a cluster."""
         wanted = {field.name: getattr(cluster.versions, field.name, None) for field in fields(Versions)}
         versions = replace(Versions(), **{name: version for name, version in wanted.items() if version})
+        # With what a migration of its object store needs.
+        migrating = cluster.with_ml_store(cluster.ml_store, target=cluster.new_ml_store)
         addons = {
             "monitoring": cluster.monitoring.enabled,
-            **{part: True for addon in ADDONS for part in addon.parts(cluster)},
+            **{part: True for addon in ADDONS for part in addon.parts(migrating)},
             "helm": any(addon.chart for addon in cluster.addons),
             "traefik": cluster.ingress.controller == "traefik",
         }
@@ -170,7 +184,7 @@ class MirrorPlan:
 
     def from_source(self) -> MirrorPlan:
         """This plan with versions that can be built from source."""
-        versions = replace(self.versions, ingress_nginx=Versions().ingress_nginx, **from_debian(self.versions))
+        versions = replace(self.versions, ingress_nginx=Versions().ingress_nginx, **prebuilt(self.versions))
         return MirrorPlan(versions, self.components, self.codenames)
 
     def describe(self) -> dict[str, Any]:

@@ -9,14 +9,14 @@ from ipaddress import ip_network
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import minor_of
-from mlops_infra.model.sections.ml import OWN_BUCKETS
+from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
 
-__all__ = ["check_ml"]
+__all__ = ["check_ml", "outdated_store"]
 
 _SUPPORTED = ("1.34", "1.35", "1.36")
 """The Kubernetes of CloudNativePG 1.30 (its page "Supported releases")."""
 _BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
-"""The rules of Amazon S3, which SeaweedFS follows. Buckets of a site's own store may be older than these."""
+"""The rules of Amazon S3, which Garage follows. Buckets of a site's own store may be older than these."""
 
 
 def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
@@ -39,6 +39,19 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield from _check_stores(cluster)
 
 
+def outdated_store(cluster: Cluster) -> str:
+    """What is wrong with the object store that runs, if `ml migrate` would replace it."""
+    if not cluster.ml.has_object_store:
+        return ""
+    if cluster.ml_store == SEAWEEDFS:
+        return (
+            "the object store is SeaweedFS: `aws s3 sync --delete` can delete files that are still wanted, "
+            "a key can read closed buckets and make its own public, and an I/O error can lose objects"
+        )
+    is_alone = cluster.ml_store == SINGLE_GARAGE != cluster.new_ml_store
+    return "the object store has one copy, although there are nodes for three" if is_alone else ""
+
+
 def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
     ml, nodes = cluster.ml, len(cluster.pod_nodes)
     keys = ("ml", "tracking" if ml.tracking else "registry")
@@ -50,7 +63,7 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield ConfigFinding(keys, "its data needs volumes", "set `storage.class`, or `ml.database` and `ml.s3`")
     if cluster.ml_replicas == 1:
         message = "ML data has one copy: it is unavailable while its node is down, and lost with its disk"
-        yield ConfigFinding(keys, message, "three nodes for pods get two copies and a failover", warning=True)
+        yield ConfigFinding(keys, message, "three nodes for pods get three copies and a failover", warning=True)
     elif nodes == 1:
         yield ConfigFinding(("ml", "replicas"), "no two of three instances can run on one node", "add workers")
     elif nodes == 2:

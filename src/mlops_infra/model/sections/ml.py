@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Annotated, Literal
 
-from pydantic import Field
+from pydantic import Field, PrivateAttr
 
 from mlops_infra.model.sections.backup import S3Destination
 from mlops_infra.model.sections.base import FileName, Port, Section
@@ -12,11 +13,26 @@ from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.units import Size
 from mlops_infra.model.sections.values import Bucket, HostOrAddress, NamespaceName, example, matches
 
-__all__ = ["OWN_BUCKETS", "Database", "Ml"]
+__all__ = ["GARAGE", "OWN_BUCKETS", "SEAWEEDFS", "SINGLE_GARAGE", "STORE_NAMES", "Database", "Ml", "RunningStore"]
 
 OWN_BUCKETS = ("mlflow", "images")
 """Of MLflow's artifacts and of the registry; in a site's own bucket they are folders."""
+STORE_NAMES = GARAGE, SINGLE_GARAGE, SEAWEEDFS = "garage", "garage-single", "objects"
+"""The object stores, by the names of their StatefulSets, the newest kind first. Garage cannot change its number
+of copies."""
 _SqlName = Annotated[str, matches(r"[A-Za-z_][A-Za-z0-9_-]{0,62}", "a name in PostgreSQL"), example("mlflow")]
+
+
+@dataclass(frozen=True, slots=True)
+class RunningStore:
+    """How a platform's object store differs from the one that a new platform gets; empty where it does not.
+
+    `target`: the store that an unfinished migration fills. `claim_size`: claims keep the size that they were made with.
+    """
+
+    name: str = ""
+    target: str = ""
+    claim_size: str = ""
 
 
 class Database(Section):
@@ -48,7 +64,7 @@ class Ml(Section):
     buckets: tuple[Bucket, ...] = ("datasets",)
     """Buckets for your data at `s3.<ingress.domain>`. One that leaves the list stays, but no key opens it."""
     volume: Size = "100Gi"
-    """Of each instance of the object store (`storage.class`). It cannot be changed later."""
+    """The most that all objects together may take. Each instance of the object store has a copy of them."""
     database_volume: Size = "10Gi"
     """A larger size counts for new instances of PostgreSQL."""
     password: SecretSource = SecretSource(generate=True)
@@ -57,6 +73,17 @@ class Ml(Section):
     """The site's own PostgreSQL; ours is not installed then. No data is moved when this changes."""
     s3: S3Destination | None = None
     """The site's own bucket for artifacts and images; our object store is not installed then."""
+
+    _running: RunningStore = PrivateAttr(RunningStore())
+
+    def with_running(self, running: RunningStore) -> Ml:
+        made = self.model_copy()
+        made._running = running
+        return made
+
+    @property
+    def running(self) -> RunningStore:
+        return self._running
 
     @property
     def has_stores(self) -> bool:
@@ -70,8 +97,8 @@ class Ml(Section):
 
     @property
     def needs_database(self) -> bool:
-        """The object store keeps the names of its objects there."""
-        return self.tracking or self.has_object_store
+        """SeaweedFS keeps the names of its objects there."""
+        return self.tracking or (self.has_object_store and self.running.name == SEAWEEDFS)
 
     @property
     def has_database(self) -> bool:

@@ -55,12 +55,9 @@ class AddonData:
     """What backups and the removal of nodes must know about an add-on's volumes. Claims are patterns `NAMESPACE/NAME`.
 
     `saved` are in every backup of volumes, `left_out` in none. `copies` can be made again, so they need no flag when
-    their node is removed. `script` returns sh for a master, which has `kubectl`; its arguments are:
-    `spare NODE`, which puts the node's copies on other nodes, or fails; `discard CLAIM…` after the node has left;
-    and `recover CLAIM…` for the claims that a restore has created empty.
+    their node is removed.
     """
 
-    script: Callable[..., str]
     saved: tuple[str, ...] = ()
     left_out: tuple[str, ...] = ()
     copies: tuple[str, ...] = ()
@@ -108,7 +105,7 @@ class Addon:
     secrets: Callable[[Cluster], Mapping[str, SecretSource]] = lambda _: {}
     """For `PhaseContext.secrets`, by name."""
     lasting_secrets: tuple[str, ...] = ()
-    """Generated ones that its data depends on: they stay while it is off, and cannot be rotated."""
+    """Generated ones that stay while it is off, because what it has stored knows them."""
     files: Callable[[Cluster], Mapping[str, FileName]] = lambda _: {}
     """The user's files for `PhaseContext.texts`, by their keys in cluster.yaml."""
     data: Callable[[Cluster], AddonData | None] = lambda _: None
@@ -126,6 +123,8 @@ class Addon:
     namespace: str
     workloads: Mapping[str, ApiObject]
     """By the names in `versions`: the workload whose first container has that version as its image's tag."""
+    other_workloads: Callable[[Cluster], Mapping[str, ApiObject]] = lambda _: {}
+    """Those that have another name on this platform."""
     versions: Callable[[Cluster], tuple[str, ...]]
     """The names in `versions` that it uses."""
     runs_on: Callable[[Cluster], tuple[Host, ...]] = lambda cluster: cluster.pod_nodes
@@ -165,7 +164,8 @@ class Addon:
     def workloads_of(self, cluster: Cluster) -> dict[str, ApiObject]:
         """Those of `workloads` that cluster.yaml enables."""
         names = self.versions(cluster) if self.is_installed(cluster) else ()
-        return {name: self.workloads[name] for name in names if name in self.workloads}
+        workloads = {**self.workloads, **self.other_workloads(cluster)}
+        return {name: workloads[name] for name in names if name in workloads}
 
     def phase(self, cluster: Cluster, context: PhaseContext) -> Phase:
         """Its step at the API. When it is off, what is installed is deleted."""

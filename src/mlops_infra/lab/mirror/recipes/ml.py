@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 from mlops_infra.lab.mirror.addon_images import AddonImages
+from mlops_infra.lab.mirror.cache import Cache
 from mlops_infra.lab.mirror.conda import program_from_conda
-from mlops_infra.lab.mirror.debian import image_packages
+from mlops_infra.lab.mirror.debian import base_packages, image_packages
 from mlops_infra.lab.mirror.golang import GoProgram
 from mlops_infra.lab.mirror.oci import Image, LayerFile, files_below, layer_of_files
+from mlops_infra.lab.mirror.programs import run
 from mlops_infra.lab.mirror.python_image import python_image, with_packages
 from mlops_infra.lab.mirror.recipes import AddonRecipe
-from mlops_infra.lab.mirror.versions import Versions
+from mlops_infra.lab.mirror.versions import CONDA_GARAGE, Versions
 from mlops_infra.phases.addons.ml.shared import RCLONE, images
 
-__all__ = ["RECIPE"]
+__all__ = ["RECIPE", "garage_program", "rclone_program"]
 
 _OPERATOR = "github.com/cloudnative-pg/cloudnative-pg"
 _REGISTRY = "github.com/distribution/distribution/v3"
@@ -31,6 +34,7 @@ _CONDA = {
     ),
 }
 """The path in the image, the package and its sha256."""
+_GARAGE = (f"garage-{CONDA_GARAGE}-he16cf4b_0", "57da8bd12c48db813a0874949e30238f90bcf53194957f5cee1d37f8624e84c9")
 _ONLY_FOR_JIT = ("libllvm", "libz3", "libxml2-utils")
 
 
@@ -54,6 +58,8 @@ def _images(maker: AddonImages, part: str) -> Iterator[Image]:
             yield maker.bare(reference, "distribution", "registry", "/bin/registry")
         elif purpose == "postgres":
             yield _postgres(maker, reference)
+        elif purpose == "garage":
+            yield _garage(maker, reference)
         elif purpose == "python":
             yield python_image(reference, maker.cache, maker.say)
         elif purpose == "mlflow":
@@ -66,6 +72,30 @@ def _images(maker: AddonImages, part: str) -> Iterator[Image]:
             program = program_from_conda(file, sha256, path.rpartition("/")[2], maker.cache)
             # conda-forge's static programs need the loader of the C library.
             yield Image(reference, (maker.library(), layer_of_files([LayerFile(program, path)], maker.cache, purpose)))
+
+
+def garage_program(version: str, cache: Cache) -> Path:
+    """conda-forge's Garage, or another release compiled from crates.io, which needs `cargo`."""
+    if version == CONDA_GARAGE:
+        return program_from_conda(*_GARAGE, "garage", cache)
+
+    def make(into: Path) -> None:
+        run(["cargo", "install", "--locked", "--root", into, f"garage@{version}"], what=f"compile Garage {version}")
+
+    return cache.product("garage", {"kind": "cargo", "version": version}, make) / "bin" / "garage"
+
+
+def rclone_program(cache: Cache) -> Path:
+    return program_from_conda(*_CONDA["rclone"][1:], "rclone", cache)
+
+
+def _garage(maker: AddonImages, reference: str) -> Image:
+    """Unlike upstream's static program, it needs the C library and GCC's."""
+    version = maker.versions.garage
+    maker.say(f"image {reference} ({'from conda-forge' if version == CONDA_GARAGE else 'compiled from crates.io'})")
+    root = maker.unpacked("libgcc-root", sorted(base_packages(maker.cache, maker.say).glob("libgcc-s1_*.deb")))
+    parts = [*files_below(root), LayerFile(garage_program(version, maker.cache), "/garage")]
+    return Image(reference, (maker.library(), layer_of_files(parts, maker.cache, "garage")))
 
 
 def _postgres(maker: AddonImages, reference: str) -> Image:

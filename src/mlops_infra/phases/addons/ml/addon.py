@@ -8,15 +8,16 @@ from typing import Any
 
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.base import FileName
+from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE, STORE_NAMES
 from mlops_infra.phases.addons.addon import Addon, AddonData
 from mlops_infra.phases.addons.ml.database import MANIFESTS, OPERATOR, operator_objects
 from mlops_infra.phases.addons.ml.dump import DUMP
-from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.object_store import servers_of
 from mlops_infra.phases.addons.ml.registry import REGISTRY
 from mlops_infra.phases.addons.ml.report import CHECKS, refusals, smoke_tests
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, images, secret_sources
 from mlops_infra.phases.addons.ml.stages import stages
-from mlops_infra.phases.addons.ml.tool import hosts_phase, tool
+from mlops_infra.phases.addons.ml.tool import hosts_phase
 from mlops_infra.phases.addons.ml.tracking import MLFLOW
 from mlops_infra.phases.addons.monitoring.dashboard_json import Board, Graph
 from mlops_infra.phases.addons.objects import Manifest, namespace
@@ -27,6 +28,7 @@ __all__ = ["ML"]
 
 _VERSIONS = {
     "postgres": ("cloudnative_pg", "postgresql"),
+    "garage": ("garage",),
     "seaweedfs": ("seaweedfs",),
     "mlflow": ("mlflow",),
     "registry": ("distribution",),
@@ -49,25 +51,26 @@ _BOARD = Board(
         ),
         Graph("Database", "bytes", (('max(cnpg_pg_database_size_bytes{datname="ml"})', "size"),)),
         Graph("Replicas of the database", "short", (("max(cnpg_pg_replication_streaming_replicas)", "streaming"),)),
-        Graph(
-            "Objects by bucket, all copies",
-            "bytes",
-            (('sum by (collection) (SeaweedFS_volumeServer_total_disk_size{type="normal"})', "{{collection}}"),),
-        ),
-        Graph(
-            "Free for objects",
-            "bytes",
-            (('sum by (node) (SeaweedFS_volumeServer_resource{type="avail"})', "{{node}}"),),
-        ),
-        Graph("S3 requests", "reqps", (("sum by (code) (rate(SeaweedFS_s3_request_total[5m]))", "{{code}}"),)),
+        Graph("Objects by bucket", "bytes", (("max by (bucket) (mlops_infra_ml_store_bytes)", "{{bucket}}"),)),
+        Graph("Free for objects", "bytes", (('max by (node) (garage_local_disk_avail{volume="data"})', "{{node}}"),)),
+        Graph("S3 requests", "reqps", (('sum(rate({__name__=~"(garage_)?api_s3_request_counter.*"}[5m]))', "all"),)),
     ),
 )
 
 
 def _parts(cluster: Cluster) -> tuple[str, ...]:
-    ml = cluster.ml
-    wanted = (ml.has_database, ml.has_object_store, ml.tracking, ml.registry, ml.has_stores, has_dump(cluster))
-    return tuple(part for part, is_on in zip(_VERSIONS, wanted, strict=True) if is_on)
+    ml, stores = cluster.ml, set(cluster.ml_stores)
+    wanted = {
+        "postgres": ml.has_database,
+        "garage": bool(stores - {SEAWEEDFS}),
+        "seaweedfs": SEAWEEDFS in stores,
+        "mlflow": ml.tracking,
+        "registry": ml.registry,
+        "ml-keeper": ml.has_stores,
+        # It has rclone, with which a migration copies.
+        "ml-backup": has_dump(cluster) or len(stores) > 1,
+    }
+    return tuple(part for part, is_on in wanted.items() if is_on)
 
 
 def _images(part: str, versions: Any) -> tuple[str, ...]:
@@ -85,8 +88,10 @@ def _files(cluster: Cluster) -> dict[str, FileName]:
 
 
 def _data(cluster: Cluster) -> AddonData:
-    dump, instances = (f"{NAMESPACE}/{DUMP}",), (f"{NAMESPACE}/postgres-*", f"{NAMESPACE}/data-objects-*")
-    return AddonData(partial(tool, cluster), dump, instances, dump + instances if cluster.ml_replicas > 1 else ())
+    dump, database = f"{NAMESPACE}/{DUMP}", f"{NAMESPACE}/postgres-*"
+    objects = {name: f"{NAMESPACE}/data-{name}-[0-9]" for name in STORE_NAMES}
+    copies = (dump, database, objects[GARAGE], objects[SEAWEEDFS]) if cluster.ml_replicas > 1 else ()
+    return AddonData(saved=(dump,), left_out=(database, *objects.values()), copies=copies)
 
 
 ML = Addon(
@@ -105,14 +110,24 @@ ML = Addon(
     images={part: partial(_images, part) for part in _VERSIONS},
     has_volume=True,
     namespace=NAMESPACE,
-    workloads={"cloudnative_pg": OPERATOR, "seaweedfs": SERVERS, "mlflow": MLFLOW, "distribution": REGISTRY},
+    workloads={
+        "cloudnative_pg": OPERATOR,
+        "garage": servers_of(GARAGE),
+        "seaweedfs": servers_of(SEAWEEDFS),
+        "mlflow": MLFLOW,
+        "distribution": REGISTRY,
+    },
+    other_workloads=lambda cluster: {"garage": servers_of(SINGLE_GARAGE)} if SINGLE_GARAGE in cluster.ml_stores else {},
     versions=lambda cluster: tuple(name for part in _parts(cluster) for name in _VERSIONS[part]),
     hosts=hosts_phase,
     alerts=Path(__file__).with_name("alerts.yaml").read_text("utf-8"),
     boards=lambda _: (_BOARD,),
     logs={
         "cloudnative-pg": f"{OPERATOR.namespace}_*/*",
-        **{name: f"{NAMESPACE}_{name}-*/*" for name in ("postgres", "objects", "mlflow", "registry")},
+        **{
+            name: f"{NAMESPACE}_{name}-*/*"
+            for name in ("postgres", "garage", "objects", "mlflow", "registry", "keeper")
+        },
     },
     checks=CHECKS,
     smoke=smoke_tests,

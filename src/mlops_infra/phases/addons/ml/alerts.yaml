@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "PostgreSQL of the ML services has no primary"
-          description: "MLflow, the registry and the object store do not work."
+          description: "MLflow does not work. With SeaweedFS, neither do the registry and S3."
           runbook: "`mlops-infra doctor --only ml`"
       - alert: MlDatabaseDegraded
         expr: |
@@ -26,26 +26,39 @@ groups:
         expr: |
           sum by (namespace, node) (SeaweedFS_master_replica_placement_mismatch
             and on (pod) SeaweedFS_master_is_leader == 1) > 0
+          or max by (namespace, node) ({__name__=~"(garage_)?block_resync_errored_blocks", namespace="mlops-ml"}) > 0
+          or max by (namespace, node) ({__name__=~"(garage_)?cluster_healthy", namespace="mlops-ml"}) == 0
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "objects of the ML services have only one copy"
-          description: "The repair, which runs every ten minutes, has found no node with space for a second one."
+          summary: "objects of the ML services lack a copy"
+          description: "An instance of the object store is down, or cannot store its part."
           runbook: "`mlops-infra ml status`"
       - alert: MlObjectStoreFilling
         expr: |
           sum by (namespace, node) (SeaweedFS_volumeServer_resource{type="avail"})
-            / sum by (namespace, node) (SeaweedFS_volumeServer_resource{type=~"avail|used"}) < 0.15
-        for: 15m
+            / sum by (namespace, node) (SeaweedFS_volumeServer_resource{type=~"avail|used"}) < 0.3
+          or min by (namespace, node) (garage_local_disk_avail{namespace="mlops-ml"} / garage_local_disk_total) < 0.3
+        for: 5m
         labels: {severity: warning}
         annotations:
           summary: "the object store on {{ $labels.node }} runs out of space"
-          description: "Less than 15% of its disk is free."
+          description: "Less than 30% of its disk is free. Near 20% Garage refuses uploads, and at 15% the kubelet evicts pods."
           runbook: "`mlops-infra ml status`. docs/how-to/ml.md tells how to delete old runs and images."
+      - alert: MlObjectStoreNearLimit
+        expr: |
+          sum by (namespace, node) (mlops_infra_ml_store_bytes)
+            / max by (namespace, node) (mlops_infra_ml_store_limit_bytes) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the objects of the ML services take {{ $value | humanizePercentage }} of `ml.volume`"
+          description: "At that limit uploads are refused."
+          runbook: "Raise `ml.volume`, or delete old runs and images as docs/how-to/ml.md tells."
       - alert: MlServiceDown
         expr: |
           max by (namespace, service) (label_replace(
-            kube_deployment_status_replicas_available{namespace="mlops-ml", deployment=~"mlflow|registry"},
+            kube_deployment_status_replicas_available{namespace="mlops-ml", deployment=~"mlflow|registry|keeper"},
             "service", "$1", "deployment", "(.*)")) == 0
           or max by (namespace, service) (label_replace(
             kube_statefulset_status_replicas_ready{namespace="mlops-ml"} * 2 < kube_statefulset_replicas{namespace="mlops-ml"},

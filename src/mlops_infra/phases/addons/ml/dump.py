@@ -18,7 +18,8 @@ DUMP = "dump"
 
 def dump_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, ml = stores.cluster, stores.cluster.ml
-    files = {"dump.sh": render("ml/dump.sh.j2", database=ml.has_database, objects=ml.has_object_store)}
+    parts = {"database": ml.has_database, "objects": ml.has_object_store}
+    files = {"dump.sh": render("ml/dump.sh.j2", directory="/dump", tools="/tools", **parts)}
     copy = container(
         "rclone", stores.image("rclone"), ("/usr/local/bin/rclone", "/tools/"), ports={}, cpu="10m", memory="16Mi",
         mounts={"/tools": "tools"}, command=["cp"],
@@ -33,15 +34,17 @@ def dump_objects(stores: Stores) -> tuple[Manifest, ...]:
         "initContainers": [copy],
         "containers": [idle],
         "volumes": [
-            data_volume(cluster, DUMP, ml.volume),
+            data_volume(cluster, DUMP, stores.claim_size),
             {"name": "tools", "emptyDir": {}},
             {"name": "script", "configMap": {"name": DUMP}},
         ],
     }
-    notes = stores.connect(pod, "database", "s3", settings=files)
+    notes = stores.connect(pod, *(("database", "s3") if ml.needs_database else ("s3",)), settings=files)
     notes["mlops-infra.io/before-backup"] = "sh /etc/dump/dump.sh save"
+    # The first dump copies all objects.
+    notes["mlops-infra.io/before-backup-timeout"] = "24h"
     return (
-        *map(kept, volume_claim(cluster, DUMP, NAMESPACE, ml.volume)),
+        *map(kept, volume_claim(cluster, DUMP, NAMESPACE, stores.claim_size)),
         config_map(DUMP, NAMESPACE, files),
         deployment(DUMP, NAMESPACE, pod, notes=notes, strategy={"type": "Recreate"}),
     )

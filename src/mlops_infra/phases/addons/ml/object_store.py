@@ -1,185 +1,70 @@
-"""S3 by SeaweedFS. Each pod has a master, a volume server and a filer; the names of objects are in PostgreSQL."""
+"""The object store behind the Service `s3`: which one a platform runs, and the objects of that one."""
 
 from __future__ import annotations
 
-import json
-from datetime import UTC, datetime
+from collections.abc import Iterator, Mapping
+from typing import Any
 
-from mlops_infra.core import ApiObject
+from mlops_infra.core import Absent, ApiObject, Facts, Probe
+from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.ml import SEAWEEDFS, STORE_NAMES
 from mlops_infra.phases.addons.ingress.names import web_name
-from mlops_infra.phases.addons.ml.shared import NAMESPACE, OBJECTS, S3_PORT, Stores
-from mlops_infra.phases.addons.objects import (
-    Manifest,
-    budget,
-    container,
-    labels,
-    pod_security,
-    port,
-    secret,
-    service,
-    stateful_set,
-)
-from mlops_infra.phases.host.toml import to_toml
+from mlops_infra.phases.addons.ml.garage import garage_objects
+from mlops_infra.phases.addons.ml.seaweedfs import seaweedfs_objects
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, S3_PORT, STATE, Stores
+from mlops_infra.phases.addons.objects import Manifest, budget, port, service
 
-__all__ = ["SERVERS", "object_store_objects", "replication"]
+__all__ = [
+    "STORE_PROBES",
+    "as_observed",
+    "object_store_objects",
+    "servers_of",
+    "serving_store",
+    "store_of_claim",
+]
 
-SERVERS = ApiObject("apps/v1", "StatefulSet", OBJECTS, NAMESPACE)
-_SETTINGS = "/etc/seaweedfs"
-_METRICS = 9327
-_TABLE = (
-    "CREATE TABLE IF NOT EXISTS filemeta (dirhash BIGINT, name VARCHAR(65535), directory VARCHAR(65535), meta bytea, "
-    "PRIMARY KEY (dirhash, name))"
-)
-_SYNCHRONOUS = """\
-import array, fcntl, os
-GET_FLAGS, SET_FLAGS, SYNC = 0x80086601, 0x40086602, 8
-os.makedirs("/data/store", exist_ok=True)
-folder, flags = os.open("/data/store", os.O_RDONLY), array.array("l", [0])
-try:
-    fcntl.ioctl(folder, GET_FLAGS, flags)
-    flags[0] |= SYNC
-    fcntl.ioctl(folder, SET_FLAGS, flags)
-except OSError as error:
-    print("writes to this file system are not synchronous:", error)
-"""
-"""As `chattr +S`, which new files inherit on ext4 and XFS. SeaweedFS 4.18 applies `fs.configure -fsync` neither to
-writes through S3 nor to second copies (weed/s3api, weed/topology/store_replicate.go)."""
-_FIRST_WRITE = "echo fs.mkdir /started | timeout 20 weed shell -filer=localhost:8888 >/dev/null 2>&1"
-"""Until its first write a filer of 4.18 asks the database 400 times a second, with half a core (SeaweedFS 9035)."""
+_CLAIMS = {name: ApiObject("v1", "PersistentVolumeClaim", f"data-{name}-0", NAMESPACE) for name in STORE_NAMES}
+STORE_PROBES: frozenset[Probe[Any]] = frozenset({STATE, *_CLAIMS.values()})
 
 
-def replication(cluster: Cluster) -> str:
-    """In SeaweedFS' notation. With three copies on three nodes, writes would stop while one is down."""
-    return "001" if cluster.ml_replicas > 1 else "000"
+def servers_of(store: str) -> ApiObject:
+    return ApiObject("apps/v1", "StatefulSet", store, NAMESPACE)
 
 
-def object_store_objects(stores: Stores) -> tuple[Manifest, ...]:
-    cluster, files = stores.cluster, _files(stores)
-    pod = _pod(stores)
-    notes = stores.connect(pod, "database", settings=files)
-    notes |= {"prometheus.io/scrape": "true"}
-    ports = (port("web", S3_PORT) | {"targetPort": S3_PORT},)
-    size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": cluster.ml.volume}}}
-    claim = {"metadata": {"name": "data"}, "spec": size | {"storageClassName": cluster.storage.claimed}}
-    return (
-        secret(OBJECTS, NAMESPACE, files),
-        service(OBJECTS, NAMESPACE, OBJECTS, ports, clusterIP="None", publishNotReadyAddresses=True),
-        service("s3", NAMESPACE, OBJECTS, ports),
-        stateful_set(
-            OBJECTS, NAMESPACE, pod, replicas=cluster.ml_replicas, notes=notes, serviceName=OBJECTS,
-            volumeClaimTemplates=[claim], minReadySeconds=5,
-        ),
-        budget(OBJECTS, NAMESPACE),
-        *web_name(cluster, "s3", NAMESPACE, "s3", streams=True),
-    )  # fmt: skip
+def store_of_claim(claim: str) -> str:
+    """The store whose instance has this claim; empty for other claims."""
+    name = claim.removeprefix("data-").rpartition("-")[0]
+    return name if claim.startswith("data-") and name in STORE_NAMES else ""
 
 
-def _programs(stores: Stores) -> list[Manifest]:
-    """Not `weed server`, which is all three: in 4.18 it sends calls for other servers to itself (SeaweedFS 9254)."""
-    cluster = stores.cluster
-    domain = f"{OBJECTS}.{NAMESPACE}.svc.{cluster.network.dns_domain}"
-    peers = ",".join(f"{OBJECTS}-{number}.{domain}:9333" for number in range(cluster.ml_replicas))
-    # With HTTP the master would give the tokens for all data to anybody.
-    options = {
-        "filer": (f"-master={peers}", "-disableHttp", "-s3", f"-s3.config={_SETTINGS}/s3.json", "-s3.port.iceberg=0"),
-        "volume": (f"-master={peers}", "-dir=/data/store", "-max=0", "-preStopSeconds=3"),
-        "master": (
-            f"-peers={peers if cluster.ml_replicas > 1 else 'none'}", "-mdir=/data/store", "-disableHttp",
-            f"-defaultReplication={replication(cluster)}", "-volumeSizeLimitMB=1024", "-electionTimeout=3s",
-            "-telemetry=false",
-        ),
-    }  # fmt: skip
-    made = []
-    for metrics, (name, own) in enumerate(options.items(), _METRICS):
-        words = ("-logtostderr=true", name, f"-ip=$(POD).{domain}", "-ip.bind=0.0.0.0", f"-metricsPort={metrics}", *own)
-        # Prometheus scrapes every port that is named here.
-        program = container(
-            name, stores.image("seaweedfs"), words, ports={f"{name}-metrics": metrics}, cpu="20m", memory="96Mi",
-            mounts={"/data": "data", _SETTINGS: "settings", "/tmp": "tmp"},  # noqa: S108 - in the container
-            command=["weed"], env=[{"name": "POD", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
-        )  # fmt: skip
-        if number := {"filer": S3_PORT, "volume": 8080}.get(name):
-            asked = {"path": "/healthz", "port": number}
-            program["readinessProbe"] = {"httpGet": asked, "periodSeconds": 3, "failureThreshold": 10}
-        if name == "filer":
-            # Not a hook, which would keep the master of this pod from starting. A failed write does not hold it up.
-            once = f"wget -qO /dev/null http://127.0.0.1:{S3_PORT}/healthz && {{ {_FIRST_WRITE} || :; }}"
-            patience = {"periodSeconds": 2, "timeoutSeconds": 30, "failureThreshold": 1800}
-            program["startupProbe"] = {"exec": {"command": ["sh", "-c", once]}, **patience}
-        made.append(program)
-    return made
+def serving_store(noted: Mapping[str, str], with_claims: set[str]) -> str:
+    """The store that has the platform's objects; empty if it never had one. `noted`: the data of the ConfigMap STATE.
+
+    Releases that had only SeaweedFS noted its `copies`, and not its name.
+    """
+    unnamed = (name for name in STORE_NAMES if name in with_claims)
+    return noted.get("store") or next(unnamed, SEAWEEDFS if "copies" in noted else "")
 
 
-def _pod(stores: Stores) -> Manifest:
-    table = container(
-        "table", stores.image("postgres"), (f"until psql -qc '{_TABLE}'; do sleep 2; done",), ports={}, cpu="10m",
-        memory="16Mi", command=["sh", "-c"], env=[{"name": "PGCONNECT_TIMEOUT", "value": "3"}],
-    )  # fmt: skip
-    folder = container(
-        "folder", stores.image("python"), (_SYNCHRONOUS,), ports={}, cpu="10m", memory="16Mi",
-        mounts={"/data": "data"}, command=["python3", "-c"],
-    )  # fmt: skip
-    apart = {"labelSelector": {"matchLabels": labels(OBJECTS)}, "topologyKey": "kubernetes.io/hostname"}
-    return {
-        "priorityClassName": "system-cluster-critical",
-        "securityContext": pod_security(1000, owns_volumes=True) | {"fsGroupChangePolicy": "OnRootMismatch"},
-        "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}},
-        "dnsConfig": {"options": [{"name": "ndots", "value": "2"}]},
-        "initContainers": [folder, table],
-        "containers": _programs(stores),
-        "volumes": [{"name": "settings", "secret": {"secretName": OBJECTS}}, {"name": "tmp", "emptyDir": {}}],
-    }
+def as_observed(cluster: Cluster, api: Facts) -> Cluster:
+    """The platform with the store that it runs. It stays as it is unless all of STORE_PROBES were answered."""
+    if not all(isinstance(api.answer(probe), Mapping | Absent) for probe in STORE_PROBES):
+        return cluster
+    noted = (api.value(STATE) or {}).get("data") or {}
+    claims = {name: found for name, probe in _CLAIMS.items() if (found := api.value(probe))}
+    name = serving_store(noted, set(claims))
+    size = claims[name]["spec"]["resources"]["requests"]["storage"] if name in claims else cluster.ml.volume
+    is_same = quantity(size) == quantity(cluster.ml.volume)
+    return cluster.with_ml_store(name, target=noted.get("target", ""), claim_size="" if is_same else size)
 
 
-def _files(stores: Stores) -> dict[str, str]:
-    """Flannel enforces no NetworkPolicy, so every port needs a token, a key or the certificate."""
-    database, keys = stores.database, stores.s3
-    pair = {"cert": f"{_SETTINGS}/tls.crt", "key": f"{_SETTINGS}/tls.key"}
-    tokens = {
-        name: {"key": stores.derived(name), "expires_after_seconds": 600,
-               "read": {"key": stores.derived(name, "read"), "expires_after_seconds": 600}}
-        for name in ("signing", "filer_signing")
-    }  # fmt: skip
-    grpc = {"ca": pair["cert"], **dict.fromkeys(("master", "volume", "filer", "s3", "client"), pair)}
-    # Its driver reads the password and the CA from the variables. Connections to a dead primary must not be used long.
-    names = {
-        "enabled": True, "hostname": database["PGHOST"], "port": int(database["PGPORT"]),
-        "database": database["PGDATABASE"], "username": database["PGUSER"], "sslmode": database["PGSSLMODE"],
-        "connection_max_idle": 2, "connection_max_open": 30, "connection_max_lifetime_seconds": 10,
-        "enableUpsert": True,
-        "upsertQuery": 'INSERT INTO "%[1]s" (dirhash, name, directory, meta) VALUES ($1, $2, $3, $4) '
-        "ON CONFLICT (dirhash, name) DO UPDATE SET directory = EXCLUDED.directory, meta = EXCLUDED.meta",
-    }  # fmt: skip
-    # Not upstream's `ec.encode`: on three nodes the loss of one would make that data unreadable.
-    work = "lock\nvolume.fix.replication -apply\ns3.clean.uploads -timeAgo=24h\nfs.log.purge -daysAgo=7\nunlock"
-    master = {"maintenance": {"scripts": work, "sleep_minutes": 10}, "volume_growth": {"copy_1": 2, "copy_2": 3}}
-    login = {"accessKey": keys["AWS_ACCESS_KEY_ID"], "secretKey": keys["AWS_SECRET_ACCESS_KEY"]}
-    return {
-        "security.toml": to_toml({"jwt": tokens, "grpc": grpc}),
-        "filer.toml": to_toml({"leveldb2": {"enabled": False}, "postgres": names}),
-        "master.toml": to_toml({"master": master}),
-        "s3.json": json.dumps({"identities": [{"name": "platform", "credentials": [login], "actions": ["Admin"]}]}),
-        **_certificate(stores),
-    }
-
-
-def _certificate(stores: Stores) -> dict[str, str]:
-    """A certificate that is its own CA, and its key. Signatures of Ed25519 are not random, so it is always the same."""
-    from cryptography.hazmat.primitives import serialization as forms  # a shared library that few commands need
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
-    key = Ed25519PrivateKey.from_private_bytes(bytes.fromhex(stores.derived("grpc")))
-    start, end = datetime(2020, 1, 1, tzinfo=UTC), datetime(2120, 1, 1, tzinfo=UTC)
-
-    def sign() -> bytes:
-        from cryptography import x509  # takes 50 ms
-
-        name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, OBJECTS)])
-        made = x509.CertificateBuilder(name, name, key.public_key(), 1, start, end)
-        signed = made.add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True).sign(key, None)
-        return signed.public_bytes(forms.Encoding.PEM)
-
-    content = f"CA {OBJECTS} {start} {end} ".encode() + key.public_key().public_bytes_raw()
-    private = key.private_bytes(forms.Encoding.PEM, forms.PrivateFormat.PKCS8, forms.NoEncryption())
-    return {"tls.crt": stores.context.cached(content, sign).decode(), "tls.key": private.decode()}
+def object_store_objects(stores: Stores) -> Iterator[Manifest]:
+    """During a migration there are two stores."""
+    cluster, ports = stores.cluster, (port("web", S3_PORT) | {"targetPort": S3_PORT},)
+    for name in cluster.ml_stores:
+        yield from seaweedfs_objects(stores) if name == SEAWEEDFS else garage_objects(stores, name)
+        yield service(name, NAMESPACE, name, ports, clusterIP="None", publishNotReadyAddresses=True)
+        yield budget(name, NAMESPACE)
+    yield service("s3", NAMESPACE, cluster.ml_store, ports)
+    yield from web_name(cluster, "s3", NAMESPACE, "s3", streams=True)

@@ -85,7 +85,7 @@ def registry_objects(stores: Stores) -> tuple[Manifest, ...]:
         "containers": [server],
         "volumes": [{"name": volume, "secret": {"secretName": source}} for volume, source in volumes.items()],
     }
-    notes = stores.connect(pod, "s3", settings=files)
+    notes = stores.connect(pod, "s3-images", settings=files)
     spread(pod, labels(name))
     return (
         secret(name, NAMESPACE, files),
@@ -98,7 +98,7 @@ def registry_objects(stores: Stores) -> tuple[Manifest, ...]:
 
 def _settings(stores: Stores) -> Manifest:
     """Clients are not redirected to the object store, which they may not reach."""
-    (bucket, folder), s3 = stores.place("images"), stores.s3
+    (bucket, folder), s3 = stores.place("images"), stores.s3()
     where: Manifest = {"bucket": bucket, "rootdirectory": f"/{folder}", "region": s3["AWS_DEFAULT_REGION"]}
     # An upload ends with a copy in parts of 32 MiB, by default 100 at once, which the store holds in memory. Chunks of
     # half that size end where those parts do, so that a store which shares blocks need not write them again.

@@ -7,13 +7,15 @@ from functools import partial
 from typing import Any
 
 from mlops_infra.core import ApiObject, Facts, Probe, Unknown
-from mlops_infra.kube.objects import quantity
+from mlops_infra.model.checks.ml import outdated_store
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.ml import STORE_NAMES
 from mlops_infra.phases.addons.checks import AlertCheck, ApiCheck, Fault, RunsCheck
 from mlops_infra.phases.addons.ml.database import CLUSTER
-from mlops_infra.phases.addons.ml.object_store import SERVERS
+from mlops_infra.phases.addons.ml.keeper import KEEPER
+from mlops_infra.phases.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.phases.addons.ml.registry import registry_address
-from mlops_infra.phases.addons.ml.shared import NAMESPACE, S3_PORT
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, S3_PORT, instances_of
 from mlops_infra.phases.addons.ml.stages import own_stores, ready_instances
 from mlops_infra.phases.addons.ml.streaming import STREAMING, streaming_in
 from mlops_infra.phases.addons.smoke import Result, Smoke, SmokeCheck, SmokeTest, failed, pod_test, python_pod
@@ -23,6 +25,7 @@ from mlops_infra.render import render
 __all__ = ["CHECKS", "refusals", "smoke_tests"]
 
 _DOCTOR = "mlops-infra doctor --only ml"
+_MIGRATE = "mlops-infra ml migrate"
 _ANONYMOUS = """\
 import urllib.error, urllib.request
 for url in URLS:
@@ -37,18 +40,18 @@ print(len(URLS), "services")
 
 
 def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
-    """Fewer instances would lose objects, and the size and class of a StatefulSet's volumes cannot be changed."""
+    """Fewer instances would lose data, and the class of a StatefulSet's volumes cannot be changed."""
     for store in own_stores(cluster):
         spec = (api.value(store) or {}).get("spec") or {}
         if (has := spec.get("instances") or spec.get("replicas") or 0) > cluster.ml_replicas:
             brief, cause = f"{store.name} has {has} instances, and would get one", "the others hold data too"
             yield PreflightFinding("", "refuse", brief, cause, "set `ml.replicas: 3` in cluster.yaml")
         for claim in spec.get("volumeClaimTemplates", ()):
-            size, kind = claim["spec"]["resources"]["requests"]["storage"], claim["spec"].get("storageClassName")
-            if (quantity(size), kind) != (quantity(cluster.ml.volume), cluster.storage.claimed):
-                brief = f"the volumes of the object store have the size {size} and the class {kind}"
-                remedy = f"set `ml.volume: {size}` and `storage.class: {kind}`; local-path does not enforce the size"
-                yield PreflightFinding("", "refuse", brief, "they cannot be changed", remedy)
+            if (kind := claim["spec"].get("storageClassName")) != cluster.storage.claimed:
+                brief = f"the volumes of the object store have the class {kind}"
+                yield PreflightFinding("", "refuse", brief, "it cannot be changed", f"set `storage.class: {kind}`")
+    if fault := outdated_store(cluster):
+        yield PreflightFinding("", "warn", fault, "", _MIGRATE)
 
 
 def _probes(store: ApiObject, cluster: Cluster) -> frozenset[Probe[Any]]:
@@ -56,13 +59,13 @@ def _probes(store: ApiObject, cluster: Cluster) -> frozenset[Probe[Any]]:
 
 
 def _instances(store: ApiObject, what: str, cluster: Cluster, api: Facts) -> Fault | None:
-    ready, wanted = ready_instances(store, api), cluster.ml_replicas
+    ready, wanted = ready_instances(store, api), instances_of(cluster, store.name)
     if (found := api.value(store)) is None:
         return Fault(f"{what} is not installed", "", "", "mlops-infra ml apply")
     if ready >= wanted:
         return None
     status = found.get("status") or {}
-    effect = "one more failure stops writes" if ready * 2 > wanted else "MLflow and the registry cannot write"
+    effect = "one more failure stops writes" if ready * 2 > wanted else "it takes no writes"
     cause = "there are fewer nodes for pods than instances" if len(cluster.pod_nodes) < wanted else ""
     evidence = ": ".join(filter(None, (status.get("phase"), status.get("phaseReason"))))
     return Fault(f"{what} has {ready} of {wanted} instances: {effect}", evidence, cause, "mlops-infra ml status")
@@ -81,10 +84,36 @@ def _database(cluster: Cluster, facts: Facts) -> Fault | None:
     return Fault(f"{brief}: {effect}", evidence, "", f"mlops-infra logs {NAMESPACE}/{behind[0]} -n 20")
 
 
+def _keeper(_: Cluster, api: Facts) -> Fault | None:
+    if api.value(KEEPER) is None:
+        return Fault("the keeper is not installed", "", "", "mlops-infra ml apply")
+    return (
+        None if ready_instances(KEEPER, api) else Fault("the keeper is down", "", "", "mlops-infra logs keeper -n 20")
+    )
+
+
+def _store_probes(cluster: Cluster) -> frozenset[Probe[Any]]:
+    return STORE_PROBES | set(map(servers_of, STORE_NAMES)) if cluster.ml.has_object_store else frozenset()
+
+
+def _objects(cluster: Cluster, api: Facts) -> Fault | None:
+    return _instances(servers_of(as_observed(cluster, api).ml_store), "the object store", cluster, api)
+
+
+def _store(cluster: Cluster, api: Facts) -> Fault | None:
+    fault = outdated_store(as_observed(cluster, api))
+    return Fault(fault, "", "", _MIGRATE) if fault else None
+
+
 CHECKS = (
     RunsCheck(
         "ml.operator", "Does the operator of PostgreSQL run?", "Without it no replica takes over from a dead primary.",
         "cloudnative_pg",
+    ),
+    ApiCheck(
+        "ml.keeper", "Does the keeper of the ML services run?",
+        "It connects the object store's instances, enforces its limits, updates logins and speeds up failovers.",
+        lambda cluster: frozenset({KEEPER} if cluster.ml.has_stores else ()), _keeper,
     ),
     ApiCheck(
         "ml.database", "Are all instances of PostgreSQL ready, and do the replicas stream?",
@@ -93,14 +122,20 @@ CHECKS = (
     ),
     ApiCheck(
         "ml.objects", "Are all instances of the object store ready?", "Of three, two are needed for writes.",
-        partial(_probes, SERVERS), partial(_instances, SERVERS, "the object store"), ("ml.database",),
+        _store_probes, _objects, ("ml.keeper", "ml.database"),
+    ),
+    ApiCheck(
+        "ml.store", "Is the object store the one that a new platform gets?",
+        "`up` never replaces a store that has data. `ml migrate` moves SeaweedFS, or a single Garage, to a new one.",
+        _store_probes, _store,
     ),
     AlertCheck(
-        "ml.copies", "Has every object two copies, and space?",
-        "Missing copies are made every ten minutes. The disks should be less than 85% full.",
+        "ml.copies", "Has every object all its copies, and is there space for more?",
+        "Garage refuses uploads beyond `ml.volume`, and when a disk has only a fifth free.",
         {
-            "MlCopiesMissing": ("objects have one copy", "a node is down, or has no space for a second one"),
-            "MlObjectStoreFilling": ("the object store runs out of space", "less than 15% of its disk is free"),
+            "MlCopiesMissing": ("objects lack a copy", "an instance is down, or cannot store its blocks"),
+            "MlObjectStoreFilling": ("the object store runs out of space", "less than 30% of its disk is free"),
+            "MlObjectStoreNearLimit": ("the objects near their limit, as seen", "they take 80% of `ml.volume`"),
         },
         ("ml.objects", "host.disk"), "mlops-infra ml status",
     ),

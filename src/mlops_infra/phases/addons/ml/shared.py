@@ -6,10 +6,12 @@ import hmac
 from dataclasses import dataclass
 from typing import Any
 
+from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.logging import PYTHON
+from mlops_infra.model.sections.ml import GARAGE, OWN_BUCKETS, SINGLE_GARAGE
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.phases.addons.objects import Manifest, secret
+from mlops_infra.phases.addons.objects import Manifest, labels, pod_security, secret, stateful_set
 from mlops_infra.phases.context import PhaseContext
 
 __all__ = [
@@ -17,21 +19,25 @@ __all__ = [
     "CERTIFICATES",
     "DATABASE",
     "NAMESPACE",
-    "OBJECTS",
     "RCLONE",
+    "REGION",
     "ROOT",
     "S3_PORT",
+    "STATE",
     "Stores",
     "has_dump",
     "images",
+    "instances_of",
     "public_host",
     "secret_sources",
 ]
 
 NAMESPACE = "mlops-ml"
-DATABASE, OBJECTS = "postgres", "objects"
-"""The names of CloudNativePG's Cluster and of SeaweedFS' StatefulSet."""
-S3_PORT = 8333
+DATABASE = "postgres"
+"""The name of CloudNativePG's Cluster."""
+STATE = ApiObject("v1", "ConfigMap", "state", NAMESPACE)
+"""Notes on what was done, and on which object store has the objects."""
+S3_PORT, REGION = 8333, "us-east-1"
 ROOT, ADMIN = "ml-stores", "mlflow-admin"
 """The secret from which those between the services are derived, and the password of MLflow's administrator."""
 CERTIFICATES = "/etc/site-ca"
@@ -44,6 +50,7 @@ def images(versions: Any) -> dict[str, dict[str, str]]:
     client = {"postgres": f"ghcr.io/cloudnative-pg/postgresql:{versions.postgresql}-minimal-trixie"}
     return {
         "postgres": {"operator": f"ghcr.io/cloudnative-pg/cloudnative-pg:{versions.cloudnative_pg}", **client},
+        "garage": {"garage": f"docker.io/dxflrs/garage:v{versions.garage}"},
         "seaweedfs": {
             "seaweedfs": f"docker.io/chrislusf/seaweedfs:{versions.seaweedfs}",
             "python": f"docker.io/{PYTHON}",
@@ -59,6 +66,10 @@ def images(versions: Any) -> dict[str, dict[str, str]]:
 def has_dump(cluster: Cluster) -> bool:
     """Whether a pod collects the data of our stores for the backups of volumes."""
     return cluster.ml.has_own_stores and cluster.backup.saves_volumes and cluster.storage.is_ours
+
+
+def instances_of(cluster: Cluster, store: str) -> int:
+    return {GARAGE: 3, SINGLE_GARAGE: 1}.get(store, cluster.ml_replicas)
 
 
 def public_host(cluster: Cluster, name: str) -> str:
@@ -104,11 +115,19 @@ class Stores:
         return found | (verified if site.ca_file else {})
 
     @property
-    def s3(self) -> dict[str, str]:
-        """As variables of Amazon's SDKs."""
+    def garage_token(self) -> str:
+        return self.derived("garage", "admin")
+
+    def key(self, bucket: str = "") -> tuple[str, str]:
+        """The id and the secret of the key that opens one of OWN_BUCKETS in our store; without one, all buckets."""
+        purpose = ("s3", bucket) if bucket else ("s3",)
+        return f"GK{self.derived(*purpose, 'id')[:24]}", self.derived(*purpose)
+
+    def s3(self, bucket: str = "") -> dict[str, str]:
+        """The variables of the AWS SDKs, with the key for this bucket. The site's own store has one key for all."""
         if (site := self.cluster.ml.s3) is None:
-            keys = {"AWS_ACCESS_KEY_ID": "platform", "AWS_SECRET_ACCESS_KEY": self.derived("s3")}
-            return keys | {"AWS_DEFAULT_REGION": "us-east-1", "AWS_ENDPOINT_URL": f"http://s3:{S3_PORT}"}
+            keys = dict(zip(("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"), self.key(bucket), strict=True))
+            return keys | {"AWS_DEFAULT_REGION": REGION, "AWS_ENDPOINT_URL": f"http://s3:{S3_PORT}"}
         found = {
             "AWS_ACCESS_KEY_ID": self.context.secrets["ml-access-key"].reveal(),
             "AWS_SECRET_ACCESS_KEY": self.context.secrets["ml-secret-key"].reveal(),
@@ -124,12 +143,11 @@ class Stores:
         return (site.bucket, f"{site.prefix}{name}") if site else (name, "")
 
     def secrets(self) -> tuple[Manifest, ...]:
-        database = self.database if self.cluster.ml.needs_database else {}
-        made = {"database": database, "s3": self.s3, "site-ca": self._certificates}
+        made = {**self._variables, "site-ca": self._certificates}
         return tuple(secret(name, NAMESPACE, content) for name, content in made.items() if content)
 
     def connect(self, pod: Manifest, *stores: str, settings: object = "") -> dict[str, str]:
-        """Gives all containers of the pod the variables of `database`, of `s3` or of both.
+        """Gives all containers of the pod the variables of these Secrets: `database`, `s3` or `s3-BUCKET`.
 
         Returns the annotation that replaces the pod when they change, or the `settings` in its own Secret.
         """
@@ -140,8 +158,32 @@ class Stores:
             one["envFrom"] = [*one.get("envFrom", ()), *({"secretRef": {"name": name}} for name in stores)]
             if self._certificates:
                 one.setdefault("volumeMounts", []).append({"name": "site-ca", "mountPath": CERTIFICATES})
-        used = [getattr(self, name) for name in stores]
+        used = [self._variables[name] for name in stores]
         return {"mlops-infra/config": self.derived("config", used, self._certificates, settings)[:16]}
+
+    @property
+    def claim_size(self) -> str:
+        return self.cluster.ml.running.claim_size or self.cluster.ml.volume
+
+    def servers(self, name: str, pod: Manifest, notes: dict[str, str]) -> Manifest:
+        """The StatefulSet of an object store: each instance is on a node of its own, with the claim `data`."""
+        apart = {"labelSelector": {"matchLabels": labels(name)}, "topologyKey": "kubernetes.io/hostname"}
+        pod |= {
+            "priorityClassName": "system-cluster-critical",
+            "securityContext": pod_security(1000, owns_volumes=True) | {"fsGroupChangePolicy": "OnRootMismatch"},
+            "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}},
+        }
+        size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": self.claim_size}}}
+        claim = {"metadata": {"name": "data"}, "spec": size | {"storageClassName": self.cluster.storage.claimed}}
+        return stateful_set(
+            name, NAMESPACE, pod, replicas=instances_of(self.cluster, name), notes=notes, serviceName=name,
+            volumeClaimTemplates=[claim], minReadySeconds=5,
+        )  # fmt: skip
+
+    @property
+    def _variables(self) -> dict[str, dict[str, str]]:
+        database = self.database if self.cluster.ml.needs_database else {}
+        return {"database": database, "s3": self.s3(), **{f"s3-{name}": self.s3(name) for name in OWN_BUCKETS}}
 
     @property
     def _certificates(self) -> dict[str, str]:

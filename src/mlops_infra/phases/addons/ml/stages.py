@@ -12,27 +12,26 @@ from mlops_infra.phases.addons.ingress.names import until_ingresses_are_accepted
 from mlops_infra.phases.addons.ml.database import CLUSTER, Operator, database_objects
 from mlops_infra.phases.addons.ml.dump import dump_objects
 from mlops_infra.phases.addons.ml.keeper import keeper_objects
-from mlops_infra.phases.addons.ml.object_store import SERVERS, object_store_objects
+from mlops_infra.phases.addons.ml.object_store import object_store_objects, servers_of
 from mlops_infra.phases.addons.ml.registry import node_login, registry_objects
-from mlops_infra.phases.addons.ml.shared import NAMESPACE, Stores, has_dump
-from mlops_infra.phases.addons.ml.tool import STATE, tool
+from mlops_infra.phases.addons.ml.shared import STATE, Stores, has_dump
+from mlops_infra.phases.addons.ml.tool import tool
 from mlops_infra.phases.addons.ml.tracking import tracking_objects
 from mlops_infra.phases.addons.objects import Manifest
 from mlops_infra.phases.addons.shared import addon_resources, until_accepted
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.resources import ApiObjects
+from mlops_infra.resources import ApiObjects, kubectl_prelude
 from mlops_infra.resources.api_ready import WAIT_FUNCTIONS, wait_action
 
 __all__ = ["own_stores", "ready_instances", "stages"]
 
-_STATE = ApiObject("v1", "ConfigMap", STATE, NAMESPACE)
 _PARTING = "the data stays; `mlops-infra ml status` shows where"
 _LONGEST = 86400
 """Seconds for loading a backup."""
 
 
 def own_stores(cluster: Cluster) -> tuple[ApiObject, ...]:
-    return (*([CLUSTER] if cluster.ml.has_database else []), *([SERVERS] if cluster.ml.has_object_store else []))
+    return (*([CLUSTER] if cluster.ml.has_database else []), *map(servers_of, cluster.ml_stores))
 
 
 def ready_instances(store: ApiObject, facts: Facts) -> int:
@@ -56,10 +55,10 @@ class _Done:
         return f"command:ml-{self.name}"
 
     def probes(self) -> frozenset[Probe[Any]]:
-        return frozenset({_STATE, *self.stores})
+        return frozenset({STATE, *self.stores})
 
     def diff(self, facts: Facts) -> Change | None:
-        is_done = ((facts.value(_STATE) or {}).get("data") or {}).get(self.name) == self.digest
+        is_done = ((facts.value(STATE) or {}).get("data") or {}).get(self.name) == self.digest
         down = [one.name for one in self.stores if not ready_instances(one, facts)]
         if is_done and not down:
             return None
@@ -77,6 +76,8 @@ def stages(cluster: Cluster, context: PhaseContext, first: tuple[Resource, ...])
     before: tuple[Shell, ...] = until_ingresses_are_accepted(cluster)
     services = addon_resources("ML services", served, inventory="ml-services", before=before)
     before += tuple(until_accepted(one) for one in stored if one["kind"] == CLUSTER.kind)
+    if is_on and cluster.ml.has_object_store:
+        before += (Shell("note the object store", kubectl_prelude() + tool(cluster, "claim", cluster.ml_store), 120),)
     data = ApiObjects("ML stores", stored, inventory="ml-stores", before=before, parting=_PARTING)
     if not is_on:
         return (*services, data, *first)

@@ -7,21 +7,21 @@ from shlex import join
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.model.sections.ml import OWN_BUCKETS
-from mlops_infra.phases.addons.ml.object_store import replication
+from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
 from mlops_infra.phases.addons.ml.registry import node_file
-from mlops_infra.phases.addons.ml.shared import NAMESPACE, Stores, has_dump
+from mlops_infra.phases.addons.ml.seaweedfs import replication
+from mlops_infra.phases.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump, instances_of
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import render
 from mlops_infra.resources import File, UnitState, daemon_reload, kubectl_prelude
 
-__all__ = ["LOGIN_LABEL", "STATE", "hosts_phase", "tool"]
+__all__ = ["LOGINS_SCRIPT", "LOGIN_LABEL", "hosts_phase", "tool"]
 
 LOGIN_LABEL = "mlops-infra-login"
 """Of the Secrets with the logins of a grant; its value is the grant's id."""
-STATE = "state"
-"""The ConfigMap in which the script notes what it has done."""
 _PHASE, _UNIT = "ml-hosts", "mlops-infra-ml-logins"
+LOGINS_SCRIPT = f"/usr/local/lib/mlops-infra/{_UNIT}"
+"""On every master: it makes the logins of the services equal to the grants."""
 
 
 def tool(cluster: Cluster, *arguments: str) -> str:
@@ -29,10 +29,11 @@ def tool(cluster: Cluster, *arguments: str) -> str:
     ml = cluster.ml
     return f"set -- {join(arguments)}\n" + render(
         "ml/tool.sh.j2",
-        namespace=NAMESPACE, label=LOGIN_LABEL, state=STATE, replicas=cluster.ml_replicas,
-        replication=replication(cluster), database=ml.has_database, objects=ml.has_object_store, tracking=ml.tracking,
-        registry=ml.registry, dump=has_dump(cluster), own_buckets=OWN_BUCKETS, buckets=ml.buckets,
-        shared=",".join(ml.buckets),
+        namespace=NAMESPACE, state=STATE.name, replicas=cluster.ml_replicas, database=ml.has_database,
+        stores={name: instances_of(cluster, name) for name in cluster.ml_stores}, dump=has_dump(cluster),
+        services=["mlflow"] * ml.tracking + ["registry"] * ml.registry,
+        seaweedfs=SEAWEEDFS in cluster.ml_stores, replication=replication(cluster), label=LOGIN_LABEL,
+        own_buckets=OWN_BUCKETS, buckets=ml.buckets, shared=",".join(ml.buckets),
     )  # fmt: skip
 
 
@@ -52,7 +53,7 @@ def _resources(stores: Stores, host: Host) -> tuple[Resource, ...]:
     pulls = (node_file(stores),) if cluster.ml.registry else ()
     if host not in cluster.hosts.masters:
         return pulls
-    script, unit, reload = f"/usr/local/lib/mlops-infra/{_UNIT}", f"/etc/systemd/system/{_UNIT}", (daemon_reload(),)
+    script, unit, reload = LOGINS_SCRIPT, f"/etc/systemd/system/{_UNIT}", (daemon_reload(),)
     return (
         *pulls,
         File(script, f"#!/bin/sh\n# Written by mlops-infra.\n{kubectl_prelude()}{tool(cluster, 'logins')}", mode=0o755),

@@ -48,7 +48,7 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
         "MLFLOW_FLASK_SERVER_SECRET_KEY": stores.derived("sessions"),
     }
     pod = _pod(stores)
-    notes = stores.connect(pod, "database", "s3", settings=(files, secrets))
+    notes = stores.connect(pod, "database", "s3-mlflow", settings=(files, secrets))
     spread(pod, labels(name))
     return (
         config_map(name, NAMESPACE, files),

@@ -1,0 +1,237 @@
+"""Garage through its admin API: the layout of its instances, its buckets and its limits.
+
+The settings have `garage`, the number of instances by the name of each store. There are two during a migration.
+"""
+
+import hashlib
+import os
+import sys
+import time
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from json import loads
+from typing import Any
+from urllib.parse import urlencode
+
+from kube import Api, Object, RequestError, address, path_of, request
+
+RPC_PORT, ADMIN_PORT = 3901, 3903
+PEERS = "mlops-infra/peers"
+"""An annotation of the pods: those with different values have different secrets, and cannot talk to each other."""
+RESERVE, FLOOR, GIVEN_UP = 0.20, 0.17, 0.10
+"""Free parts of a disk. A kubelet evicts pods below 15%. Quotas keep RESERVE free, but Garage checks them only after
+it has stored an upload: below FLOOR the keys stop writing."""
+MARGIN = 2 * 2**30
+"""What can be written before the keeper notices: instances report their disks every ten seconds."""
+
+
+@dataclass(frozen=True)
+class Garage:
+    """One instance, through which the whole store is administered."""
+
+    host: str
+
+    def __call__(self, endpoint: str, body: object = None, **query: str) -> Any:
+        method = "GET" if endpoint.startswith(("Get", "List")) else "POST"
+        url = f"http://{address(self.host, ADMIN_PORT)}/v2/{endpoint}?{urlencode(query)}"
+        login = {"Authorization": f"Bearer {os.environ['GARAGE_ADMIN_TOKEN']}"}
+        return loads(request(method, url, body, login, timeout=4 if endpoint == "GetNodeInfo" else 20) or "null")
+
+    def buckets(self) -> dict[str, Object]:
+        listed = (self("GetBucketInfo", id=one["id"]) for one in self("ListBuckets"))
+        return {name: one for one in listed for name in one["globalAliases"]}
+
+    def members(self) -> list[Object]:
+        """The instances of the layout."""
+        return [node for node in self("GetClusterStatus")["nodes"] if node["role"]]
+
+
+def pods_of(api: Api, store: str) -> list[Object]:
+    found = api.items(path_of("pods"), f"app.kubernetes.io/name={store}")
+    return [pod for pod in found if not pod["metadata"].get("deletionTimestamp")]
+
+
+def answering(pods: Iterable[Object]) -> Iterator[tuple[str, str, Garage]]:
+    """The pod's name, Garage's id and a client, for each instance that responds."""
+    for pod in pods:
+        if host := pod["status"].get("podIP"):
+            try:
+                (node,) = Garage(host)("GetNodeInfo", node="self")["success"]
+            except RequestError:
+                continue
+            yield pod["metadata"]["name"], node, Garage(host)
+
+
+def working(api: Api, store: str) -> Garage:
+    """An instance that has a quorum. Raises RequestError."""
+    for _, _, garage in answering(pods_of(api, store)):
+        if garage("GetClusterHealth")["status"] != "unavailable":
+            return garage
+    raise RequestError(f"no instance of {store} has a quorum")
+
+
+# --- the layout
+
+
+def arrange(api: Api, store: str, size: int, capacity: int) -> Garage | None:
+    """Connects the instances, and gives each new one its place. Returns one of them if the store has a layout.
+
+    An instance with an empty volume has a new id. It takes the place of its pod's old id only while all other
+    members are up: otherwise the store could forget data that a returning instance still has.
+    """
+    pods = pods_of(api, store)
+    found = list(answering(pods))
+    if not found:
+        return None
+    ids, first = {name: node for name, node, _ in found}, found[0][2]
+    up = {node["id"] for node in first("GetClusterStatus")["nodes"] if node["isUp"]}
+    if apart := [f"{node}@{address(one.host, RPC_PORT)}" for _, node, one in found if node not in up]:
+        first("ConnectClusterNodes", apart)
+    layouts = [(one("GetClusterLayout"), one) for _, _, one in found]
+    layout, garage = max(layouts, key=lambda pair: pair[0]["version"])
+    places = {role["zone"]: role["id"] for role in layout["roles"]}
+    if not places:
+        changes = first_places(pods, ids, size)
+    else:
+        changes = {name: node for name, node in ids.items() if places.get(name) != node}
+        if len(changes) != 1 or len(ids) != size or size == 1:
+            changes = {}
+    if changes:
+        roles = [{"id": places[name], "remove": True} for name in changes if name in places]
+        roles += [{"id": node, "zone": name, "capacity": capacity, "tags": []} for name, node in changes.items()]
+        garage("UpdateClusterLayout", {"roles": roles})
+        garage("ApplyClusterLayout", {"version": layout["version"] + 1})
+        print(f"{store}: {', '.join(changes)} joined the layout", flush=True)
+    elif len(ids) == size and set(ids.values()) == set(places.values()) and is_moving(garage):
+        # Garage would wait for the replaced instance for ever.
+        garage("ClusterLayoutSkipDeadNodes", {"version": layout["version"], "allowMissingData": False})
+    return garage if places or changes else None
+
+
+def first_places(pods: list[Object], ids: dict[str, str], size: int) -> dict[str, str]:
+    """The ids of a new store, by pod; none until all pods run. One for which there is no node gets a placeholder."""
+    homeless = [
+        pod["metadata"]["name"]
+        for pod in pods
+        if any(one.get("reason") == "Unschedulable" for one in pod["status"].get("conditions", ()))
+    ]
+    if len(ids) + len(homeless) != size or len(ids) * 2 <= size:
+        return {}
+    return ids | {name: hashlib.sha256(name.encode()).hexdigest() for name in homeless}
+
+
+def is_moving(garage: Garage) -> bool:
+    """Whether an instance of an earlier layout still counts."""
+    return any(one["status"] == "Draining" for one in garage("GetClusterLayoutHistory")["versions"])
+
+
+# --- the limits
+
+
+def disk_room(members: list[Object], part: float) -> int | None:
+    """The bytes that fit until a disk has only this part free; None if no instance reports its disk.
+
+    A single disk that something else has filled does not stop the store: the other two still make a quorum.
+    """
+    disks = [node["dataPartition"] for node in members if node["isUp"] and node.get("dataPartition")]
+    usable = [disk for disk in disks if disk["available"] >= disk["total"] * GIVEN_UP]
+    counted = usable if len(usable) * 2 > len(members) else disks
+    return min((int(disk["available"] - disk["total"] * part) - MARGIN for disk in counted), default=None)
+
+
+def is_full(members: list[Object]) -> bool:
+    room = disk_room(members, FLOOR)
+    return room is not None and room < 0
+
+
+def quotas(buckets: dict[str, Object], members: list[Object], limit: int) -> dict[str, int]:
+    """The quotas that have to change. Garage has them only for single buckets, so each is offered all that is left."""
+    used = {name: one["bytes"] + one["unfinishedMultipartUploadBytes"] for name, one in buckets.items()}
+    on_disk = disk_room(members, RESERVE)
+    room = min(limit - sum(used.values()), limit if on_disk is None else on_disk)
+    wanted = {name: max(one["bytes"], used[name] + room) for name, one in buckets.items()}
+    return {
+        name: size
+        for name, size in wanted.items()
+        if (has := buckets[name]["quotas"]["maxSize"]) is None or abs(has - size) > max(room, 0) // 50
+    }
+
+
+def limit_buckets(garage: Garage, members: list[Object], limit: int) -> dict[str, Object]:
+    buckets = garage.buckets()
+    for name, size in quotas(buckets, members, limit).items():
+        garage("UpdateBucket", {"quotas": {"maxSize": size, "maxObjects": None}}, id=buckets[name]["id"])
+    return buckets
+
+
+# --- what main.py calls
+
+
+def watch(api: Api, settings: Object, memory: Object) -> None:
+    import logins  # it imports this module
+
+    if time.monotonic() < memory.get("next", 0):
+        return
+    for store, size in settings["garage"].items():
+        garage, seen = arrange(api, store, size, settings["limit"]), memory.setdefault(store, {})
+        if garage is None:
+            return
+        members = garage.members()
+        up, full = {node["id"] for node in members if node["isUp"]}, is_full(members)
+        if up - seen.get("up", set()):
+            # Until an instance that was away has caught up, listings show objects that were deleted meanwhile.
+            garage("LaunchRepairOperation", {"repairType": "tables"}, node="*")
+        seen["up"] = up
+        if full != seen.get("full"):
+            logins.s3_keys(api, settings)
+            print(f"{store}: {'a disk is nearly full, so no key writes' if full else 'keys can write'}", flush=True)
+            seen["full"] = full
+        buckets = limit_buckets(garage, members, settings["limit"])
+        if full or time.monotonic() > seen.get("cleaning", 0):
+            for one in (one for one in buckets.values() if one["unfinishedUploads"]):
+                garage("CleanupIncompleteUploads", {"bucketId": one["id"], "olderThanSecs": 60 if full else 86400})
+            seen["cleaning"] = time.monotonic() + 3600
+        if store == settings["store"]:
+            sizes = {f'store_bytes{{bucket="{name}"}}': one["bytes"] for name, one in buckets.items()}
+            memory["metrics"] = {"store_limit_bytes": settings["limit"], **sizes}
+    memory["next"] = time.monotonic() + 4
+
+
+def regroup(api: Api, settings: Object) -> None:
+    """Restarts all instances that have the secret from before a rotation: a rolling update would find no quorum."""
+    for pod in (pod for store in settings["garage"] for pod in pods_of(api, store)):
+        if pod["metadata"]["annotations"][PEERS] != settings["peers"]:
+            api.delete(path_of(f"pods/{pod['metadata']['name']}"))
+
+
+def create_buckets(api: Api, settings: Object) -> None:
+    """Creates the buckets that are missing, with their quotas."""
+    for store in settings["garage"]:
+        garage = working(api, store)
+        for name in set(settings["own_buckets"] + settings["buckets"]) - garage.buckets().keys():
+            garage("CreateBucket", {"globalAlias": name})
+        limit_buckets(garage, garage.members(), settings["limit"])
+
+
+def spare(api: Api, settings: Object, node: str) -> None:
+    """Fails unless the instances on the other nodes have all data."""
+    store = settings["store"]
+    others = {found for _, found, _ in answering(p for p in pods_of(api, store) if p["spec"].get("nodeName") != node)}
+    garage = working(api, store)
+    others &= {one["id"] for one in garage.members() if one["isUp"]}
+    if len(others) < 2:
+        sys.exit("fewer than two instances of the object store are up on other nodes")
+    if is_moving(garage):
+        sys.exit("a new instance of the object store is still being filled")
+    for other in others:
+        if lacking := [one for one in garage("ListBlockErrors", node=other)["success"][other] if one["refcount"]]:
+            sys.exit(f"an instance of the object store on another node lacks {len(lacking)} blocks")
+
+
+def space(api: Api, settings: Object) -> None:
+    """Prints a line with the claim, and the used and the free KiB, for each instance that is up."""
+    for store in settings["garage"]:
+        garage = working(api, store)
+        used = sum(one["bytes"] for one in garage.buckets().values())
+        for node in (one for one in garage.members() if one["isUp"] and one.get("dataPartition")):
+            print(f"data-{node['role']['zone']}", -(-used // 1024), node["dataPartition"]["available"] // 1024)

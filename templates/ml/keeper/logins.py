@@ -1,0 +1,216 @@
+"""The logins at the registry, the object store and MLflow. Each grant is a Secret, which the services follow."""
+
+import base64
+import fcntl
+import hashlib
+import json
+import os
+import re
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from pathlib import Path
+from urllib.parse import quote
+
+from garage import Garage, create_buckets, is_full, working
+from kube import NAMESPACE, Api, Object, RequestError, address, is_ready, path_of, request
+
+LABEL = "mlops-infra-login"
+MLFLOW = f"http://mlflow.{NAMESPACE}:5000"
+ROLE = "mlops-infra-operator"
+GRANTED = re.compile(r".+\+[0-9a-f]{8}")
+"""MLflow's users of `mlops-infra access`. Others are left alone."""
+OURS = "mlops-infra "
+"""The start of the names of our keys in Garage. Others are left alone."""
+
+
+@dataclass(frozen=True)
+class Grant:
+    """The words of the key `login` in the Secret of a grant. `expires`: seconds since 1970."""
+
+    id: str
+    expires: str
+    role: str
+    user: str
+    password: str = field(repr=False)
+    hash: str = field(repr=False)
+    access_key: str
+    secret_key: str = field(repr=False)
+
+    @property
+    def is_valid(self) -> bool:
+        return int(self.expires) > time.time()
+
+
+@dataclass(frozen=True)
+class Key:
+    """A key of the object store. Without `buckets` it opens all, and creates new ones."""
+
+    name: str
+    id: str
+    secret: str = field(repr=False)
+    buckets: list[str] | None
+    writes: bool = True
+    expires: int = 0
+
+
+def text_of(secret: Object, key: str) -> str:
+    return base64.b64decode(secret["data"][key]).decode()
+
+
+def basic(login: str) -> dict[str, str]:
+    return {"Authorization": f"Basic {base64.b64encode(login.encode()).decode()}"}
+
+
+@contextmanager
+def all_grants(api: Api) -> Iterator[list[Grant]]:
+    """The grants, under a lock: with an older list, one run would undo what another has just done."""
+    with Path(__file__).open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield [Grant(*text_of(one, "login").split()) for one in api.items(path_of("secrets"), LABEL)]
+
+
+# --- the registry
+
+
+def registry(api: Api, _: Object, grants: list[Grant]) -> None:
+    nodes = api.call("GET", path_of("secrets/registry-nodes"))
+    lines = [text_of(nodes, "htpasswd"), *(f"{one.user}:{one.hash}" for one in grants if one.role == "operator")]
+    # A user that only this list has, with the password of the nodes. A pod that accepts it has read the list.
+    witness = f"list-{hashlib.sha256(repr(lines).encode()).hexdigest()[:16]}"
+    lines.append(f"{witness}:{lines[0].partition(':')[2]}")
+    content = {"stringData": {"htpasswd": "\n".join(lines) + "\n"}}
+    if api.get(path_of("secrets/registry-logins")) is None:
+        api.call("POST", path_of("secrets"), {"metadata": {"name": "registry-logins"}, **content})
+    else:
+        api.patch(path_of("secrets/registry-logins"), content)
+    login = basic(f"{witness}:{text_of(nodes, 'login').partition(':')[2]}")
+    for pod in filter(is_ready, api.items(path_of("pods"), "app.kubernetes.io/name=registry")):
+        until_accepted(api, pod, login)
+
+
+def until_accepted(api: Api, pod: Object, login: dict[str, str]) -> None:
+    name = pod["metadata"]["name"]
+    for _ in range(60):
+        try:
+            request("GET", f"http://{address(pod['status']['podIP'], 5000)}/v2/", None, login)
+        except RequestError as error:
+            if error.status != 401:
+                raise
+        else:
+            return
+        # A kubelet updates the files of a pod when the pod changes, and otherwise only after a minute.
+        api.patch(path_of(f"pods/{name}"), {"metadata": {"annotations": {"mlops-infra/logins": str(time.time())}}})
+        time.sleep(1)
+    raise RequestError(f"{name} has not read the new logins")
+
+
+# --- the object store
+
+
+def s3(api: Api, settings: Object, grants: list[Grant], *, retires: bool = True) -> None:
+    keys = [Key(**one) for one in json.loads(os.environ["S3_KEYS"])]
+    keys += (
+        Key(one.user, one.access_key, one.secret_key, settings["buckets"], one.role == "operator", int(one.expires))
+        for one in grants
+    )
+    for store in settings["garage"]:
+        garage = working(api, store)
+        present = {one["id"]: one for one in garage("ListKeys")}
+        for id_ in present.keys() - {key.id for key in keys} if retires else ():
+            # Not deleted: Garage never takes the id of a deleted key again, and a restore can bring its owner back.
+            if present[id_]["name"].startswith(OURS) and not present[id_]["expired"]:
+                garage("UpdateKey", {"expiration": "2000-01-01T00:00:00Z"}, id=id_)
+        buckets, has_room = garage.buckets(), not is_full(garage.members())
+        for key in keys:
+            if (key.id in present and not present[key.id]["expired"]) or add_key(
+                garage, key, is_new=key.id not in present
+            ):
+                allow(garage, key, buckets, writes=key.writes and (has_room or key.buckets is None))
+
+
+def add_key(garage: Garage, key: Key, *, is_new: bool) -> bool:
+    """Whether Garage takes the key. Older releases refuse those of grants that were made for SeaweedFS."""
+    try:
+        if is_new:
+            garage("ImportKey", {"accessKeyId": key.id, "secretAccessKey": key.secret, "name": OURS + key.name})
+    except RequestError as error:
+        if error.status != 400 or key.id.startswith("GK"):
+            raise
+        return False
+    ends = (
+        {"expiration": datetime.fromtimestamp(key.expires, UTC).isoformat()} if key.expires else {"neverExpires": True}
+    )
+    garage("UpdateKey", {**ends, "allow": {"createBucket": key.buckets is None}}, id=key.id)
+    return True
+
+
+def allow(garage: Garage, key: Key, buckets: dict[str, Object], *, writes: bool) -> None:
+    """No key owns a bucket: an owner could delete it, or publish it."""
+    for name, bucket in buckets.items():
+        opens = key.buckets is None or name in key.buckets
+        wanted = {"read": opens, "write": opens and writes, "owner": False}
+        has = next((one["permissions"] for one in bucket["keys"] if one["accessKeyId"] == key.id), {})
+        for endpoint, value in (("DenyBucketKey", False), ("AllowBucketKey", True)):
+            if change := {right: True for right, may in wanted.items() if may == value != has.get(right, False)}:
+                garage(endpoint, {"bucketId": bucket["id"], "accessKeyId": key.id, "permissions": change})
+
+
+# --- MLflow
+
+
+def mlflow(_: Api, __: Object, grants: list[Grant]) -> None:
+    def call(method: str, path: str, **fields: object) -> Object:
+        admin = basic(f"admin:{os.environ['MLFLOW_PASSWORD']}")
+        return json.loads(request(method, f"{MLFLOW}/api/{path}", fields or None, admin, timeout=60) or "{}")
+
+    present = {one["username"] for one in call("GET", "2.0/mlflow/users/list")["users"]}
+    gone = [name for name in present - {one.user for one in grants} if GRANTED.fullmatch(name)]
+    for name in gone:
+        call("DELETE", "2.0/mlflow/users/delete", username=name)
+    roles = call("GET", "3.0/mlflow/roles/list?workspace=default")["roles"]
+    operators = next(one["id"] for one in roles if one["name"] == ROLE)
+    for grant in grants:
+        if grant.user not in present:
+            call("POST", "2.0/mlflow/users/create", username=grant.user, password=grant.password)
+        has = call("GET", f"3.0/mlflow/users/roles/list?username={quote(grant.user)}").get("roles", ())
+        if grant.role == "operator" and all(one["id"] != operators for one in has):
+            call("POST", "3.0/mlflow/roles/assign", username=grant.user, role_id=operators)
+    if gone:
+        time.sleep(5)  # the replicas have cached their passwords
+
+
+# --- what main.py calls
+
+
+def s3_keys(api: Api, settings: Object) -> None:
+    """Adds the keys of the object store. Those from before a rotation stay: the services still use them."""
+    with all_grants(api) as grants:
+        s3(api, settings, [one for one in grants if one.is_valid], retires=False)
+
+
+def set_up(api: Api, settings: Object) -> None:
+    """What the services need before they start."""
+    create_buckets(api, settings)
+    s3_keys(api, settings)
+    if "registry" in settings["logins"]:
+        with all_grants(api) as grants:
+            registry(api, settings, [one for one in grants if one.is_valid])
+
+
+def update(api: Api, settings: Object) -> None:
+    """Updates all services, also if one of them is down, and then deletes the Secrets of expired grants."""
+    with all_grants(api) as grants:
+        valid, failures = [one for one in grants if one.is_valid], []
+        for name in settings["logins"]:
+            try:
+                {"registry": registry, "s3": s3, "mlflow": mlflow}[name](api, settings, valid)
+            except RequestError as error:
+                failures.append(f"the logins are not up to date in {name}: {error}")
+        if failures:
+            sys.exit("\n".join(failures))
+        for grant in (one for one in grants if one not in valid):
+            api.delete(path_of(f"secrets/login-{grant.id}"))

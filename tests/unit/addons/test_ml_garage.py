@@ -1,0 +1,298 @@
+"""The keeper and the dump's script with real instances of Garage on loopback. Only the Kubernetes API is a stand-in."""
+
+import base64
+import json
+import os
+import random
+import shutil
+import subprocess
+import time
+from contextlib import suppress
+
+import boto3
+import dump
+import garage
+import logins
+import pytest
+from botocore.config import Config
+from botocore.exceptions import ClientError
+from kube import RequestError
+
+from mlops_infra.lab.mirror import default_directory
+from mlops_infra.lab.mirror.layout import MirrorLayout
+from mlops_infra.lab.mirror.recipes.ml import garage_program, rclone_program
+from mlops_infra.lab.mirror.versions import Versions, prebuilt
+from mlops_infra.phases.addons.ml.garage import _settings
+from mlops_infra.phases.host.toml import to_toml
+from mlops_infra.render import render
+
+pytestmark = pytest.mark.tools
+
+CACHE = MirrorLayout(default_directory()).products
+KEYS = {
+    name: {"name": name, "id": f"GK{n:024}", "secret": f"{n:064}", "buckets": None if name == "platform" else [name]}
+    for n, name in enumerate(("platform", "mlflow", "images"))
+}
+
+
+def until(what, seconds=120):
+    ends = time.monotonic() + seconds
+    while True:
+        with suppress(RequestError):
+            if found := what():
+                return found
+        assert time.monotonic() < ends, what
+        time.sleep(0.3)
+
+
+class Store:
+    """Three instances, and what the API would say about their pods and the grants."""
+
+    def __init__(self, directory):
+        self.directory, self.processes, self.grants, self.memory = directory, {}, {}, {}
+        self.network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
+        self.settings = {"garage": {"garage": 3}, "store": "garage", "limit": 2**30, "logins": ["s3"]}
+        self.settings |= {"own_buckets": ["mlflow", "images"], "buckets": ["datasets"]}
+
+    def start(self, number):
+        home, host = self.directory / str(number), f"{self.network}.{number + 1}"
+        home.mkdir(exist_ok=True)
+        settings = to_toml(_settings(3) | {"rpc_public_addr": f"{host}:3901"})
+        (home / "garage.toml").write_text(settings.replace("0.0.0.0", host).replace('"/data/', f'"{home}/'))
+        program = garage_program(prebuilt(Versions()).get("garage", Versions().garage), CACHE)
+        environment = os.environ | {"GARAGE_RPC_SECRET": "ab" * 32, "RUST_LOG": "error"}
+        self.processes[number] = subprocess.Popen([program, "-c", home / "garage.toml", "server"], env=environment)
+
+    def stop(self, number, *, loses_disk=False):
+        process = self.processes.pop(number)
+        process.kill()
+        process.wait()
+        if loses_disk:
+            shutil.rmtree(self.directory / str(number))
+
+    def items(self, path, _):
+        if path.endswith("secrets"):
+            return [{"data": {"login": base64.b64encode(line.encode())}} for line in self.grants.values()]
+        homeless = {"conditions": [{"reason": "Unschedulable"}]}
+        return [
+            {
+                "metadata": {"name": f"garage-{n}"},
+                "spec": {"nodeName": f"w{n}"},
+                "status": {"podIP": f"{self.network}.{n + 1}"} if n in self.processes else homeless,
+            }
+            for n in range(3)
+        ]
+
+    def delete(self, path):
+        del self.grants[path.rpartition("-")[2]]
+
+    def watch(self):
+        self.memory.pop("next", None)
+        garage.watch(self, self.settings, self.memory)
+
+    def is_whole(self):
+        self.watch()
+        working = garage.working(self, "garage")
+        return working("GetClusterHealth")["status"] == "healthy" and not garage.is_moving(working)
+
+    def set_up(self):
+        until(lambda: self.watch() or garage.working(self, "garage"))
+        until(lambda: logins.set_up(self, self.settings) or True)
+
+    def grant(self, name, role, seconds=3600):
+        key = {"id": f"GK{random.getrandbits(96):024x}", "secret": "cd" * 32}
+        self.grants[name] = f"{name} {int(time.time()) + seconds} {role} {name} - - {key['id']} {key['secret']}"
+        logins.update(self, self.settings)
+        return self.client(key)
+
+    def client(self, key, number=0):
+        return boto3.client(
+            "s3", "us-east-1", endpoint_url=f"http://{self.network}.{number + 1}:8333", aws_access_key_id=key["id"],
+            aws_secret_access_key=key["secret"], config=Config(retries={"max_attempts": 0}, proxies={}),
+        )  # fmt: skip
+
+
+@pytest.fixture
+def empty(tmp_path, monkeypatch):
+    monkeypatch.setenv("GARAGE_ADMIN_TOKEN", "token")
+    monkeypatch.setenv("S3_KEYS", json.dumps(list(KEYS.values())))
+    # The disk of this machine may be nearly full.
+    for name in ("RESERVE", "FLOOR", "GIVEN_UP", "MARGIN"):
+        monkeypatch.setattr(garage, name, 0)
+    made = Store(tmp_path)
+    yield made
+    for number in list(made.processes):
+        made.stop(number)
+
+
+@pytest.fixture
+def store(empty):
+    for number in range(3):
+        empty.start(number)
+    empty.set_up()
+    until(empty.is_whole)
+    return empty
+
+
+def may(client, bucket):
+    """`r` and `w`, for what the client can do in this bucket."""
+    found = ""
+    with suppress(ClientError):
+        client.list_objects_v2(Bucket=bucket)
+        found += "r"
+    with suppress(ClientError):
+        client.put_object(Bucket=bucket, Key="probe", Body=b"")
+        found += "w"
+    return found
+
+
+def rights(client):
+    return [may(client, bucket) for bucket in ("mlflow", "images", "datasets")]
+
+
+def test_each_key_opens_its_own_buckets_and_follows_its_grant(store):
+    ada, bob = store.grant("ada", "operator"), store.grant("bob", "viewer")
+    until(lambda: rights(bob) == ["", "", "r"], 10)
+    assert rights(ada) == ["", "", "rw"]
+    assert [rights(store.client(key)) for key in KEYS.values()] == [["rw"] * 3, ["rw", "", ""], ["", "rw", ""]]
+    for forbidden in (lambda: ada.create_bucket(Bucket="mine"), lambda: ada.delete_bucket(Bucket="datasets")):
+        with pytest.raises(ClientError, match="AccessDenied"):
+            forbidden()
+    revoked = store.grants.pop("ada")
+    logins.update(store, store.settings)
+    until(lambda: rights(ada) == [""] * 3, 10)
+    # As after a restore of etcd.
+    store.grants["ada"] = revoked
+    logins.update(store, store.settings)
+    until(lambda: rights(ada) == ["", "", "rw"], 10)
+    store.settings["buckets"] = []
+    logins.update(store, store.settings)
+    until(lambda: rights(ada) == rights(bob) == [""] * 3, 10)
+    store.grant("late", "viewer", seconds=-1)
+    assert set(store.grants) == {"ada", "bob"}
+
+
+def test_all_buckets_together_stay_within_the_limit_and_a_full_disk_stops_writes(store, monkeypatch):
+    ada, tracking, megabyte = store.grant("ada", "operator"), store.client(KEYS["mlflow"]), bytes(2**20)
+    store.settings["limit"] = 3 * 2**20
+    until(lambda: may(ada, "datasets") == "rw", 10)
+    tracking.put_object(Bucket="mlflow", Key="model", Body=megabyte * 2)
+    until(lambda: store.watch() or store.memory["metrics"]['store_bytes{bucket="mlflow"}'] == 2 * 2**20)
+    with pytest.raises(ClientError, match="quota is reached"):
+        ada.put_object(Bucket="datasets", Key="large", Body=megabyte * 2)
+    ada.put_object(Bucket="datasets", Key="small", Body=megabyte[:1000])
+    monkeypatch.setattr(garage, "FLOOR", 1)
+    until(lambda: store.watch() or rights(ada) == ["", "", "r"])
+    logins.update(store, store.settings)
+    assert may(ada, "datasets") == "r" and may(store.client(KEYS["platform"]), "datasets") == "rw"
+    monkeypatch.setattr(garage, "FLOOR", 0)
+    until(lambda: store.watch() or rights(ada) == ["", "", "rw"])
+
+
+@pytest.mark.long
+def test_an_instance_with_a_new_disk_gets_all_objects(store):
+    content = os.urandom(100_000)
+    store.client(KEYS["platform"]).put_object(Bucket="datasets", Key="set", Body=content)
+    garage.spare(store, store.settings, "w2")
+    store.stop(2, loses_disk=True)
+    with pytest.raises(SystemExit, match="fewer than two"):
+        garage.spare(store, store.settings, "w1")
+    store.start(2)
+    until(lambda: store.watch() or garage.working(store, "garage")("GetClusterLayout")["version"] == 2)
+    until(store.is_whole)
+    until(lambda: any(file.is_file() and file.read_bytes() == content for file in store.directory.glob("2/**/*")))
+
+
+def test_two_empty_instances_replace_nobody(store):
+    for number in (1, 2):
+        store.stop(number, loses_disk=True)
+        store.start(number)
+    until(lambda: len(list(garage.answering(store.items("pods", "")))) == 3)
+    for _ in range(3):
+        garage.arrange(store, "garage", 3, 2**30)
+    assert garage.Garage(f"{store.network}.1")("GetClusterLayout")["version"] == 1
+
+
+@pytest.mark.long
+def test_a_store_starts_on_two_nodes_and_takes_a_third(empty):
+    empty.start(0)
+    empty.start(1)
+    empty.set_up()
+    assert may(empty.client(KEYS["platform"]), "datasets") == "rw"
+    empty.start(2)
+    until(empty.is_whole)
+
+
+class Dump:
+    """dump.sh for a platform with only the object store. With `failing`, that call of rclone fails."""
+
+    def __init__(self, store):
+        self.store, self.directory, self.tools = store, store.directory / "dump", store.directory / "tools"
+        for folder in (self.directory, self.tools):
+            folder.mkdir()
+        (self.tools / "rclone").write_text(
+            f'#!/bin/sh\necho >>{self.tools}/calls\n[ "$(wc -l <{self.tools}/calls)" != "$FAILING" ] || exit 1\n'
+            f'exec {rclone_program(CACHE)} "$@"\n'
+        )
+        (self.tools / "rclone").chmod(0o755)
+
+    def __call__(self, *words, failing=0):
+        (self.tools / "calls").write_text("")
+        script = render(
+            "ml/dump.sh.j2", directory=str(self.directory), tools=str(self.tools), database=False, objects=True
+        )
+        environment = {
+            "PATH": os.environ["PATH"],
+            "AWS_ENDPOINT_URL": f"http://{self.store.network}.1:8333",
+            "AWS_ACCESS_KEY_ID": KEYS["platform"]["id"],
+            "AWS_SECRET_ACCESS_KEY": KEYS["platform"]["secret"],
+            "FAILING": str(failing),
+        }
+        command = ["sh", "-c", script, "dump.sh", *words]
+        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+    @property
+    def calls(self):
+        return len((self.tools / "calls").read_text())
+
+    def set_up(self, *, is_restoring=False):
+        state = dict(word.split("=") for word in self("state").stdout.split())
+        steps = dump.steps_for(state, is_restoring=is_restoring)
+        assert [self(step).stderr for step in steps] == [""] * len(steps)
+        return steps
+
+
+def test_a_dump_is_complete_or_says_so_and_fills_only_empty_stores(store):
+    script, s3, keys = Dump(store), store.client(KEYS["platform"]), ["a+b (1)/Größe", "train-aug/1", "train/1"]
+    assert "not set up" in script("save").stderr
+    assert script.set_up() == ["use"]
+    for key in keys:
+        s3.put_object(Bucket="datasets", Key=key, Body=key.encode())
+    for command in ("state", "save"):
+        assert script(command).returncode == 0
+        assert [script(command, failing=n).returncode for n in range(1, script.calls + 1)].count(0) == 0
+    assert script("save").returncode == 0 and script.set_up() == []
+    assert "in use" in script("load-objects").stderr
+    with subprocess.Popen(["cat"], cwd=script.directory, stdin=subprocess.PIPE) as other:
+        (script.tools / "lock").unlink()
+        (script.tools / "lock").symlink_to(f"/proc/{other.pid}/cwd")
+        assert "another dump" in script("save").stderr
+
+    (script.directory / "saved").write_text("2020-01-01 00:00:00 UTC\n")
+    assert "was put back" in script("save").stderr
+    assert "no longer that of" in script("hold", "2026-01-01 00:00:00 UTC").stderr
+    assert script("hold", "2020-01-01 00:00:00 UTC").returncode == 0
+    for number in range(3):
+        store.stop(number, loses_disk=True)
+    for number in range(3):
+        store.start(number)
+    store.set_up()
+    assert "restore of the ML stores is unfinished" in script("save").stderr
+    (script.directory / "saved").rename(script.directory / "aside")
+    assert "incomplete" in script("load-objects").stderr
+    with pytest.raises(ValueError, match="restore-volume"):
+        script.set_up(is_restoring=True)
+    (script.directory / "aside").rename(script.directory / "saved")
+    assert script.set_up(is_restoring=True) == ["load-objects", "use"]
+    assert [one["Key"] for one in s3.list_objects_v2(Bucket="datasets")["Contents"]] == keys
+    assert script("save").returncode == 0
