@@ -10,6 +10,7 @@ import ssl
 import sys
 import threading
 import time
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
 from pathlib import Path
@@ -127,12 +128,27 @@ def has_artifact(run):
     return b"weights" in request(MLFLOW, "GET", f"/api/2.0/mlflow-artifacts/artifacts?path=0/{run}/artifacts")[1]
 
 
+def model_files(name):
+    """For each version of a registered model, whether its description can be downloaded."""
+    versions = mlflow(f"model-versions/search?filter=name%3D%27{name}%27")["model_versions"]
+    places = (mlflow(f"model-versions/get-download-uri?name={name}&version={one['version']}") for one in versions)
+    paths = (f"/api/2.0/mlflow-artifacts/artifacts{urlsplit(one['artifact_uri']).path}/MLmodel" for one in places)
+    return [b"flavors" in request(MLFLOW, "GET", path)[1] for path in paths]
+
+
 def has_image(name):
     return bool(json.loads(request(REGISTRY, "GET", f"/v2/{name}/tags/list")[1])["tags"])
 
 
 def upload(file, key):
     boto3.client("s3").upload_file(file, "datasets", key)
+
+
+def presigned(key):
+    """The object, by a URL with boto3's default signature."""
+    url = boto3.client("s3").generate_presigned_url("get_object", {"Bucket": "datasets", "Key": key})
+    with urllib.request.urlopen(url, context=TRUST) as answer:
+        return answer.read().decode()
 
 
 def slow_download():

@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -19,15 +20,25 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 LB, DOMAIN, WORKERS = "10.119.42.10", "ml.example.test", ("worker-1", "worker-2", "worker-3")
 
 
+def running_lab():
+    """The lab whose cluster.yaml MLOPS_INFRA_TEST_PLATFORM names. Tests use it as it is, and leave it running."""
+    config = os.environ.get("MLOPS_INFRA_TEST_PLATFORM")
+    return config and PlatformLab(Path(config), os.environ.get("MLOPS_INFRA_LAB_INSTANCE", ""))
+
+
 @contextmanager
-def ml_platform(directory, **changes):
-    """A new platform; or, as it is, the running lab of the cluster.yaml that MLOPS_INFRA_TEST_PLATFORM names."""
-    if running := os.environ.get("MLOPS_INFRA_TEST_PLATFORM"):
-        yield PlatformLab(Path(running), os.environ.get("MLOPS_INFRA_LAB_INSTANCE", ""))
+def ml_platform(directory, program=None, **changes):
+    """`program`: gets the lab, and returns it with another program, such as an earlier release."""
+    if running := running_lab():
+        yield running
         return
     lab = PlatformLab(directory / "cluster.yaml", free_instance("m"))
     shutil.copyfile(EXAMPLES / "train-and-serve/cluster.yaml", lab.config)
     configure(lab.config, **changes)
+    if program:
+        # Earlier releases cannot compile metrics-server for this Kubernetes.
+        lab("mirror", "build", timeout=3000)
+        lab = program(lab)
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)
         up(lab)
@@ -75,17 +86,17 @@ def prometheus_login(lab):
     return str(file)
 
 
-def single_copies(lab):
-    """The volumes of the object store that lack their second copy."""
-    pod = lab.kubectl(
-        "-n mlops-ml get pods -l app.kubernetes.io/name=objects --field-selector=status.phase=Running -o name"
-    )
-    said = lab.kubectl(
-        f"-n mlops-ml exec -q {pod.split()[0]} -- sh -c 'echo volume.fix.replication -verbose | weed shell'"
-    )
-    checked = [line for line in said.splitlines() if "checking volume" in line]
-    assert checked, said
-    return [line for line in checked if " has 1 replicas" in line]
+def keeper(lab, program):
+    """Evaluates Python in the keeper's pod, where `store` is a client of Garage's admin API. Returns the value."""
+    start = "import sys; sys.path.append('/etc/keeper'); import garage, json, kube; "
+    start += "store = garage.working(kube.Api(), json.load(open('/etc/keeper/settings.json'))['store']); "
+    code = shlex.quote(f"{start}print(json.dumps({program}))")
+    return json.loads(lab.kubectl(f"-n mlops-ml exec -q deployment/keeper -- python3 -c {code}"))
+
+
+def whole_instances(lab):
+    """The number of Garage's instances that are up and in the layout; 0 while data moves between them."""
+    return keeper(lab, "0 if garage.is_moving(store) else sum(one['isUp'] for one in store.members())")
 
 
 @dataclass(frozen=True)

@@ -1,12 +1,7 @@
 """A platform and a bundle of an earlier release: today's code carries the one on, and restores the other."""
 
-import subprocess
-import tarfile
-from dataclasses import dataclass
-from io import BytesIO
-from pathlib import Path
-
 import pytest
+from earlier_release import earlier_release
 from instances import free_instance
 from platform_lab import PlatformLab
 
@@ -34,27 +29,9 @@ cat /var/lib/mlops-infra/secrets.json /etc/mlops-infra/backup/recipients
 """
 
 
-@dataclass(frozen=True)
-class Earlier(PlatformLab):
-    """Runs the source of that release, with today's libraries."""
-
-    source: Path = Path()
-
-    @property
-    def environment(self):
-        return {**super().environment, "PYTHONPATH": str(self.source / "src")}
-
-
-def test_it_is_carried_on_and_restored(tmp_path, root):
-    archive = subprocess.run(
-        ["git", "archive", RELEASE, "src", "templates"], cwd=root, capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"this checkout lacks the commit {RELEASE}")
-    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
-        tar.extractall(tmp_path / "source", filter="data")
+def test_it_is_carried_on_and_restored(tmp_path):
     lab = PlatformLab(tmp_path / "cluster.yaml", free_instance("l"))
-    earlier = Earlier(lab.config, lab.instance, tmp_path / "source")
+    earlier = earlier_release(RELEASE, lab, tmp_path / "source")
     lab.config.write_text(CONFIG)
     (tmp_path / "shop.yaml").write_text("groups: [{name: shop, rules: [{record: shop:one, expr: vector(1)}]}]\n")
     (tmp_path / "shop.json").write_text('{"uid": "shop", "title": "Shop", "panels": []}\n')

@@ -22,13 +22,14 @@ from ml_site import (
     WORKERS,
     User,
     install,
+    keeper,
     ml_platform,
     primary,
     program_on_path,
     series,
-    single_copies,
     up,
     wait_until_healthy,
+    whole_instances,
 )
 from platform_lab import wait_for
 from ruamel.yaml import YAML
@@ -40,23 +41,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
 DOCS = EXAMPLES.parent / "docs"
 _ANONYMOUS = """
-import socket, ssl, sys, urllib.error, urllib.request
-def status(url):
+import urllib.error, urllib.request
+for path in ("8333/datasets/first", "3903/v2/ListKeys", "3903/v2/GetClusterStatus"):
     try:
-        return urllib.request.urlopen(url, timeout=10).status
+        print(urllib.request.urlopen(f"http://garage-0.garage.mlops-ml:{path}", timeout=10).status)
     except urllib.error.HTTPError as error:
-        return error.code
-host, file = "objects-0.objects.mlops-ml", sys.argv[1]
-for path in ("8333/datasets/first", "8888/buckets/datasets/first", "9333/dir/assign", "9333/dir/lookup?volumeId=1"):
-    print(path, status(f"http://{host}:{path}"))
-print("file", {status(f"http://objects-{n}.objects.mlops-ml:8080/{file}") for n in range(3)})
-trust = ssl._create_unverified_context()
-trust.set_alpn_protocols(["h2"])
-for port in (18333, 18888, 18080, 19333):
-    try:
-        print(port, trust.wrap_socket(socket.create_connection((host, port))).recv(1))
-    except ssl.SSLError as error:
-        print(port, error.reason)
+        print(error.code)
 """
 
 
@@ -89,34 +79,86 @@ def test_the_services_work_and_are_watched(lab, ada):
     assert [checks[f"ml-{name}"] for name in ("tracking", "registry", "logins", "queue")] == ["ok"] * 4
     assert lab.json("doctor", "--only", "ml,queue")["findings"] == []
     assert all(one["used"] and one["free"] for one in lab.json("ml", "status")["volumes"])
-    assert single_copies(lab) == []
+    assert whole_instances(lab) == 3
     for query in (query for graph in ML.boards(None)[0].graphs for query, _ in graph.lines):
         wait_for(lambda q=query: series(lab, q), 120, 5)
-    assert series(lab, "SeaweedFS_master_replica_placement_mismatch and on (pod) SeaweedFS_master_is_leader == 1")
+    for name in sorted(set(re.findall(r"garage_local\w+|mlops_infra_ml_\w+|\(garage_\)\?\w+", ML.alerts))):
+        assert series(lab, f'{{__name__=~"{name}", namespace="mlops-ml"}}'), name
     assert not series(lab, 'ALERTS{alertname=~"Ml(Database|Service|Queue|Copies).*"}')
 
 
-def test_the_files_of_objects_are_written_synchronously(lab):
-    program = "import array, fcntl, glob; a = array.array('l', [0]); "
-    program += "print({(fcntl.ioctl(open(f), 0x80086601, a), a[0] & 8)[1] for f in glob.glob('/data/store/*.dat')})"
-    claim = {"name": "data", "persistentVolumeClaim": {"claimName": "data-objects-0"}}
-    one = {"name": "look", "image": "python:3.13-slim", "command": ["python3", "-c", program]}
-    spec = {"containers": [one | {"volumeMounts": [{"name": "data", "mountPath": "/data"}]}], "volumes": [claim]}
-    options = f"--restart=Never --rm -iq --image=none --overrides={shlex.quote(json.dumps({'spec': spec}))}"
-    assert lab.kubectl(f"-n mlops-ml run look {options} </dev/null").split()[0] == "{8}"
+def test_a_second_sync_deletes_nothing(ada, tmp_path):
+    for folder, count in (("train", 200), ("train-aug", 50)):
+        (tmp_path / "set" / folder).mkdir(parents=True)
+        for number in range(count):
+            (tmp_path / "set" / folder / str(number)).write_text(str(number))
+    aws = [*install(tmp_path, "awscli"), sys.executable, "-m", "awscli", "s3"]
+    for _ in range(2):
+        assert ada.run(*aws, "sync", "--quiet", "--delete", tmp_path / "set", "s3://datasets/set/").returncode == 0
+    assert len(ada.run(*aws, "ls", "--recursive", "s3://datasets/set/").stdout.splitlines()) == 250
+    assert ada.does("presigned", "set/train/7") == "7"
+
+
+def test_uploads_stop_at_the_limit_and_before_a_disk_is_full(lab, ada, tmp_path):
+    def refusal():
+        return ada.run(sys.executable, Path(__file__).with_name("ml_client.py"), "upload", file, "large").stderr
+
+    file, quota = tmp_path / "large", "store.buckets()['datasets']['quotas']['maxSize']"
+    file.write_bytes(os.urandom(2**20) * 40)
+    used = keeper(lab, "sum(one['bytes'] for one in store.buckets().values())")
+    configure(lab.config, ml={"volume": f"{used // 2**20 + 20}Mi"})
+    up(lab)
+    assert "Bucket size quota is reached" in refusal()
+    configure(lab.config, ml={"volume": None})
+    up(lab)
+    free, size = map(int, lab.on("worker-1", "df -B1 --output=avail,size /var/lib | tail -n 1").split())
+    try:
+        lab.on("worker-1", f"fallocate -l {free - size // 5 - 2 * 2**30} /var/lib/filler")
+        wait_for(lambda: keeper(lab, quota) < used + 2**20, 60, 3)
+        assert "Bucket size quota is reached" in refusal()
+        lab.on("worker-1", f"fallocate -l {size // 20} /var/lib/filler-2")
+        wait_for(lambda: "not allowed for this key" in refusal(), 60, 3)
+    finally:
+        lab.on("worker-1", "rm -f /var/lib/filler /var/lib/filler-2")
+    wait_for(lambda: not refusal(), 60, 3)
+
+
+def test_the_logins_of_the_stores_and_the_nodes_are_rotated(lab, ada):
+    def status(login):
+        url = "http://10.96.0.15:5000/v2/"
+        return lab.on("worker-1", f"curl -s -o /dev/null -w '%{{http_code}}' -H 'Authorization: {login}' {url}")
+
+    def of_nodes():
+        return re.search(r"Basic [^\"]+", lab.on("worker-1", "cat /etc/containerd/certs.d/registry.ml*/hosts.toml"))[0]
+
+    secrets = (
+        "-n mlops-ml get secrets database s3 s3-mlflow s3-images garage -o jsonpath='{range .items[*]}{.data} {end}'"
+    )
+    before, login = lab.kubectl(secrets).split(), of_nodes()
+    lab.json("secrets", "rotate", "ml-stores", "--yes", timeout=900)
+    wait_until_healthy(lab)
+    assert not set(before) & set(lab.kubectl(secrets).split())
+    assert (status(login), status(of_nodes())) == ("401", "200")
+    names = keeper(lab, "[one['name'] for one in store('ListKeys') if not one['expired']]")
+    assert [names.count(f"mlops-infra {name}") for name in ("platform", "mlflow", "images")] == [1, 1, 1]
+    nothing_is_lost(lab, ada, "rotated")
+
+
+def test_a_damaged_instance_is_replaced(lab, ada):
+    (command,) = re.findall(r"^    kubectl (.*)", (DOCS / "how-to/object-store.md").read_text(), re.MULTILINE)
+    lab.kubectl(command)
+    wait_for(lambda: keeper(lab, "store('GetClusterLayout')['version']") == 2, 180, 3)
+    wait_for(lambda: whole_instances(lab) == 3, 180, 3)
+    nothing_is_lost(lab, ada, "replaced")
 
 
 def test_no_port_of_the_stores_serves_a_pod_without_a_login(lab):
-    chunks = lab.kubectl(
-        "-n mlops-ml exec -q objects-0 -- sh -c 'echo fs.meta.cat /buckets/datasets/first | weed shell'"
-    )
-    file = chunks.split('"fileId":')[1].split('"')[1]
-    command = shlex.join(("python3", "-c", _ANONYMOUS, file))
+    command = shlex.join(("python3", "-c", _ANONYMOUS))
     lab.kubectl(f"-n apps run intruder --restart=Never --image=python:3.13-slim --command -- {command}")
     lab.kubectl("-n apps wait pod/intruder --for=jsonpath={.status.phase}=Succeeded --timeout=60s")
-    said = [line.split(" ", 1)[1] for line in lab.kubectl("-n apps logs intruder").splitlines()]
+    said = lab.kubectl("-n apps logs intruder").split()
     lab.kubectl("-n apps delete pod intruder")
-    assert said == ["403", "404", "404", "404", "{401}", *["TLSV13_ALERT_CERTIFICATE_REQUIRED"] * 4]
+    assert said == ["403"] * 3
     psql = "-n mlops-ml exec -q postgres-1 -- psql -w -h postgres-rw -U ml -c 'select 1' 2>&1 || :"
     assert "no password supplied" in lab.kubectl(psql)
 
@@ -216,9 +258,6 @@ def test_patching_reboots_every_worker(lab, ada):
         lab.on(name, "touch /run/reboot-required")
     lab.json("hosts", "patch", *WORKERS, "--yes", timeout=2400)
     wait_until_healthy(lab)
-    # Before any write of ours: the restarted object store must not poll its database.
-    queries = "sum by (pod) (irate(SeaweedFS_filerStore_request_total[1m])) < 5"
-    wait_for(lambda: len(series(lab, queries)) == 3, 240, 5)
     nothing_is_lost(lab, ada, "patched")
 
 
@@ -232,7 +271,7 @@ def test_a_dead_worker_is_removed(lab, ada):
     )
     lab.json("workers", "remove", "worker-3", "--yes", *(() if is_alone else ("--allow-volume-loss",)), timeout=1500)
     assert YAML().load(lab.config)["ml"]["replicas"] == 3
-    assert single_copies(lab) == []
+    assert whole_instances(lab) == 2
     nothing_is_lost(lab, ada, "two-workers")
 
 
@@ -243,6 +282,7 @@ def test_a_new_worker_gets_the_third_instances(lab, ada):
     lab("lab", "reset", "worker-3", "--yes")
     up(lab)
     wait_until_healthy(lab)
+    wait_for(lambda: whole_instances(lab) == 3, 180, 3)
     nothing_is_lost(lab, ada, "three-again")
 
 
@@ -266,6 +306,8 @@ def test_a_backup_brings_all_back_to_bare_hosts(lab, ada):
     saved = {one["claim"] for one in lab.json("backup", "volumes")["saved"]}
     assert {name for name in saved if name.startswith("mlops-ml/")} == {"mlops-ml/dump"}
     lab.json("backup", "etcd")
+    drill = lab.json("backup", "drill", timeout=900)["ml"]
+    assert drill["complete"] and drill["runs"] > 5 and drill["models"] >= 4 and drill["missing"] == []
     lab("lab", "reset", "master-1", *WORKERS, "--yes", timeout=600)
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
     assert done["exit_code"] in (0, 2) and "mlops-ml" not in str(done["empty_volumes"]), done
@@ -279,7 +321,7 @@ def test_the_stores_go_back_to_their_backup(lab, ada, tmp_path):
     later.write_text(json.dumps(ada.does("write", "later")))
     assert lab.run("--lab", "ml", "restore").returncode != 0, "not without a confirmation"
     interrupted = lab.start("--lab", "ml", "restore", "--yes")
-    wait_for(lambda: "objects" not in lab.kubectl("-n mlops-ml get statefulsets"), 300)
+    wait_for(lambda: "garage" not in lab.kubectl("-n mlops-ml get statefulsets"), 300)
     interrupted.send_signal(signal.SIGINT)
     said = interrupted.communicate(timeout=300)[1]
     assert interrupted.returncode == 130 and "Traceback" not in said, said

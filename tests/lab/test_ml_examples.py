@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from failure_site import configure
-from ml_site import DOMAIN, EXAMPLES, User, install, ml_platform, single_copies, up, wait_until_healthy
+from ml_site import DOMAIN, EXAMPLES, User, install, ml_platform, up, wait_until_healthy, whole_instances
 from platform_lab import wait_for
 from ruamel.yaml import YAML
 from site_stores import site_stores
@@ -107,13 +107,16 @@ def test_a_language_model_streams_through_the_load_balancer(lab, ada, tmp_path):
     ada.kubectl("delete", "-f", EXAMPLES / "chat/chat.yaml")
 
 
-def test_a_third_worker_brings_second_copies(lab, ada):
+def test_a_third_worker_brings_copies_after_a_migration(lab, ada):
     configure(lab.config, hosts={"workers": WORKERS})
     lab("lab", "up", "--yes", timeout=900)
     up(lab)
     wait_until_healthy(lab)
-    assert [one["wanted"] for one in lab.json("ml", "status")["services"]] == [2, 2, 3, 3, 1]
-    assert single_copies(lab) == []
+    assert [one["wanted"] for one in lab.json("ml", "status")["services"]] == [2, 2, 1, 3, 1]
+    assert "mlops-infra ml migrate" in lab("--lab", "plan")
+    lab.json("ml", "migrate", "--yes", timeout=1500)
+    assert lab.json("ml", "migrate", "--delete-old-data", "--yes")["deleted"] == ["data-garage-single-0"]
+    assert whole_instances(lab) == 3
     assert ada.does("lost", lab.config.with_name("written.json")) == []
 
 
@@ -127,7 +130,7 @@ def test_an_upgrade_passes_all_nodes(lab, ada):
 
 def test_a_running_worker_hands_its_data_over(lab, ada):
     lab.json("workers", "remove", "worker-1", "--yes", timeout=1500)
-    assert single_copies(lab) == []
+    assert whole_instances(lab) == 2
     assert ada.does("write", "removed") and ada.does("lost", lab.config.with_name("written.json")) == []
     refused = lab.run("--lab", "workers", "remove", "worker-2", "--yes")
     assert refused.returncode == 5 and "no two of three instances" in refused.stderr
@@ -149,4 +152,4 @@ def test_the_site_has_its_own_stores_with_its_own_ca(lab, tmp_path):
         user = User.granted(lab, "eve")
         (tmp_path / "written.json").write_text(json.dumps(user.does("write", "outside")))
         assert user.does("lost", tmp_path / "written.json") == [] and count_runs() == 1
-        wait_for(lambda: "postgres" not in (pods := lab.kubectl("-n mlops-ml get pods")) and "objects" not in pods)
+        wait_for(lambda: "postgres" not in (pods := lab.kubectl("-n mlops-ml get pods")) and "garage" not in pods)

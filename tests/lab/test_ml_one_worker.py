@@ -44,7 +44,7 @@ def test_a_download_is_streamed_and_never_ends_short(lab, store_dies, outcome):
         kib = lab.kubectl("-n mlops-ml exec -q deployment/mlflow -- du -sk /tmp").split()[0]
         assert int(kib) < 10_000, "MLflow has copied the artifact to its disk"
         if store_dies:
-            lab.on("worker-1", "pkill -KILL -f '^weed .* filer'")
+            lab.on("worker-1", "pkill -KILL -f '^/garage '")
     finally:
         client.terminate()
     assert json.loads(client.communicate()[0]) == outcome

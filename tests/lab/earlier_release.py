@@ -1,0 +1,31 @@
+"""The program of an earlier release, taken from git, for a lab that today's code also uses."""
+
+import subprocess
+import tarfile
+from dataclasses import dataclass
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+from platform_lab import PlatformLab
+
+
+@dataclass(frozen=True)
+class Earlier(PlatformLab):
+    """Runs the source of that release, with today's libraries."""
+
+    source: Path = Path()
+
+    @property
+    def environment(self):
+        return {**super().environment, "PYTHONPATH": str(self.source / "src")}
+
+
+def earlier_release(commit, lab, directory):
+    words = ["git", "archive", commit, "src", "templates"]
+    archive = subprocess.run(words, cwd=Path(__file__).parents[2], capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"this checkout lacks the commit {commit}")
+    with tarfile.open(fileobj=BytesIO(archive.stdout)) as tar:
+        tar.extractall(directory, filter="data")
+    return Earlier(lab.config, lab.instance, directory)
