@@ -1,4 +1,4 @@
-"""The ML services: their cost at rest, a large artifact, the way of a prediction, and the loss of the primary's worker.
+"""The ML services: their first start, their cost at rest, a large artifact, a prediction, and the loss of a worker.
 
 python bench/ml.py        exit 1: a target is missed
 """
@@ -17,6 +17,7 @@ from statistics import median
 from results import Part, measured, publish
 
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+from earlier_release import earlier_release
 from failure_site import configure
 from ml_site import EXAMPLES, User, ml_platform, primary, program_on_path, up, wait_until_healthy
 from platform_lab import PlatformLab, wait_for
@@ -24,6 +25,8 @@ from webhook import PORT, Webhook
 
 BRIDGE, GIB = "10.119.42.1", 2**30
 CLIENT = (sys.executable, Path(__file__).with_name("ml_requests.py"))
+RELEASE = "0561805f"
+"""The last one with SeaweedFS."""
 PARTS = ("tracking", "registry", "queue")
 
 
@@ -36,6 +39,25 @@ def seconds_of_up(lab: PlatformLab) -> float:
     return median(times)
 
 
+def seconds_to_ready(lab: PlatformLab) -> float:
+    """From the first write of the phase `ml` until all its services work, in the lab's first `up`."""
+    journal = (min(lab.runs()) / "journal.jsonl").read_text().splitlines()
+    times = [one["at"] for one in map(json.loads, journal) if one.get("title", one.get("phase")) in ("ml", "ml-ready")]
+    return times[-1] - times[0]
+
+
+def first_up() -> Part:
+    times = []
+    for is_earlier in (True, False):
+        with tempfile.TemporaryDirectory() as folder:
+            program = partial(earlier_release, RELEASE, directory=Path(folder, "source")) if is_earlier else None
+            with ml_platform(Path(folder), program) as lab:
+                times.append(seconds_to_ready(lab))
+    before, now = times
+    line = f"- in a first `up` they are ready after {now:.0f} s; with {RELEASE} after {before:.0f} s"
+    return [f"{line}: {now / before:.2f} of that time (target 0.7)"], now <= 0.7 * before
+
+
 def at_rest(lab: PlatformLab, without: float) -> Part:
     time.sleep(60)
     used = [line.split() for line in lab.kubectl("top pods -A --no-headers").splitlines()]
@@ -44,10 +66,10 @@ def at_rest(lab: PlatformLab, without: float) -> Part:
     )
     more = seconds_of_up(lab) - without
     lines = [
-        f"- working set of all its pods at rest: {memory} MiB (target 2048)",
+        f"- working set of all its pods at rest: {memory} MiB (target 1433)",
         f"- `up` without changes takes {more:.2f} s more than {without:.2f} s without it (target 0.5; medians of 21)",
     ]
-    return lines, memory <= 2048 and more <= 0.5
+    return lines, memory <= 1433 and more <= 0.5
 
 
 def direct(lab: PlatformLab, namespace: str, name: str) -> str:
@@ -72,7 +94,7 @@ def peak(lab: PlatformLab) -> int:
 
 
 def artifact(lab: PlatformLab, user: User) -> Part:
-    before, times = peak(lab), client(user, "artifact", direct(lab, "mlops-ml", "objects"), 2 * GIB)
+    before, times = peak(lab), client(user, "artifact", direct(lab, "mlops-ml", "garage"), 2 * GIB)
     grown = peak(lab) - before
     shares = {way: times[f"store {way}"] / times[f"mlflow {way}"] for way in ("up", "down")}
     lines = [
@@ -104,6 +126,7 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
     loads = [
         user.start(sys.executable, Path(__file__).parents[1] / "tests/lab/ml_client.py", "load"),
         user.start(*CLIENT, "predictions"),
+        user.start(*CLIENT, "objects"),
     ]
     try:
         time.sleep(20)
@@ -116,21 +139,26 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
         hook.stop()
         for load in loads:
             load.terminate()
-        writes, predictions = (json.loads(load.communicate()[0]) for load in loads)
-    (file := lab.config.with_name("written.json")).write_text(json.dumps(writes["acknowledged"]))
+        writes, predictions, objects = (json.loads(load.communicate()[0]) for load in loads)
+    (file := lab.config.with_name("written.json")).write_text(
+        json.dumps(acknowledged := writes["acknowledged"] + objects["acknowledged"])
+    )
     lost = user.does("lost", file)
     last = max(began for began, _, is_done in writes["attempts"] if not is_done) - cut
     failed = [began - cut for began, is_done in predictions["attempts"] if not is_done]
     latest = max(failed, default=0)
+    refused = [began - cut for began, is_done in objects["attempts"] if not is_done]
     lines = [
         "The worker with PostgreSQL's primary loses power. The lab keeps the page cache: this does not prove fsync.",
         "",
-        f"- acknowledged runs, metrics and artifacts: {len(writes['acknowledged'])}; lost: {len(lost)}",
-        f"- the last write that failed began after {last:.0f} s (target 90)",
+        f"- acknowledged runs, metrics, artifacts and objects: {len(acknowledged)}; lost: {len(lost)}",
+        f"- the last write that failed began after {last:.0f} s (target 60)",
+        f"- S3 requests: {len(refused)} of {len(objects['attempts'])} failed, the last began after "
+        f"{max(refused, default=0):.0f} s (target 45)",
         f"- predictions: {len(failed)} of {len(predictions['attempts'])} failed, the last after {latest:.0f} s",
         f"- `HostDown` arrived after {alerted:.0f} s, with the shipped rules",
     ]
-    return lines, not lost and last <= 90
+    return lines, not lost and last <= 60 and max(refused, default=0) <= 45
 
 
 def all_parts(lab: PlatformLab, without: float) -> tuple[list[str], list[str]]:
@@ -145,6 +173,7 @@ def all_parts(lab: PlatformLab, without: float) -> tuple[list[str], list[str]]:
 def main() -> int:
     receivers = [{"name": "hook", "webhook": {"url": f"http://{BRIDGE}:{PORT}/alerts"}}]
     settings = {"ml": dict.fromkeys(PARTS, False), "monitoring": {"replicas": 2, "receivers": receivers}}
+    started, late = measured({"first up": first_up})
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
         time.sleep(20)
         without = seconds_of_up(lab)
@@ -156,9 +185,9 @@ def main() -> int:
     publish(
         "ml",
         "The ML services",
-        ["The platform of examples/train-and-serve: five hosts, three of them workers.", "", *lines],
+        ["The platform of examples/train-and-serve: five hosts, three of them workers.", "", *started, *lines],
     )
-    return int(bool(missed))
+    return int(bool(late + missed))
 
 
 if __name__ == "__main__":

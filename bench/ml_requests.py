@@ -11,15 +11,19 @@ import signal
 import sys
 import tempfile
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from statistics import median
 
 import boto3
+from botocore.config import Config
+from botocore.exceptions import BotoCoreError, ClientError
 
 sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests/lab", "examples/train-and-serve")]
 from client import WINES, ask
-from ml_client import LOGIN, MLFLOW, TRUST, request
+from ml_client import LOGIN, MLFLOW, TRUST, content_of, request
 
 MODEL = MLFLOW.replace("mlflow.", "wine.")
 
@@ -69,21 +73,42 @@ def latency(pod: str) -> dict[str, float]:
     return {name: 1000 * median(found) for name, found in times.items()}
 
 
-def predictions() -> dict[str, list[tuple[float, bool]]]:
-    """Ten new connections a second until SIGTERM. Each must be answered within 5 s."""
+def repeated(attempt: Callable[[], bool], pause: float) -> list[tuple[float, bool]]:
+    """The start and the success of each attempt. A new one starts after each pause, until SIGTERM."""
     attempts, stopped = [], []
     signal.signal(signal.SIGTERM, lambda *_: stopped.append(True))
-
-    def attempt() -> None:
-        began, connection = time.time(), http.client.HTTPSConnection(MODEL, timeout=5, context=TRUST)
-        attempts.append((began, ask(connection, WINES[0]).endswith("ok")))
-        connection.close()
-
     with ThreadPoolExecutor(60) as pool:
         while not stopped:
-            pool.submit(attempt)
-            time.sleep(0.1)
-    return {"attempts": attempts}
+            pool.submit(lambda: attempts.append((time.time(), attempt())))
+            time.sleep(pause)
+    return attempts
+
+
+def predictions() -> dict[str, list[tuple[float, bool]]]:
+    """Ten new connections a second. Each must be answered within 5 s."""
+
+    def attempt() -> bool:
+        with closing(http.client.HTTPSConnection(MODEL, timeout=5, context=TRUST)) as connection:
+            return ask(connection, WINES[0]).endswith("ok")
+
+    return {"attempts": repeated(attempt, 0.1)}
+
+
+def objects() -> dict[str, list]:
+    """Writes and reads two objects a second, without retries. Each request must be answered within 10 s."""
+    patience = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=10, max_pool_connections=60)
+    s3, acknowledged = boto3.client("s3", config=patience), []
+
+    def attempt() -> bool:
+        name = os.urandom(8).hex()
+        try:
+            s3.put_object(Bucket="datasets", Key=name, Body=content_of(name))
+            acknowledged.append(["object", name])
+            return s3.get_object(Bucket="datasets", Key=name)["Body"].read() == content_of(name)
+        except (BotoCoreError, ClientError):
+            return False
+
+    return {"attempts": repeated(attempt, 0.5), "acknowledged": acknowledged}
 
 
 if __name__ == "__main__":
