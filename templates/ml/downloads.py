@@ -8,7 +8,9 @@ names the store as pods reach it.
 import asyncio
 import json
 import os
+import shutil
 import ssl
+import tempfile
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
@@ -16,10 +18,11 @@ from http.client import HTTPException, HTTPResponse, IncompleteRead
 
 from mlflow.server import auth
 from starlette.datastructures import MutableHeaders
-from starlette.responses import StreamingResponse
+from starlette.responses import PlainTextResponse, StreamingResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 FILES, URLS = "/api/2.0/mlflow-artifacts/artifacts/", "/api/2.0/mlflow-artifacts/presigned/"
+UPLOADS = tempfile.gettempdir()
 TRUST = ssl.create_default_context(cafile=os.environ.get("AWS_CA_BUNDLE"))
 
 
@@ -27,6 +30,10 @@ def create_app() -> ASGIApp:
     mlflow = auth.create_app()
 
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        if scope.get("path") == "/health" and shutil.disk_usage(UPLOADS).free < 2**24:
+            # Uploads pass through a file. On a full disk the pod leaves them to the other one.
+            await PlainTextResponse("no space for uploads", 507)(scope, receive, send)
+            return
         is_download = scope.get("method") == "GET" and scope["path"].startswith(FILES)
         # All else is left to MLflow, and so is every error.
         answer = await download(mlflow, scope) if is_download else None
