@@ -33,7 +33,12 @@ _PORT = 9100
 _RULES = (
     rule("core", "pods", "list patch delete"),
     rule("core", "secrets", "get list create patch delete"),
+    rule("core", "pods/status", "patch"),
+    rule("postgresql.cnpg.io", "clusters", "get"),
+    rule("batch", "jobs", "list delete"),
+    rule("core", "persistentvolumeclaims", "get delete") | {"resourceNames": [f"postgres-{n}" for n in (1, 2, 3)]},
 )  # fmt: skip
+_LEASES = "kube-node-lease"
 
 
 def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
@@ -60,16 +65,26 @@ def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         account(name, NAMESPACE),
         cluster_role(name, _RULES) | {"kind": "Role", "metadata": metadata(name, NAMESPACE)},
         role_binding(name, "Role", name, NAMESPACE, name),
+        *_read_leases(name),
         config_map(name, NAMESPACE, files),
         secret(name, NAMESPACE, secrets),
         made,
     )
 
 
+def _read_leases(who: str) -> tuple[Manifest, ...]:
+    """The right to see the kubelets' heartbeats."""
+    name = f"{NAMESPACE}-{who}"
+    role = cluster_role(name, (rule("coordination.k8s.io", "leases", "list"),)) | {"kind": "Role"}
+    binding = role_binding(name, "Role", name, NAMESPACE, who)
+    return tuple(one | {"metadata": metadata(name, _LEASES)} for one in (role, binding))
+
+
 def _settings(stores: Stores) -> Manifest:
     cluster, ml = stores.cluster, stores.cluster.ml
     garage = {name: instances_of(cluster, name) for name in cluster.ml_stores if name != SEAWEEDFS}
-    watchers = {"garage": bool(garage)}
+    is_replicated = cluster.ml_replicas > 1
+    watchers = {"garage": bool(garage), "nodes": is_replicated, "postgres": is_replicated and ml.has_database}
     logins = {"registry": ml.registry, "s3": bool(garage), "mlflow": ml.tracking}
     return {
         "watchers": [name for name, is_on in watchers.items() if is_on],

@@ -9,7 +9,7 @@ from typing import Any
 from mlops_infra.core import ApiObject, Change, Facts, Kind, Probe, Resource, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.ingress.names import until_ingresses_are_accepted
-from mlops_infra.phases.addons.ml.database import CLUSTER, Operator, database_objects
+from mlops_infra.phases.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects
 from mlops_infra.phases.addons.ml.dump import dump_objects
 from mlops_infra.phases.addons.ml.keeper import keeper_objects
 from mlops_infra.phases.addons.ml.object_store import object_store_objects, servers_of
@@ -21,7 +21,7 @@ from mlops_infra.phases.addons.objects import Manifest
 from mlops_infra.phases.addons.shared import addon_resources, until_accepted
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects, kubectl_prelude
-from mlops_infra.resources.api_ready import WAIT_FUNCTIONS, wait_action
+from mlops_infra.resources.api_ready import WAIT_FUNCTIONS, ApiReady, wait_action
 
 __all__ = ["own_stores", "ready_instances", "stages"]
 
@@ -70,6 +70,7 @@ class _Done:
 def stages(cluster: Cluster, context: PhaseContext, first: tuple[Resource, ...]) -> tuple[Resource, ...]:
     """`first`: the namespace and the operator. What is switched off is deleted in the opposite order."""
     objects, *waits = first
+    waits = [replace(one, meanwhile=MOUNT_CERTIFICATE) if isinstance(one, ApiReady) else one for one in waits]
     first = (Operator(**{one.name: getattr(objects, one.name) for one in fields(ApiObjects)}), *waits)
     stores, is_on = Stores(cluster, context), cluster.ml.has_stores and bool(cluster.pod_nodes)
     stored, served = (tuple(_stored(stores)), tuple(_served(stores))) if is_on else ((), ())

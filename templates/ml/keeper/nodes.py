@@ -1,0 +1,74 @@
+"""Takes the pods of a dead node out of their Services, half a minute before the node controller does.
+
+CloudNativePG starts a failover only then. A kubelet that is back finds the status wrong, and corrects it.
+"""
+
+import socket
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+from kube import Api, Object, RequestError, is_ready, path_of
+
+LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
+OVERDUE = 3 / 8
+"""The part of its duration after which a lease counts as not renewed. A kubelet renews it after a quarter."""
+
+
+def watch(api: Api, _: Object, memory: Object) -> None:
+    is_alive = heartbeats(api, memory)
+    if all(is_alive.values()):
+        return
+    pods = [pod for pod in api.items(path_of("pods")) if is_ready(pod) and port_of(pod)]
+    with ThreadPoolExecutor(16) as pool:
+        seen = list(zip(pods, pool.map(accepts, pods), strict=True))
+    # A node whose pods answer has lost only its kubelet. If no pod answers, the keeper itself may be cut off.
+    reached = {pod["spec"]["nodeName"] for pod, answers in seen if answers}
+    if not any(is_alive.get(node) for node in reached):
+        return
+    for pod in pods:
+        if is_alive.get(node := pod["spec"]["nodeName"]) is False and node not in reached:
+            mark_not_ready(api, pod)
+
+
+def heartbeats(api: Api, memory: Object) -> dict[str, bool]:
+    """By node, whether its kubelet renews its lease. Only the keeper's clock is used, because the nodes' may differ."""
+    # Time in which the API did not answer is no evidence.
+    before, renewed, is_alive = memory.pop("renewed", {}), {}, {}
+    for lease in api.items(LEASES):
+        node, spec, now = lease["metadata"]["name"], lease["spec"], time.monotonic()
+        stamp, since = before.get(node, (None, now))
+        renewed[node] = (spec.get("renewTime"), since if stamp == spec.get("renewTime") else now)
+        is_alive[node] = now - renewed[node][1] < OVERDUE * spec.get("leaseDurationSeconds", 40)
+    memory["renewed"] = renewed
+    return is_alive
+
+
+def port_of(pod: Object) -> int | None:
+    """The port of the pod's readiness probe, on which a ready pod is known to listen."""
+    for container in pod["spec"]["containers"]:
+        probe = container.get("readinessProbe", {})
+        if port := (probe.get("httpGet") or probe.get("tcpSocket") or {}).get("port"):
+            return {one.get("name"): one["containerPort"] for one in container.get("ports", ())}.get(port, port)
+    return None
+
+
+def accepts(pod: Object) -> bool:
+    try:
+        socket.create_connection((pod["status"]["podIP"], port_of(pod)), timeout=1.5).close()
+    except OSError:
+        return False
+    return True
+
+
+def mark_not_ready(api: Api, pod: Object) -> None:
+    name, node = pod["metadata"]["name"], pod["spec"]["nodeName"]
+    change = {"status": "False", "reason": "NodeSilent", "message": f"{node} and its pods do not answer"}
+    change["lastTransitionTime"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    conditions = [one | change if one["type"] == "Ready" else one for one in pod["status"]["conditions"]]
+    unchanged = {"resourceVersion": pod["metadata"]["resourceVersion"]}
+    try:
+        api.patch(path_of(f"pods/{name}/status"), {"metadata": unchanged, "status": {"conditions": conditions}})
+    except RequestError as error:
+        print(f"nodes: {error}", flush=True)
+    else:
+        print(f"nodes: {name} is marked as not ready: {change['message']}", flush=True)

@@ -1,0 +1,184 @@
+"""What CloudNativePG leaves to a person: a primary with a full disk, and a replica that cannot catch up.
+
+The keeper promotes nothing. It deletes the primary's pod, and the operator chooses a successor that has all commits.
+Each instance is asked through its metrics, which include the queries of phases/addons/ml/database.py.
+"""
+
+import re
+import time
+from dataclasses import dataclass
+
+from kube import Api, Object, RequestError, address, is_ready, path_of, request
+from nodes import heartbeats
+
+CLUSTER = path_of("clusters/postgres", "postgresql.cnpg.io/v1")
+BEHIND = "mlops-infra/behind"
+"""The label of a replica that does not stream. The replicas' disruption budget does not count it."""
+UNRECOVERABLE = "alpha.cnpg.io/unrecoverable"
+"""With this annotation the operator replaces a replica and its volume."""
+NO_SPACE_FOR_WAL = 4
+"""The exit code of an instance. While a pod has it, the operator does nothing."""
+INTERVAL = 5
+RUNNING_PATIENCE, STOPPED_PATIENCE = 120, 900
+"""Seconds without progress after which a replica is rebuilt: if its PostgreSQL runs, and if it does not start."""
+
+
+@dataclass(frozen=True)
+class Instance:
+    """A pod, and what its PostgreSQL has said. None stands for unknown."""
+
+    pod: Object
+    has_space: bool | None
+    replayed: str | None
+    """The position of a replica in the WAL."""
+    streams_to: frozenset[str] | None
+    """The replicas of a primary."""
+
+    @property
+    def name(self) -> str:
+        return self.pod["metadata"]["name"]
+
+    @property
+    def is_good(self) -> bool:
+        return is_ready(self.pod) and self.has_space is True
+
+
+def watch(api: Api, settings: Object, memory: Object) -> None:
+    if time.monotonic() < memory.get("next", 0):
+        return
+    memory["next"] = time.monotonic() + INTERVAL
+    # What is not confirmed in this round starts again.
+    was_full, stuck = memory.pop("full", None), memory.pop("stuck", {})
+    cluster = api.get(CLUSTER)
+    if cluster is None or not is_settled(cluster):
+        return
+    listed = api.items(path_of("pods"), "cnpg.io/cluster=postgres,cnpg.io/podRole=instance")
+    pods = {pod["metadata"]["name"]: pod for pod in listed if not pod["metadata"].get("deletionTimestamp")}
+    if cluster["status"]["currentPrimary"] not in pods:
+        return
+    primary = examine(pods.pop(cluster["status"]["currentPrimary"]))
+    is_complete = len(pods) == settings["replicas"] - 1
+    if primary.streams_to is not None:
+        label(api, primary, pods)
+    if primary.has_space is False:
+        memory["full"] = primary.pod["metadata"]["uid"]
+        if was_full == memory["full"] and is_complete and not is_fenced(cluster):
+            step_down(api, primary, [examine(pod) for pod in pods.values()])
+    elif primary.is_good and primary.streams_to and not is_fenced(cluster):
+        behind = pods.keys() - primary.streams_to
+        if is_complete and not behind:
+            return
+        replicas = [examine(pod) for pod in pods.values()]
+        others = [one for one in replicas if one.name not in behind]
+        if not others or not all(one.is_good for one in others):
+            return
+        if not is_complete:
+            retry_failed_copy(api, {pod["metadata"]["name"] for pod in listed})
+        for replica in (one for one in replicas if one.name in behind):
+            memory["stuck"] = rebuild_if_stuck(api, replica, stuck, memory)
+
+
+def is_settled(cluster: Object) -> bool:
+    """Whether the cluster has a primary, and no failover or switchover is in progress."""
+    status = cluster.get("status", {})
+    return bool(status.get("currentPrimary")) and status["currentPrimary"] == status.get("targetPrimary")
+
+
+def is_fenced(cluster: Object) -> bool:
+    """Whether a person has stopped an instance or the operator, to work on the database."""
+    notes = cluster["metadata"].get("annotations", {})
+    return notes.get("cnpg.io/fencedInstances", "[]") != "[]" or notes.get("cnpg.io/reconciliationLoop") == "disabled"
+
+
+def examine(pod: Object) -> Instance:
+    said, has_space = metrics_of(pod), None
+    if re.search(r"^cnpg_keeper_space_written ", said, re.MULTILINE):
+        has_space = True
+    elif re.search(r'^cnpg_errors_total\{[^=]*="keeper_space .*SQLSTATE 53100', said, re.MULTILINE) or has_ended_full(
+        pod
+    ):
+        has_space = False
+    state = re.search(r'^cnpg_keeper_wal_replayed\{role="(\w+)",streams_to="(.*)"\} (\S+)', said, re.MULTILINE)
+    role, streams_to, replayed = state.groups() if state else ("", "", "")
+    return Instance(
+        pod,
+        has_space,
+        replayed if role == "replica" else None,
+        frozenset(streams_to.split()) if role == "primary" else None,
+    )
+
+
+def metrics_of(pod: Object) -> str:
+    """Empty if the pod does not answer."""
+    try:
+        host = pod["status"].get("podIP")
+        return request("GET", f"http://{address(host, 9187)}/metrics").decode() if host else ""
+    except RequestError:
+        return ""
+
+
+def has_ended_full(pod: Object) -> bool:
+    stopped = (one for one in pod["status"].get("containerStatuses", ()) if not one["ready"])
+    ends = (one.get(state, {}).get("terminated", {}) for one in stopped for state in ("state", "lastState"))
+    return any(end.get("exitCode") == NO_SPACE_FOR_WAL for end in ends)
+
+
+def label(api: Api, primary: Instance, replicas: dict[str, Object]) -> None:
+    """Marks the replicas that do not stream. While none streams, none is marked: the last one has to be protected."""
+    for name, pod in {primary.name: primary.pod, **replicas}.items():
+        is_marked = BEHIND in pod["metadata"]["labels"]
+        if name == primary.name or name in (primary.streams_to or ()):
+            if is_marked:
+                change(api, pod, labels={BEHIND: None}, annotations={UNRECOVERABLE: None})
+        elif primary.streams_to and not is_marked:
+            change(api, pod, labels={BEHIND: "true"})
+
+
+def change(api: Api, pod: Object, **metadata: Object) -> None:
+    """Patches this pod, and not a later one with its name."""
+    api.patch(path_of(f"pods/{pod['metadata']['name']}"), {"metadata": {"uid": pod["metadata"]["uid"], **metadata}})
+
+
+def step_down(api: Api, primary: Instance, replicas: list[Instance]) -> None:
+    """Starts a failover. The operator promotes a replica only if it can compare all of them."""
+    if all(one.is_good and one.replayed is not None for one in replicas):
+        options = {"preconditions": {"uid": primary.pod["metadata"]["uid"]}, "gracePeriodSeconds": 15}
+        api.delete(path_of(f"pods/{primary.name}"), options)
+        print(f"postgres: the disk of the primary {primary.name} is full, so its pod is deleted", flush=True)
+
+
+def rebuild_if_stuck(api: Api, replica: Instance, stuck: Object, memory: Object) -> Object:
+    """Has the operator replace a replica that makes no progress. Returns since when it has been in its state.
+
+    A new copy would not help a replica whose node is down, or whose disk is full.
+    """
+    pod = replica.pod
+    if replica.replayed is not None and replica.has_space:
+        patience = RUNNING_PATIENCE
+    elif pod["status"].get("phase") == "Running" and not is_ready(pod) and replica.has_space is None:
+        patience = STOPPED_PATIENCE
+    else:
+        return {}
+    if not heartbeats(api, memory).get(pod["spec"]["nodeName"]):
+        return {}
+    state, now = f"{pod['metadata']['uid']} {replica.replayed}", time.monotonic()
+    since = stuck.get(state, now)
+    if now - since >= patience and UNRECOVERABLE not in pod["metadata"].get("annotations", {}):
+        change(api, pod, annotations={UNRECOVERABLE: "true"})
+        print(f"postgres: {replica.name} has made no progress for {patience} s, so it is rebuilt", flush=True)
+    return {state: since}
+
+
+def retry_failed_copy(api: Api, instances: set[str]) -> None:
+    """Deletes a failed Job for a new replica with its unfinished volume. The operator would wait for it for ever."""
+    for job in api.items(path_of("jobs", "batch/v1"), "cnpg.io/cluster=postgres,cnpg.io/jobRole=join"):
+        name = job["metadata"]["labels"]["cnpg.io/instanceName"]
+        conditions = {one["type"]: one["status"] for one in job["status"].get("conditions", ())}
+        if conditions.get("Failed") != "True" or name in instances:
+            continue
+        if claim := api.get(path := path_of(f"persistentvolumeclaims/{name}")):
+            if claim["metadata"]["annotations"].get("cnpg.io/pvcStatus") != "initializing":
+                continue
+            api.delete(path, {"preconditions": {"uid": claim["metadata"]["uid"]}})
+        api.delete(path_of(f"jobs/{job['metadata']['name']}", "batch/v1"), {"propagationPolicy": "Background"})
+        print(f"postgres: the copy for {name} has failed, so it starts again", flush=True)
