@@ -13,5 +13,6 @@ def cluster(workers=3, ml=(), **more):
         "workers": [{"name": f"w{n}", "address": f"10.0.2.{n + 1}"} for n in range(workers)],
     }
     document = {"ingress": {"domain": "ml.example.org"}, "versions": {"kubernetes": "1.34.3"}, "backup": BACKUP}
+    document["kubelet"] = {"config": {"imageGCHighThresholdPercent": 90}}
     document |= {"ml": {"tracking": True, "registry": True, "queue": True, **dict(ml)}, **more}
     return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **document})

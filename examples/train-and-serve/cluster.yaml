@@ -14,4 +14,5 @@ hosts:
 network: {service_cidr: 10.96.0.0/16, backend: vxlan-direct}
 metallb: {enabled: false}
 ingress: {domain: ml.example.test}
+kubelet: {config: {imageGCHighThresholdPercent: 70, imageGCLowThresholdPercent: 60}}
 ml: {tracking: true, registry: true, queue: true}

@@ -44,7 +44,7 @@ def preflight_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
         asked[host.name] |= RECORD_PROBES
         for operation in ("kubeadm-init", "kubeadm-join"):
             asked[host.name] |= evidence_probes(host.name, operation)
-    return {**asked, API: version_probes() | ASSIGNMENTS | (STORE_PROBES if cluster.ml.has_object_store else set())}
+    return {**asked, API: version_probes() | ASSIGNMENTS | (STORE_PROBES if cluster.ml.has_stores else set())}
 
 
 def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]) -> Proposal:

@@ -63,7 +63,7 @@ def as_running(
 
 def _with_running_store(context: SiteContext, seen: Observation) -> SiteContext:
     """The platform with the object store that it has. Hosts that have no cluster have none."""
-    if not context.cluster.ml.has_object_store:
+    if not context.cluster.ml.has_stores:
         return context
     record = record_of(context.cluster, seen.facts)
     is_new = not record.members and not record.silent

@@ -60,6 +60,7 @@ def migrate(
     ctx: typer.Context,
     *,
     delete_old_data: bool = typer.Option(False, "--delete-old-data", help="Delete the volumes of the replaced store."),
+    abort: bool = typer.Option(False, "--abort", help="Remove the new store of an unfinished migration."),
 ) -> int:
     """Move all objects from SeaweedFS to Garage, or from one copy to three.
 
@@ -67,7 +68,7 @@ def migrate(
     data stays until you delete it. After an interruption run it again. Exit codes: as `up`.
     """
     from mlops_infra.app.change import change
-    from mlops_infra.app.ml.migrate import DeleteOldData, Migrate, Migration, OldData, OldDataDeleted
+    from mlops_infra.app.ml.migrate import Abort, DeleteOldData, Migrate, Migration, OldData, OldDataDeleted
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.up import UpResult
     from mlops_infra.ui.ml import deleted_text, migration_text, old_data_text
@@ -77,11 +78,13 @@ def migrate(
     options = options_of(ctx)
     if options.limit:
         raise UsageError("--limit is not possible: the stores are on several nodes")
+    if abort and delete_old_data:
+        raise UsageError("--abort and --delete-old-data exclude each other")
     texts = {Migration: as_text(migration_text), OldData: as_text(old_data_text), OldDataDeleted: as_text(deleted_text)}
     terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), **texts})
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        if delete_old_data:
-            deleted = change(platform, terminal, DeleteOldData(), word=platform.cluster.name)
+        if abort or delete_old_data:
+            deleted = change(platform, terminal, Abort() if abort else DeleteOldData(), word=platform.cluster.name)
             terminal.out.answer({"deleted": list(deleted.claims)})
             return ExitCode.DONE
         done = change(platform, terminal, Migrate())

@@ -154,9 +154,9 @@ class Cluster(Section):
         names = filter(None, (self.ml_store, self.ml.running.target)) if self.ml.has_object_store else ()
         return tuple(dict.fromkeys(names))
 
-    def with_ml_store(self, name: str, *, target: str = "", claim_size: str = "") -> Cluster:
+    def with_ml_store(self, name: str, *, target: str = "", sizes: tuple[tuple[str, str], ...] = ()) -> Cluster:
         """The same platform with the object store that it runs; an empty name stands for a new one."""
-        running = RunningStore("" if name == self.new_ml_store else name, "" if target == name else target, claim_size)
+        running = RunningStore("" if name == self.new_ml_store else name, "" if target == name else target, sizes)
         return self if running == self.ml.running else self.model_copy(update={"ml": self.ml.with_running(running)})
 
     @property

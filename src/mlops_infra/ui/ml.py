@@ -97,11 +97,13 @@ def migration_text(planned: Migration, style: Style) -> str:
 
 
 def old_data_text(planned: OldData, _: Style) -> str:
+    if planned.is_copy:
+        return f"The new store is removed, with what was copied to it: {', '.join(planned.claims)}. An `up` follows."
     return f"These volumes have the objects as they were before the migration: {', '.join(planned.claims)}"
 
 
 def deleted_text(done: OldDataDeleted, _: Style) -> str:
-    return f"Deleted {', '.join(done.claims)}." if done.claims else "There is no data of a replaced store."
+    return f"Deleted {', '.join(done.claims)}." if done.claims else "There was no volume to delete."
 
 
 def _state(service: Service) -> str:

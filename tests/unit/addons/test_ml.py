@@ -57,6 +57,7 @@ def objects(*arguments, **named):
         (cluster(1, {"replicas": 3}), "no two of three", False),
         (cluster(2), "one copy", True),
         (cluster(2, {"replicas": 3}), "only two of three", True),
+        (cluster(kubelet={}), "cached images", True),
         (cluster(backup={}), "in no backup", True),
         (cluster(versions={"kubernetes": "1.31.4"}), "1.34 to 1.36", True),
     ],
@@ -132,10 +133,12 @@ def test_up_keeps_the_object_store_that_has_the_data(noted, claims, running, war
     assert as_observed(made, Facts()) == made, "an API that does not answer changes nothing"
 
 
-def test_a_larger_limit_leaves_the_claims_as_they_are():
-    found = objects(observed(cluster(ml={"database": DATABASE, "volume": "1Ti"}), {}, "data-garage-0"))
+@pytest.mark.parametrize(("present", "of_store"), [(("garage", "dump"), "100Gi"), (("dump",), "1Ti")])
+def test_a_larger_limit_leaves_the_claims_that_exist_as_they_are(present, of_store):
+    found = objects(observed(cluster(ml={"database": DATABASE, "volume": "1Ti"}), {}, *present))
     assert json.loads(found["ConfigMap", "keeper"]["data"]["settings.json"])["limit"] == 2**40
-    assert "1Ti" not in json.dumps([found["StatefulSet", "garage"], found["PersistentVolumeClaim", "dump"]])
+    claims = (found["PersistentVolumeClaim", "dump"], *found["StatefulSet", "garage"]["spec"]["volumeClaimTemplates"])
+    assert [one["spec"]["resources"]["requests"]["storage"] for one in claims] == ["100Gi", of_store]
 
 
 def test_a_registry_on_garage_needs_no_database():
@@ -166,6 +169,9 @@ def test_backups_take_the_dump_and_only_replicas_may_be_lost():
     assert "mlops-ml" not in volume_script(cluster(ml={"tracking": False, "registry": False}), "w0")
     assert ML.data(cluster()).is_copy("mlops-ml/postgres-4") and not ML.data(cluster()).is_copy("shop/postgres-4")
     assert not ML.data(cluster(2)).is_copy("mlops-ml/postgres-1")
+    assert not ML.data(cluster(ml={"tracking": False})).is_copy("mlops-ml/postgres-1"), "nothing would rebuild it"
+    assert not ML.data(cluster(ml={"s3": S3})).is_copy("mlops-ml/data-garage-1")
+    assert ML.data(cluster(ml={"database": DATABASE, "s3": S3})).saved == ()
 
 
 @pytest.mark.tools

@@ -266,6 +266,9 @@ def test_a_dump_is_complete_or_says_so_and_fills_only_empty_stores(store):
     script, s3, keys = Dump(store), store.client(KEYS["platform"]), ["a+b (1)/Größe", "train-aug/1", "train/1"]
     assert "not set up" in script("save").stderr
     assert script.set_up() == ["use"]
+    s3.put_object(Bucket="datasets", Key="train", Body=b"soon a folder")
+    assert script("save").returncode == 0
+    s3.delete_object(Bucket="datasets", Key="train")
     for key in keys:
         s3.put_object(Bucket="datasets", Key=key, Body=key.encode())
     for command in ("state", "save"):

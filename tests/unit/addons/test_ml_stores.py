@@ -195,6 +195,28 @@ def test_old_data_is_deleted_only_after_the_switch(platform_of):
         assert after.claims == kept if has_succeeded else after.claims >= kept
 
 
+def test_only_an_unfinished_migration_is_given_up(platform_of):
+    namespace = Namespace.of("objects")
+    kept = set(namespace.claims)
+    namespace.noted |= {"store": "objects", "target": "garage"}
+    namespace.up(platform_of(namespace), None)
+    for after, has_succeeded in attempts(platform_of, namespace, run(migrate.Abort())):
+        assert after.claims >= kept and after.store == "objects"
+        assert not has_succeeded or (after.claims, after.running) == (kept, {"objects"})
+    namespace.noted["store"] = "garage"
+    with pytest.raises(InfraError, match="No migration is unfinished"):
+        run(migrate.Abort())(platform_of(namespace))
+
+
+@pytest.mark.parametrize(("store", "has_database"), [("objects", False), ("garage", True)])
+def test_without_tracking_ml_restore_deletes_the_database_only_with_seaweedfs(platform_of, store, has_database):
+    namespace = Namespace.of(store)
+    platform = platform_of(namespace)
+    platform.cluster = cluster(ml={"tracking": False})
+    run(restore.RestoreMl())(platform)
+    assert ("postgres-1" in namespace.claims) == has_database
+
+
 @pytest.mark.parametrize("store", ["objects", "garage"])
 def test_ml_restore_deletes_nothing_before_the_dump_is_held_and_the_restore_is_noted(platform_of, store):
     before = Namespace.of(store)

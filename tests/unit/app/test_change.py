@@ -38,6 +38,7 @@ WRITES = {
     "mlops_infra.app.ml.restore.RestoreMl": ["ml", "restore"],
     "mlops_infra.app.ml.migrate.Migrate": ["ml", "migrate"],
     "mlops_infra.app.ml.migrate.DeleteOldData": ["ml", "migrate", "--delete-old-data"],
+    "mlops_infra.app.ml.migrate.Abort": ["ml", "migrate", "--abort"],
     "mlops_infra.app.doctor.fix.Fix": ["doctor", "--fix"],
     "mlops_infra.app.upgrade.apply.Upgrade": ["upgrade", "apply"],
     "mlops_infra.app.certificates.Renew": ["certs", "renew"],

@@ -28,9 +28,9 @@ from mlops_infra.phases.addons.ml.tool import tool
 from mlops_infra.phases.addons.objects import NAME_LABEL, labels
 from mlops_infra.resources.api_ready import WAIT_FUNCTIONS, wait_action
 
-__all__ = ["DeleteOldData", "Migrate", "Migration", "OldData", "OldDataDeleted"]
+__all__ = ["Abort", "DeleteOldData", "Migrate", "Migration", "OldData", "OldDataDeleted"]
 
-_AGAIN = "mlops-infra ml migrate   # it continues where it stopped"
+_AGAIN = "mlops-infra ml migrate   # it continues where it stopped; --abort gives up"
 _TAKES_ANY_KEY = "2.5.0"
 """Garage 2.2 refuses keys that do not look like its own."""
 _PAUSE = 3
@@ -59,14 +59,16 @@ class Migrate(PlatformChange[Migration, Converged]):
     def plan(self, platform: Platform) -> Migration:
         """Raises InfraError if the state of the stores cannot be read."""
         admin, cluster = _admin(platform, "The object store cannot be read"), platform.cluster
-        if not (source := admin.state().store):
+        state = admin.state()
+        if not (source := state.store):
             raise InfraError("There is no object store yet", remedy="mlops-infra up")
         follow_up = plan_follow_up(platform)
         if source == cluster.new_ml_store:
             return Migration(source, source, follow_up)
         refuses_keys = source == SEAWEEDFS and is_older(cluster.versions.garage, _TAKES_ANY_KEY)
         without_key = keys_of_seaweedfs(admin) if refuses_keys else ()
-        return Migration(source, cluster.new_ml_store, follow_up, _size(admin, source), without_key)
+        size = _size(admin, source, is_first=not state.claims_of(cluster.new_ml_store))
+        return Migration(source, cluster.new_ml_store, follow_up, size, without_key)
 
     def is_needed(self, planned: Migration) -> bool:
         return planned.source != planned.target or not planned.follow_up.plan.is_empty
@@ -111,15 +113,17 @@ class Migrate(PlatformChange[Migration, Converged]):
             )
             person.note("· the new store takes over")
             done = plan_follow_up(platform).apply(platform, person)
+        person.note("Earlier bundles would bring the old store back. Make a new one: mlops-infra backup etcd")
         person.note("The old data stays. When all works, free its space: mlops-infra ml migrate --delete-old-data")
         return done
 
 
 @dataclass(frozen=True, slots=True)
 class OldData:
-    """The claims of stores that a migration has replaced."""
+    """The claims of stores that a migration has replaced; with `is_copy`, of the one that it has begun to fill."""
 
     claims: tuple[str, ...]
+    is_copy: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,6 +152,36 @@ class DeleteOldData(PlatformChange[OldData, OldDataDeleted]):
         return OldDataDeleted(planned.claims)
 
 
+@dataclass(frozen=True, slots=True)
+class Abort(PlatformChange[OldData, OldDataDeleted]):
+    """Removes the new store of an unfinished migration."""
+
+    question: str = "Give the migration up?"
+
+    def plan(self, platform: Platform) -> OldData:
+        state = _admin(platform, "The object store cannot be read").state()
+        return OldData(tuple(state.claims_of(_unfinished(state))), is_copy=True)
+
+    def apply(self, platform: Platform, person: Person, planned: OldData) -> OldDataDeleted:
+        admin = StoreAdmin(platform, "The migration is still unfinished", "Run the same command again.")
+        with platform.locked(list(platform.record().members)):
+            target = _unfinished(admin.state())
+            admin.delete("pod", COPIER)
+            admin.delete("statefulset", target, "--cascade=foreground")
+            admin.delete("persistentvolumeclaims", "-l", f"{NAME_LABEL}={target}")
+            admin.note("target", "")
+            if plan_follow_up(platform).apply(platform, person).exit_code is not ExitCode.DONE:
+                raise InfraError("The new store is gone, but the `up` afterwards has failed", remedy="mlops-infra up")
+        return OldDataDeleted(planned.claims)
+
+
+def _unfinished(state: StoreState) -> str:
+    """The store that a migration fills. Raises InfraError if there is none."""
+    if (target := state.noted.get("target", "")) in ("", state.store):
+        raise InfraError("No migration is unfinished", remedy="mlops-infra ml status")
+    return target
+
+
 def _admin(platform: Platform, brief: str) -> StoreAdmin:
     if not platform.cluster.ml.has_object_store:
         raise ConfigError("This platform has no object store of its own", remedy="See `ml` in cluster.yaml.")
@@ -163,17 +197,20 @@ def _old_claims(state: StoreState) -> tuple[str, ...]:
     return tuple(sorted(old))
 
 
-def _size(admin: StoreAdmin, source: str) -> int | None:
-    """Raises InfraError if the objects do not fit into `ml.volume`, which SeaweedFS did not enforce."""
+def _size(admin: StoreAdmin, source: str, *, is_first: bool) -> int | None:
+    """Raises InfraError if the objects do not fit into `ml.volume`, which SeaweedFS did not enforce, or on a disk."""
     lines = map(str.split, admin.tool("space", cluster=admin.platform.cluster.with_ml_store(source)).splitlines())
-    used = [int(words[1]) * 1024 for words in lines if len(words) == 3 and store_of_claim(words[0]) == source]
+    sizes = [[int(n) * 1024 for n in one[1:]] for one in lines if len(one) == 3 and store_of_claim(one[0]) == source]
+    if not sizes:
+        return None
     # SeaweedFS spreads two copies over its instances.
-    size = sum(used) // min(len(used), 2) if used else None
-    if size and size > quantity(admin.platform.cluster.ml.volume):
-        raise InfraError(
-            f"The objects take up to {size / 2**30:.1f} GiB, more than `ml.volume`, which the new store enforces",
-            remedy="Raise `ml.volume` in cluster.yaml.",
-        )
+    size = sum(used for used, _ in sizes) // min(len(sizes), 2)
+    brief = f"The objects take up to {size / 2**30:.1f} GiB"
+    if size > quantity(admin.platform.cluster.ml.volume):
+        raise InfraError(f"{brief}, more than `ml.volume`, which Garage enforces", remedy="Raise it in cluster.yaml.")
+    if is_first and size > (least := min(free for _, free in sizes)):
+        remedy = "Free some space: docs/how-to/ml.md tells how to delete old runs and images."
+        raise InfraError(f"{brief}, and a node has only {least / 2**30:.1f} GiB free for their copy", remedy=remedy)
     return size
 
 

@@ -16,7 +16,6 @@ from mlops_infra.core import API, Facts, Probe
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import Object, node_of_volume
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.ml import STORE_NAMES
 from mlops_infra.phases.addons.ml.database import CLUSTER
 from mlops_infra.phases.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.phases.addons.ml.registry import REGISTRY
@@ -66,7 +65,7 @@ def read_state(platform: Platform) -> MlState:
     """Raises UnreachableError if no API server responds."""
     cluster = platform.cluster
     probes: frozenset[Probe[Any]] = frozenset({CLUSTER, MLFLOW, REGISTRY, KUEUE, CLAIMS, VOLUMES})
-    probes |= STORE_PROBES | set(map(servers_of, STORE_NAMES))
+    probes |= STORE_PROBES
     masters = [host.name for host in cluster.hosts.masters]
     asked = dict.fromkeys(masters if cluster.ml.has_database else (), frozenset({STREAMING}))
     with platform.engine_over(masters) as engine:

@@ -14,7 +14,7 @@ from mlops_infra.core import Unknown
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS
+from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, Ml
 from mlops_infra.phases.addons.ml.dump import DUMP
 from mlops_infra.phases.addons.ml.object_store import serving_store, store_of_claim
 from mlops_infra.phases.addons.ml.shared import DATABASE, NAMESPACE, STATE
@@ -41,6 +41,10 @@ class StoreState:
     def store(self) -> str:
         """The object store that has the objects; empty if there is none."""
         return serving_store(self.noted, set(map(store_of_claim, self.volumes)))
+
+    def services(self, cluster: Cluster) -> Ml:
+        """The section `ml` with this store, which the workstation may not have known."""
+        return cluster.with_ml_store(self.store).ml
 
     def claims_of(self, store: str) -> list[str]:
         """The claims of the database or of an object store."""
@@ -103,12 +107,14 @@ class StoreAdmin:
 def spare(admin: StoreAdmin, node: str) -> None:
     """Raises InfraError unless other nodes have all data of the stores."""
     state = admin.state()
-    if state.claims_of(DATABASE) and admin.platform.cluster.ml.has_database:
+    if state.claims_of(DATABASE) and state.services(admin.platform.cluster).has_database:
         found = parse_streaming(admin.run(STREAMING_SCRIPT))
         if isinstance(found, Unknown):
             raise admin.error(found.reason)
         if all(found.nodes.get(name) == node for name in found.instances):
             raise admin.error("no replica of PostgreSQL streams on another node")
+    if not admin.platform.cluster.ml.has_object_store:
+        return
     if state.store == GARAGE:
         admin.tool("keeper", "garage", "spare", node)
     elif state.store == SEAWEEDFS:
@@ -129,18 +135,22 @@ def discard(admin: StoreAdmin, claims: Iterable[str]) -> None:
         admin.delete("pods", *pods, "--force", "--grace-period=0")
 
 
-def wipe(admin: StoreAdmin) -> None:
-    """Deletes the stores with their data. The next `up` creates them, and fills them from the dump."""
-    ml, store = admin.platform.cluster.ml, admin.state().store
+def wipe(admin: StoreAdmin, *, also_unused: bool = False) -> None:
+    """Deletes the stores with their data. The next `up` creates them, and fills them from the dump.
+
+    `also_unused`: those that are switched off too. No dump is made of them.
+    """
+    state = admin.state()
+    ml, store = state.services(admin.platform.cluster), state.store
     if store:
         admin.note("store", store)
     for key, value in (("stores", ""), ("services", ""), ("restore", "yes")):
         admin.note(key, value)
     admin.delete("deployment", "mlflow", "registry")
     # The database first. After an interruption it may then be older than the objects, but names none that is gone.
-    if ml.has_database:
+    if ml.has_database or (also_unused and state.claims_of(DATABASE)):
         admin.delete("clusters.postgresql.cnpg.io", DATABASE, "--cascade=foreground")
-    if store and ml.has_object_store:
+    if store and (ml.has_object_store or also_unused):
         admin.delete("statefulset", store, "--cascade=foreground")
         admin.delete("persistentvolumeclaims", "-l", f"{NAME_LABEL}={store}")
     if store == SEAWEEDFS and ml.has_object_store and ml.database:
@@ -152,12 +162,10 @@ def recover(admin: StoreAdmin, empty: Sequence[str]) -> None:
     state = admin.state()
     if unknown := sorted(set(empty) - state.volumes.keys()):
         raise admin.error(f"the API does not list {', '.join(unknown)}")
-    ml = admin.platform.cluster.ml
-    used = [DATABASE] * ml.has_database + [state.store] * ml.has_object_store
-    stores = [claims for claims in map(state.claims_of, used) if claims]
+    stores = [claims for claims in map(state.claims_of, (DATABASE, state.store)) if claims]
     lost = [[name for name in claims if name in empty] for claims in stores]
     if stores and lost == stores:
-        wipe(admin)
+        wipe(admin, also_unused=True)
     elif all(not gone or len(gone) == 1 < len(claims) - 1 for gone, claims in zip(lost, stores, strict=True)):
         discard(admin, (name for gone in lost for name in gone))
     else:

@@ -15,6 +15,7 @@ __all__ = ["check_ml", "outdated_store"]
 
 _SUPPORTED = ("1.34", "1.35", "1.36")
 """The Kubernetes of CloudNativePG 1.30 (its page "Supported releases")."""
+_IMAGE_GC = "imageGCHighThresholdPercent"
 _BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 """The rules of Amazon S3, which Garage follows. Buckets of a site's own store may be older than these."""
 
@@ -72,6 +73,10 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
     if not (cluster.backup.saves_volumes and cluster.storage.is_ours):
         hint = "set `backup.volumes.enabled`; it needs the storage class local-path"
         yield ConfigFinding(keys, "experiments, models and images are in no backup", hint, warning=True)
+    if ml.has_object_store and cluster.kubelet.config.get(_IMAGE_GC) is None:
+        message = "cached images may fill 85% of a node's disk, and the object store refuses uploads from 80% on"
+        hint = f"set `{_IMAGE_GC}: 70` and `imageGCLowThresholdPercent: 60` in `kubelet.config`"
+        yield ConfigFinding(keys, message, hint, warning=True)
     if ml.has_database and minor_of(cluster.versions.kubernetes) not in _SUPPORTED:
         message = f"CloudNativePG 1.30 is supported on Kubernetes {_SUPPORTED[0]} to {_SUPPORTED[-1]}"
         hint = "use one of these, or the site's own PostgreSQL (`ml.database`)"

@@ -27,12 +27,13 @@ _SqlName = Annotated[str, matches(r"[A-Za-z_][A-Za-z0-9_-]{0,62}", "a name in Po
 class RunningStore:
     """How a platform's object store differs from the one that a new platform gets; empty where it does not.
 
-    `target`: the store that an unfinished migration fills. `claim_size`: claims keep the size that they were made with.
+    `target`: the store that an unfinished migration fills. `sizes`: those that a store's claims or the dump's were
+    made with, by their name.
     """
 
     name: str = ""
     target: str = ""
-    claim_size: str = ""
+    sizes: tuple[tuple[str, str], ...] = ()
 
 
 class Database(Section):

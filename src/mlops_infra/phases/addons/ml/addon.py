@@ -90,8 +90,10 @@ def _files(cluster: Cluster) -> dict[str, FileName]:
 def _data(cluster: Cluster) -> AddonData:
     dump, database = f"{NAMESPACE}/{DUMP}", f"{NAMESPACE}/postgres-*"
     objects = {name: f"{NAMESPACE}/data-{name}-[0-9]" for name in STORE_NAMES}
-    copies = (dump, database, objects[GARAGE], objects[SEAWEEDFS]) if cluster.ml_replicas > 1 else ()
-    return AddonData(saved=(dump,), left_out=(database, *objects.values()), copies=copies)
+    # Nothing fills the new claim of a store that is switched off.
+    running = [database] * cluster.ml.has_database + [objects[GARAGE], objects[SEAWEEDFS]] * cluster.ml.has_object_store
+    copies = (dump, *running) if cluster.ml_replicas > 1 else ()
+    return AddonData(saved=(dump,) * has_dump(cluster), left_out=(database, *objects.values()), copies=copies)
 
 
 ML = Addon(

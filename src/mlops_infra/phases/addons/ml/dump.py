@@ -34,7 +34,7 @@ def dump_objects(stores: Stores) -> tuple[Manifest, ...]:
         "initContainers": [copy],
         "containers": [idle],
         "volumes": [
-            data_volume(cluster, DUMP, stores.claim_size),
+            data_volume(cluster, DUMP, stores.claim_size(DUMP)),
             {"name": "tools", "emptyDir": {}},
             {"name": "script", "configMap": {"name": DUMP}},
         ],
@@ -44,7 +44,7 @@ def dump_objects(stores: Stores) -> tuple[Manifest, ...]:
     # The first dump copies all objects.
     notes["mlops-infra.io/before-backup-timeout"] = "24h"
     return (
-        *map(kept, volume_claim(cluster, DUMP, NAMESPACE, stores.claim_size)),
+        *map(kept, volume_claim(cluster, DUMP, NAMESPACE, stores.claim_size(DUMP))),
         config_map(DUMP, NAMESPACE, files),
         deployment(DUMP, NAMESPACE, pod, notes=notes, strategy={"type": "Recreate"}),
     )

@@ -10,6 +10,7 @@ from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import SEAWEEDFS, STORE_NAMES
 from mlops_infra.phases.addons.ingress.names import web_name
+from mlops_infra.phases.addons.ml.dump import DUMP
 from mlops_infra.phases.addons.ml.garage import garage_objects
 from mlops_infra.phases.addons.ml.seaweedfs import seaweedfs_objects
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, S3_PORT, STATE, Stores
@@ -24,12 +25,14 @@ __all__ = [
     "store_of_claim",
 ]
 
-_CLAIMS = {name: ApiObject("v1", "PersistentVolumeClaim", f"data-{name}-0", NAMESPACE) for name in STORE_NAMES}
-STORE_PROBES: frozenset[Probe[Any]] = frozenset({STATE, *_CLAIMS.values()})
-
 
 def servers_of(store: str) -> ApiObject:
     return ApiObject("apps/v1", "StatefulSet", store, NAMESPACE)
+
+
+_CLAIMS = {name: ApiObject("v1", "PersistentVolumeClaim", f"data-{name}-0", NAMESPACE) for name in STORE_NAMES}
+_SIZED = (*map(servers_of, STORE_NAMES), ApiObject("v1", "PersistentVolumeClaim", DUMP, NAMESPACE))
+STORE_PROBES: frozenset[Probe[Any]] = frozenset({STATE, *_CLAIMS.values(), *_SIZED})
 
 
 def store_of_claim(claim: str) -> str:
@@ -52,11 +55,16 @@ def as_observed(cluster: Cluster, api: Facts) -> Cluster:
     if not all(isinstance(api.answer(probe), Mapping | Absent) for probe in STORE_PROBES):
         return cluster
     noted = (api.value(STATE) or {}).get("data") or {}
-    claims = {name: found for name, probe in _CLAIMS.items() if (found := api.value(probe))}
-    name = serving_store(noted, set(claims))
-    size = claims[name]["spec"]["resources"]["requests"]["storage"] if name in claims else cluster.ml.volume
-    is_same = quantity(size) == quantity(cluster.ml.volume)
-    return cluster.with_ml_store(name, target=noted.get("target", ""), claim_size="" if is_same else size)
+    name = serving_store(noted, {name for name, probe in _CLAIMS.items() if api.value(probe)})
+    sizes = ((probe.name, _size(api.value(probe) or {})) for probe in _SIZED)
+    others = tuple((of, size) for of, size in sizes if size and quantity(size) != quantity(cluster.ml.volume))
+    return cluster.with_ml_store(name, target=noted.get("target", ""), sizes=others)
+
+
+def _size(found: Mapping[str, Any]) -> str:
+    """The size that a claim asks for, or the claims of a StatefulSet."""
+    (claim, *_) = found.get("spec", {}).get("volumeClaimTemplates") or (found,)
+    return str(claim.get("spec", {}).get("resources", {}).get("requests", {}).get("storage", ""))
 
 
 def object_store_objects(stores: Stores) -> Iterator[Manifest]:

@@ -9,7 +9,6 @@ from typing import Any
 from mlops_infra.core import ApiObject, Facts, Probe, Unknown
 from mlops_infra.model.checks.ml import outdated_store
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.ml import STORE_NAMES
 from mlops_infra.phases.addons.checks import AlertCheck, ApiCheck, Fault, RunsCheck
 from mlops_infra.phases.addons.ml.database import CLUSTER
 from mlops_infra.phases.addons.ml.keeper import KEEPER
@@ -93,7 +92,7 @@ def _keeper(_: Cluster, api: Facts) -> Fault | None:
 
 
 def _store_probes(cluster: Cluster) -> frozenset[Probe[Any]]:
-    return STORE_PROBES | set(map(servers_of, STORE_NAMES)) if cluster.ml.has_object_store else frozenset()
+    return STORE_PROBES if cluster.ml.has_object_store else frozenset()
 
 
 def _objects(cluster: Cluster, api: Facts) -> Fault | None:

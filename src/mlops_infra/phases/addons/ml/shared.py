@@ -161,9 +161,9 @@ class Stores:
         used = [self._variables[name] for name in stores]
         return {"mlops-infra/config": self.derived("config", used, self._certificates, settings)[:16]}
 
-    @property
-    def claim_size(self) -> str:
-        return self.cluster.ml.running.claim_size or self.cluster.ml.volume
+    def claim_size(self, name: str) -> str:
+        """The size for the claims of a store or of the dump. The API would refuse another one than they have."""
+        return dict(self.cluster.ml.running.sizes).get(name, self.cluster.ml.volume)
 
     def servers(self, name: str, pod: Manifest, notes: dict[str, str]) -> Manifest:
         """The StatefulSet of an object store: each instance is on a node of its own, with the claim `data`."""
@@ -173,7 +173,7 @@ class Stores:
             "securityContext": pod_security(1000, owns_volumes=True) | {"fsGroupChangePolicy": "OnRootMismatch"},
             "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}},
         }
-        size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": self.claim_size}}}
+        size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": self.claim_size(name)}}}
         claim = {"metadata": {"name": "data"}, "spec": size | {"storageClassName": self.cluster.storage.claimed}}
         return stateful_set(
             name, NAMESPACE, pod, replicas=instances_of(self.cluster, name), notes=notes, serviceName=name,
