@@ -71,7 +71,7 @@ def viewer(lab):
 def test_a_viewer(viewer, theirs):
     assert rights(viewer, theirs) == column("viewer")
     assert sorted(file.name for file in viewer.variables.parent.glob("bob*")) == [
-        f"bob@example.org{ending}" for ending in ("", ".ca.crt", ".env")
+        f"bob@example.org{ending}" for ending in ("", ".aws", ".ca.crt", ".env")
     ]
     assert oct(viewer.variables.stat().st_mode) == "0o100600"
 
