@@ -189,6 +189,8 @@ ml:
   registry: false                 # for images
   queue: false                    # Jobs of operators wait until all their pods fit
   shares: {}                      # of their namespaces in the queue, such as {apps: 2}
+  job_start_timeout: 30m          # for the images and init containers of a Job; then it is queued again
+  job_start_retries: 10
   buckets: [datasets]
   volume: 100Gi                   # the limit for all objects together
   database_volume: 10Gi

@@ -4,7 +4,7 @@ kind: Service
 metadata: {name: two-workers}
 spec: {clusterIP: None, publishNotReadyAddresses: true, selector: {job-name: two-workers}}
 ---
-# The queue starts both pods or none.
+# The queue starts both pods together (gang scheduling).
 apiVersion: batch/v1
 kind: Job
 metadata: {name: two-workers}
@@ -26,7 +26,7 @@ spec:
           env:
             - name: INDEX
               valueFrom: {fieldRef: {fieldPath: "metadata.annotations['batch.kubernetes.io/job-completion-index']"}}
-          # The queue puts pods on as few nodes as possible: ask for most of one, or for its cards (nvidia.com/gpu).
+          # The queue puts pods on as few nodes as possible: ask for most of one, or for its GPUs (nvidia.com/gpu).
           resources: {requests: {cpu: 1010m, memory: 1Gi}}
           volumeMounts: [{name: app, mountPath: /app}, {name: shared, mountPath: /dev/shm}]
       volumes:

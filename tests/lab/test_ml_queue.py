@@ -1,56 +1,211 @@
-"""The queue for Jobs, on the example's platform."""
+"""The queue for Jobs, on the example's platform.
+
+Jobs compete for a resource that the queue does not know and nothing else uses, so the room is the same on any machine.
+"""
 
 import json
-import os
+import shlex
 import time
 
 import pytest
 from failure_site import configure
-from ml_site import ml_platform, up
+from ml_site import WORKERS, ml_platform, up
 from platform_lab import wait_for
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
+DONGLE, HOST = "example.com/dongle", "kubernetes.io/hostname"
+MARK = {"test": "queue"}
+STEP = {"name": "step", "image": "docker.io/library/python:3.13-slim", "command": ["sleep", "1"]}
+HOLDS_A_NODE = {"command": ["sleep", "3600"], "resources": {"limits": {DONGLE: 2, "cpu": "50m"}}}
+"""Each worker has three dongles, and so room for one such pod. Their sum would be enough for four."""
+
+
+def give_dongles(lab, count):
+    for name in WORKERS:
+        patch = json.dumps({"status": {"capacity": {DONGLE: count}, "allocatable": {DONGLE: count}}})
+        lab.kubectl(f"patch node {name} --subresource=status --type=merge -p {shlex.quote(patch)}")
+
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory, can_have_a_lab):
+def platform(tmp_path_factory, can_have_a_lab):
     with ml_platform(tmp_path_factory.mktemp("queue")) as made:
+        give_dongles(made, "3")
         yield made
+        give_dongles(made, None)
 
 
-def job(name, pods, cpu, seconds):
-    step = {"name": "step", "image": "docker.io/library/python:3.13-slim", "command": ["sleep", str(seconds)]}
-    pod = {"restartPolicy": "Never", "terminationGracePeriodSeconds": 0}
-    pod["containers"] = [step | {"resources": {"requests": {"cpu": cpu}}}]
-    spec = {"parallelism": pods, "completions": pods, "template": {"spec": pod}}
-    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}, "spec": spec}
+@pytest.fixture
+def lab(platform):
+    """The platform, which afterwards has its earlier cluster.yaml and none of the test's objects."""
+    before = platform.config.read_text()
+    yield platform
+    clean(platform)
+    if platform.config.read_text() != before:
+        platform.config.write_text(before)
+        up(platform)
 
 
-def submit(lab, namespace, made):
-    lab.kubectl(f"-n {namespace} create -f - <<'END'\n{json.dumps(made)}\nEND")
+def clean(lab):
+    lab.kubectl("delete cronjobs,jobs,pods,pvc -A -l test=queue --cascade=foreground")
 
 
-def running(lab):
-    return {one["name"] for one in lab.json("ml", "status")["jobs"] if not one["reason"]}
+def made(kind, name, spec, api="batch/v1"):
+    return {"apiVersion": api, "kind": kind, "metadata": {"name": name, "labels": MARK}, "spec": spec}
 
 
-def test_a_job_starts_whole_and_teams_get_their_shares(lab):
+def pod_spec(step=(), **more):
+    return {"restartPolicy": "Never", "terminationGracePeriodSeconds": 0, "containers": [STEP | dict(step)], **more}
+
+
+def job(name, step=(), pods=1, spec=(), **more):
+    template = {"metadata": {"labels": {"row": name}}, "spec": pod_spec(step, **more)}
+    return made(
+        "Job", name, {"parallelism": pods, "completions": pods, "backoffLimit": 0, "template": template, **dict(spec)}
+    )
+
+
+def claim(name):
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    return made("PersistentVolumeClaim", name, spec, "v1")
+
+
+def mounting(name):
+    return {"volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": name}}]}
+
+
+def submit(lab, *objects, namespace="apps"):
+    listed = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
+    lab.kubectl(f"-n {namespace} create -f - <<'END'\n{listed}\nEND")
+
+
+def bind(lab, *nodes):
+    """Creates the claim `on-NODE` on each node."""
+    for node in nodes:
+        filler = pod_spec(nodeSelector={HOST: node}, **mounting(f"on-{node}"))
+        submit(lab, claim(f"on-{node}"), made("Pod", f"fill-{node}", filler, "v1"))
+    lab.kubectl("-n apps wait pods -l test=queue --for=jsonpath={.status.phase}=Succeeded --timeout=180s")
+
+
+def pods_of(lab, row=""):
+    return json.loads(lab.kubectl(f"get pods -A -l row{row and '='}{row} -o json"))["items"]
+
+
+def reasons(lab):
+    return {one["name"]: one["reason"] for one in lab.json("ml", "status")["jobs"]}
+
+
+def until(lab, **expected):
+    """Waits until `ml status` gives these reasons; an empty one means that the Job runs."""
+    wait_for(lambda: expected.items() <= reasons(lab).items(), 120, 3)
+
+
+def table():
+    """Each Job, with the nodes of its pods; a number stands for any nodes."""
+    required = "requiredDuringSchedulingIgnoredDuringExecution"
+    third = {"nodeSelectorTerms": [{"matchExpressions": [{"key": HOST, "operator": "In", "values": ["worker-3"]}]}]}
+    apart = [{"topologyKey": HOST, "labelSelector": {"matchLabels": {"row": "apart"}}}]
+    small = {"resources": {"requests": {"cpu": "10m", "memory": "16Mi"}}}
+    # Until all pods have a node: those that have ended repel no other.
+    lasting = small | {"command": ["sleep", "15"]}
+    rows = [
+        (job("no-requests"), 1),
+        (
+            job("limits-only", {"resources": {"limits": {"cpu": "50m", "memory": "64Mi", "ephemeral-storage": "1Mi"}}}),
+            1,
+        ),
+        *((job(f"claim-{node}", small, **mounting(f"on-{node}")), [node]) for node in WORKERS),
+        (job("unbound-claim", small, 2, **mounting("unbound")), 2),
+        (job("init", small, initContainers=[STEP | small | {"name": "first"}]), 1),
+        (job("selector", small, nodeSelector={HOST: "worker-2"}), ["worker-2"]),
+        (job("node-name", small, nodeName="worker-1"), ["worker-1"]),
+        (job("affinity", small, affinity={"nodeAffinity": {required: third}}), ["worker-3"]),
+        (job("apart", lasting, 3, affinity={"podAntiAffinity": {required: apart}}), list(WORKERS)),
+        (job("host-port", small | {"ports": [{"containerPort": 29500, "hostPort": 29500}]}, 2), 2),
+        (job("several", small, 2, {"completions": 3, "completionMode": "Indexed"}), 3),
+        (job("unknown-resource", {"resources": {"limits": {DONGLE: 1}}}), 1),
+    ]
+    return [
+        *rows,
+        (made("CronJob", "cron", {"schedule": "* * * * *", "jobTemplate": {"spec": job("cron")["spec"]}}), 1),
+    ]
+
+
+@pytest.mark.parametrize("is_on", [False, True], ids=["off", "on"])
+def test_the_same_jobs_run_with_the_queue_off_and_on(lab, is_on):
+    if not is_on:
+        configure(lab.config, ml={"queue": False})
+        up(lab)
+    bind(lab, *WORKERS)
+    submit(lab, claim("unbound"), *(one for one, _ in table()))
+    expected = {one["metadata"]["name"]: nodes for one, nodes in table()}
+
+    def outcome():
+        ended = [pod for pod in pods_of(lab) if pod["status"]["phase"] == "Succeeded"]
+        nodes = {
+            row: sorted(p["spec"]["nodeName"] for p in ended if p["metadata"]["labels"]["row"] == row)
+            for row in expected
+        }
+        nodes["cron"] = nodes["cron"][:1]
+        return {row: len(found) if isinstance(expected[row], int) else found for row, found in nodes.items()}
+
+    end = time.monotonic() + 240
+    while (seen := outcome()) != expected and time.monotonic() < end:
+        time.sleep(5)
+    assert seen == expected, reasons(lab)
+    assert {"kueue.x-k8s.io/workload" in pod["metadata"].get("annotations", {}) for pod in pods_of(lab)} == {is_on}
+
+
+def test_a_gang_waits_without_pods_and_holds_up_nobody(lab):
+    submit(lab, job("first", HOLDS_A_NODE, 2))
+    until(lab, first="")
+    submit(lab, job("pair", HOLDS_A_NODE, 2), job("huge", {"resources": {"limits": {DONGLE: 4}}}))
+    submit(lab, job("single", HOLDS_A_NODE), job("typo", {"image": "docker.io/library/python:no-such-tag"}))
+    until(lab, single="", huge=f"needs 4 of {DONGLE}; no node has more than 3")
+    lab.kubectl("-n apps delete job single --cascade=foreground")
+    until(lab, pair=f"needs 2 pods at once, each with 0.05 CPUs (cpu), 2 of {DONGLE}; there is room for 1")
+    assert pods_of(lab, "pair") == []
+    wait_for(lambda: "python:no-such-tag cannot be pulled" in reasons(lab)["typo"], 120, 3)
+    lab.kubectl("-n apps delete job first")
+    until(lab, pair="")
+
+
+def test_room_that_a_pod_outside_the_queue_frees_is_used(lab):
+    """The Job's claim is on that pod's node, so the room on the others is of no use to it."""
+    bind(lab, "worker-2")
+    submit(lab, made("Pod", "served", pod_spec(HOLDS_A_NODE, nodeSelector={HOST: "worker-2"}), "v1"))
+    lab.kubectl("-n apps wait pod/served --for=condition=Ready --timeout=120s")
+    submit(lab, job("next", HOLDS_A_NODE, **mounting("on-worker-2")))
+    until(lab, next=f"needs 2 of {DONGLE}; no node that it can use has more than 1 free")
+    # Retries for earlier events must be over.
+    time.sleep(15)
+    assert pods_of(lab, "next") == []
+    lab.kubectl("-n apps delete pod served")
+    until(lab, next="")
+
+
+def test_teams_get_their_shares(lab):
     configure(lab.config, access={"operator_namespaces": ["apps", "research"]}, ml={"shares": {"research": 3}})
     up(lab)
-    # More than half of a node, so that each has room for one such pod.
-    cpu = f"{os.cpu_count() * 505}m"
-    submit(lab, "apps", job("first", 2, cpu, 3600))
-    wait_for(lambda: running(lab) == {"first"}, 60, 2)
-    submit(lab, "apps", job("pair", 2, cpu, 3600))
-    wait_for(lambda: "allows to fit only 1 out of 2" in lab("--lab", "ml", "status"), 60, 2)
-    assert "pair" not in lab.kubectl("-n apps get pods")
-    submit(lab, "research", job("short", 1, cpu, 3600))
-    wait_for(lambda: running(lab) == {"first", "short"}, 60, 2)
-    submit(lab, "apps", job("older", 1, cpu, 3600))
+    submit(lab, job("ours", HOLDS_A_NODE), job("short", HOLDS_A_NODE))
+    submit(lab, job("theirs", HOLDS_A_NODE), namespace="research")
+    until(lab, ours="", short="", theirs="")
+    submit(lab, job("older", HOLDS_A_NODE))
     time.sleep(2)
-    submit(lab, "research", job("newer", 1, cpu, 3600))
-    lab.kubectl("-n apps delete job pair")
-    lab.kubectl("-n research delete job short")
-    wait_for(lambda: len(running(lab)) == 2 and "short" not in running(lab), 60, 2)
-    assert running(lab) == {"first", "newer"}
-    lab.kubectl("delete jobs -A --field-selector metadata.namespace!=mlops-ml --cascade=foreground")
+    submit(lab, job("newer", HOLDS_A_NODE), namespace="research")
+    full = f"needs 2 of {DONGLE}; no node has more than 1 free"
+    until(lab, older=full, newer=full)
+    # Both teams then use the same, so the weight decides.
+    lab.kubectl("-n apps delete job short")
+    until(lab, older=full, newer="")
+
+
+def test_a_job_that_is_never_ready_is_given_up_and_a_running_one_stays(lab):
+    submit(lab, job("runs", HOLDS_A_NODE))
+    until(lab, runs="")
+    (before,) = pods_of(lab, "runs")
+    configure(lab.config, ml={"job_start_timeout": "20s", "job_start_retries": 0})
+    up(lab)
+    submit(lab, job("slow", initContainers=[STEP | {"name": "fetch", "command": ["sleep", "3600"]}]))
+    wait_for(lambda: "not ready in time too often" in reasons(lab).get("slow", ""), 180, 5)
+    assert [pod["metadata"]["uid"] for pod in pods_of(lab, "runs")] == [before["metadata"]["uid"]]

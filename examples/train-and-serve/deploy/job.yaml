@@ -19,5 +19,8 @@ spec:
           envFrom: [{secretRef: {name: wine-mlflow}}]
           resources: {requests: {cpu: 500m, memory: 512Mi}, limits: $CARD}
           securityContext: {readOnlyRootFilesystem: true, allowPrivilegeEscalation: false}
-          volumeMounts: [{name: tmp, mountPath: /tmp}]
-      volumes: [{name: tmp, emptyDir: {}}]
+          volumeMounts: [{name: tmp, mountPath: /tmp}, {name: shared, mountPath: /dev/shm}]
+      volumes:
+        - {name: tmp, emptyDir: {}}
+        # The default of 64 MiB is too small for a DataLoader's batches. What is used counts as the pod's memory.
+        - {name: shared, emptyDir: {medium: Memory}}

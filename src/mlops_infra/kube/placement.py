@@ -15,7 +15,7 @@ from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import all_hold, quantity, selects
 from mlops_infra.kube.pod import Pod
 
-__all__ = ["Stranded", "stranded"]
+__all__ = ["Stranded", "matches", "stranded"]
 
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
@@ -36,7 +36,7 @@ def stranded(evicted: Iterable[Pod], nodes: Sequence[Node], pods: Iterable[Pod])
         there[pod.node].append(pod)
     found = {}
     for pod in sorted(evicted, key=lambda pod: pod.requests("memory"), reverse=True):
-        matching = [node for node in nodes if _matches(pod, node)]
+        matching = [node for node in nodes if matches(pod, node)]
         apart = [node for node in matching if not _repelled(pod, there[node.name])]
         fitting = [node for node in apart if _fits(pod, node, there[node.name])]
         if fitting:
@@ -46,7 +46,8 @@ def stranded(evicted: Iterable[Pod], nodes: Sequence[Node], pods: Iterable[Pod])
     return found
 
 
-def _matches(pod: Pod, node: Node) -> bool:
+def matches(pod: Pod, node: Node) -> bool:
+    """Whether the pod's node selector, node affinity and tolerations allow the node."""
     terms: Any = _affinity(pod, "nodeAffinity").get("nodeSelectorTerms") or ({},)
     fields = {"metadata.name": node.name}
     taints = (taint for taint in node.spec.get("taints") or () if taint["effect"] != "PreferNoSchedule")

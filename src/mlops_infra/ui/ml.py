@@ -6,7 +6,7 @@ from dataclasses import asdict
 from typing import Any
 
 from mlops_infra.app.ml.drill import MlDrill
-from mlops_infra.app.ml.jobs import QueuedJob
+from mlops_infra.app.ml.jobs import QueuedJob, amount_text
 from mlops_infra.app.ml.migrate import Migration, OldData, OldDataDeleted
 from mlops_infra.app.ml.restore import MlRestore
 from mlops_infra.app.ml.status import MlState, Service
@@ -117,8 +117,5 @@ def _size(size: float | None) -> str:
 
 
 def _asks(job: QueuedJob) -> str:
-    amounts = (
-        f"{_size(amount)} {name}" if name in ("memory", "ephemeral-storage") else f"{amount:g} {name}"
-        for name, amount in job.requests.items()
-    )
+    amounts = (f"{amount_text(name, amount)} {name}" for name, amount in job.requests.items())
     return ", ".join((f"{job.pods} pod{'s' * (job.pods != 1)}", *amounts))

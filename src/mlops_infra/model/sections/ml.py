@@ -10,7 +10,7 @@ from pydantic import Field, PrivateAttr
 from mlops_infra.model.sections.backup import S3Destination
 from mlops_infra.model.sections.base import FileName, Port, Section
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.model.sections.units import Size
+from mlops_infra.model.sections.units import Size, Span
 from mlops_infra.model.sections.values import Bucket, HostOrAddress, NamespaceName, example, matches
 
 __all__ = ["GARAGE", "OWN_BUCKETS", "SEAWEEDFS", "SINGLE_GARAGE", "STORE_NAMES", "Database", "Ml", "RunningStore"]
@@ -59,6 +59,10 @@ class Ml(Section):
     """Kueue: Jobs in `access.operator_namespaces` wait until all their pods fit."""
     shares: dict[NamespaceName, Annotated[int, Field(ge=1, le=1000)]] = Field(default_factory=dict)
     """The weights of these namespaces when Jobs of several wait. Default: 1 each."""
+    job_start_timeout: Span = "30m"
+    """The time for a Job's pods to pull their images and run their init containers. Then the Job is queued again."""
+    job_start_retries: Annotated[int, Field(ge=0, le=1000)] = 10
+    """How often a Job is queued again because its pods were not ready. After that it stays suspended."""
     replicas: Literal[1, 3] | None = None
     """Instances of PostgreSQL and of the object store. Default: 3 with three nodes for pods, else 1. It cannot be
     lowered."""

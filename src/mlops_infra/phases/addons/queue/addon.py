@@ -11,7 +11,8 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.addon import Addon
 from mlops_infra.phases.addons.checks import RunsCheck
 from mlops_infra.phases.addons.objects import Manifest, metadata
-from mlops_infra.phases.addons.queue.kueue import GROUP, KUEUE, MANIFESTS, VERSION, images, kueue_objects
+from mlops_infra.phases.addons.queue.kueue import COHORT, GROUP, KUEUE, MANIFESTS, QUOTA, VERSION, images, kueue_objects
+from mlops_infra.phases.addons.queue.stuck import StuckJobs
 from mlops_infra.phases.addons.shared import until_accepted
 from mlops_infra.phases.addons.smoke import Result, Smoke, SmokeCheck, failed, python_pod
 from mlops_infra.phases.context import PhaseContext
@@ -19,17 +20,6 @@ from mlops_infra.render import render
 from mlops_infra.resources import ApiObjects
 
 __all__ = ["QUEUE"]
-
-_NAME = "mlops-infra"
-_QUOTA = {
-    "cpu": "80k",
-    "memory": "625Ti",
-    "ephemeral-storage": "10Pi",
-    "nvidia.com/gpu": "10k",
-    "nvidia.com/gpu.shared": "40k",
-}
-"""Never reached: Kueue's topology-aware scheduling counts what is free on the nodes. The proportions decide the shares:
-a card weighs as much as 8 cores or 64 GiB."""
 
 
 def _queues(cluster: Cluster) -> Iterator[Manifest]:
@@ -40,17 +30,17 @@ def _queues(cluster: Cluster) -> Iterator[Manifest]:
 
     def groups(quota: dict[str, str]) -> list[Manifest]:
         resources = [{"name": name, "nominalQuota": amount} for name, amount in quota.items()]
-        return [{"coveredResources": list(quota), "flavors": [{"name": _NAME, "resources": resources}]}]
+        return [{"coveredResources": list(quota), "flavors": [{"name": COHORT, "resources": resources}]}]
 
-    yield made("Topology", _NAME, {"levels": [{"nodeLabel": "kubernetes.io/hostname"}]})
-    yield made("ResourceFlavor", _NAME, {"nodeLabels": {"kubernetes.io/os": "linux"}, "topologyName": _NAME})
-    yield made("Cohort", _NAME, {"resourceGroups": groups(_QUOTA)})
+    yield made("Topology", COHORT, {"levels": [{"nodeLabel": "kubernetes.io/hostname"}]})
+    yield made("ResourceFlavor", COHORT, {"nodeLabels": {"kubernetes.io/os": "linux"}, "topologyName": COHORT})
+    yield made("Cohort", COHORT, {"resourceGroups": groups(QUOTA)})
     for team in cluster.access.operator_namespaces:
         spec = {
-            "cohortName": _NAME,
+            "cohortName": COHORT,
             "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": team}},
             "fairSharing": {"weight": str(cluster.ml.shares.get(team, 1))},
-            "resourceGroups": groups(dict.fromkeys(_QUOTA, "0")),
+            "resourceGroups": groups(dict.fromkeys(QUOTA, "0")),
         }
         yield made("ClusterQueue", team, spec)
         yield made("LocalQueue", "default", {"clusterQueue": team}, team)
@@ -61,7 +51,7 @@ def _stages(cluster: Cluster, _: PhaseContext, kueue: tuple[Resource, ...]) -> t
     if not QUEUE.is_installed(cluster):
         return (ApiObjects("queues", (), inventory="queues", parting="Jobs that wait stay suspended"), *kueue)
     queues = tuple(_queues(cluster))
-    return (*kueue, ApiObjects("queues", queues, inventory="queues", before=(until_accepted(queues[1]),)))
+    return (*kueue, ApiObjects("queues", queues, inventory="queues", before=(until_accepted(queues[1]),)), StuckJobs())
 
 
 def _job_test(smoke: Smoke) -> SmokeCheck:

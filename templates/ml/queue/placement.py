@@ -1,0 +1,93 @@
+"""The admission webhooks that let Kueue decide when a Job starts, and kube-scheduler where.
+
+Kueue reserves room for each pod on a node, and would pin the pod there. But it knows nothing of volumes, pod affinity,
+spread constraints and host ports, so a pinned pod may never start.
+"""
+
+from collections.abc import Iterator
+from urllib.parse import quote
+
+from kube import Api, Object
+
+GATE = "kueue.x-k8s.io/topology"
+"""The scheduling gate that Kueue replaces with a node selector."""
+UNPINNED = "mlops-infra/unpinned"
+"""An annotation on the pods that have passed `unpin`."""
+_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+_PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
+
+
+def unpin(api: Api, namespace: str, pod: Object) -> list[Object]:
+    """The JSON patch that makes a new pod prefer the nodes that are reserved for its Job, instead of requiring one."""
+    spec, notes = pod["spec"], pod["metadata"].get("annotations", {})
+    gates = spec.get("schedulingGates", [])
+    # A Job that asks Kueue for a topology itself has another annotation, and is pinned.
+    if {"name": GATE} not in gates or "kueue.x-k8s.io/podset-unconstrained-topology" not in notes:
+        return []
+    name = quote(notes["kueue.x-k8s.io/workload"], safe="")
+    workload = api.get(f"/apis/kueue.x-k8s.io/v1beta2/namespaces/{namespace}/workloads/{name}")
+    nodes = [node for _, node in sorted(_reserved(workload or {}))]
+    affinity = spec.get("affinity", {})
+    # Kueue fills all nodes but one. The second term has kube-scheduler do the same, so that both see the same room.
+    for group in filter(None, (nodes, nodes[1:])):
+        term = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": group}]}
+        affinity.setdefault("nodeAffinity", {}).setdefault(_PREFERRED, []).append({"weight": 100, "preference": term})
+    return [
+        _set("/spec/schedulingGates", [gate for gate in gates if gate["name"] != GATE]),
+        _set("/spec/affinity", affinity),
+        _set("/metadata/annotations", notes | {UNPINNED: "true"}),
+    ]
+
+
+def complete(api: Api, namespace: str, workload: Object) -> list[Object]:
+    """The JSON patch that adds to a new Workload what Kueue needs to find room: the nodes that its volumes allow,
+    and a request if it has none. The Job and its pods are not changed."""
+    patch = []
+    for index, pods in enumerate(workload["spec"]["podSets"]):
+        spec = pods["template"]["spec"]
+        affinity = spec.get("affinity", {})
+        for terms in _node_terms(api, namespace, spec):
+            required = affinity.setdefault("nodeAffinity", {}).setdefault(_REQUIRED, {"nodeSelectorTerms": [{}]})
+            # Terms are alternatives, and a node has to meet one of each list.
+            required["nodeSelectorTerms"] = [
+                {key: own.get(key, []) + term.get(key, []) for key in own | term}
+                for own in required["nodeSelectorTerms"]
+                for term in terms
+            ]
+        if affinity:
+            patch.append(_set(f"/spec/podSets/{index}/template/spec/affinity", affinity))
+        sizes = (
+            size for one in spec["containers"] for size in one.get("resources", {}).values() if isinstance(size, dict)
+        )
+        if all(size.get(name, "0") == "0" for size in sizes for name in ("cpu", "memory")):
+            # Kueue looks for nodes only if a request has a quota. It does not compare the overhead with the Job.
+            overhead = spec.get("overhead", {}) | {"memory": "1"}
+            patch.append(_set(f"/spec/podSets/{index}/template/spec/overhead", overhead))
+    return patch
+
+
+def _node_terms(api: Api, namespace: str, spec: Object) -> Iterator[list[Object]]:
+    """The node selector terms of a pod's `nodeName`, and of each of its bound volumes."""
+    if name := spec.get("nodeName"):
+        yield [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}]
+    for source in filter(None, (volume.get("persistentVolumeClaim") for volume in spec.get("volumes", ()))):
+        claim = api.get(f"/api/v1/namespaces/{namespace}/persistentvolumeclaims/{quote(source['claimName'], safe='')}")
+        name = claim and claim["spec"].get("volumeName")
+        volume = api.get(f"/api/v1/persistentvolumes/{name}") if name else None
+        if volume and "nodeAffinity" in volume["spec"]:
+            yield volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]
+
+
+def _reserved(workload: Object) -> Iterator[tuple[int, str]]:
+    """The number of pods and the host name of each node in a Workload's topology assignment."""
+    for pods in workload.get("status", {}).get("admission", {}).get("podSetAssignments", ()):
+        for part in pods.get("topologyAssignment", {}).get("slices", ()):
+            level, counts = part["valuesPerLevel"][-1], part["podCounts"]
+            names = level.get("individual") or {"roots": [level["universal"]]}
+            for index, root in enumerate(names["roots"]):
+                count = counts["individual"][index] if "individual" in counts else counts["universal"]
+                yield count, names.get("prefix", "") + root + names.get("suffix", "")
+
+
+def _set(path: str, value: object) -> Object:
+    return {"op": "add", "path": path, "value": value}

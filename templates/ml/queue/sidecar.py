@@ -1,0 +1,131 @@
+"""Kueue's sidecar: serves the webhooks of placement.py, and has Kueue use the room that other pods free.
+
+Arguments: the port, the directory of Kueue's certificate, and the name of the root Cohort.
+"""
+
+import base64
+import json
+import logging
+import os
+import signal
+import socket
+import ssl
+import sys
+import threading
+import time
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import Any
+
+from kube import ACCOUNT, Api, Object, RequestError, address, request
+from placement import complete, unpin
+
+WEBHOOKS = {"pods": unpin, "workloads": complete}
+_OTHER_PODS = (
+    "/api/v1/pods?labelSelector=%21kueue.x-k8s.io/podset&fieldSelector=status.phase!=Succeeded,status.phase!=Failed"
+)
+"""The pods outside the queue that hold room. A watch reports one that ends as deleted."""
+_WATCH_SECONDS = 4
+log = logging.getLogger("sidecar")
+
+
+def review(api: Api, asked: Object) -> Object:
+    """The response to the request of an AdmissionReview."""
+    try:
+        patch = WEBHOOKS[asked["resource"]["resource"]](api, asked["namespace"], asked["object"])
+    except RequestError as error:
+        # The Job controller and Kueue try again.
+        return {"uid": asked["uid"], "allowed": False, "status": {"code": 500, "message": str(error)}}
+    encoded = base64.b64encode(json.dumps(patch).encode()).decode()
+    return {"uid": asked["uid"], "allowed": True, "patchType": "JSONPatch", "patch": encoded}
+
+
+def retry_if_freed(api: Api, cohort: str, since: str) -> str:
+    """Has Kueue consider the waiting Jobs again if a pod outside the queue has ended after the resource version
+    `since`, or if that is unknown. Returns the version for the next call.
+
+    Kueue 0.17 does not do so itself. Retrying at intervals would starve the end of a long queue, because each retry
+    begins at its head.
+    """
+    # Read first, so that the calls overlap: the second retry comes when Kueue has certainly seen the pod end.
+    now = api.call("GET", f"{_OTHER_PODS}&limit=1")["metadata"]["resourceVersion"]
+    if not since or watch(since) & {"DELETED", "ERROR"}:
+        # Any change of a Cohort's spec causes a retry, and the weight of a root Cohort has no other effect.
+        weight = {"weight": str(int(time.time()) % 10**6 + 1)}
+        api.patch(f"/apis/kueue.x-k8s.io/v1beta2/cohorts/{cohort}", {"spec": {"fairSharing": weight}})
+    return str(now)
+
+
+def watch(since: str) -> set[str]:
+    """The types of the events of the pods outside the queue, from this resource version to a few seconds from now."""
+    server = address(os.environ["KUBERNETES_SERVICE_HOST"], os.environ["KUBERNETES_SERVICE_PORT"])
+    url = f"https://{server}{_OTHER_PODS}&watch=true&resourceVersion={since}&timeoutSeconds={_WATCH_SECONDS}"
+    headers = {
+        "Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}",
+        "Accept": "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
+    }
+    return {json.loads(line)["type"] for line in request("GET", url, headers=headers, timeout=15).splitlines()}
+
+
+class Handler(BaseHTTPRequestHandler):
+    timeout = 30
+
+    def do_GET(self) -> None:
+        self._answer({})
+
+    def do_POST(self) -> None:
+        asked = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        self._answer(
+            {"apiVersion": asked["apiVersion"], "kind": asked["kind"], "response": review(Api(), asked["request"])}
+        )
+
+    def _answer(self, document: Object) -> None:
+        body = json.dumps(document).encode()
+        self.send_response(200)
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+    def log_request(self, *_: object, **__: object) -> None:
+        """Only errors are logged."""
+
+
+class Server(ThreadingHTTPServer):
+    address_family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
+    # The Job controller creates up to 500 pods at once.
+    request_queue_size = 512
+
+    def __init__(self, port: int, certificates: Path) -> None:
+        super().__init__(("", port), Handler)
+        self.certificates = certificates
+
+    def finish_request(self, connection: Any, client_address: Any) -> None:
+        # Read for each connection: Kueue writes the certificate after the pod has started, and renews it.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        connection.settimeout(Handler.timeout)
+        try:
+            context.load_cert_chain(self.certificates / "tls.crt", self.certificates / "tls.key")
+            with context.wrap_socket(connection, server_side=True) as secured:
+                super().finish_request(secured, client_address)
+        except OSError as error:
+            log.warning("a request from %s failed: %s", client_address[0], error)
+
+
+def main(port: str, certificates: str, cohort: str) -> None:
+    logging.basicConfig(format="%(asctime)s %(message)s")
+    # Process 1 ignores signals that it does not handle.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    threading.Thread(target=Server(int(port), Path(certificates)).serve_forever, daemon=True).start()
+    since = ""
+    while True:
+        try:
+            since = retry_if_freed(Api(), cohort, since)
+        except RequestError as error:
+            log.warning("%s", error)
+            since = ""
+            time.sleep(_WATCH_SECONDS)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
