@@ -66,6 +66,19 @@ def test_validate_names_mistakes_and_risks(made, words, is_warning):
     assert [one.warning for one in check_ml(made) if words in one.message] == [is_warning]
 
 
+@pytest.mark.parametrize(
+    ("more", "hint"),
+    [
+        ({"backup": {"volumes": {"enabled": True}}}, "add a destination to `backup.copies`"),
+        ({"backup": {"copies": [{"name": "s3", "s3": S3}]}}, "set `backup.volumes.enabled`"),
+        ({"backup": {}}, "set `backup.volumes.enabled`, and add a destination to `backup.copies`"),
+        ({"storage": {"class": "longhorn"}}, "`backup volumes` saves only volumes of the storage class local-path"),
+    ],
+)
+def test_the_hint_about_backups_names_what_is_missing(more, hint):
+    assert [one.hint for one in check_ml(cluster(**more))] == [hint]
+
+
 def test_good_files_have_no_findings():
     assert not [*check_ml(cluster()), *check_ml(cluster(1, {"database": DATABASE, "s3": S3}, backup={}))]
 

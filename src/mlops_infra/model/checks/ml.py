@@ -53,6 +53,17 @@ def outdated_store(cluster: Cluster) -> str:
     return "the object store has one copy, although there are nodes for three" if is_alone else ""
 
 
+def _missing_for_backups(cluster: Cluster) -> str:
+    """What to change so that the stores are backed up; empty if they are."""
+    if not cluster.storage.is_ours:
+        return "`backup volumes` saves only volumes of the storage class local-path"
+    is_done = {
+        "set `backup.volumes.enabled`": cluster.backup.volumes.enabled,
+        "add a destination to `backup.copies`": cluster.backup.copies,
+    }
+    return ", and ".join(step for step, done in is_done.items() if not done)
+
+
 def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
     ml, nodes = cluster.ml, len(cluster.pod_nodes)
     keys = ("ml", "tracking" if ml.tracking else "registry")
@@ -70,8 +81,7 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
     elif nodes == 2:
         message = "only two of three instances of the ML stores can run: they take no writes while a node is out"
         yield ConfigFinding(("ml", "replicas"), message, "add a worker", warning=True)
-    if not (cluster.backup.saves_volumes and cluster.storage.is_ours):
-        hint = "set `backup.volumes.enabled`; it needs the storage class local-path"
+    if hint := _missing_for_backups(cluster):
         yield ConfigFinding(keys, "experiments, models and images are in no backup", hint, warning=True)
     if ml.has_object_store and cluster.kubelet.config.get(_IMAGE_GC) is None:
         message = "cached images may fill 85% of a node's disk, and the object store refuses uploads from 80% on"
