@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from mlops_infra.cli.main import COMMANDS, command_tree, load
+from mlops_infra.lab.mirror.components import ASKED_COMPONENTS, OPTIONAL_COMPONENTS
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = ("README.md", "CHANGELOG.md", "cluster.yaml", "Makefile")
@@ -121,6 +122,13 @@ def test_every_command_line_that_is_recommended_exists() -> None:
     assert len(found) > 300, "the search itself finds too little"
     wrong = {f"{path.relative_to(ROOT)}: mlops-infra {line}: {why}" for path, line in found if (why := mistake(line))}
     assert not wrong, "\n".join(sorted(wrong))
+
+
+def test_the_help_of_a_mirror_lists_the_components_that_can_be_added() -> None:
+    """The list is typed there, because importing the add-ons would slow `--help` down."""
+    option = next(p for p in command("mirror").commands["build"].params if "--with" in p.opts)
+    listed = option.help.partition(": ")[2].removesuffix(".").split(", ")
+    assert listed == sorted({*OPTIONAL_COMPONENTS, *ASKED_COMPONENTS})
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ __all__ = ["app"]
 
 PART = Part(frozenset({"access"}), ("nodes",))
 
-app = group("Kubeconfigs for users: grant, list, revoke", PART, has_status=False)
+app = group("Roles and namespaces for users, and their kubeconfigs", PART, has_status=False)
 
 
 @app.command(epilog="Example:  mlops-infra access kubeconfig --role operator --for ada --expires 12h")

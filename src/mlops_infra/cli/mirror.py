@@ -48,7 +48,9 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
         [],
         "--with",
         metavar="COMPONENT",
-        help="Add storage, metrics, monitoring, examples, traefik, gpu, logstash or a log store (repeatable).",
+        help="Add a component that cluster.yaml does not use (repeatable): elasticsearch, examples, garage, gpu, helm, "
+        "logstash, metrics, ml-backup, ml-keeper, mlflow, monitoring, opensearch, postgres, queue, registry, "
+        "seaweedfs, storage, traefik, victorialogs.",
     ),
 ) -> None:
     """Fill a mirror. Continues where an earlier run stopped.

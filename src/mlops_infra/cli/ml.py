@@ -62,7 +62,7 @@ def migrate(
     delete_old_data: bool = typer.Option(False, "--delete-old-data", help="Delete the volumes of the replaced store."),
     abort: bool = typer.Option(False, "--abort", help="Remove the new store of an unfinished migration."),
 ) -> int:
-    """Move all objects from SeaweedFS to Garage, or from one copy to three.
+    """Move objects from SeaweedFS to Garage, or from one copy to three.
 
     Copies while the services run. Then S3 is closed, every object is compared, and the new store takes over. The old
     data stays until you delete it. After an interruption run it again. Exit codes: as `up`.

@@ -4,7 +4,7 @@ from mlops_infra.cli.flow import Part
 from mlops_infra.cli.part import group
 
 app = group(
-    "Firewall, and roles for users",
+    "Firewall and roles for users",
     Part(frozenset({"access", "firewall", "firewall-kept", "record"}), ("nodes",)),
     has_status=False,
 )

@@ -16,7 +16,7 @@ class Gpu(Section):
 
     vendor: Literal["nvidia"]
     share: int = Field(1, ge=1, le=100)
-    """How many pods take turns on each card (time-slicing). They ask for `nvidia.com/gpu.shared`, and share its memory
+    """How many pods take turns on each GPU (time-slicing). They ask for `nvidia.com/gpu.shared`, and share its memory
     without any limit."""
     operator: bool = False
     """True: only containerd is prepared, for NVIDIA's GPU Operator as one of `addons`."""

@@ -54,7 +54,7 @@ class Host(Section):
     """Taints of the Kubernetes node. Default: kubeadm's, which keeps ordinary pods off the masters; none on a single
     master without workers. `[]` on a master: it runs ordinary pods too."""
     gpu: Gpu | None = None
-    """`nvidia`: pods can use the cards of this host, which needs NVIDIA's driver."""
+    """`nvidia`: pods can use the GPUs of this host, which needs NVIDIA's driver."""
     adopted: bool = False
     """True: a node of a cluster that somebody else built. What `up` would change on it or restart stays as it is, until
     this is removed. `init --from-cluster` sets it."""

@@ -64,7 +64,7 @@ class Ml(Section):
     job_start_retries: Annotated[int, Field(ge=0, le=1000)] = 10
     """How often a Job is queued again because its pods were not ready. After that it stays suspended."""
     replicas: Literal[1, 3] | None = None
-    """Instances of PostgreSQL and of the object store. Default: 3 with three nodes for pods, else 1. It cannot be
+    """Instances of PostgreSQL and of the object store. Default: 3 with three schedulable nodes, else 1. It cannot be
     lowered."""
     buckets: tuple[Bucket, ...] = ("datasets",)
     """Buckets for your data at `s3.<ingress.domain>`. One that leaves the list stays, but no key opens it."""
@@ -75,9 +75,9 @@ class Ml(Section):
     password: SecretSource = SecretSource(generate=True)
     """Of MLflow's user `admin`, at least 12 characters. `mlops-infra secrets show mlflow-admin` prints it."""
     database: Database | None = None
-    """The site's own PostgreSQL; ours is not installed then. No data is moved when this changes."""
+    """The site's own PostgreSQL, instead of the one that `up` installs. No data is moved when this changes."""
     s3: S3Destination | None = None
-    """The site's own bucket for artifacts and images; our object store is not installed then."""
+    """The site's own bucket for artifacts and images, instead of the object store that `up` installs."""
 
     _running: RunningStore = PrivateAttr(RunningStore())
 

@@ -49,13 +49,15 @@ class Versions(Section):
     fluentd: Annotated[str, matches(r"[0-9]+\.[0-9]+", "a minor release such as 1.19"), example("1.19")] = "1.18"
     """The minor release of the collector for OpenSearch and Elasticsearch."""
     nvidia_device_plugin: Version = "0.20.2"
-    """Used on hosts with `gpu`, as the next one."""
+    """The version of NVIDIA's device plugin, on hosts with `gpu`."""
     nvidia_toolkit: Version = "1.20.2"
-    """The version of nvidia-container-toolkit-base."""
+    """The version of nvidia-container-toolkit-base, on hosts with `gpu`."""
     mlflow: Version = "3.18.0"
-    """Used with `ml`, as the next ones."""
+    """Used with `ml.tracking`. A new version migrates the database, which cannot be undone."""
     cloudnative_pg: Version = "1.30.2"
+    """The version of the operator that runs PostgreSQL for the ML services."""
     postgresql: Annotated[str, matches(r"17\.[0-9]+", "a release of PostgreSQL 17"), example("17.12")] = "17.12"
+    """The version of the database of the ML services."""
     garage: Version = "2.5.0"
     """The version of the object store."""
     seaweedfs: Annotated[str, matches(r"4\.[0-9]+", "a release such as 4.18"), example("4.18")] = "4.18"
@@ -63,6 +65,7 @@ class Versions(Section):
     distribution: Version = "3.1.2"
     """The version of the registry for images."""
     kueue: Version = "0.17.8"
+    """Used with `ml.queue`."""
 
     @model_validator(mode="before")
     @classmethod

@@ -157,15 +157,15 @@ CHECKS = (
     HostCheck("gpu.nouveau", "Is nouveau unloaded?", "It keeps NVIDIA's driver from loading.", probes_of, _nouveau),
     HostCheck(
         "gpu.driver", "Does NVIDIA's driver work?",
-        "`nvidia-smi` must list the cards: the driver is installed and loaded, in the version of its libraries.",
+        "`nvidia-smi` must list the GPUs: the driver is installed and loaded, in the version of its libraries.",
         probes_of, _driver, ("gpu.nouveau",),
     ),
     HostCheck(
         "gpu.kernel", "Does the next kernel have NVIDIA's module?",
-        "Without it the node returns from its next reboot Ready, but without cards.", probes_of, _next_kernel,
+        "Without it the node returns from its next reboot Ready, but without GPUs.", probes_of, _next_kernel,
     ),
     HostCheck(
-        "gpu.xid", "Has no card asked for a reset?",
+        "gpu.xid", "Are the GPUs free of errors that need a reset?",
         "Xid errors in the kernel's log since the last boot, of the kinds that need a reset.", probes_of, _xid,
     ),
     HostCheck(
@@ -174,8 +174,8 @@ CHECKS = (
         probes_of, _cdi, ("gpu.driver",),
     ),
     HostCheck(
-        "gpu.plugin", "Can Kubernetes use all cards?",
-        "The node's allocatable cards must equal its capacity, and there must be some.",
+        "gpu.plugin", "Can Kubernetes use all GPUs?",
+        "The node's allocatable GPUs must equal its capacity, and there must be some.",
         probes_of, _plugin, ("gpu.driver", "gpu.xid", "node.ready"),
     ),
 )  # fmt: skip
