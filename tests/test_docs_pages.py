@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from console_blocks import Example, examples_of, matches, outputs_of
+from mlops_infra.cli.main import run
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *(ROOT / "docs").rglob("*.md")])
@@ -104,3 +105,28 @@ def test_the_examples_of_the_readme_are_those_of_the_tutorial() -> None:
     known = {line for e in examples_of(ROOT / "docs/tutorials/first-platform.md") for line in e.output.splitlines()}
     shown = {line for e in examples_of(ROOT / "README.md") for line in e.output.splitlines()}
     assert shown <= known
+
+
+def yaml_of(page: str) -> list[str]:
+    return re.findall(r"```yaml\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+
+
+def test_the_cluster_of_the_readme_is_valid(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    (config := tmp_path / "cluster.yaml").write_text(yaml_of("README.md")[0])
+    assert run(["--config", str(config), "validate"]) == 0
+    assert "CloudNativePG" not in capsys.readouterr().err
+
+
+def test_the_checklist_ends_the_warnings_about_alerts_and_backups(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def warnings(text: str) -> set[str]:
+        (config := tmp_path / "cluster.yaml").write_text(text)
+        assert run(["--config", str(config), "validate", "--no-secrets"]) == 0
+        return set(re.findall("no receiver|in no backup", capsys.readouterr().err))
+
+    first = yaml_of("README.md")[0]
+    assert warnings(first) == {"no receiver", "in no backup"}
+    # Its `ingress` names the site's certificate, which this test does not have.
+    added = [block for block in yaml_of("docs/how-to/before-production.md") if not block.startswith("ingress:")]
+    assert warnings(first + "".join(added)) == set()
