@@ -119,6 +119,12 @@ def test_the_migration_keeps_all_objects_and_the_grants(lab, early):
 
 def test_a_backup_of_seaweedfs_is_restored_into_garage(lab):
     user = User.granted(lab, "bob")
+    lab.json("backup", "volumes")
+    snapshots = [one for one in lab.json("backup", "list")["volumes"] if one["claim"] == "mlops-ml/dump"]
+    first = min(snapshots, key=lambda one: one["made"])["snapshot"]
+    lab.json("backup", "restore-volume", "mlops-ml/dump", "--snapshot", first, "--yes")
+    refused = lab.run("--lab", "backup", "volumes")
+    assert refused.returncode and "was put back" in refused.stdout + refused.stderr
     lab.json("ml", "restore", "--yes", timeout=1500)
     saved = json.loads(lab.config.with_name("saved.json").read_text())
     later = [one for one in json.loads(lab.config.with_name("written.json").read_text()) if one not in saved]
