@@ -21,7 +21,7 @@ def garage_objects(stores: Stores, name: str) -> tuple[Manifest, ...]:
     secrets = {"GARAGE_RPC_SECRET": stores.derived("garage", "rpc"), "GARAGE_ADMIN_TOKEN": stores.garage_token}
     server = container(
         "garage", stores.image("garage"), ("--config=/etc/garage/garage.toml", "server"), command=["/garage"],
-        ports={"s3": S3_PORT, "admin": _ADMIN_PORT}, cpu="20m", memory="128Mi",
+        ports={"s3": S3_PORT, "admin": _ADMIN_PORT}, cpu="50m", memory="128Mi",
         mounts={"/data": "data", "/etc/garage": "settings"}, ready=("/health", "admin"),
         # At the level `info` it logs every request, with the signatures of presigned URLs.
         env=[{"name": "RUST_LOG", "value": "warn"}], envFrom=[{"secretRef": {"name": name}}],
