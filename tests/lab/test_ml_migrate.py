@@ -123,6 +123,7 @@ def test_a_backup_of_seaweedfs_is_restored_into_garage(lab):
     snapshots = [one for one in lab.json("backup", "list")["volumes"] if one["claim"] == "mlops-ml/dump"]
     first = min(snapshots, key=lambda one: one["made"])["snapshot"]
     lab.json("backup", "restore-volume", "mlops-ml/dump", "--snapshot", first, "--yes")
+    lab.kubectl("-n mlops-ml rollout status deployment/dump --timeout=120s")
     refused = lab.run("--lab", "backup", "volumes")
     assert refused.returncode and "was put back" in refused.stdout + refused.stderr
     lab.json("ml", "restore", "--yes", timeout=1500)

@@ -123,7 +123,7 @@ class Namespace:
         yield {"kind": "ConfigMap", "metadata": {"name": "state"}, "data": self.noted}
         yield from ({"kind": "PersistentVolumeClaim", "metadata": {"name": name}} for name in sorted(self.claims))
         ready = {"conditions": [{"type": "Ready", "status": "True"}]}
-        for store, node in ((store, f"w{n}") for store in self.running for n in range(3)):
+        for store, node in ((store, f"w{n}") for store in (*self.running, "dump") for n in range(3)):
             labels = {"labels": {"app.kubernetes.io/name": store}}
             yield {"kind": "Pod", "metadata": labels, "spec": {"nodeName": node}, "status": ready}
 

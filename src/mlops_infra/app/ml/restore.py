@@ -10,8 +10,10 @@ from mlops_infra.app.ml.stores import StoreAdmin, wipe
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.up import Converged
+from mlops_infra.app.wait import attempts
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.sections.ml import Ml
+from mlops_infra.phases.addons.ml.dump import DUMP
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, has_dump
 
 __all__ = ["MlRestore", "RestoreMl"]
@@ -38,9 +40,12 @@ class RestoreMl(PlatformChange[MlRestore, Converged]):
         if not has_dump(cluster):
             raise ConfigError("The ML stores have no backups", remedy="They need `ml` and `backup.volumes.enabled`.")
         remedy = f"Get it from a backup: mlops-infra backup restore-volume {NAMESPACE}/dump"
-        if not (
-            saved := StoreAdmin(platform, "The copy of the ML stores cannot be read", remedy).tool("dump", "saved")
-        ):
+        admin = StoreAdmin(platform, "The copy of the ML stores cannot be read", "mlops-infra doctor")
+        # `backup restore-volume` has just restarted its pod.
+        for _ in attempts(120 * cluster.timeouts.scale, 2):
+            if DUMP in admin.state().ready:
+                break
+        if not (saved := admin.tool("dump", "saved")):
             raise InfraError("There is no complete copy of the ML stores", remedy=remedy)
         return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml)
 
