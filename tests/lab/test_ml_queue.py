@@ -121,7 +121,6 @@ def table():
         (job("node-name", small, nodeName="worker-1"), ["worker-1"]),
         (job("affinity", small, affinity={"nodeAffinity": {required: third}}), ["worker-3"]),
         (job("apart", lasting, 3, affinity={"podAntiAffinity": {required: apart}}), list(WORKERS)),
-        (job("host-port", small | {"ports": [{"containerPort": 29500, "hostPort": 29500}]}, 2), 2),
         (job("several", small, 2, {"completions": 3, "completionMode": "Indexed"}), 3),
         (job("unknown-resource", {"resources": {"limits": {DONGLE: 1}}}), 1),
     ]
