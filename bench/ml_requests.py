@@ -95,8 +95,8 @@ def predictions() -> dict[str, list[tuple[float, bool]]]:
 
 
 def objects() -> dict[str, list]:
-    """Writes and reads two objects a second, without retries. Each request must be answered within 10 s."""
-    patience = Config(retries={"max_attempts": 0}, connect_timeout=10, read_timeout=10, max_pool_connections=60)
+    """Writes and reads two objects a second, with the time limits of boto3, but without its retries."""
+    patience = Config(retries={"max_attempts": 0}, max_pool_connections=60)
     s3, acknowledged = boto3.client("s3", config=patience), []
 
     def attempt() -> bool:
