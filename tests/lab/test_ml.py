@@ -126,7 +126,7 @@ def test_uploads_stop_at_the_limit_and_before_a_disk_is_full(lab, ada, tmp_path)
 def test_the_logins_of_the_stores_and_the_nodes_are_rotated(lab, ada):
     def status(login):
         url = "http://10.96.0.15:5000/v2/"
-        return lab.on("worker-1", f"curl -s -o /dev/null -w '%{{http_code}}' -H 'Authorization: {login}' {url}")
+        return lab.on("master-1", f"curl -s -o /dev/null -w '%{{http_code}}' -H 'Authorization: {login}' {url}")
 
     def of_nodes():
         return re.search(r"Basic [^\"]+", lab.on("worker-1", "cat /etc/containerd/certs.d/registry.ml*/hosts.toml"))[0]
