@@ -129,14 +129,14 @@ def smoke_after(person: Person, smoke: Callable[[], SmokeResult]) -> SmokeResult
 def _recorded(planned: Proposal) -> Iterator[None]:
     """Around a run: this workstation and the masters get its secrets and its cluster.yaml before they are used."""
     platform, record = planned.platform, planned.record
-    if platform.cluster.ml.has_object_store:
-        keep(platform.context.site, platform.context.site.object_store, f"{platform.cluster.ml_store}\n")
     if record is None:
         yield
         return
     if platform.request.preview:
         raise AssertionError("a preview has stand-ins for secrets")
     site, text, generated = platform.context.site, config_copy(platform.context), platform.generated
+    if platform.cluster.ml.has_object_store:
+        keep(site, site.object_store, f"{platform.cluster.ml_store}\n")
     if planned.plan.is_empty:
         generated.store(site, new=False)
         if text == record.config:
