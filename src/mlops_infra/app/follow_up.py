@@ -19,7 +19,7 @@ from mlops_infra.phases.kubeadm.comparison import document_in
 from mlops_infra.phases.kubeadm.drift import cluster_version
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["FollowUp", "plan_follow_up"]
+__all__ = ["FollowUp", "Followed", "plan_follow_up"]
 
 _APPLIED = ReadText("/var/lib/mlops-infra/cluster.yaml")
 
@@ -42,6 +42,13 @@ class FollowUp:
         return change(
             platform.with_context(platform.context, follows=True), person, _Confirmed(question="", shown=self)
         )
+
+
+@dataclass(frozen=True, slots=True)
+class Followed:
+    """The result of a change that has nothing to add to its `up`, which has shown its own."""
+
+    converged: Converged
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

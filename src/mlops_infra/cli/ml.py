@@ -38,19 +38,21 @@ def restore(ctx: typer.Context) -> int:
     Shows the time of the backup, and asks. After an interruption run it again. Exit codes: as `up`.
     """
     from mlops_infra.app.change import change
+    from mlops_infra.app.follow_up import Followed
     from mlops_infra.app.ml.restore import MlRestore, RestoreMl
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.up import UpResult
     from mlops_infra.ui.ml import restore_text
-    from mlops_infra.ui.terminal import as_text
+    from mlops_infra.ui.terminal import as_text, silent
     from mlops_infra.ui.up import up_shape, up_views
 
     options = options_of(ctx)
     if options.limit:
         raise UsageError("--limit is not possible: the stores are on several nodes")
-    terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), MlRestore: as_text(restore_text)})
+    views = {MlRestore: as_text(restore_text), Followed: silent}
+    terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), **views})
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, RestoreMl(), word=platform.cluster.name)
+        done = change(platform, terminal, RestoreMl(), word=platform.cluster.name).converged
     terminal.out.answer(up_shape(UpResult(done)))
     return done.exit_code
 
@@ -68,11 +70,12 @@ def migrate(
     data stays until you delete it. After an interruption run it again. Exit codes: as `up`.
     """
     from mlops_infra.app.change import change
+    from mlops_infra.app.follow_up import Followed
     from mlops_infra.app.ml.migrate import Abort, DeleteOldData, Migrate, Migration, OldData, OldDataDeleted
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.up import UpResult
     from mlops_infra.ui.ml import deleted_text, migration_text, old_data_text
-    from mlops_infra.ui.terminal import as_text
+    from mlops_infra.ui.terminal import as_text, silent
     from mlops_infra.ui.up import up_shape, up_views
 
     options = options_of(ctx)
@@ -81,12 +84,12 @@ def migrate(
     if abort and delete_old_data:
         raise UsageError("--abort and --delete-old-data exclude each other")
     texts = {Migration: as_text(migration_text), OldData: as_text(old_data_text), OldDataDeleted: as_text(deleted_text)}
-    terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), **texts})
+    terminal = flow.terminal_of(options, {**up_views(agreed=True, part=((), ())), **texts, Followed: silent})
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
         if abort or delete_old_data:
             deleted = change(platform, terminal, Abort() if abort else DeleteOldData(), word=platform.cluster.name)
             terminal.out.answer({"deleted": list(deleted.claims)})
             return ExitCode.DONE
-        done = change(platform, terminal, Migrate())
+        done = change(platform, terminal, Migrate()).converged
     terminal.out.answer(up_shape(UpResult(done)))
     return done.exit_code

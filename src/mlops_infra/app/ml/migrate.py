@@ -10,12 +10,11 @@ from dataclasses import dataclass
 from shlex import quote
 
 from mlops_infra.app.change import Person, PlatformChange
-from mlops_infra.app.follow_up import FollowUp, plan_follow_up
+from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
 from mlops_infra.app.ml.logins import keys_of_seaweedfs
 from mlops_infra.app.ml.stores import LONGEST, StoreAdmin, StoreState
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse, refuse_problems
-from mlops_infra.app.up import Converged
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
@@ -53,7 +52,7 @@ class Migration:
 
 
 @dataclass(frozen=True, slots=True)
-class Migrate(PlatformChange[Migration, Converged]):
+class Migrate(PlatformChange[Migration, Followed]):
     question: str = "Migrate?"
 
     def plan(self, platform: Platform) -> Migration:
@@ -77,11 +76,11 @@ class Migrate(PlatformChange[Migration, Converged]):
         refuse(planned.follow_up.refusals)
         refuse_problems(planned.follow_up.plan.problems)
 
-    def apply(self, platform: Platform, person: Person, planned: Migration) -> Converged:
+    def apply(self, platform: Platform, person: Person, planned: Migration) -> Followed:
         source, target, follow_up = planned.source, planned.target, planned.follow_up
         if source == target:
             person.note("· the objects are in the right store already")
-            return follow_up.apply(platform, person)
+            return Followed(follow_up.apply(platform, person))
         admin = _admin(platform, f"The migration is unfinished; the store {source} still has all objects")
         with platform.locked([name for name in follow_up.seen.facts if platform.cluster.role(name) == "master"]):
             if admin.state().store != source:
@@ -96,7 +95,7 @@ class Migrate(PlatformChange[Migration, Converged]):
                 raise
             if started.exit_code is not ExitCode.DONE:
                 person.note(f"· the new store has not started. To go on: {_AGAIN}")
-                return started
+                return Followed(started)
             stores = Stores(started.context.cluster, platform.phase_inputs())
             try:
                 person.note("· copying the objects; the services keep running")
@@ -115,7 +114,7 @@ class Migrate(PlatformChange[Migration, Converged]):
             done = plan_follow_up(platform).apply(platform, person)
         person.note("Earlier bundles would bring the old store back. Make a new one: mlops-infra backup etcd")
         person.note("The old data stays. When all works, free its space: mlops-infra ml migrate --delete-old-data")
-        return done
+        return Followed(done)
 
 
 @dataclass(frozen=True, slots=True)

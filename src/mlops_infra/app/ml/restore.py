@@ -5,11 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mlops_infra.app.change import Person, PlatformChange
-from mlops_infra.app.follow_up import FollowUp, plan_follow_up
+from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
 from mlops_infra.app.ml.stores import StoreAdmin, wipe
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse
-from mlops_infra.app.up import Converged
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.sections.ml import Ml
@@ -31,7 +30,7 @@ class MlRestore:
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreMl(PlatformChange[MlRestore, Converged]):
+class RestoreMl(PlatformChange[MlRestore, Followed]):
     question: str = "Delete the present data?"
 
     def plan(self, platform: Platform) -> MlRestore:
@@ -56,11 +55,11 @@ class RestoreMl(PlatformChange[MlRestore, Converged]):
             remedy = "Repair them, or remove them: mlops-infra workers remove NAME"
             raise InfraError(f"The stores cannot be deleted while these hosts do not respond: {hosts}", remedy=remedy)
 
-    def apply(self, platform: Platform, person: Person, planned: MlRestore) -> Converged:
+    def apply(self, platform: Platform, person: Person, planned: MlRestore) -> Followed:
         with platform.locked(
             [name for name in planned.follow_up.seen.facts if platform.cluster.role(name) == "master"]
         ):
             person.note("· deleting the stores")
             StoreAdmin(platform, "Nothing was deleted", _AGAIN).tool("dump", "hold", planned.saved)
             wipe(StoreAdmin(platform, "The ML stores were not deleted completely", _AGAIN))
-            return planned.follow_up.apply(platform, person)
+            return Followed(planned.follow_up.apply(platform, person))
