@@ -208,3 +208,12 @@ def test_a_job_that_is_never_ready_is_given_up_and_a_running_one_stays(lab):
     submit(lab, job("slow", initContainers=[STEP | {"name": "fetch", "command": ["sleep", "3600"]}]))
     wait_for(lambda: "not ready in time too often" in reasons(lab).get("slow", ""), 180, 5)
     assert [pod["metadata"]["uid"] for pod in pods_of(lab, "runs")] == [before["metadata"]["uid"]]
+
+
+def test_the_operators_outlast_a_silent_api_server(lab):
+    restarts = "get pods -n {} -o jsonpath={{..restartCount}}"
+    before = {name: lab.kubectl(restarts.format(name)) for name in ("kueue-system", "cnpg-system")}
+    lab.on("master-1", "pid=$(pidof kube-apiserver); kill -STOP $pid; sleep 20; kill -CONT $pid")
+    submit(lab, job("after", HOLDS_A_NODE))
+    until(lab, after="")
+    assert {name: lab.kubectl(restarts.format(name)) for name in before} == before

@@ -19,6 +19,8 @@ from mlops_infra.resources.api_apply import APPLY
 from mlops_infra.resources.api_ownership import ADOPTED, KEEP
 
 __all__ = [
+    "LEASE_SECONDS",
+    "RENEW_SECONDS",
     "addon_phase",
     "addon_resources",
     "brief_documents",
@@ -34,6 +36,9 @@ __all__ = [
     "volume_claim",
 ]
 
+LEASE_SECONDS, RENEW_SECONDS = 60, 50
+"""For the leader election of operators. With upstream's 15 s and 10 s, the leader exits whenever the API server is
+silent for 10 s, as in the failover of a master, and its webhooks refuse all requests until it has started again."""
 _EVICTION_SECONDS = 30
 
 

@@ -8,7 +8,14 @@ from dataclasses import dataclass, replace
 from mlops_infra.core import ApiObject, Change, Facts, Shell
 from mlops_infra.phases.addons.ml.shared import DATABASE, NAMESPACE, Stores
 from mlops_infra.phases.addons.objects import Manifest, budget, config_map, metadata, secret
-from mlops_infra.phases.addons.shared import brief_documents, find_object, kept, on_masters
+from mlops_infra.phases.addons.shared import (
+    LEASE_SECONDS,
+    RENEW_SECONDS,
+    brief_documents,
+    find_object,
+    kept,
+    on_masters,
+)
 from mlops_infra.render.catalogue import in_repository
 from mlops_infra.resources import ApiObjects, kubectl_prelude
 
@@ -78,6 +85,7 @@ def operator_objects(stores: Stores) -> list[Manifest]:
     on_masters(stores.cluster, workload)
     (manager,) = workload["spec"]["template"]["spec"]["containers"]
     manager["imagePullPolicy"] = "IfNotPresent"
+    manager["args"] += [f"--leader-lease-duration={LEASE_SECONDS}", f"--leader-renew-deadline={RENEW_SECONDS}"]
     # Upstream's limits would delay or prevent a failover: the operator caches the pods and Jobs of all namespaces.
     manager["resources"] = {"requests": {"cpu": "20m", "memory": "64Mi"}}
     for probe in ("livenessProbe", "readinessProbe", "startupProbe"):

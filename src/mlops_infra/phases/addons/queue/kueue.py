@@ -33,7 +33,7 @@ from mlops_infra.phases.addons.objects import (
     rule,
     service,
 )
-from mlops_infra.phases.addons.shared import brief_documents, kept, on_masters
+from mlops_infra.phases.addons.shared import LEASE_SECONDS, RENEW_SECONDS, brief_documents, kept, on_masters
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render.catalogue import in_repository
 from mlops_infra.render.loader import plain_templates
@@ -176,7 +176,12 @@ def _settings(cluster: Cluster) -> Manifest:
         "kind": "Configuration",
         "health": {"healthProbeBindAddress": ":8081"},
         "metrics": {"bindAddress": "0"},
-        "leaderElection": {"leaderElect": True, "resourceName": GROUP},
+        "leaderElection": {
+            "leaderElect": True,
+            "resourceName": GROUP,
+            "leaseDuration": f"{LEASE_SECONDS}s",
+            "renewDeadline": f"{RENEW_SECONDS}s",
+        },
         "integrations": {"frameworks": ["batch/job"]},
         "managedJobsNamespaceSelector": _teams(cluster),
         "fairSharing": {"preemptionStrategies": ["LessThanOrEqualToFinalShare"]},
