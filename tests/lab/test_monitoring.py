@@ -252,7 +252,6 @@ class TestAlertsArrive:
         watched.on("lb-1", "systemctl stop prometheus-node-exporter")
         try:
             hook.wait("HostDown", 180, node="lb-1")
-            hook.wait("TargetDown", 180, job="node-exporter")
         finally:
             watched.on("lb-1", "systemctl start prometheus-node-exporter")
 

@@ -3,7 +3,7 @@ groups:
   - name: etcd
     rules:
       - alert: etcdMembersDown
-        expr: count(up{job="etcd"} == 0) > 0
+        expr: count(up{job="etcd"} == 0 unless on (node) up{job="node-exporter"} == 0) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -19,7 +19,9 @@ groups:
           description: "All its servers are down: HAProxy rejects the connections of clients."
           runbook: "`mlops-infra lb status` shows each server and why it is down."
       - alert: HAProxyServerDown
-        expr: max by (node, proxy, server) (haproxy_server_status{job="haproxy",state="UP"}) == 0
+        expr: >-
+          max by (node, proxy, server) (haproxy_server_status{job="haproxy",state="UP"}) == 0
+          unless on (server) label_replace(up{job="node-exporter"} == 0, "server", "$1", "node", "(.+)")
         for: 5m
         labels: {severity: warning}
         annotations:

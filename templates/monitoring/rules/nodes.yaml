@@ -2,12 +2,20 @@
 groups:
   - name: nodes
     rules:
+      # Warnings about workloads leave these namespaces out: HostDown names them, and one event gives one message.
+      - record: namespace:pods_on_dead_hosts:count
+        expr: >-
+          count by (node, namespace) (kube_pod_info and on (node) up{job="node-exporter"} == 0
+          unless on (namespace, pod) kube_pod_status_phase{phase=~"Succeeded|Failed"} == 1)
       - alert: HostDown
         expr: up{job="node-exporter"} == 0
         for: 3m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} does not respond"
+          summary: >-
+            {{ $labels.node }} does not respond
+            {{- range $i, $pods := printf "namespace:pods_on_dead_hosts:count{node=%q}" $labels.node | query | sortByLabel "namespace" }}
+            {{- if $i }},{{ else }}; its pods by namespace:{{ end }} {{ $pods.Labels.namespace }} ({{ $pods.Value }}){{ end }}
           description: "node-exporter on {{ $labels.instance }} has not responded for three minutes: the host, its network or the exporter is down."
           runbook: "`mlops-infra hosts ping` tests SSH; then check power, network and console. If only the exporter is down: `mlops-infra monitoring apply`."
       - alert: KubeNodeNotReady
@@ -34,6 +42,19 @@ groups:
           summary: "node {{ $labels.node }} keeps changing between Ready and NotReady"
           description: "It changed {{ $value }} times in 15 minutes."
           runbook: "Check for memory pressure, a slow disk under containerd, or packet loss: `mlops-infra doctor`, `mlops-infra events`."
+      # Each node with pods has a route to its own subnet on cni0, and all others need one to it. These metrics come
+      # over the hosts' network, so they arrive without the routes.
+      - alert: PodRoutesMissing
+        expr: >-
+          scalar(count(node_network_route_info{device="cni0",dest=~"[0-9./]+"}))
+          - (count by (node) (node_network_route_info and on (dest) node_network_route_info{device="cni0",dest=~"[0-9./]+"})
+          or 0 * count by (node) (node_network_routes)) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.node }} has no route to the pods of {{ $value }} other nodes"
+          description: "The node stays Ready, but its pods cannot reach those pods, which may include DNS."
+          runbook: "`mlops-infra doctor --fix` restarts Flannel there."
       - alert: NodeCPUHighUsage
         expr: 100 * (1 - avg by (node) (rate(node_cpu_seconds_total{job="node-exporter",mode="idle"}[5m]))) > 90
         for: 15m

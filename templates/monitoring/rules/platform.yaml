@@ -21,8 +21,13 @@ groups:
           summary: "a test of `mlops-infra monitoring alerts test`"
           description: "It tests the delivery of alerts and ends automatically."
           runbook: "No action needed."
+      # Without the targets of a host that is down. Those that have no label `node` are found by their pod's address.
       - alert: TargetDown
-        expr: 100 * count by (job) (up == 0) / count by (job) (up) > 10
+        expr: >-
+          100 * count by (job) (
+          label_replace(up == 0 unless on (node) up{job="node-exporter"} == 0, "pod_ip", "$1", "instance", "(.+):[0-9]+")
+          unless on (pod_ip) (kube_pod_info{pod_ip!=""} and on (node) up{job="node-exporter"} == 0)
+          ) / count by (job) (up) > 10
         for: 5m
         labels: {severity: warning}
         annotations:

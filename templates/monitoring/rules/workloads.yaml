@@ -14,6 +14,7 @@ groups:
         expr: >-
           sum by (namespace, pod) (max by (namespace, pod) (kube_pod_status_phase{phase=~"Pending|Unknown|Failed"})
           * on (namespace, pod) group_left (owner_kind) topk by (namespace, pod) (1, max by (namespace, pod, owner_kind) (kube_pod_owner{owner_kind!="Job"}))) > 0
+          unless on (namespace) namespace:pods_on_dead_hosts:count
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -29,7 +30,9 @@ groups:
           description: "It has been waiting for an hour."
           runbook: "`kubectl -n {{ $labels.namespace }} describe pod {{ $labels.pod }}` shows the reason: image, ConfigMap or Secret."
       - alert: KubeDeploymentReplicasMismatch
-        expr: kube_deployment_spec_replicas > kube_deployment_status_replicas_available and changes(kube_deployment_status_replicas_updated[10m]) == 0
+        expr: >-
+          kube_deployment_spec_replicas > kube_deployment_status_replicas_available and changes(kube_deployment_status_replicas_updated[10m]) == 0
+          unless on (namespace) namespace:pods_on_dead_hosts:count
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -37,7 +40,7 @@ groups:
           description: "Fewer pods are available than requested, and the rollout does not progress."
           runbook: "`kubectl -n {{ $labels.namespace }} rollout status deployment/{{ $labels.deployment }}`; `rollout undo` reverts it."
       - alert: KubeStatefulSetReplicasMismatch
-        expr: kube_statefulset_status_replicas_ready != kube_statefulset_replicas
+        expr: kube_statefulset_status_replicas_ready != kube_statefulset_replicas unless on (namespace) namespace:pods_on_dead_hosts:count
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -45,7 +48,7 @@ groups:
           description: "Fewer pods are ready than requested."
           runbook: "`kubectl -n {{ $labels.namespace }} get pods`, then `describe` the first that is not ready."
       - alert: KubeDaemonSetRolloutStuck
-        expr: kube_daemonset_status_number_available < kube_daemonset_status_desired_number_scheduled
+        expr: kube_daemonset_status_number_available < kube_daemonset_status_desired_number_scheduled unless on (namespace) namespace:pods_on_dead_hosts:count
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -60,6 +63,17 @@ groups:
           summary: "the job {{ $labels.namespace }}/{{ $labels.job_name }} has failed"
           description: "It has reached its limit of attempts."
           runbook: "`kubectl -n {{ $labels.namespace }} logs job/{{ $labels.job_name }}`; then delete the job."
+      # An evicted pod stays in the API, so only new ones count.
+      - alert: KubePodEvicted
+        expr: >-
+          max by (node, namespace, pod, created_by_kind, created_by_name) (kube_pod_info
+          and on (namespace, pod) kube_pod_status_reason{reason="Evicted"} == 1
+          unless on (namespace, pod) kube_pod_status_reason{reason="Evicted"} offset 30m == 1)
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.node }} has evicted {{ $labels.namespace }}/{{ $labels.pod }}{{ with $labels.created_by_name }} of the {{ $labels.created_by_kind }} {{ . }}{{ end }}"
+          description: "The node was short of disk space or memory, or the pod exceeded its limit of ephemeral storage."
+          runbook: "`kubectl -n {{ $labels.namespace }} describe pod {{ $labels.pod }}` names the resource, and how much of it the pod used."
       - alert: CPUThrottlingHigh
         expr: >-
           sum by (namespace, pod, container) (increase(container_cpu_cfs_throttled_periods_total{container!=""}[5m]))

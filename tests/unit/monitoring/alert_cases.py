@@ -53,6 +53,23 @@ _ETCD = '{job="etcd",node="m1"}'
 _ALLOWED = "mlops_infra:backup_max_age:seconds"
 
 
+def _routes(**subnets: str) -> Series:
+    """By node, the numbers of the workers to whose pods it has a route."""
+    found = {f'node_network_routes{{node="{node}",device="eth0"}}': "1x60" for node in subnets}
+    for node, numbers in subnets.items():
+        for number in numbers:
+            device = "cni0" if node == f"w{number}" else "eth0"
+            found[f'node_network_route_info{{node="{node}",device="{device}",dest="10.244.{number}.0/24"}}'] = "1x60"
+    return found
+
+
+def _evicted(values: str) -> Series:
+    return {
+        'kube_pod_info{namespace="a",pod="p",node="w1",created_by_kind="Job",created_by_name="j"}': "1x70",
+        'kube_pod_status_reason{namespace="a",pod="p",reason="Evicted"}': values,
+    }
+
+
 def _disk(avail: str, **more: str) -> Series:
     return {
         f"node_filesystem_avail_bytes{_FS}": avail,
@@ -156,6 +173,9 @@ CASES: tuple[Case, ...] = (
     Case("GpuHeldButIdle", _held("nvidia_com_gpu_shared", 3, "0x90"), _held("nvidia_com_gpu_shared", 3, "0.2x90"), "65m"),
     # --- nodes ---
     Case("HostDown", *_both(_up("node-exporter"), "0x30", "1x30")),
+    Case("PodRoutesMissing", _routes(w1="12", w2="2"), _routes(w1="12", w2="12")),
+    Case("PodRoutesMissing", _routes(w1="1", m1=""), _routes(w1="1", m1="1")),
+    Case("KubePodEvicted", _evicted("0x50 1x20"), _evicted("1x70"), at="60m"),
     Case(
         "KubeNodeNotReady",
         {'kube_node_status_condition{node="w1",condition="Ready",status="true"}': "0x30",
@@ -539,6 +559,12 @@ RECORDED: tuple[Recorded, ...] = (
          f'{_EVENTS}{{namespace="a",event="p.2",type="Normal",reason="Pulled",kind="Pod"}}': "0x30"},
         {"cluster:events:count": {'{type="Warning",reason="BackOff",kind="Pod"}': 6,
                                   '{type="Normal",reason="Pulled",kind="Pod"}': 1}},
+    ),
+    Recorded(
+        {_up("node-exporter"): "0x30", 'kube_pod_status_phase{namespace="a",pod="done",phase="Succeeded"}': "1x30",
+         **{f'kube_pod_info{{namespace="a",pod="{pod}",node="{node}"}}': "1x30"
+            for pod, node in (("p", "w1"), ("done", "w1"), ("q", "w2"))}},
+        {"namespace:pods_on_dead_hosts:count": {'{namespace="a",node="w1"}': 1}},
     ),
     # 36 hours, the default.
     Recorded({}, {"mlops_infra:backup_max_age:seconds": {"{}": 129600}}),

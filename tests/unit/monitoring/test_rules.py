@@ -144,6 +144,55 @@ def test_every_recording_rule_records_what_it_should(tmp_path: Path, rule_files:
     assert said.returncode == 0, said.stdout + said.stderr
 
 
+@pytest.mark.tools
+def test_a_dead_worker_fires_one_alert_that_names_its_pods(tmp_path, rule_files):
+    down = [f'up{{job="{job}",node="w1",instance="10.0.2.1:1"}}' for job in ("node-exporter", "cadvisor", "pods")]
+    down += [
+        'up{job="alertmanager",instance="10.244.1.5:9093"}',
+        'haproxy_server_status{job="haproxy",node="lb-1",proxy="web",server="w1",state="UP"}',
+        'kube_daemonset_status_number_available{namespace="monitoring",daemonset="d"}',
+        'kube_statefulset_status_replicas_ready{namespace="apps",statefulset="s"}',
+        'kube_statefulset_status_replicas_ready{namespace="other",statefulset="s"}',
+    ]
+    up = [f'up{{job="{job}"}}' for job in ("apiserver", "coredns", "kube-state-metrics", "ingress")]
+    up += [f'up{{job="kube-{job}"}}' for job in ("scheduler", "controller-manager")]
+    up += [
+        'log_store_used_bytes{job="logging"}',
+        'kube_pod_info{namespace="monitoring",pod="a",node="w1",pod_ip="10.244.1.5"}',
+        'kube_pod_info{namespace="apps",pod="s-0",node="w1",pod_ip="10.244.1.6"}',
+        'kube_daemonset_status_desired_number_scheduled{namespace="monitoring",daemonset="d"}',
+        'kube_statefulset_replicas{namespace="apps",statefulset="s"}',
+        'kube_statefulset_replicas{namespace="other",statefulset="s"}',
+    ]
+    firing = ('{alertname="HostDown"}', '{alertname="KubeStatefulSetReplicasMismatch",namespace="other"}')
+    (host_down,) = (rule["annotations"] for rule in alerts("nodes") if rule["alert"] == "HostDown")
+    said = {name: text.replace("{{ $labels.instance }}", "10.0.2.1:1") for name, text in host_down.items()}
+    said["summary"] = "w1 does not respond; its pods by namespace: apps (1), monitoring (1)"
+    labels = {"job": "node-exporter", "node": "w1", "instance": "10.0.2.1:1", "severity": "critical"}
+    test = {
+        "interval": "1m",
+        "input_series": [{"series": one, "values": f"{int(one in up)}x30"} for one in (*down, *up)],
+        "promql_expr_test": [
+            {
+                "expr": 'count by (alertname, namespace) (ALERTS{severity!="none"})',
+                "eval_time": "20m",
+                "exp_samples": [{"labels": one, "value": 1} for one in firing],
+            }
+        ],
+        "alert_rule_test": [
+            {
+                "alertname": "HostDown",
+                "eval_time": "20m",
+                "exp_alerts": [{"exp_labels": labels, "exp_annotations": said}],
+            }
+        ],
+    }
+    file = tmp_path / "tests.yaml"
+    file.write_text(json.dumps({"rule_files": [*map(str, rule_files)], "evaluation_interval": "1m", "tests": [test]}))
+    done = promtool("test", "rules", file)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 def test_every_alert_has_a_summary_and_a_runbook() -> None:
     for rule in alerts():
         annotations = rule["annotations"]

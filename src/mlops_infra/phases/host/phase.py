@@ -11,6 +11,7 @@ from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.addons.catalogue import on_host
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import AptKey, PhaseContext
+from mlops_infra.phases.host.direct_routes import direct_routes
 from mlops_infra.phases.host.distribution import (
     DOCKER_KEY,
     DistributionRepository,
@@ -116,6 +117,9 @@ def _resources(
     cluster: Cluster, host: Host, repositories: tuple[DistributionRepository, ...], logins: Mapping[str, Secret]
 ) -> tuple[Resource, ...]:
     settings, is_node = cluster.host, cluster.role(host.name) != "lb"
+    repositories = repositories if is_node or cluster.mirrors.apt else ()
+    # A minimal Debian has no CAs, and could not read these repositories.
+    has_https = any(one.uri.startswith("https:") for one in repositories)
     resources: list[Resource] = [
         Directory("/var/lib/mlops-infra", mode=0o700),
         *kept(
@@ -124,7 +128,8 @@ def _resources(
                 *host_names(endpoint_entries(cluster)),
                 apt_logins(cluster.mirrors.apt, logins),
                 *apt_proxy(cluster),
-                *(r for r in repositories if is_node or cluster.mirrors.apt),
+                *([Packages("certificates", {"ca-certificates": None})] if has_https else ()),
+                *repositories,
             ),
         ),
     ]
@@ -145,7 +150,7 @@ def _resources(
         more = {key: value for one in on_host(cluster, host) for key, value in one.sysctls.items()}
         system += [KernelModules(modules), Sysctls({**SYSCTLS, **more, **settings.sysctls}, settings.skip_sysctls)]
         system += [SwapOff()] if settings.swap == "off" else []
-        system += pod_interfaces(cluster)
+        system += [*pod_interfaces(cluster), *direct_routes(cluster)]
     elif settings.sysctls:
         system.append(Sysctls(settings.sysctls, settings.skip_sysctls))
     if cluster.role(host.name) == "master":

@@ -16,6 +16,7 @@ groups:
         expr: |
           max by (namespace) (cnpg_pg_replication_streaming_replicas{namespace="mlops-ml"})
             < count by (namespace) (kube_persistentvolumeclaim_info{namespace="mlops-ml", persistentvolumeclaim=~"postgres-[0-9]+"}) - 1
+            unless on (namespace) namespace:pods_on_dead_hosts:count
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -24,10 +25,11 @@ groups:
           runbook: "`mlops-infra ml status`. If its node is lost for good: `mlops-infra workers remove NODE`, and add another."
       - alert: MlCopiesMissing
         expr: |
-          sum by (namespace, node) (SeaweedFS_master_replica_placement_mismatch
+          (sum by (namespace, node) (SeaweedFS_master_replica_placement_mismatch
             and on (pod) SeaweedFS_master_is_leader == 1) > 0
           or max by (namespace, node) ({__name__=~"(garage_)?block_resync_errored_blocks", namespace="mlops-ml"}) > 0
-          or max by (namespace, node) ({__name__=~"(garage_)?cluster_healthy", namespace="mlops-ml"}) == 0
+          or max by (namespace, node) ({__name__=~"(garage_)?cluster_healthy", namespace="mlops-ml"}) == 0)
+          unless on (namespace) namespace:pods_on_dead_hosts:count
         for: 30m
         labels: {severity: warning}
         annotations:

@@ -60,6 +60,7 @@ def node_exporter_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
                     "--collector.netclass.ignored-devices=^(veth.*)$",
                     "--collector.netdev.device-exclude=^(veth.*)$",
                     "--no-collector.wifi",
+                    *(("--collector.network_route",) if cluster.network.cni == "flannel" else ()),
                 ),
                 ports={"metrics": 9100},
                 cpu="10m",
