@@ -127,6 +127,13 @@ def test_a_failure_is_exit_2_and_shown_with_cause_and_command(tmp_path: Path, ho
     assert "try: kubectl -n kube-flannel" in shown
 
 
+def test_a_worker_that_cannot_run_its_probes_fails_the_test(tmp_path, hosts):
+    hosts.unreachable["w2"] = TransportError("no route to host")
+    done = run_smoke(context_of(tmp_path, ", bastion: {address: 192.0.2.1}"), hosts.transport(), lambda _: None)
+    assert [results(done)[name] for name in ("dns", "pods", "probes")] == ["skipped", "skipped", "failed"]
+    assert done.exit_code == 2 and "w2: no route to host" in done.checks[-1].details
+
+
 def test_behind_a_bastion_a_host_runs_the_probes(tmp_path: Path, hosts: Hosts) -> None:
     hosts.begun = READY.replace("pool none", "pool p") + "= lb 10.0.0.100\n"
     done = run_smoke(context_of(tmp_path, ", bastion: {address: 192.0.2.1}"), hosts.transport(), lambda _: None)

@@ -26,7 +26,6 @@ from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.signing_keys import signing_key
 from mlops_infra.app.user_files.monitoring import monitoring_files
 from mlops_infra.app.user_files.secrets_and_keys import image_digests
-from mlops_infra.app.user_files.tls import site_certificate
 from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
@@ -92,9 +91,17 @@ def phase_context(
     texts = {key: _text(referenced_path(site.config.parent, name), key) for key, name in files.items()}
     return PhaseContext(
         password, manifest, apt_key, copies, seed, monitoring, backup, logins, digests, logging, context.maintenance,
-        site_certificate(cluster, site.config.parent), _addons(context, logins) if with_addons else None,
+        _site_certificate(context), _addons(context, logins) if with_addons else None,
         secrets, texts, lambda key, make: cached(parsed(), key, make),
     )  # fmt: skip
+
+
+def _site_certificate(context: SiteContext) -> dict[str, str]:
+    if context.cluster.ingress.tls is None:
+        return {}
+    from mlops_infra.app.user_files.tls import site_certificate  # slow to import
+
+    return site_certificate(context.cluster, context.site.config.parent)
 
 
 def config_copy(context: SiteContext) -> str:

@@ -19,11 +19,13 @@ from functools import partial
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.smoke.basic_checks import (
+    NOT_RUN,
     Deployed,
     ProbeResult,
     Result,
     SmokeCheck,
     check_balancer,
+    check_certificate,
     check_dns,
     check_ingress,
     check_node_ports,
@@ -34,12 +36,15 @@ from mlops_infra.app.smoke.basic_checks import (
     parse_probes,
     printf_words,
     query,
+    with_missing_probes,
 )
 from mlops_infra.app.smoke.from_workstation import can_reach, fetch, repeat
 from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.ingress.wildcard import CERTIFICATE
 from mlops_infra.render import render
+from mlops_infra.resources import kubectl_prelude
 from mlops_infra.resources.api_wait import LONGEST_WAIT
 from mlops_infra.transport import Transport
 
@@ -232,7 +237,10 @@ def _probe_all(run: SmokeRun, deployed: Deployed, master: str) -> tuple[list[Pro
             token=run.token, patience=PATIENCE, namespace=run.namespace, pods=others, service=deployed.service,
             query=printf_words(query(_service_name(run))),
         )  # fmt: skip
-        return list(parse_probes(run.run_script(name, script, PATIENCE + 30.0), name))
+        said = run.run_script(name, script, PATIENCE + 30.0)
+        if said.startswith("! no-pod "):
+            raise InfraError(said.strip().removeprefix("! no-pod "))
+        return list(parse_probes(said, name))
 
     def host_outside() -> list[ProbeResult]:
         script = render("smoke/outside.sh.j2", token=run.token, patience=PATIENCE, commands=commands)
@@ -248,12 +256,13 @@ def _probe_all(run: SmokeRun, deployed: Deployed, master: str) -> tuple[list[Pro
         try:
             return work()
         except InfraError as error:
-            notes.append(f"{host} could not run its probes: {error.brief}")
-            return []
+            return [ProbeResult(NOT_RUN, host, ok=False, seconds=0, text=error.brief)]
 
     work = [partial(attempt, node, partial(inside, node)) for node in deployed.pods]
     if commands:
         work.append(partial(attempt, outside[0], host_outside))
+    if cluster.ingress.domain and deployed.ingress_class and _entrance(run):
+        work.append(partial(attempt, master, partial(_certificate, run, master)))
     if from_here:
         work += [partial(_one, probe) for probe in _from_here(run, deployed)]
     else:
@@ -262,6 +271,17 @@ def _probe_all(run: SmokeRun, deployed: Deployed, master: str) -> tuple[list[Pro
         for found in pool.map(lambda job: job(), work):
             probes += found
     return probes, tuple(notes)
+
+
+def _certificate(run: SmokeRun, master: str) -> list[ProbeResult]:
+    cluster, entrance = run.context.cluster, _entrance(run)
+    script = render(
+        "smoke/certificate.sh.j2",
+        namespace=CERTIFICATE.namespace, secret=CERTIFICATE.name, domain=cluster.ingress.domain, patience=PATIENCE,
+        address=f"{f'[{entrance}]' if ':' in entrance else entrance}:{cluster.lb.ingress.https_port}",
+        is_own=cluster.ingress.tls is not None,
+    )  # fmt: skip
+    return list(parse_probes(run.run_script(master, f"set -e\n{kubectl_prelude()}{script}", PATIENCE + 30.0), master))
 
 
 def _one(probe: Callable[[], ProbeResult]) -> list[ProbeResult]:
@@ -311,7 +331,7 @@ def _outside(run: SmokeRun, deployed: Deployed, host: str, *, with_http: bool) -
 
 
 def _evaluate(run: SmokeRun, deployed: Deployed, probes: list[ProbeResult], seconds: float) -> tuple[SmokeCheck, ...]:
-    return (
+    checks = (
         check_running(deployed, [n.name for n in run.nodes], round(seconds, 2)),
         check_dns(probes, _service_name(run), deployed.service),
         check_pods(probes, [n.name for n in run.nodes]),
@@ -319,7 +339,9 @@ def _evaluate(run: SmokeRun, deployed: Deployed, probes: list[ProbeResult], seco
         check_node_ports(probes, deployed.node_port),
         *check_balancer(deployed, probes),
         *check_ingress(deployed, probes, _entrance(run)),
+        *check_certificate(probes),
     )
+    return with_missing_probes(checks, probes, deployed)
 
 
 # --- clean-up ---------------------------------------------------------------------------------------------------------

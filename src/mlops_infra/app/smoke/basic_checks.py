@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from mlops_infra.core import IF_SLOW
 from mlops_infra.phases.addons.smoke import Result, SmokeCheck
 
 __all__ = [
+    "NOT_RUN",
     "Deployed",
     "ProbeResult",
     "Result",
     "SmokeCheck",
     "addresses_in",
     "check_balancer",
+    "check_certificate",
     "check_dns",
     "check_ingress",
     "check_node_ports",
@@ -26,7 +28,11 @@ __all__ = [
     "parse_probes",
     "printf_words",
     "query",
+    "with_missing_probes",
 ]
+
+NOT_RUN = "not-run"
+"""The id of the result that stands for all probes of a host that could not run them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -333,6 +339,36 @@ def check_ingress(deployed: Deployed, probes: Sequence[ProbeResult], entrance: s
                 )
             )  # fmt: skip
     return tuple(checks)
+
+
+def check_certificate(probes: Sequence[ProbeResult]) -> tuple[SmokeCheck, ...]:
+    """The ingress serves the certificate of `ingress.domain`, with its whole chain. No check without a domain."""
+    if not (results := [p for p in probes if p.id == "certificate"]):
+        return ()
+    wrong = dict(p.text.split(": ", 1) for p in results if not p.ok)
+    title, remedy = "the certificate of the ingress is valid", "mlops-infra validate; mlops-infra ingress apply"
+    return (_check_of("certificate", title, results, wrong, "", remedy),)
+
+
+def with_missing_probes(
+    checks: Sequence[SmokeCheck], probes: Sequence[ProbeResult], deployed: Deployed
+) -> tuple[SmokeCheck, ...]:
+    """Adds a failure for hosts that could not run their probes. What their pods should have tested has not passed."""
+    missing = {p.source: p.text for p in probes if p.id == NOT_RUN}
+    if not missing:
+        return tuple(checks)
+    nodes = ", ".join(name for name in missing if name in deployed.pods)
+    partial = ("dns", "pods", "service") if nodes else ()
+    details = "\n".join(f"{name}: {text}" for name, text in missing.items())
+    return (
+        *(
+            replace(one, result=Result.SKIPPED, details=f"not probed from {nodes}")
+            if one.id in partial and one.result is Result.OK
+            else one
+            for one in checks
+        ),
+        SmokeCheck("probes", "every host runs its probes", Result.FAILED, "", details, "", "mlops-infra hosts ping"),
+    )
 
 
 def _check_of(  # noqa: PLR0917

@@ -7,14 +7,13 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from mlops_infra.app.user_files.tls import check_tls
 from mlops_infra.errors import InfraError
 from mlops_infra.model.checks.addons import misdirected
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.text import control_character
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.limits import SECRET_BYTES
-from mlops_infra.model.loading.files import Unreadable, parse_json, read_text
+from mlops_infra.model.loading.files import Unreadable, parse_json, read_bytes, read_text
 from mlops_infra.model.loading.tree import spell
 from mlops_infra.model.references import Reference, referenced_path, references_in
 from mlops_infra.model.sections.base import FileName
@@ -36,7 +35,10 @@ def check_secrets_and_keys(cluster: Cluster, base: Path, *, private: bool = True
         if not private and one.keys[-1] in _PRIVATE:
             continue
         try:
-            _check(cluster, one, _content(one, base), base)
+            if one.keys[-1] == "ca_file" or one.keys[:2] == ("ingress", "tls"):
+                yield from _check_certificates(cluster, one, base, private=private)
+            else:
+                _check(cluster, one, _content(one, base), base)
         except Unreadable as error:
             is_absent = not one.paths(base) if one.is_file else one.name not in os.environ
             is_personal = is_absent and one.keys[-1] in _PRIVATE and not one.is_below_config
@@ -44,7 +46,7 @@ def check_secrets_and_keys(cluster: Cluster, base: Path, *, private: bool = True
                 "`validate --no-secrets` skips it" if is_absent and one.keys[-1] in _PRIVATE and not is_personal else ""
             )
             yield ConfigFinding(one.keys, f"{_named(one)} {error}", hint, warning=is_personal)
-    yield from (*secret_doubts(cluster, base), *check_tls(cluster, base)) if private else ()
+    yield from secret_doubts(cluster, base) if private else ()
 
 
 def secret_doubts(cluster: Cluster, base: Path) -> Iterator[ConfigFinding]:
@@ -94,13 +96,22 @@ def _content(one: Reference, base: Path) -> str:
     return read_text(referenced_path(base, FileName(one.name)), SECRET_BYTES)
 
 
+def _check_certificates(cluster: Cluster, one: Reference, base: Path, *, private: bool) -> Iterator[ConfigFinding]:
+    """These files may be binary. Raises Unreadable."""
+    from mlops_infra.app.user_files.tls import check_ca_file, check_tls  # slow to import
+
+    read_bytes(referenced_path(base, FileName(one.name)), SECRET_BYTES)
+    if one.keys[-1] == "ca_file":
+        yield from check_ca_file(one.keys, base, FileName(one.name))
+    elif private and one.keys[-1] == "certificate":
+        yield from check_tls(cluster, base)
+
+
 def _check(cluster: Cluster, one: Reference, text: str, base: Path) -> None:
     """Raises Unreadable."""
     match one.keys:
         case (*_, "identity"):
             _check_private_key(text)
-        case (*_, "ca_file") if "-----BEGIN CERTIFICATE-----" not in text:
-            raise Unreadable("is not a certificate in PEM format")
         case ("mirrors", "apt", int(index), "key_file"):
             try:
                 content = referenced_path(base, FileName(one.name)).read_bytes()

@@ -1,65 +1,124 @@
-"""The site's own certificate and key (`ingress.tls`)."""
+"""The site's own certificate and key (`ingress.tls`), and files with certificates of CAs."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from datetime import UTC, datetime
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 from pathlib import Path
+from typing import TypeVar
 
+from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
+from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
+from mlops_infra.app.user_files.chain import chain_from, objections
+from mlops_infra.app.user_files.pem import certificates_in, is_regular, key_in
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.limits import SECRET_BYTES
-from mlops_infra.model.loading.files import Unreadable, read_text
+from mlops_infra.model.loading.files import Unreadable, read_bytes, read_text
+from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.references import referenced_path
+from mlops_infra.model.sections.base import FileName
 
-__all__ = ["check_tls", "site_certificate"]
+__all__ = ["check_ca_file", "check_tls", "site_certificate"]
+
+T = TypeVar("T")
+_CERTIFICATE, _KEY = ("ingress", "tls", "certificate"), ("ingress", "tls", "key")
+_UNPARSED = (ValueError, UnsupportedAlgorithm, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
+
+
+@dataclass(frozen=True, slots=True)
+class _File:
+    base: Path
+    name: FileName
+
+    def read(self, parse: Callable[[bytes], T]) -> T:
+        """Raises ConfigError."""
+        try:
+            return parse(read_bytes(referenced_path(self.base, self.name), SECRET_BYTES))
+        except Unreadable as error:
+            raise ConfigError(
+                f"{self.name} {error}", remedy="Correct the file, or its name in cluster.yaml."
+            ) from error
+
+    @property
+    def text(self) -> str:
+        return read_text(referenced_path(self.base, self.name), SECRET_BYTES)
 
 
 def site_certificate(cluster: Cluster, base: Path) -> dict[str, str]:
-    """The files as a Secret of the type TLS has them; none without `ingress.tls`. Raises ConfigError."""
-    tls, found = cluster.ingress.tls, {}
-    for name, file in {"tls.crt": tls.certificate, "tls.key": tls.key}.items() if tls else ():
-        try:
-            found[name] = read_text(referenced_path(base, file), SECRET_BYTES).replace("\r\n", "\n")
-        except Unreadable as error:
-            raise ConfigError(f"{file} {error}", remedy="Correct `ingress.tls`, or create the file.") from error
-    return found
+    """The files as a Secret of the type TLS has them; none without `ingress.tls`. Raises ConfigError.
+
+    A file is rewritten only where a controller could not read it, so a working Secret does not change.
+    """
+    if (tls := cluster.ingress.tls) is None:
+        return {}
+    chain_file, key_file = _File(base, tls.certificate), _File(base, tls.key)
+    certificates, key = chain_file.read(certificates_in), key_file.read(key_in)
+    ordered = _leaf_first(certificates, key)
+    is_kept = ordered == certificates and chain_file.read(is_regular) and "BEGIN CERTIFICATE" in chain_file.text
+    written = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+    return {
+        "tls.crt": chain_file.text if is_kept else "".join(one.public_bytes(Encoding.PEM).decode() for one in ordered),
+        "tls.key": key_file.text if key_file.read(is_regular) else written,
+    }
 
 
 def check_tls(cluster: Cluster, base: Path) -> Iterator[ConfigFinding]:
     """With a wrong pair a controller would serve its self-signed certificate. Missing files are reported elsewhere."""
+    tls = cluster.ingress.tls
+    if tls is None or not all(referenced_path(base, name).is_file() for name in (tls.certificate, tls.key)):
+        return
+    keys = _CERTIFICATE
     try:
-        files = site_certificate(cluster, base)
-    except ConfigError:
-        return
-    if not files:
-        return
-    from cryptography import x509
-    from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.serialization import load_pem_private_key
+        certificates = _File(base, tls.certificate).read(certificates_in)
+        keys = _KEY
+        key = _File(base, tls.key).read(key_in)
+        certificates = _leaf_first(certificates, key)
+        if certificates[0].public_key() != key.public_key():
+            yield ConfigFinding(_KEY, "the key does not belong to the certificate")
+        yield from _check_names(certificates[0], f"*.{cluster.ingress.domain}")
+        # These may not stop a restore.
+        yield from (ConfigFinding(_CERTIFICATE, *one, warning=True) for one in objections(certificates))
+    except ConfigError as error:
+        yield ConfigFinding(keys, error.brief)
+    except _UNPARSED as error:
+        yield ConfigFinding(_CERTIFICATE, f"{tls.certificate} has a certificate that cannot be read: {error}")
 
-    of_certificate, of_key = ("ingress", "tls", "certificate"), ("ingress", "tls", "key")
+
+def check_ca_file(keys: Keys, base: Path, name: FileName) -> Iterator[ConfigFinding]:
+    """Other programs read such a file as it is."""
+    file = _File(base, name)
+    has_pem = file.read(lambda content: b"-----BEGIN CERTIFICATE-----" in content)
     try:
-        first = x509.load_pem_x509_certificates(files["tls.crt"].encode())[0]
-        named = [one.value for one in first.extensions if isinstance(one.value, x509.SubjectAlternativeName)]
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
-        yield ConfigFinding(of_certificate, "the file is not a certificate in PEM format")
+        file.read(certificates_in)
+    except ConfigError as error:
+        yield ConfigFinding(keys, error.brief, warning=has_pem)
         return
-    try:
-        if load_pem_private_key(files["tls.key"].encode(), None).public_key() != first.public_key():
-            hint = "the server's certificate comes first in its file, before those of CAs"
-            yield ConfigFinding(of_key, "the key does not belong to the certificate", hint)
-    except TypeError:
-        yield ConfigFinding(of_key, "the key has a passphrase", "remove it: openssl pkey -in FILE -out NEW")
-    except (ValueError, UnsupportedAlgorithm):
-        yield ConfigFinding(of_key, "the file is not a private key in PEM format")
+    if not has_pem:
+        hint = "convert it: openssl x509 -in FILE -out NEW; for PKCS#7: openssl pkcs7 -print_certs -in FILE -out NEW"
+        yield ConfigFinding(keys, f"{name} is not a certificate in PEM format", hint)
+    elif not file.read(is_regular):
+        hint = "put each BEGIN and END on a line of its own, and indent no line"
+        yield ConfigFinding(keys, f"{name} has certificates that other programs skip", hint, warning=True)
+
+
+def _leaf_first(certificates: list[x509.Certificate], key: PrivateKeyTypes) -> list[x509.Certificate]:
+    """CAs deliver chains in either order."""
+    leaf = next((one for one in certificates if one.public_key() == key.public_key()), certificates[0])
+    if leaf is certificates[0]:
+        return certificates
+    return list(dict.fromkeys((*chain_from(leaf, certificates), *certificates)))
+
+
+def _check_names(leaf: x509.Certificate, wildcard: str) -> Iterator[ConfigFinding]:
+    named = [one.value for one in leaf.extensions if isinstance(one.value, x509.SubjectAlternativeName)]
     names = [name.lower() for one in named for name in one.get_values_for_type(x509.DNSName)]
-    if (wildcard := f"*.{cluster.ingress.domain}") not in names:
-        # One that lists single names serves these. Neither this nor its expiry may stop a restore.
+    if wildcard not in names:
+        # One that lists single names serves these.
         is_of_use = any(name.endswith(wildcard[1:]) for name in names)
         message = f"the certificate is not for `{wildcard}`, but for {', '.join(names[:5]) or 'no DNS name'}"
-        yield ConfigFinding(of_certificate, message, warning=is_of_use)
-    if not first.not_valid_before_utc <= datetime.now(UTC) <= first.not_valid_after_utc:
-        span = f"from {first.not_valid_before_utc:%Y-%m-%d} to {first.not_valid_after_utc:%Y-%m-%d}"
-        yield ConfigFinding(of_certificate, f"the certificate is valid only {span}", "replace it", warning=True)
+        yield ConfigFinding(_CERTIFICATE, message, warning=is_of_use)
