@@ -138,3 +138,44 @@ def test_the_claims_of_a_removed_chart_are_kept_in_the_namespace_of_their_owner(
     removed = Removed((), Shell("helm", ""))
     change = removed.diff(Facts({removed._releases: (secret,)}))
     assert change.actions[1].stdin == f"Cluster {namespace} orders\n".encode()
+
+
+def chart_with(tmp_path, template):
+    (tmp_path / "chart/templates").mkdir(parents=True)
+    (tmp_path / "chart/Chart.yaml").write_text("{apiVersion: v2, name: own, version: 1.0.0}")
+    settings = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: own}\n"
+    (tmp_path / "chart/templates/own.yaml").write_text(f"{template}\n{settings}")
+    return {"name": "own", "chart": "chart"}
+
+
+def requiring(condition):
+    return f'{{{{ if not ({condition}) }}}}{{{{ fail "it is missing" }}}}{{{{ end }}}}'
+
+
+@pytest.mark.tools
+def test_a_chart_finds_the_kinds_of_kubernetes(tmp_path, helm):
+    addon = chart_with(tmp_path, requiring('.Capabilities.APIVersions.Has "policy/v1/PodDisruptionBudget"'))
+    (release,) = resources(tmp_path, helm, addon)
+    assert [one["kind"] for one in release.lookup.objects] == ["ConfigMap"]
+
+
+@pytest.mark.tools
+@pytest.mark.parametrize(
+    "template",
+    [
+        requiring('lookup "v1" "Secret" "default" "login"'),
+        requiring('.Capabilities.APIVersions.Has "example.org/v1"'),
+        '# {{ (lookup "v1" "Secret" "default" "login").data.password | b64dec }}',
+    ],
+)
+def test_a_chart_that_needs_the_cluster_is_left_to_helm_on_a_master(tmp_path, helm, template):
+    (release,) = resources(tmp_path, helm, chart_with(tmp_path, template))
+    change = release.diff(Facts(dict.fromkeys(installed(release), ())))
+    assert "Helm renders it on a master" in change.diff and "upgrade --install" in change.actions[-1].script
+    assert release.diff(installed(release)) is None
+
+
+@pytest.mark.tools
+def test_a_chart_that_fails_for_its_values_is_refused(tmp_path, helm):
+    (broken,) = resources(tmp_path, helm, chart_with(tmp_path, requiring(".Values.name")))
+    assert "it is missing" in broken.problem

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 from base64 import b64encode
@@ -22,6 +23,7 @@ from mlops_infra.phases.addons.user.objects import can_be_read, in_namespace
 __all__ = ["manifests_of", "merged_values", "objects_in", "values_of"]
 
 _KUSTOMIZATIONS = ("kustomization.yaml", "kustomization.yml", "Kustomization")
+_REMOTE = re.compile(r"accumulating resources from '((?:\w+://|git@|github\.com/)[^']*)'")
 _WORKLOAD = dict.fromkeys(("spec", "spec.selector", "spec.selector.matchLabels", "spec.updateStrategy"), dict)
 _SHAPES: dict[str, Mapping[str, type]] = {
     "Service": {"spec": dict, "spec.ports": list},
@@ -118,6 +120,12 @@ def _kustomized(folder: Path, name: str) -> str:
         done = subprocess.run([*program, str(folder)], capture_output=True, text=True, check=False, timeout=300)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ConfigError(f"{name}: {error}") from error
+    if done.returncode and "--enable-helm" in done.stderr:
+        instead = "list each chart as an add-on of its own, with `chart` and `values`"
+        raise ConfigError(f"{name} has `helmCharts`, which are not supported: {instead}")
+    if done.returncode and (remote := _REMOTE.search(done.stderr)):
+        instead = "copy it into the folder, and name the copy in `resources`"
+        raise ConfigError(f"{name}: its remote base {remote[1]} cannot be fetched; {instead}. {done.stderr.strip()}")
     if done.returncode:
         raise ConfigError(f"{name}: {done.stderr.strip()}")
     return done.stdout

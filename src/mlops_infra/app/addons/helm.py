@@ -32,6 +32,9 @@ from mlops_infra.render.catalogue import HELM, HELM_FROM_CONDA, HELM_VERSION, Ar
 __all__ = ["Helm", "cached", "chart_path"]
 
 _NONCE = 12
+_HUB = ("docker.io", "registry-1.docker.io", "index.docker.io")
+_HUB_LOGIN = "https://index.docker.io/v1/"
+"""The name under which Helm looks for the login of Docker Hub (oras-go, registry/remote/credentials/registry.go)."""
 _MACHINES = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}
 
 
@@ -77,9 +80,9 @@ class Helm:
             # In files, because other users can read a command line.
             if repository.startswith("oci://"):
                 auth = {"auth": b64encode(f"{chart.user}:{secret}".encode()).decode()}
-                (home / "registry.json").write_text(
-                    json.dumps({"auths": {repository.split("/")[2]: auth} if secret else {}}), "utf-8"
-                )
+                host = repository.split("/")[2]
+                logins = dict.fromkeys((host, *[_HUB_LOGIN] * (host in _HUB)), auth) if secret else {}
+                (home / "registry.json").write_text(json.dumps({"auths": logins}), "utf-8")
                 self._run(home, *words, *["--plain-http"] * chart.plain_http, f"{repository}/{chart.name}")
             else:
                 entry = {

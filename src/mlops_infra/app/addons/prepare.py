@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote_plus
 
+from mlops_infra.app.addons.builtin_kinds import builtin_kinds
 from mlops_infra.app.addons.files import manifests_of, merged_values, objects_in, values_of
 from mlops_infra.app.addons.helm import Helm, cached
 from mlops_infra.app.site.secrets import read_secret
@@ -34,6 +35,10 @@ from mlops_infra.phases.addons.user.objects import can_be_read
 
 __all__ = ["check_files", "prepare"]
 
+_TEMPLATE_STOPS = re.compile(r"execution error at|nil pointer evaluating|error calling (index|b64dec)|invalid value")
+"""Helm's messages for `fail` and `required`, and for the use of a result that is missing."""
+_ASKS = re.compile(rb'\blookup\s+["$.(]|\.Capabilities\.APIVersions')
+
 
 def prepare(cluster: Cluster, site: Site, helm: Helm) -> tuple[Prepared, ...]:
     """In the order of the file. Helm runs only for a chart or values that this workstation has not seen."""
@@ -42,7 +47,8 @@ def prepare(cluster: Cluster, site: Site, helm: Helm) -> tuple[Prepared, ...]:
         addon = declared[name]
         try:
             if addon.chart:
-                apis = _apis(one for other in addon.needs for one in done[other].objects)
+                apis = builtin_kinds(cluster.versions.kubernetes)
+                apis += _apis(one for other in addon.needs for one in done[other].objects)
                 done[name] = _chart(addon, addon.chart, site, helm, (cluster.versions.kubernetes, apis))
             else:
                 done[name] = Prepared(addon, manifests_of(addon, site.config.parent))
@@ -79,11 +85,25 @@ def _chart(addon: UserAddon, chart: Chart, site: Site, helm: Helm, cluster: tupl
             return _parsed(addon, helm.template(addon, archive, values, *cluster))
         except ConfigError as error:
             sources = " with ".join(filter(None, (chart.path or f"{name} {version}", ", ".join(addon.values))))
-            raise ConfigError(f"{sources}: {_hidden(error.brief, secrets.values())}") from None
+            problem = f"{sources}: {_hidden(error.brief, secrets.values())}"
+            if _TEMPLATE_STOPS.search(problem) and _asks_the_cluster(archive):
+                return json.dumps(problem).encode()
+            raise ConfigError(problem) from None
 
-    rendered = cached(("rendered", digest, addon.name, addon.namespace, values, cluster), render)
-    prepared = PreparedChart(name, version, digest, archive, values, partial(_installed, addon))
-    return Prepared(addon, tuple(json.loads(rendered)), prepared)
+    rendered = json.loads(cached(("rendered", digest, addon.name, addon.namespace, values, cluster), render))
+    objects, unrendered = ((), rendered) if isinstance(rendered, str) else (tuple(rendered), "")
+    prepared = PreparedChart(name, version, digest, archive, values, partial(_installed, addon), unrendered)
+    return Prepared(addon, objects, prepared)
+
+
+def _asks_the_cluster(archive: bytes) -> bool:
+    """Whether a template of the chart, or of a chart in it, can give another result with a cluster."""
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        files = ((one.name, file.read()) for one in tar if (file := tar.extractfile(one)))
+        return any(
+            _asks_the_cluster(content) if name.endswith(".tgz") else "/templates/" in name and _ASKS.search(content)
+            for name, content in files
+        )
 
 
 def _archive(addon: UserAddon, chart: Chart, site: Site, helm: Helm) -> tuple[bytes, str]:

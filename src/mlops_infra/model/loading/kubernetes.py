@@ -28,7 +28,8 @@ def kubernetes_documents(text: str) -> list[dict[str, Any]]:
         nodes = compose(text, Path(), ADDON_VALUES)
     except ConfigProblems as error:
         first = error.problems[0]
-        raise ValueError(f"line {first.mark.line} {first.message}" if first.mark.line else first.message) from None
+        message = "; ".join(filter(None, (first.message, first.hint)))
+        raise ValueError(f"line {first.mark.line} {message}" if first.mark.line else message) from None
     counter = count()
 
     def built(node: Any) -> Any:

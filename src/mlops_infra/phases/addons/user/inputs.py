@@ -15,7 +15,8 @@ __all__ = ["Prepared", "PreparedChart"]
 class PreparedChart:
     """`digest`: of the chart's content. `values`: with the secrets.
 
-    `read` parses the manifest of a release.
+    `read` parses the manifest of a release. `unrendered`: the error of a chart that may need the cluster to be
+    rendered; its objects are not known before Helm installs it.
     """
 
     name: str
@@ -24,6 +25,7 @@ class PreparedChart:
     archive: bytes = field(repr=False)
     values: Mapping[str, Any] = field(repr=False)
     read: Callable[[str], Sequence[dict[str, Any]]] = field(repr=False, compare=False)
+    unrendered: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -166,7 +166,7 @@ class HelmRelease(UserResource):
         return "; ".join([*said, *([f"values differ: {some(values)}"] if values else [])])
 
     def _lines(self, installed: Sequence[Manifest]) -> Iterator[str]:
-        before = {Owned.of(one).identity: one for one in installed}
+        before = {Owned.of(one).identity: one for one in installed if not self.chart.unrendered}
         for one in self.lookup.objects:
             old, title = before.pop(Owned.of(one).identity, None), Owned.of(one).title
             if one["kind"] == "CustomResourceDefinition" and old != one:
@@ -203,7 +203,11 @@ class HelmRelease(UserResource):
         kind = Kind.UPDATE if history else Kind.CREATE
         if addon.secrets or (history and history[-1].labels.get(SECRETS) != "false"):
             lines = [*map(_without_values, lines)]
-        actions = (*keep_claims(deletes), *actions)
+        at_risk = deletes
+        if self.chart.unrendered:
+            lines = ["? Helm renders it on a master", f"    without the cluster: {self.chart.unrendered}"]
+            at_risk = tuple(Owned.of(one).title for one in installed)
+        actions = (*keep_claims(at_risk), *actions)
         return Change(self.id, self.title, kind, reason, actions, "\n".join(lines), deletes=deletes)
 
     def _pods(self) -> Iterator[str]:
