@@ -147,6 +147,10 @@ def test_a_grant_names_another_https_port(lab):
 
 def test_the_site_has_its_own_stores_with_its_own_ca(lab, tmp_path):
     with site_stores(lab) as (settings, count_runs):
+        wrong = {"database": settings["database"] | {"password": "no"}, "s3": settings["s3"] | {"bucket": "none"}}
+        configure(lab.config, ml=wrong)
+        refused = lab.run("--lab", "up", "--yes")
+        assert refused.returncode == 5 and (refused.stdout + refused.stderr).count("cannot log in to") == 2
         configure(lab.config, ml=settings)
         up(lab)
         user = User.granted(lab, "eve")

@@ -10,7 +10,7 @@ import hashlib
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NoReturn
 
 from mlops_infra.aliases import with_former_names
 from mlops_infra.core import (
@@ -32,7 +32,7 @@ from mlops_infra.engine.protocol.observe import ApiEndpoint
 from mlops_infra.engine.protocol.payload import Batch, BatchBusy, BatchResult, Frame, batch_works
 from mlops_infra.engine.protocol.wire import LockObservation
 from mlops_infra.transport import Reply, Session, Target
-from mlops_infra.transport.errors import LinkLost, Refused
+from mlops_infra.transport.errors import LinkLost, Refused, TransportError
 
 __all__ = ["FakeHost", "FakePlatform", "FakeWire", "ScriptFailed"]
 
@@ -136,6 +136,9 @@ class _FakeSession:
         cancel: threading.Event | None = None,
     ) -> Reply:
         raise NotImplementedError("FakePlatform only works with FakeWire")
+
+    def forward(self, address: str, port: int) -> NoReturn:
+        raise TransportError(f"a fake host does not connect to {address} port {port}")
 
     def hold(self, command: str, stdin: bytes) -> _FakeHeld:
         self.open()

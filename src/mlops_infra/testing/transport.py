@@ -6,6 +6,7 @@ import subprocess
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
+from typing import NoReturn
 
 from mlops_infra.transport.errors import LinkLost, TransportError
 from mlops_infra.transport.session import Reply
@@ -98,6 +99,9 @@ class FakeSession:
             for line in reply.stdout.decode("utf-8", "replace").splitlines():
                 on_line(line)
         return reply
+
+    def forward(self, address: str, port: int) -> NoReturn:
+        raise TransportError(f"a fake host does not connect to {address} port {port}")
 
     def hold(self, command: str, stdin: bytes) -> FakeHeld:
         self.channels += 1

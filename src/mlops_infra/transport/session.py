@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
@@ -86,6 +87,13 @@ class Session(Protocol):
 
     def hold(self, command: str, stdin: bytes) -> Held:
         """Start `command` as root on a channel that stays open. `stdin` is written first and stays open."""
+        ...
+
+    def forward(self, address: str, port: int) -> socket.socket:
+        """A TCP connection from the host to this address.
+
+        Raises ConnectionError if the host cannot connect, TransportError if it does not try or there is no answer.
+        """
         ...
 
     def close(self) -> None: ...

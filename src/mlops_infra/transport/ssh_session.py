@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+import socket
 import threading
 import time
 from collections import deque
@@ -111,6 +112,12 @@ class SshSession:
         if stdin:
             held.send(stdin)
         return held
+
+    def forward(self, address: str, port: int) -> socket.socket:
+        """See `Session.forward`."""
+        from mlops_infra.transport.forward import forwarded
+
+        return forwarded(self._connection.transport, address, port, self._handshake)
 
     def close(self) -> None:
         from mlops_infra.transport.link import close_quietly

@@ -5,6 +5,7 @@ import json
 import os
 import random
 import shutil
+import socket
 import subprocess
 import time
 from contextlib import suppress
@@ -18,11 +19,16 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from kube import RequestError
 
+from mlops_infra.app.ml.site_stores import login_findings
+from mlops_infra.core import Secret
 from mlops_infra.lab.mirror import default_directory
 from mlops_infra.lab.mirror.layout import MirrorLayout
 from mlops_infra.lab.mirror.recipes.ml import garage_program, rclone_program
 from mlops_infra.lab.mirror.versions import Versions, prebuilt
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.ml.garage import _settings
+from mlops_infra.phases.addons.ml.shared import Stores
+from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
 from mlops_infra.render import render
 
@@ -299,3 +305,23 @@ def test_a_dump_is_complete_or_says_so_and_fills_only_empty_stores(store):
     assert script.set_up(is_restoring=True) == ["load-objects", "use"]
     assert [one["Key"] for one in s3.list_objects_v2(Bucket="datasets")["Contents"]] == keys
     assert script("save").returncode == 0
+
+
+@pytest.mark.parametrize(
+    ("changes", "said"),
+    [
+        ({}, ""),
+        ({"secret_key": "wrong"}, "403"),
+        ({"bucket": "missing"}, "NoSuchBucket"),
+        ({"bucket": "images"}, "403"),
+    ],
+)
+def test_preflight_logs_in_to_a_site_s_own_store(store, changes, said):
+    key, hosts = KEYS["mlflow"], {"masters": [{"name": "m", "address": "10.0.0.1"}]}
+    s3 = {"endpoint": f"http://{store.network}.1:8333", "bucket": "mlflow", "prefix": "a b/", "access_key": key["id"]}
+    s3 |= {"secret_key": key["secret"], **changes}
+    site = {"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "ml": {"registry": True, "s3": s3}}
+    secrets = {"ml-access-key": Secret(s3["access_key"]), "ml-secret-key": Secret(s3["secret_key"])}
+    stores = Stores(Cluster.model_validate(site), PhaseContext(Secret("s"), bytes, bytes, secrets=secrets))
+    found = list(login_findings(stores, "m", lambda *to: socket.create_connection(to)))
+    assert [(one.severity, said in one.brief) for one in found] == [("refuse", True)] * bool(said)

@@ -16,6 +16,7 @@ from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import Facts, Phase, Plan, Secret
 from mlops_infra.engine.connect import Connections, in_threads
 from mlops_infra.engine.observation import Observation
+from mlops_infra.phases.addons.ml.shared import Stores
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import ImageNeed, Needs, companion_needs, needs_of_plan
 from mlops_infra.transport import Transport
@@ -41,7 +42,9 @@ def check_plan(
     with closing(Downloads(context, transport, seen.facts)) as downloads:
         offers = downloads.offers(needs)
         containerd = "" if is_fixed else other_containerd(context, offers, seen)
-        return (() if containerd else downloads.findings([(needs, offers)])), containerd
+        if containerd:
+            return (), containerd
+        return (*downloads.findings([(needs, offers)]), *downloads.store_findings(plan)), ""
 
 
 class Downloads:
@@ -81,6 +84,18 @@ class Downloads:
         if asked:
             found += image_findings(self._context.cluster, asked, self._logins, self._run)
         return tuple(dict.fromkeys(found))
+
+    def store_findings(self, plan: Plan) -> tuple[PreflightFinding, ...]:
+        """Whether a node can log in to the site's own stores, if the plan changes the services that use them."""
+        cluster = self._context.cluster
+        node = next((one.name for one in cluster.pod_nodes if one.name in self._facts), None)
+        is_changed = any(step.id.phase == "ml" and step.changes for step in plan.steps)
+        if node is None or not is_changed or not (cluster.ml.database or cluster.ml.s3):
+            return ()
+        from mlops_infra.app.ml.site_stores import login_findings  # slow to import
+
+        stores = Stores(cluster, phase_context(self._context))
+        return tuple(login_findings(stores, node, lambda *to: self._connections.session(node).forward(*to)))
 
     def close(self) -> None:
         self._connections.close()

@@ -53,7 +53,9 @@ def _times(cluster: Cluster) -> Iterator[tuple[Keys, str, str]]:
 def _numbers(cluster: Cluster, document: Mapping[str, Any]) -> Iterator[tuple[Keys, str, str]]:
     for keys, written, read in _pairs(document, cluster, ()):
         text = str(written)
-        if isinstance(read, int) and re.fullmatch(r"[0-9]{1,3}\.000", text):
+        if isinstance(written, bool) and isinstance(read, int | float) and not isinstance(read, bool):
+            yield keys, f"`{spell(keys)}` is the number {read:g}, not a switch", "write a number"
+        elif isinstance(read, int) and re.fullmatch(r"[0-9]{1,3}\.000", text):
             yield keys, f"`{spell(keys)}` is {read}: the point is a decimal point", f"write {text.replace('.', '')}"
         elif isinstance(read, int) and not isinstance(read, bool) and re.fullmatch(r"0[0-7]*[1-7][0-7]+", text):
             yield keys, f"`{spell(keys)}` is {int(read)}, not an octal number", "write it without the leading zero"

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from ipaddress import ip_network
 
 from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.checks.site_stores import check_site_stores
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
@@ -38,6 +39,7 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield ConfigFinding(("ml", "registry"), "`network.service_cidr` has no room for its address", "use a /24")
     if ml.has_stores:
         yield from _check_stores(cluster)
+    yield from check_site_stores(cluster)
 
 
 def outdated_store(cluster: Cluster) -> str:

@@ -11,7 +11,7 @@ from mlops_infra.model.sections.backup import S3Destination
 from mlops_infra.model.sections.base import FileName, Port, Section
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.units import Size, Span
-from mlops_infra.model.sections.values import Bucket, HostOrAddress, NamespaceName, example, matches
+from mlops_infra.model.sections.values import AnyText, Bucket, HostOrAddress, NamespaceName, example, matches
 
 __all__ = ["GARAGE", "OWN_BUCKETS", "SEAWEEDFS", "SINGLE_GARAGE", "STORE_NAMES", "Database", "Ml", "RunningStore"]
 
@@ -20,7 +20,10 @@ OWN_BUCKETS = ("mlflow", "images")
 STORE_NAMES = GARAGE, SINGLE_GARAGE, SEAWEEDFS = "garage", "garage-single", "objects"
 """The object stores, by the names of their StatefulSets, the newest kind first. Garage cannot change its number
 of copies."""
-_SqlName = Annotated[str, matches(r"[A-Za-z_][A-Za-z0-9_-]{0,62}", "a name in PostgreSQL"), example("mlflow")]
+_SqlName = Annotated[
+    str, matches(r".{1,255}", "a name in PostgreSQL"), example("mlflow"), AnyText("reaches libpq through a Secret")
+]
+"""Quoted names may have any character. Poolers and clouds add their own parts, as in `mlflow@server`."""
 
 
 @dataclass(frozen=True, slots=True)
