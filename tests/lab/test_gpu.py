@@ -17,6 +17,8 @@ from mlops_infra.phases.addons.gpu.addon import GPU
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 
+LIBRARIES = "/usr/lib/x86_64-linux-gnu/nvidia/current"
+
 HOST, UVM = "worker-2", "/dev/nvidia-uvm"
 NOUVEAU = "mount -t tmpfs none /sys/module && mkdir /sys/module/nouveau && echo 9 >/run/nvidia-stand-in/error"
 """Lab hosts cannot load modules."""
@@ -128,7 +130,7 @@ def test_the_driver_is_updated_between_drain_and_reboot(lab):
         ("echo 9 >/run/nvidia-stand-in/error", "rm /run/nvidia-stand-in/error", "gpu.driver", "does not work"),
         ("echo 18 >/run/nvidia-stand-in/error", "rm /run/nvidia-stand-in/error", "gpu.driver", "different versions"),
         (f"rm {UVM}; mknod {UVM} c 5 0", f"rm {UVM}; mknod {UVM} c 1 3", "gpu.cdi", "out of date"),
-        ("mv /lib/*/libcuda.so.580* /root", "mv /root/libcuda* /lib/x86_64-linux-gnu", "gpu.cdi", "out of date"),
+        (f"mv {LIBRARIES}/libcuda.so.580* /root", f"mv /root/libcuda* {LIBRARIES}", "gpu.cdi", "out of date"),
         (NOUVEAU, "umount /sys/module; rm /run/nvidia-stand-in/error", "gpu.nouveau", "nouveau holds the cards"),
     ],
 )  # fmt: skip

@@ -6,9 +6,11 @@ import subprocess
 
 import pytest
 
+from mlops_infra.core import CommandFact, Facts, Package, PackageFact
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.patch import boot_probe
 from mlops_infra.phases.addons.gpu.host import DRIVER
-from mlops_infra.phases.addons.gpu.report import REPORT
+from mlops_infra.phases.addons.gpu.report import REPORT, driver_findings
 
 OLD, NEW = "6.8.0-50-generic", "6.8.0-51-generic"
 
@@ -77,3 +79,27 @@ def test_the_driver_is_neither_the_toolkit_nor_the_modules_of_one_kernel():
     ]
     free = ["nvidia-container-toolkit-base", "libnvidia-container1", f"linux-modules-nvidia-580-{OLD}", "linux-generic"]
     assert [name for name in (*held, *free) if re.search(DRIVER, name)] == held
+
+
+def findings(report, more=()):
+    hosts = {"masters": [{"name": "m", "address": "10.0.0.1", "gpu": "nvidia"}]}
+    cluster = Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts})
+    return list(driver_findings(cluster, cluster.nodes[0], Facts({REPORT: CommandFact(0, report), **dict(more)})))
+
+
+def test_a_driver_for_cuda_12_gets_a_warning():
+    assert [one.severity for one in findings("card NVIDIA L4, 23034, 550.163.01")] == ["warn"]
+    assert findings("card NVIDIA L4, 23034, 580.95.05") == []
+
+
+def test_a_whole_toolkit_of_another_version_is_refused():
+    (found,) = findings("", {Package("nvidia-container-toolkit"): PackageFact("1.17.8-1", held=False)})
+    assert found.severity == "refuse" and 'nvidia_toolkit: "1.17.8"' in found.remedy
+
+
+def test_the_remedy_on_ubuntu_installs_the_tools_of_the_loaded_driver(tmp_path):
+    """The listing has the format of `dpkg -l`; no Ubuntu was asked."""
+    (found,) = findings("error nvidia-smi is not installed\nmodule loaded")
+    listed = "echo 'rc  nvidia-kernel-common-535 535.1 amd64'; echo 'ii  nvidia-kernel-common-580-server 580.9 amd64'"
+    said = run(tmp_path, found.remedy.partition(": ")[2], dpkg=listed, apt_get='echo "$@"')
+    assert said == "install -y nvidia-utils-580-server\n"

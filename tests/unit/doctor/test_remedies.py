@@ -153,7 +153,12 @@ def test_scripts_for_hosts_are_valid_sh(tmp_path: Path) -> None:
 def test_programs_for_hosts_are_installed_there() -> None:
     ours = {*base_packages("master"), "containerd.io", "cri-tools", "kubeadm", "kubectl", "haproxy", "iproute2", "etcd"}
     has = ALWAYS | {program for package in ours & set(INSTALLED) for program in INSTALLED[package].split()}
-    asked = {words[0]: script for script in scripts() for words in commands(script)}
+    asked = {
+        words[0]: script
+        for script in scripts()
+        for words in commands(script)
+        if not script.startswith(f"apt-get install -y {words[0]} ")
+    }
     asked.pop(VALUE, None)  # a command that is filled in: `printed` has it in full
     assert {program: script for program, script in asked.items() if program not in has} == {}
 

@@ -27,6 +27,8 @@ _TOOLKIT_MODULE = "github.com/NVIDIA/nvidia-container-toolkit"
 _NVML = ("github.com/NVIDIA/go-nvml", "v0.13.4-1")
 _STAND_INS = Path(__file__).parents[1] / "stand_ins"
 _LIBRARIES = "/usr/lib/x86_64-linux-gnu"
+_CURRENT = f"{_LIBRARIES}/nvidia/current"
+"""Debian's place for the driver's libraries, which programs in containers find less easily than Ubuntu's."""
 _DEVICES = ("nvidiactl", "nvidia-uvm", "nvidia-uvm-tools", "nvidia0", "nvidia1")
 """All are /dev/null."""
 _SET_UP = "#!/bin/sh\nset -e\nldconfig\nsystemd-tmpfiles --create nvidia-stand-in.conf\n"
@@ -73,11 +75,15 @@ def driver_package(version: str, cache: Cache, toolchain: Toolchain) -> Deb:
     smi = (_STAND_INS / "nvidia-smi").read_text("utf-8").replace("@VERSION@", version)
     devices = "".join(f"c /dev/{name} 0666 - - - 1:3\n" for name in _DEVICES) + "d /run/nvidia-stand-in\n"
     files = (
-        *(DebFile(f"{_LIBRARIES}/lib{name}.so.{version}", home / name) for name in ("nvidia-ml", "cuda")),
+        *(DebFile(f"{_CURRENT}/lib{name}.so.{version}", home / name) for name in ("nvidia-ml", "cuda")),
         DebFile("/usr/bin/nvidia-smi", smi.encode(), 0o755),
         DebFile("/usr/lib/tmpfiles.d/nvidia-stand-in.conf", devices.encode()),
     )
-    links = {f"{_LIBRARIES}/lib{name}.so.1": f"lib{name}.so.{version}" for name in ("nvidia-ml", "cuda")}
+    links: dict[str, str] = {}
+    for name in ("libnvidia-ml.so", "libcuda.so"):
+        alternative = f"/etc/alternatives/nvidia--{name}.1-x86_64-linux-gnu"
+        links |= {f"{_LIBRARIES}/{name}.1": alternative, alternative: f"{_CURRENT}/{name}.1"}
+        links[f"{_CURRENT}/{name}.1"] = f"{name}.{version}"
     return Deb(
         DRIVER_PACKAGE, version, "A stand-in for NVIDIA's driver", files, scripts={"postinst": _SET_UP}, links=links
     )

@@ -28,6 +28,7 @@ _MANIFESTS = {"0.20.2": "f59a63d1936eef7005e9982d6cf3539a2005680dd8a782b807b7a6a
 _CDI = {"plugins": {"io.containerd.grpc.v1.cri": {"enable_cdi": True}}}
 _NRI = {"io.containerd.nri.v1.nri": {"disable": False}}
 """With NRI the operator's toolkit does not write containerd's configuration (nvidia-ctk-installer, main.go)."""
+_ARCHITECTURES = ("x86_64", "aarch64")
 _CARD = "{{node}}/{{gpu}}"
 _BOARD = Board(
     "gpu",
@@ -87,6 +88,8 @@ def _objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ...]:
         "DEVICE_LIST_STRATEGY": "cdi-cri",
         "NVIDIA_CDI_HOOK_PATH": "/usr/bin/nvidia-cdi-hook",
         "CONFIG_FILE": f"/driver-root{SETTINGS}/plugin.yaml",
+        # Debian reaches the library by an absolute link through /etc/alternatives, which leads nowhere in the pod.
+        "LD_LIBRARY_PATH": ":".join(f"/driver-root/usr/lib/{arch}-linux-gnu/nvidia/current" for arch in _ARCHITECTURES),
     }
     plugin["env"] = [{"name": name, "value": value} for name, value in settings.items()]
     return tuple(documents)

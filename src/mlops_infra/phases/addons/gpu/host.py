@@ -59,6 +59,10 @@ RestartSec=15
 [Install]
 WantedBy=multi-user.target
 """
+_KERNEL = """\
+// Written by mlops-infra: a kernel that arrives unattended may lack NVIDIA's module. `hosts patch` updates both.
+Unattended-Upgrade::Package-Blacklist { "^linux-(?!libc-dev|firmware|base)"; };
+"""
 _UNHELD = (
     "dpkg-query -W -f '${db:Status-Abbrev} ${binary:Package}\\n' | awk '$1 == \"ii\" { print $2 }' | "
     f"grep -E {quote(DRIVER)}"
@@ -102,6 +106,8 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
             f"{SETTINGS}/plugin.yaml", "# Written by mlops-infra.\n" + to_yaml(_plugin_settings(host)), notifies=plugin
         ),
     ]
+    if cluster.host.unattended_upgrades == "exclude":
+        found.append(File("/etc/apt/apt.conf.d/53mlops-infra-gpu", _KERNEL))
     if is_wanted(cluster):
         restart = restart_unit(_UNIT)
         found += [

@@ -24,17 +24,38 @@ _NEEDS_RESET = re.compile(r"NVRM: Xid \([^)]*\): (46|48|79|95|119|120|154)\b")
 _NO_NOUVEAU = "echo 'blacklist nouveau' >/etc/modprobe.d/no-nouveau.conf && update-initramfs -u"
 _HEADERS = "apt-get install -y --reinstall linux-headers-{}"
 """DKMS builds its modules when the headers of a kernel are installed."""
-_DEBIAN = "apt-get install -y linux-headers-$(dpkg --print-architecture) nvidia-driver nvidia-smi"
-_UBUNTU = "apt-get install -y ubuntu-drivers-common && ubuntu-drivers install --gpgpu"
+_DEBIAN = (
+    "apt-get install -y curl linux-headers-$(dpkg --print-architecture) && "
+    "curl -fO https://developer.download.nvidia.com/compute/cuda/repos/debian{release}/{arch}/cuda-keyring_1.1-1_all.deb"
+    " && dpkg -i cuda-keyring_1.1-1_all.deb && apt-get update && "
+    "apt-get install -y nvidia-driver-cuda nvidia-kernel-open-dkms"
+)
+"""From NVIDIA's repository: Debian's own driver is too old for CUDA 13."""
+_UBUNTU_TOOLS = (
+    "apt-get install -y $(dpkg -l 'nvidia-kernel-common-*' | grep -oP '^[ih]i +\\K[^ :]+' | sed s/kernel-common/utils/)"
+)
+"""nvidia-smi in the version of the installed driver."""
+_UBUNTU = f"apt-get install -y ubuntu-drivers-common && ubuntu-drivers install --gpgpu && {_UBUNTU_TOOLS}"
+_CUDA_13 = 580
+"""The oldest driver for it."""
+_FULL_TOOLKIT = Package("nvidia-container-toolkit")
 
 
 def probes_of(_: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    return frozenset({REPORT, System(), Package(TOOLKIT)} if is_managed(host) else ())
+    return frozenset({REPORT, System(), Package(TOOLKIT), _FULL_TOOLKIT} if is_managed(host) else ())
 
 
-def driver_findings(_: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+def driver_findings(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
     """Refuses a new host without a working driver. Later it is a warning: one card must not stop every `up`."""
-    if is_managed(host) and (fault := _nouveau(host, facts) or _driver(host, facts)):
+    if not is_managed(host):
+        return
+    yield from _other_toolkit(cluster, host, facts)
+    versions = {int(line.rpartition(", ")[2].partition(".")[0] or 0) for line in _values(facts, "card")}
+    if versions and min(versions) < _CUDA_13 and not facts.value(Package(TOOLKIT)):
+        brief = f"NVIDIA's driver {min(versions)} is too old for CUDA 13, which PyPI's torch uses"
+        remedy = f"install driver {_CUDA_13} or later (docs/how-to/gpu.md), or use builds of torch for CUDA 12"
+        yield PreflightFinding(host.name, "warn", brief, "", remedy)
+    if fault := _nouveau(host, facts) or _driver(host, facts):
         steps = " && ".join(filter(None, (fault.script, "reboot" * fault.reboots)))
         yield PreflightFinding(
             host.name,
@@ -42,6 +63,18 @@ def driver_findings(_: Cluster, host: Host, facts: Facts) -> Iterator[PreflightF
             fault.brief,
             fault.cause,
             f"as root on {host.name}: {steps}",
+        )
+
+
+def _other_toolkit(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+    full, wanted = facts.value(_FULL_TOOLKIT), cluster.versions.nvidia_toolkit
+    if full and (version := full.version.partition("-")[0]) != wanted:
+        yield PreflightFinding(
+            host.name,
+            "refuse",
+            f"{_FULL_TOOLKIT.name} {version} is installed, and apt would remove it to install {TOOLKIT} {wanted}",
+            "both packages must have the same version",
+            f'set `versions.nvidia_toolkit: "{version}"`, or on the host: apt-get remove {_FULL_TOOLKIT.name}',
         )
 
 
@@ -104,9 +137,14 @@ def _driver(_: Host, facts: Facts) -> Fault | None:
         cause = "its packages were updated, and the earlier module is still loaded"
         return Fault("NVIDIA's driver and its libraries have different versions", error, cause, reboots=True)
     if "not installed" in error:
-        is_ubuntu = system is not None and system.os_id == "ubuntu"
-        install, cause = _UBUNTU if is_ubuntu else _DEBIAN, "mlops-infra does not install it"
-        cause += "" if is_ubuntu else "; apt needs the components contrib and non-free for it (docs/how-to/gpu.md)"
+        is_ubuntu = system is None or system.os_id == "ubuntu"
+        if _values(facts, "module"):
+            tools = _UBUNTU_TOOLS if is_ubuntu else "apt-get install -y nvidia-smi"
+            return Fault("nvidia-smi is not installed", error, "the driver's module is loaded without its tools", tools)
+        install, cause = _UBUNTU, "mlops-infra does not install it"
+        if system is not None and not is_ubuntu:
+            arch = "sbsa" if system.arch in ("arm64", "aarch64") else "x86_64"
+            install = _DEBIAN.format(release=system.os_version.partition(".")[0], arch=arch)
         return Fault("NVIDIA's driver is not installed", error, cause, install, reboots=True)
     cause = "its module is not loaded, secure boot refuses it, or a card does not respond"
     return Fault("NVIDIA's driver does not work", error, cause, "journalctl -k -b -g 'NVRM|nvidia' -n 20")

@@ -10,6 +10,7 @@ case $? in
   *) echo "error $(printf '%s\n' "$said" | head -n 1)" ;;
 esac
 [ ! -d /sys/module/nouveau ] || echo "nouveau loaded"
+[ ! -d /sys/module/nvidia ] || echo "module loaded"
 running=$(uname -r)
 if [ -e "$boot/vmlinuz-$running" ]; then
   new=$(cd "$boot" && printf '%s\n' vmlinuz-*-"${running##*-}" | sed 's/^vmlinuz-//' | sort -V | tail -n 1)
