@@ -10,11 +10,16 @@ import signal
 import sys
 import tarfile
 import tempfile
+import time
 import urllib.request
 from base64 import b64encode
+from contextlib import suppress
 from http.client import HTTPException
+from urllib.error import HTTPError
 
 SECONDS = 180
+PAUSES = (1, 4, 10, 20, 25)
+"""Between attempts: DNS and the pod network may not work yet when a platform starts."""
 
 
 def install(url: str, sha256: str, plugins: str) -> None:
@@ -35,14 +40,29 @@ def install(url: str, sha256: str, plugins: str) -> None:
             archive.extractall(plugins)  # noqa: S202 - the pinned archive
 
 
+def insist(*arguments: str) -> None:
+    for pause in PAUSES:
+        try:
+            return install(*arguments)
+        except (OSError, HTTPException) as error:
+            if isinstance(error, HTTPError) and error.code < 500 and error.code != 429:
+                raise
+            time.sleep(pause)
+    return install(*arguments)
+
+
 def too_slow(*_: object) -> None:
-    raise TimeoutError(f"the download takes more than {SECONDS} s")
+    raise ValueError(f"the download takes more than {SECONDS} s")
 
 
 if __name__ == "__main__":
     signal.signal(signal.SIGALRM, too_slow)
     signal.alarm(SECONDS)
     try:
-        install(*sys.argv[1:])
+        insist(*sys.argv[1:])
     except (OSError, HTTPException, ValueError) as error:
-        sys.stdout.write(f"Grafana starts without the plugin for logs: {sys.argv[1]}: {error}\n")
+        message = f"Grafana starts without the plugin for logs: {sys.argv[1]}: {error}\n"
+        sys.stdout.write(message)
+        # The kubelet has made this file, and copies it into the pod's status, where `doctor` reads it.
+        with suppress(OSError), open("/dev/termination-log", "r+", encoding="utf-8") as log:  # noqa: PTH123
+            log.write(message)

@@ -261,6 +261,17 @@ def test_a_file_that_cannot_be_read_is_a_failure(box):
     assert "last_success" not in box.run(f"cat {METRICS}")
 
 
+@pytest.mark.parametrize(("name", "rc"), [("vanished", 0), ("data", 1)])
+def test_an_error_without_a_cause_counts_only_for_a_file_that_exists(box, name, rc):
+    """A wrapper adds the line of restic 0.16.4, which Ubuntu 24.04 has."""
+    install(box, claims=["shop/db"])
+    line = json.dumps({"message_type": "error", "error": {}, "during": "archival", "item": f"{DB}/{name}"})
+    line = line.replace(" ", "")
+    wrapper = f"""#!/bin/sh\ncase "$*" in *' backup '*) echo '{line}' >&2 ;; esac\nexec /usr/bin/restic "$@"\n"""
+    box.exchange("cat >/usr/local/bin/restic; chmod +x /usr/local/bin/restic", wrapper.encode())
+    assert tool(box, "save create", rc=rc)[0][0] == ("failed" if rc else "saved")
+
+
 def test_an_interrupted_backup_leaves_no_lock_and_no_snapshot(box):
     install(box, claims=["shop/db"])
     box.run(f"truncate -s 500G {DB}/large")

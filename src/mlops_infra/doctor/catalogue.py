@@ -197,6 +197,7 @@ CHECKS: tuple[Check, ...] = (
     rbac.ADMINS,
     monitoring.RECEIVERS,
     monitoring.REPLICAS,
+    monitoring.LOG_PLUGIN,
     exposure.MONITORING,
     api.DEPRECATED,
     host.REBOOT,

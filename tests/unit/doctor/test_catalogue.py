@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from sick import Platform, cluster_of, deployment, node, service, status_line
+from sick import Platform, cluster_of, deployment, node, pod, service, status_line
 from test_checks import ADDONS, CASES, COPIED, TestWhatIsSwitchedOn, no_api_server, system
 from test_failures import with_allow_list, with_claimed_name, with_volume, with_volume_backups
 from test_more_checks import ADVISED, MORE, POOL, has, watched
@@ -124,6 +124,14 @@ def with_broken_addon() -> Platform:
     return made
 
 
+def without_log_plugin(s: Platform) -> None:
+    grafana = pod("grafana")
+    grafana["metadata"]["namespace"] = "monitoring"
+    ended = {"terminated": {"exitCode": 0, "message": "grafana.com does not answer"}}
+    grafana["status"]["initContainerStatuses"] = [{"name": "log-plugin", "state": ended}]
+    has(s, grafana)
+
+
 def local(**more: object) -> Callable[[Platform], object]:
     def set_(s: Platform) -> None:
         s.local = replace(Local(), **more)  # type: ignore[arg-type]
@@ -154,6 +162,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "exposure.metrics": [Platform],
     "monitoring.targets": [lambda: watched([{"job": "etcd"}])],
     "monitoring.watchdog": [lambda: watched([], watchdog=[{}])],
+    "monitoring.plugin": [on_healthy(without_log_plugin)],
     "monitoring.receivers": [lambda: watched([])],
     "exposure.monitoring": [lambda: watched([])],
     "monitoring.replicas": [lambda: watched([])],

@@ -32,7 +32,13 @@ ARCHIVE = archive()
 
 
 class Mirror(BaseHTTPRequestHandler):
+    """Its first answer is an error."""
+
     def do_GET(self):
+        if not getattr(self.server, "has_failed", False):
+            self.server.has_failed = True
+            self.send_error(503)
+            return
         is_known = self.headers["Authorization"] == "Basic bzpw" and self.path == f"/files/{LOG_PLUGIN.mirror_path}"
         self.send_response(200 if is_known else 401)
         self.end_headers()

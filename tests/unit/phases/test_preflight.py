@@ -355,6 +355,14 @@ def test_a_file_of_the_control_plane_must_exist_on_masters(make: Callable[..., C
     assert briefs(judge(cluster, facts)) == [(f"master-{n}", "refuse", missing) for n in (1, 2, 3)]
 
 
+def test_a_disk_that_the_platform_would_soon_fill_gets_a_warning(cluster):
+    def judged(gib):
+        report = f"prepared no\nkubeadm no\ndisk {gib * 2**20}\ndisk-size {(gib + 2) * 2**20}\n"
+        return [one.severity for one in judge(cluster, facts_for(cluster, {"worker-1": report}))]
+
+    assert (judged(3), judged(8), judged(40)) == (["refuse"], ["warn"], [])
+
+
 def test_the_worst_comes_first(cluster: Cluster) -> None:
     found = judge(cluster, facts_for(cluster, worker_1={"cgroup_version": 1}, worker_2={"cpus": 0}))
     assert [f.severity for f in found] == ["refuse", "note"]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, api_probes, first_lines, kubectl
 from mlops_infra.doctor.evidence.addons import addon_check, deployment
-from mlops_infra.doctor.evidence.objects import pods_of, volume_nodes
+from mlops_infra.doctor.evidence.objects import objects_finding, pods_of, volume_nodes
 from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
 from mlops_infra.doctor.probes import OBJECTS, kubelet_of_masters
 from mlops_infra.doctor.view import View
@@ -16,6 +16,7 @@ __all__ = [
     "ALERTMANAGER",
     "FAILOVER",
     "GRAFANA",
+    "LOG_PLUGIN",
     "PROMETHEUS",
     "RECEIVERS",
     "REPLICAS",
@@ -79,6 +80,24 @@ def _receivers(view: View, _: str) -> Verdict:
     )
 
 
+def _log_plugin(view: View, _: str) -> Verdict:
+    found = {}
+    for pod in (pod for pod in map(Pod, pods_of(view) or ()) if pod.namespace == "monitoring"):
+        for status in pod.status.get("initContainerStatuses") or ():
+            if status["name"] == "log-plugin" and (
+                said := status.get("state", {}).get("terminated", {}).get("message")
+            ):
+                found[pod.full_name] = said.strip()
+    return objects_finding(
+        view,
+        found,
+        {},
+        brief="{who} cannot show logs: Grafana has started without its plugin",
+        cause="the download failed when the pod started; a new pod tries again",
+        remedy="-n {space} delete pod {name}",
+    )
+
+
 def _has_standby(cluster: Cluster) -> bool:
     return cluster.has_monitoring_standby
 
@@ -133,6 +152,18 @@ GRAFANA = addon_check(
     "It shows the dashboards; nothing else depends on it.",
     deployment("grafana", "monitoring"),
     _monitoring,
+)
+
+
+LOG_PLUGIN = Check(
+    "monitoring.plugin",
+    "Has Grafana got its plugin for logs?",
+    Severity.WARNING,
+    _log_plugin,
+    "Each pod of Grafana downloads it. After a failed download Grafana starts anyway, and shows only metrics.",
+    scope="cluster",
+    api=api_probes(OBJECTS),
+    advice=True,
 )
 
 

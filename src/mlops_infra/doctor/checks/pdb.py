@@ -9,6 +9,8 @@ from mlops_infra.doctor.evidence.objects import Item, objects_finding, of_object
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Budget, Pod
+from mlops_infra.phases.addons.ml.shared import DATABASE
+from mlops_infra.phases.addons.ml.shared import NAMESPACE as ML_NAMESPACE
 from mlops_infra.phases.lifecycle.outage import only_node
 
 __all__ = ["BLOCKED", "OVERLAP"]
@@ -23,6 +25,9 @@ def _blocked(view: View, budgets: tuple[Item, ...]) -> Verdict:
             continue
         # Ours, of a controller that cluster.yaml wants once: `drain` knows.
         if budget.full_name == "ingress-nginx/ingress-nginx-controller" and view.cluster.ingress.replicas == 1:
+            continue
+        # Ours too. CloudNativePG moves the primary away from a cordoned node.
+        if budget.full_name == f"{ML_NAMESPACE}/{DATABASE}-primary":
             continue
         pods = (pod for pod in map(Pod, pods_of(view) or ()) if pod.kind and budget.covers(pod))
         owners = ", ".join(dict.fromkeys(f"{pod.kind} {pod.owner}" for pod in pods))

@@ -8,6 +8,7 @@ from statistics import median
 from typing import Any
 
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
+from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addons.catalogue import enabled, on_host
@@ -41,6 +42,8 @@ NEEDS: Mapping[str, tuple[int, int, int]] = {
 }
 _BESIDE_IMAGES = 1024
 """MiB below /var/lib where containerd's root is on another disk: for packages, etcd and the files of pods."""
+_IMAGES = 3072
+"""MiB for the platform's images on a node: an estimate."""
 _SKEW_WARN, _SKEW_REFUSE = 5.0, 30.0
 """Seconds between a clock and the median. More than 30 harm etcd and certificates. Less than 5 mean nothing, because a
 busy workstation reads the clocks over a few seconds."""
@@ -108,7 +111,7 @@ def _command(cluster: Cluster, host: Host) -> Command:
         outbound=() if host.adopted else download_servers(cluster, host),
         udp=udp_targets(cluster, host),
     )
-    return Command("preflight", used_script(cluster, host) + text, timeout=20)
+    return Command("preflight", used_script(cluster, host) + text, timeout=35)
 
 
 def _mounted(cluster: Cluster, host: Host) -> tuple[Stat, ...]:
@@ -259,6 +262,18 @@ def _disks(cluster: Cluster, host: Host, report: HostReport) -> Iterator[Preflig
         if free is not None and free < needed:
             brief = f"{free} MiB free below {path}, a {role} needs {needed}"
             yield PreflightFinding(host.name, "refuse", brief, "", "free disk space, or enlarge the disk")
+    if report.disk and report.disk_size and report.image_disk is None and cluster.runs_pods(host):
+        parts = {"images": _IMAGES, "the kubelet's reserve of 15%": report.disk_size * 15 // 100}
+        parts |= {"metrics": _mib(cluster.monitoring.prometheus.volume)} if cluster.monitoring.enabled else {}
+        parts |= {"logs": _mib(cluster.logging.volume)} if cluster.logging.enabled else {}
+        if NEEDS[role][2] <= report.disk < (needed := sum(parts.values())):
+            brief = f"{report.disk} MiB free below /var/lib: with less than {needed} the kubelet may evict pods"
+            cause = ", ".join(f"{size} MiB for {what}" for what, size in parts.items() if size)
+            yield PreflightFinding(host.name, "warn", brief, cause, "free disk space, or enlarge the disk")
+
+
+def _mib(size: str | None) -> int:
+    return int(quantity(size or 0)) // _MIB
 
 
 def _source(host: Host, report: HostReport) -> Iterator[PreflightFinding]:

@@ -61,6 +61,8 @@ class HostReport:
     """firewalld's default zone."""
     card: str = ""
     """The interface with the node's address."""
+    disk_size: int | None = None
+    """MiB of the file system of /var/lib."""
 
 
 def parse_report(stdout: str) -> HostReport:
@@ -94,6 +96,7 @@ def parse_report(stdout: str) -> HostReport:
         firewalld=tuple(values.get("firewalld", ())),
         zone="".join(values.get("zone", ())),
         card=values.get("card", [""])[0],
+        disk_size=_mebibytes(values.get("disk-size")),
     )
 
 

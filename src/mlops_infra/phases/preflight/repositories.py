@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from mlops_infra.core import Facts, Package, Phase, Plan, PlannedStep, PutFile, Stat, System, SystemFact
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.data import parse_version, releases
+from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.sections.versions import tested_with
 from mlops_infra.phases.host.distribution import DistributionRepository, oldest_containerd
 from mlops_infra.phases.host.openpgp import PublicKey, public_keys, signature_versions
@@ -21,6 +21,7 @@ APT_POLICY = Stat("/etc/crypto-policies/back-ends/apt-sequoia.config")
 
 _PACKAGES = {"kubernetes": ("packages:kubernetes",), "docker": ("packages:containerd",)}
 """What is installed from the public repositories. A mirror has both."""
+_SOON = timedelta(days=30)
 _MIRROR = "install from a mirror, which signs with its own key: mlops-infra mirror build --from upstream"
 
 
@@ -52,6 +53,10 @@ def repository_findings(
             keys = public_keys(repository.key)
             if all(key.is_expired(now) for key in keys):
                 yield _expired(cluster, step.host, repository, keys[0])
+            elif all(key.is_expired(now + _SOON) for key in keys):
+                brief = f"the signing key of {repository.uri} expires on {keys[0].expires:%Y-%m-%d}"
+                cause = "unless it is renewed, apt installs nothing from there afterwards"
+                yield PreflightFinding(step.host, "warn", brief, cause, _for_key(cluster, repository))
             if _refuses_version_3(system) and _is_signed_with_version_3(fetch(_release_url(repository))):
                 has_policy = facts[step.host].value(APT_POLICY) is not None
                 yield _version_3(cluster, step.host, repository, has_policy=has_policy)
@@ -91,17 +96,21 @@ def _is_signed_with_version_3(document: bytes | None) -> bool:
         return False
 
 
-def _expired(cluster: Cluster, host: str, repository: AptRepository, key: PublicKey) -> PreflightFinding:
-    newer = "set `versions.kubernetes` to a newer minor, or " if repository.name == "kubernetes" else ""
-    remedy = f"{newer}{_MIRROR}"
+def _for_key(cluster: Cluster, repository: AptRepository) -> str:
+    """The remedy for a key that expires."""
     if cluster.mirrors.apt:
-        remedy = "extend the key at the mirror and replace `key_file`, or build a new mirror: mlops-infra mirror build"
+        return "extend the key at the mirror and replace `key_file`, or build a new mirror: mlops-infra mirror build"
+    has_newer = repository.name == "kubernetes" and minor_of(cluster.versions.kubernetes) != releases().upgrade_to
+    return "set `versions.kubernetes` to a newer minor, or " * has_newer + _MIRROR
+
+
+def _expired(cluster: Cluster, host: str, repository: AptRepository, key: PublicKey) -> PreflightFinding:
     return PreflightFinding(
         host,
         "refuse",
         f"apt refuses {repository.uri}: its signing key expired on {key.expires:%Y-%m-%d}",
         "apt accepts no signature of an expired key, and no renewed copy of this key was found",
-        remedy,
+        _for_key(cluster, repository),
     )
 
 

@@ -149,13 +149,13 @@ def provisioning(cluster: Cluster) -> dict[str, str]:
         "orgId": 1,
         "folder": "Platform",
         "type": "file",
-        "disableDeletion": True,
+        "disableDeletion": False,
         "allowUiUpdates": False,
         "updateIntervalSeconds": 30,
         "options": {"path": "/etc/grafana/dashboards", "foldersFromFilesStructure": False},
     }
     return {
-        "datasources.yaml": to_yaml({"apiVersion": 1, "datasources": [*sources, *_log_source(cluster)]}),
+        "datasources.yaml": to_yaml({"apiVersion": 1, "prune": True, "datasources": [*sources, *_log_source(cluster)]}),
         "dashboards.yaml": to_yaml({"apiVersion": 1, "providers": [provider]}),
     }
 
@@ -206,7 +206,7 @@ def _pinned_plugin(cluster: Cluster, *, has_login: bool) -> dict[str, Any]:
 def _latest_plugin(cluster: Cluster) -> dict[str, Any]:
     """Not GF_INSTALL_PLUGINS: with it Grafana does not start where grafana.com cannot be reached."""
     install = f"timeout 60 grafana cli --pluginsDir {_PLUGINS} plugins install {LOG_SOURCE['type']}"
-    script = f"{install} || echo 'Grafana starts without the plugin for logs'"
+    script = f"{install} || echo 'Grafana starts without the plugin for logs' | tee /dev/termination-log"
     return container(
         "log-plugin", grafana_image(cluster), ("-c", script), command=["/bin/sh"], ports={}, cpu="10m", memory="64Mi",
         mounts=_WRITABLE,
