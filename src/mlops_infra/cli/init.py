@@ -37,6 +37,8 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     endpoint: str = typer.Option("", "--endpoint", metavar="NAME", help="The DNS name or address of the API."),
     pool: str = typer.Option("", "--pool", metavar="FIRST-LAST", help="Addresses for MetalLB."),
     kubernetes: str = typer.Option("", "--kubernetes", metavar="VERSION", help="The Kubernetes version."),
+    ml: str = typer.Option("", "--ml", metavar="DOMAIN", help="Add MLflow, S3, a registry and a queue at this domain."),
+    gpu: list[str] = typer.Option([], "--gpu", metavar="HOST", help="A node with NVIDIA's GPUs (repeatable)."),
     from_ansible: Path | None = typer.Option(None, "--from-ansible", metavar="FILE", help="An Ansible inventory."),
     from_cluster: str = typer.Option(
         "", "--from-cluster", metavar="ADDRESS", help="A master of a cluster that kubeadm has set up."
@@ -60,6 +62,8 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     if from_cluster:
         hosts = {"--from-ansible": from_ansible, "--lb": lb, "--master": master, "--worker": worker}
         _refuse_beside("--from-cluster", {**hosts, "--external-lb": external_lb, "--pool": pool})
+        if ml or gpu:
+            raise UsageError("--from-cluster writes only what runs", remedy="add `ml` and `gpu` after the adoption")
         if not user and not may_ask:
             raise UsageError("SSH needs a user", remedy="--user NAME")
         refuse_existing(options.config, force=force)
@@ -83,10 +87,13 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     else:
         answers = _from_options(name, user, lb, master, worker, may_ask=may_ask)
         answers.port = port or answers.port
+        if not master:
+            gpu = gpu or _ask("Nodes with NVIDIA's GPUs, if any", form="names or addresses")
+            ml = ml or typer.prompt("Domain for MLflow, S3 and the registry, if wanted", default="", show_default=False)
     answers.identity = identity or answers.identity
     answers.lb_settings = {"external": external_lb} if external_lb else answers.lb_settings
     answers.endpoint, answers.kubernetes = endpoint or answers.endpoint, kubernetes or answers.kubernetes
-    answers.pool = pool or answers.pool
+    answers.pool, answers.ml, answers.gpus = pool or answers.pool, ml.strip() or None, gpu
     warnings = write_cluster_file(options.config, answers, force=force)
     ignore_state(options.config)
     if options.json:
@@ -153,9 +160,9 @@ def _ask_user() -> str:
     return said
 
 
-def _ask(title: str, default: str | None = "") -> list[str]:
+def _ask(title: str, default: str | None = "", form: str = "addresses or NAME=ADDRESS") -> list[str]:
     """Repeats the question until there is an answer, unless there is a default."""
-    words = f"{title}: addresses or NAME=ADDRESS, with spaces between"
+    words = f"{title}: {form}, with spaces between"
     said: str = typer.prompt(words, default=default, show_default=False)
     return said.replace(",", " ").split()
 

@@ -75,7 +75,7 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
             "config": {
                 "plugins": {_CRI: {"restrict_oom_score_adj": True, "containerd": {"discard_unpacked_layers": True}}}
             },
-            "max_open_files": min(open_files, _WANTED_OPEN_FILES),
+            "max_open_files": _open_files(cluster, open_files),
         },
         "kubelet": {
             "config": {
@@ -96,3 +96,10 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
         "lb": {"max_connections": min(cluster.lb.max_connections, open_files // _FILES_PER_CONNECTION)},
     }
     return overlay
+
+
+def _open_files(cluster: Cluster, most: int) -> int | None:
+    """What a site gets, as far as this machine allows. Only the unit of containerd 1 asks for a limit."""
+    of_unit = _WANTED_OPEN_FILES if cluster.versions.containerd.startswith("1.") else None
+    wanted = cluster.containerd.max_open_files or of_unit
+    return wanted and min(wanted, most)

@@ -487,7 +487,8 @@ def test_an_inventory_becomes_a_valid_cluster(
     lines = (site / "cluster.yaml").read_text().splitlines()
     always = {"versions:", f'  kubernetes: "{releases().newest_platform}"', "ingress:", "  controller: traefik"}
     always |= {"logging:", "  store: victorialogs", "security:", "  encrypt_secrets: true"}
-    always |= {"network:", "  backend: vxlan-direct"}
+    always |= {"network:", "  backend: vxlan-direct", "containerd:", "  max_open_files: 1048576"}
+    always |= {'  flannel: "0.28.11"', '  metallb: "0.16.2"'}
     always |= {f'  {name}: "{version}"' for name, version in supported_addons(releases().newest_platform).items()}
     written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line not in always]
     expected = [line for line in dedent(case.written).splitlines() if line != "network:"]

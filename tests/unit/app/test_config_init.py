@@ -106,3 +106,27 @@ def test_masters_without_workers_run_the_applications(count: int) -> None:
     masters = [NewHost(f"m{n}", f"10.0.0.{n}") for n in range(1, count + 1)]
     text = compose(Answers("demo", "ops", masters, lb=[NewHost("lb-1", "10.0.0.9")]))
     assert len(load_text(text, Path("cluster.yaml")).cluster.pod_nodes) == count
+
+
+def test_a_file_with_the_ml_services_gets_no_warning_but_about_backups(tmp_path):
+    workers = [NewHost(f"w{n}", f"10.0.0.2{n}") for n in (1, 2, 3)]
+    given = answers(workers=workers, ml="ml.example.org", gpus=["w1", "10.0.0.23"])
+    assert [one.message for one in write_cluster_file(tmp_path / "c.yaml", given) if "ml" in one.path] == [
+        "experiments, models and images are in no backup"
+    ]
+    cluster = load_cluster(tmp_path / "c.yaml").cluster
+    assert cluster.ml.tracking and cluster.ml.registry and cluster.ml.queue
+    assert [host.name for host in cluster.nodes if host.gpu] == ["w1", "w3"]
+    with pytest.raises(UsageError, match="w4 cannot have GPUs"):
+        compose(answers(workers=workers, gpus=["w4"]))
+
+
+def test_the_comments_about_other_parts_are_valid_settings():
+    text = compose(answers(workers=[NewHost("w1", "10.0.0.21")])).replace(
+        "address: ADDRESS, gpu", "address: 10.0.0.9, gpu"
+    )
+    for start in ("ml:", "kubelet:", "  config:", "domain:", "addons:", "receivers:", "copies:", "- {name: gpu"):
+        text = text.replace(f"# {start}", start)
+    cluster = load_text(text, Path("c.yaml")).cluster
+    assert cluster.ml.queue and cluster.addons and cluster.monitoring.receivers and cluster.backup.copies
+    assert cluster.hosts.workers[-1].gpu

@@ -131,6 +131,7 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
 ) -> None:
     # The second is the default; that there are masters is insisted on.
     os.write(keyboard, b"demo\n\nbalancer=10.0.0.2\n\n10.0.0.3, 10.0.0.4 m3=10.0.0.5\n10.0.0.6\n")
+    os.write(keyboard, b"worker-1\nml.example.org\n")
     assert run(["init"]) == 0
     said = "".join(capsys.readouterr())
     questions = ["Name of the cluster", "User that SSH logs in as", "Load balancers", "Masters", "Masters", "Workers"]
@@ -139,6 +140,7 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
     assert run(["validate"]) == 0
     cluster = load_cluster(here / "cluster.yaml").cluster
     assert (cluster.name, cluster.ssh.user) == ("demo", "ubuntu")
+    assert cluster.ml.tracking and cluster.ingress.domain == "ml.example.org" and cluster.hosts.workers[0].gpu
     hosts = {h.name: h.address for h in cluster.all_hosts}
     assert hosts == {
         "balancer": "10.0.0.2",
@@ -150,7 +152,7 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
 
 
 def test_init_asks_only_for_what_no_option_says(here: Path, keyboard: int) -> None:
-    os.write(keyboard, b"10.0.0.3\n")
+    os.write(keyboard, b"10.0.0.3\n\n\n")
     assert (
         run(["init", "--name", "d", "--user", "u", "--lb", "10.0.0.2", "--worker", "10.0.0.4", "--port", "2222"]) == 0
     )

@@ -56,10 +56,13 @@ def warnings(text: str, today: date = TODAY) -> str:
 
 NEW = {"kubernetes": "1.37.1", "containerd": "2.3.2", **supported_addons("1.37.1")}
 RECEIVERS = {"receivers": [{"name": "team", "webhook": {"url": "http://10.0.9.9/alerts"}}]}
+OPEN_FILES = {"max_open_files": 1048576}
 
 
 def test_a_valid_platform_with_supported_versions_has_no_warning() -> None:
-    assert warnings(document(versions=NEW, ingress={"controller": "none"}, monitoring=RECEIVERS)) == ""
+    given = {"versions": NEW, "ingress": {"controller": "none"}, "monitoring": RECEIVERS}
+    assert warnings(document(**given, containerd=OPEN_FILES)) == ""
+    assert "every pod can open only 1024 files" in warnings(document(**given))
 
 
 def test_an_even_number_of_masters_is_a_warning() -> None:
@@ -258,7 +261,7 @@ def test_scheduled_backups_without_copies_give_a_warning() -> None:
 
 def test_end_of_life_gives_a_warning_from_the_next_day() -> None:
     versions = {**NEW, "kubernetes": "1.35.9"}
-    text = document(versions=versions, ingress={"controller": "none"}, monitoring=RECEIVERS)
+    text = document(versions=versions, containerd=OPEN_FILES, ingress={"controller": "none"}, monitoring=RECEIVERS)
     assert warnings(text, date(2027, 2, 28)) == ""
     assert "Kubernetes 1.35 reached its end of life on 2027-02-28" in warnings(text, date(2027, 3, 1))
 
@@ -282,7 +285,7 @@ def test_only_packaged_releases_of_containerd_are_recommended() -> None:
     ],
 )
 def test_old_add_ons_give_one_warning_where_they_are_enabled(named: dict[str, str], text: str) -> None:
-    given = {"versions": NEW | named, "ingress": {"controller": "none"}}
+    given = {"versions": NEW | named, "containerd": OPEN_FILES, "ingress": {"controller": "none"}}
     (warning,) = warnings(document(**given, monitoring=RECEIVERS), date(2026, 12, 26)).splitlines()
     assert text in warning
     off = {"monitoring": {"enabled": False}, "metrics": {"enabled": False}, "storage": {"class": "none"}}

@@ -15,7 +15,7 @@ from mlops_infra.model.edit import replace_file
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.model.releases.addons import supported_addons
-from mlops_infra.model.releases.data import releases
+from mlops_infra.model.releases.data import parse_version, releases, versions_with
 from mlops_infra.model.schema import schema_text
 from mlops_infra.model.sections.network import Network
 from mlops_infra.model.sections.pool_ranges import completed, written
@@ -36,6 +36,10 @@ __all__ = [
 
 SCHEMA = ".mlops-infra/cluster.schema.json"
 """Stored next to cluster.yaml, so that editors work offline."""
+_COPY = {
+    "name": "vault",
+    "s3": {"bucket": "backups", "access_key": {"env": "S3_KEY"}, "secret_key": {"env": "S3_SECRET"}},
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,6 +88,10 @@ class Answers:
     endpoint: str | None = None
     pool: str | None = None
     kubernetes: str | None = None
+    ml: str | None = None
+    """The domain of the ML services."""
+    gpus: list[str] = field(default_factory=list)
+    """Names or addresses of the nodes with GPUs."""
     parts: list[Part] = field(default_factory=list)
 
 
@@ -131,7 +139,7 @@ def compose(answers: Answers) -> str:
         "# Other components get the versions that were tested with this Kubernetes, unless they are named here.",
         "versions:",
         f'  kubernetes: "{kubernetes}"',
-        *(f'  {name}: "{version}"' for name, version in supported_addons(kubernetes).items()),
+        *(f'  {name}: "{version}"' for name, version in _versions(a, kubernetes).items()),
         "",
     ]
     lines += [
@@ -148,10 +156,15 @@ def compose(answers: Answers) -> str:
     lines += [f"  bastion: {_flow(a.bastion)}"] if a.bastion else []
     lines += ["  # sudo: auto                      # auto | root | nopasswd | password", ""]
     lines += ["# The name of a host becomes the name of its Kubernetes node.", "hosts:"]
+    with_gpu = _with_gpu(a)
     for role, hosts in (("lb", a.lb), ("masters", a.masters), ("workers", a.workers)):
         # Without workers the masters run the applications.
         runs_pods = role == "masters" and len(hosts) > 1 and not a.workers
-        lines += [f"  {role}:", *(_host_line(host, runs_pods=runs_pods) for host in hosts)] if hosts else []
+        entries = (_host_line(host, runs_pods=runs_pods, has_gpu=host in with_gpu) for host in hosts)
+        lines += [f"  {role}:", *entries] if hosts else []
+    lines += (
+        [] if with_gpu or a.parts else ["    # - {name: gpu-1, address: ADDRESS, gpu: nvidia}   # a worker with GPUs"]
+    )
     lines += [""] if a.parts else ["", *_network_lines(a), ""]
     for part in a.parts:
         comment = wrap(part.comment, 116, break_long_words=False, break_on_hyphens=False)
@@ -163,13 +176,22 @@ def compose(answers: Answers) -> str:
     lines += [
         "ingress:",
         "  controller: traefik",
-        "  # domain: ml.example.com        # HTTPS for all names below it",
+        f"  domain: {_text(a.ml)}" if a.ml else "  # domain: ml.example.com        # HTTPS for all names below it",
+        "",
+        *_ml_lines(a),
+        "",
+        "# With containerd 2, every pod could otherwise open only 1024 files.",
+        "containerd:",
+        "  max_open_files: 1048576",
         "",
     ]
     lines += ["# Monitoring outlives any one node, Prometheus and Alertmanager have a login, Grafana keeps its data."]
-    lines += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}", ""]
+    lines += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
+    lines += ["  # receivers: [{name: team, slack: {url: {env: SLACK_URL}}}]   # without one, no alert is sent", ""]
     lines += ["# All volumes but those of metrics and logs are backed up, once `copies` has a destination."]
-    lines += ["backup:", "  volumes: {enabled: true}", ""]
+    lines += ["backup:", "  volumes: {enabled: true}"]
+    lines += [f"  # copies: [{_flow(_COPY)}]", ""]
+    lines += ["# Your own Helm charts and manifests.", "# addons: [{name: team, manifests: manifests/}]", ""]
     lines += [
         "# The logs of all pods and hosts in one place, for `mlops-infra logs --search`. `none`: only on the hosts."
     ]
@@ -189,6 +211,36 @@ def compose(answers: Answers) -> str:
     return "\n".join(lines) + "\n"
 
 
+def _versions(a: Answers, kubernetes: str) -> dict[str, str]:
+    """The supported versions that are not the defaults for this Kubernetes."""
+    if a.parts or (parse_version(kubernetes) or ())[:2] < (parse_version(releases().newest_platform) or ())[:2]:
+        return supported_addons(kubernetes)
+    default, newest = versions_with(kubernetes), versions_with(f"{releases().upgrade_to}.0")
+    return {name: one for name, one in newest.items() if name not in default} | supported_addons(kubernetes)
+
+
+def _with_gpu(a: Answers) -> list[NewHost]:
+    """Raises UsageError."""
+    nodes = {word: host for host in (*a.masters, *a.workers) for word in (host.address, host.name)}
+    for unknown in (word for word in a.gpus if word not in nodes):
+        names = ", ".join(host.name for host in (*a.masters, *a.workers))
+        raise UsageError(f"{unknown} cannot have GPUs: it is no master or worker", remedy=f"--gpu with one of {names}")
+    return [nodes[word] for word in a.gpus]
+
+
+def _ml_lines(a: Answers) -> list[str]:
+    settings = (
+        "ml: {tracking: true, registry: true, queue: true}",
+        "kubelet:",
+        "  config: {imageGCHighThresholdPercent: 70, imageGCLowThresholdPercent: 60}",
+    )
+    return [
+        "# MLflow, S3, a registry and a queue for Jobs. They need `ingress.domain`, and three workers for a failover.",
+        "# The kubelets remove unused images early enough to leave space for the object store.",
+        *(line if a.ml else f"# {line}" for line in settings),
+    ]
+
+
 def _lb_lines(a: Answers) -> list[str]:
     settings = dict(a.lb_settings)
     if a.lb:
@@ -198,13 +250,14 @@ def _lb_lines(a: Answers) -> list[str]:
     return ["lb:" if settings else "# lb:", *lines]
 
 
-def _host_line(host: NewHost, *, runs_pods: bool) -> str:
+def _host_line(host: NewHost, *, runs_pods: bool, has_gpu: bool) -> str:
     own = {"user": host.user, "port": host.port, "identity": host.identity}
     settings = {
         "name": host.name,
         "address": host.address,
         "internal_address": host.internal_address,
         "adopted": host.adopted or None,
+        "gpu": "nvidia" if has_gpu else None,
         "labels": host.labels or None,
         "taints": [] if host.taints is None and runs_pods else host.taints,
         "ssh": {k: v for k, v in own.items() if v is not None} or None,

@@ -57,6 +57,10 @@ def _systemd(cluster: Cluster) -> Iterator[ConfigFinding]:
             hint = f"this is the syntax of cron: write `{meant}`"
         message = f"systemd cannot read `{schedule.calendar}` as a time, so the timer would never run"
         yield ConfigFinding(("backup", "schedule", "calendar"), message, hint, warning=not schedule.enabled)
+    if files is None and not cluster.versions.containerd.startswith("1."):
+        hint = "set `containerd.max_open_files: 1048576`; containerd then restarts, and new pods get the limit"
+        message = "with containerd 2 every pod can open only 1024 files, too few for data loaders and servers"
+        yield ConfigFinding(("containerd", "max_open_files"), message, hint, warning=True)
     if files is not None and files < 1024:
         message = f"containerd and all containers could open only {max(files, 0)} files"
         yield ConfigFinding(("containerd", "max_open_files"), message, "write 1024 or more, or remove the line")

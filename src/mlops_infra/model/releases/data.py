@@ -126,7 +126,7 @@ class Releases:
     upgrade_to: str
     """The newest minor release to which `upgrade apply` was run."""
     newest_platform: str
-    """The version for new files: the newest with which a platform was installed and tested."""
+    """The version for new files: the newest that every part supports."""
     together: Mapping[str, Mapping[str, str]]
     """Versions of other components from a minor release of Kubernetes on, where they differ from the defaults."""
     etcd: Mapping[str, str]

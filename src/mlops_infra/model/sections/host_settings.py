@@ -61,7 +61,8 @@ class Containerd(Section):
     config: Settings = Field(default_factory=dict)
     """Merged recursively into the generated config.toml (version 2); values given here take precedence."""
     max_open_files: int | None = None
-    """`LimitNOFILE` of the systemd unit. Default: the value of the package."""
+    """`LimitNOFILE` of the systemd unit. All pods inherit it. Default: the package's value, which gives them
+    1024 with containerd 2."""
 
 
 class Kubelet(Section):
