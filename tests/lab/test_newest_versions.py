@@ -49,4 +49,4 @@ def test_a_new_platform_runs_on_the_newest_versions(bare: PlatformLab) -> None:
     assert versions == {f"v{releases().newest_platform}"}
     wait_for(lambda: bare.run("--lab", "doctor").returncode == 0, timeout=240, every=3)
     assert bare.json("plan")["empty"]
-    assert not bare.json("upgrade", "plan")["path"]
+    assert not bare.json("upgrade", "plan", "--to", releases().newest_platform)["path"]

@@ -67,13 +67,20 @@ def test_a_good_login_has_no_finding(site, server, has_ca):
         ({"password": "wrong"}, "password authentication failed"),
         ({"name": "missing"}, "does not exist"),
         ({"name": "postgres"}, "may not create tables"),
-        ({"address": "localhost"}, "certificate verify failed"),
-        ({"port": 1}, "connection is refused"),
     ],
 )
 def test_what_the_pods_could_not_do_is_refused(site, server, changes, said):
     (found,) = findings(site, server, **changes)
     assert found.severity == "refuse" and said in found.brief
+
+
+@pytest.mark.parametrize(
+    ("changes", "said"),
+    [({"address": "localhost"}, "certificate verify failed"), ({"port": 1}, "connection is refused")],
+)
+def test_a_connection_that_fails_is_a_warning(site, server, changes, said):
+    (found,) = findings(site, server, **changes)
+    assert found.severity == "warn" and said in found.brief
 
 
 def test_an_sshd_that_does_not_forward_proves_nothing(sshd_factory, server, tmp_path):

@@ -32,7 +32,8 @@ class _RefusedError(Exception):
 
 
 def login_findings(stores: Stores, node: str, connect: Connect) -> Iterator[PreflightFinding]:
-    """A refusal for what the node or the store has said, a warning where there was no answer."""
+    """A refusal for what the store has said. A failed connection is a warning: pods resolve the names of Services,
+    which a node does not, and trust other CAs than the workstation."""
     ml, texts = stores.cluster.ml, stores.context.texts
     logins: dict[str, Callable[[], None]] = {}
     if ml.database and ml.needs_database:
@@ -42,7 +43,7 @@ def login_findings(stores: Stores, node: str, connect: Connect) -> Iterator[Pref
     for key, log_in in logins.items():
         try:
             log_in()
-        except (_RefusedError, ConnectionError, ssl.SSLError) as error:
+        except _RefusedError as error:
             remedy = f"correct `{key}` in cluster.yaml, or let the store accept this login from the nodes"
             yield PreflightFinding(node, "refuse", f"cannot log in to `{key}`: {error}", "", remedy)
         except (InfraError, OSError, http.client.HTTPException, pg8000.native.Error) as error:

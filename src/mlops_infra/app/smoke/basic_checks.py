@@ -342,7 +342,7 @@ def check_ingress(deployed: Deployed, probes: Sequence[ProbeResult], entrance: s
 
 
 def check_certificate(probes: Sequence[ProbeResult]) -> tuple[SmokeCheck, ...]:
-    """The ingress serves the certificate of `ingress.domain`, with its whole chain. No check without a domain."""
+    """The ingress serves the certificate of `ingress.domain`. No check without a domain."""
     if not (results := [p for p in probes if p.id == "certificate"]):
         return ()
     wrong = dict(p.text.split(": ", 1) for p in results if not p.ok)
