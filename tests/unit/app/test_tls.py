@@ -6,7 +6,7 @@ from textwrap import indent
 
 import pytest
 
-from mlops_infra.app.user_files.pem import is_regular
+from mlops_infra.app.user_files.pem import regular_text
 from mlops_infra.app.user_files.tls import site_certificate
 from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.model.loading.problem import ConfigProblems
@@ -115,7 +115,7 @@ def test_a_file_that_works_is_not_rewritten(tmp_path, chain):
 def test_der_is_read_and_a_missing_issuer_is_named(tmp_path, chain):
     openssl(tmp_path, "pkey -in site.key -outform der -out der.key")
     files, (warning,) = validated(tmp_path, openssl(tmp_path, "x509 -in site.crt -outform der"), "der")
-    assert "lacks the certificate of the issuer CN=issuer" in warning and is_regular(files["tls.key"].encode())
+    assert "lacks the certificate of the issuer CN=issuer" in warning and regular_text(files["tls.key"].encode())
     (tmp_path / "both.pem").write_text("".join(files.values()))
     ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(tmp_path / "both.pem")
 

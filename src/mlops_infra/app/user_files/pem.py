@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import load_der_private_key, p
 
 from mlops_infra.model.loading.files import Unreadable
 
-__all__ = ["certificates_in", "is_regular", "key_in"]
+__all__ = ["certificates_in", "key_in", "regular_text"]
 
 _BLOCK = re.compile(r"-----BEGIN ([A-Z0-9 ]+)-----(.*?)(-----END \1-----|(?=-----BEGIN )|\Z)", re.DOTALL)
 _REGULAR = re.compile(r"^-----BEGIN ([A-Z0-9 ]+)-----\n(?:[A-Za-z0-9+/=]{1,76}\n)+-----END \1-----$", re.MULTILINE)
@@ -24,10 +24,12 @@ _PKCS12 = re.compile(rb"\x30(\x80|\x81.|\x82..|\x83...)\x02\x01\x03", re.DOTALL)
 _LOCKED = "has a passphrase; remove it: openssl pkey -in FILE -out NEW"
 
 
-def is_regular(content: bytes) -> bool:
-    """Whether it is PEM in the layout that Go and OpenSSL both read. Go skips other blocks without an error."""
+def regular_text(content: bytes) -> str:
+    """The text if it is PEM in the layout that Go and OpenSSL both read, or else nothing. Go skips other blocks
+    without an error."""
     text = re.sub("\r\n?", "\n", content.decode("utf-8-sig", "replace"))
-    return "\ufffd" not in text and 0 < len(_REGULAR.findall(text)) == text.count("-----BEGIN ")
+    is_regular = "\ufffd" not in text and 0 < len(_REGULAR.findall(text)) == text.count("-----BEGIN ")
+    return text if is_regular else ""
 
 
 def certificates_in(content: bytes) -> list[x509.Certificate]:

@@ -100,9 +100,9 @@ def _check_certificates(cluster: Cluster, one: Reference, base: Path, *, private
     """These files may be binary. Raises Unreadable."""
     from mlops_infra.app.user_files.tls import check_ca_file, check_tls  # slow to import
 
-    read_bytes(referenced_path(base, FileName(one.name)), SECRET_BYTES)
+    content = read_bytes(referenced_path(base, FileName(one.name)), SECRET_BYTES)
     if one.keys[-1] == "ca_file":
-        yield from check_ca_file(one.keys, base, FileName(one.name))
+        yield from check_ca_file(one.keys, one.name, content)
     elif private and one.keys[-1] == "certificate":
         yield from check_tls(cluster, base)
 

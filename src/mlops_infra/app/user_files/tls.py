@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
@@ -13,12 +12,12 @@ from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from mlops_infra.app.user_files.chain import chain_from, objections
-from mlops_infra.app.user_files.pem import certificates_in, is_regular, key_in
+from mlops_infra.app.user_files.pem import certificates_in, key_in, regular_text
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.limits import SECRET_BYTES
-from mlops_infra.model.loading.files import Unreadable, read_bytes, read_text
+from mlops_infra.model.loading.files import Unreadable, read_bytes
 from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.base import FileName
@@ -30,23 +29,13 @@ _CERTIFICATE, _KEY = ("ingress", "tls", "certificate"), ("ingress", "tls", "key"
 _UNPARSED = (ValueError, UnsupportedAlgorithm, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
 
 
-@dataclass(frozen=True, slots=True)
-class _File:
-    base: Path
-    name: FileName
-
-    def read(self, parse: Callable[[bytes], T]) -> T:
-        """Raises ConfigError."""
-        try:
-            return parse(read_bytes(referenced_path(self.base, self.name), SECRET_BYTES))
-        except Unreadable as error:
-            raise ConfigError(
-                f"{self.name} {error}", remedy="Correct the file, or its name in cluster.yaml."
-            ) from error
-
-    @property
-    def text(self) -> str:
-        return read_text(referenced_path(self.base, self.name), SECRET_BYTES)
+def _read(base: Path, name: FileName, parse: Callable[[bytes], T]) -> tuple[T, str]:
+    """What `parse` finds in the file, and its `regular_text`. Raises ConfigError."""
+    try:
+        content = read_bytes(referenced_path(base, name), SECRET_BYTES)
+        return parse(content), regular_text(content)
+    except Unreadable as error:
+        raise ConfigError(f"{name} {error}", remedy="Correct the file, or its name in cluster.yaml.") from error
 
 
 def site_certificate(cluster: Cluster, base: Path) -> dict[str, str]:
@@ -56,14 +45,13 @@ def site_certificate(cluster: Cluster, base: Path) -> dict[str, str]:
     """
     if (tls := cluster.ingress.tls) is None:
         return {}
-    chain_file, key_file = _File(base, tls.certificate), _File(base, tls.key)
-    certificates, key = chain_file.read(certificates_in), key_file.read(key_in)
+    certificates, chain_text = _read(base, tls.certificate, certificates_in)
+    key, key_text = _read(base, tls.key, key_in)
     ordered = _leaf_first(certificates, key)
-    is_kept = ordered == certificates and chain_file.read(is_regular) and "BEGIN CERTIFICATE" in chain_file.text
-    written = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode()
+    is_kept = ordered == certificates and "BEGIN CERTIFICATE" in chain_text
     return {
-        "tls.crt": chain_file.text if is_kept else "".join(one.public_bytes(Encoding.PEM).decode() for one in ordered),
-        "tls.key": key_file.text if key_file.read(is_regular) else written,
+        "tls.crt": chain_text if is_kept else "".join(one.public_bytes(Encoding.PEM).decode() for one in ordered),
+        "tls.key": key_text or key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
     }
 
 
@@ -74,9 +62,9 @@ def check_tls(cluster: Cluster, base: Path) -> Iterator[ConfigFinding]:
         return
     keys = _CERTIFICATE
     try:
-        certificates = _File(base, tls.certificate).read(certificates_in)
+        certificates, _ = _read(base, tls.certificate, certificates_in)
         keys = _KEY
-        key = _File(base, tls.key).read(key_in)
+        key, _ = _read(base, tls.key, key_in)
         certificates = _leaf_first(certificates, key)
         if certificates[0].public_key() != key.public_key():
             yield ConfigFinding(_KEY, "the key does not belong to the certificate")
@@ -89,19 +77,18 @@ def check_tls(cluster: Cluster, base: Path) -> Iterator[ConfigFinding]:
         yield ConfigFinding(_CERTIFICATE, f"{tls.certificate} has a certificate that cannot be read: {error}")
 
 
-def check_ca_file(keys: Keys, base: Path, name: FileName) -> Iterator[ConfigFinding]:
+def check_ca_file(keys: Keys, name: str, content: bytes) -> Iterator[ConfigFinding]:
     """Other programs read such a file as it is."""
-    file = _File(base, name)
-    has_pem = file.read(lambda content: b"-----BEGIN CERTIFICATE-----" in content)
+    has_pem = b"-----BEGIN CERTIFICATE-----" in content
     try:
-        file.read(certificates_in)
-    except ConfigError as error:
-        yield ConfigFinding(keys, error.brief, warning=has_pem)
+        certificates_in(content)
+    except Unreadable as error:
+        yield ConfigFinding(keys, f"{name} {error}", warning=has_pem)
         return
     if not has_pem:
         hint = "convert it: openssl x509 -in FILE -out NEW; for PKCS#7: openssl pkcs7 -print_certs -in FILE -out NEW"
         yield ConfigFinding(keys, f"{name} is not a certificate in PEM format", hint)
-    elif not file.read(is_regular):
+    elif not regular_text(content):
         hint = "put each BEGIN and END on a line of its own, and indent no line"
         yield ConfigFinding(keys, f"{name} has certificates that other programs skip", hint, warning=True)
 
