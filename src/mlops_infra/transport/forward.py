@@ -21,7 +21,7 @@ def forwarded(transport: Any, address: str, port: int, timeout: float) -> socket
         channel = transport.open_channel("direct-tcpip", (address, port), ("127.0.0.1", 0), timeout=timeout)
     except ChannelException as error:
         if error.code == OPEN_FAILED_CONNECT_FAILED:
-            raise ConnectionError("the connection is refused, or the name is not known") from error
+            raise TransportError("the connection is refused, or the name is not known") from error
         raise TransportError("its sshd does not forward connections") from error
     except (SSHException, EOFError, OSError) as error:
         raise TransportError(f"no response within {timeout:g} s") from error

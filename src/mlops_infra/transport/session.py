@@ -90,10 +90,7 @@ class Session(Protocol):
         ...
 
     def forward(self, address: str, port: int) -> socket.socket:
-        """A TCP connection from the host to this address.
-
-        Raises ConnectionError if the host cannot connect, TransportError if it does not try or there is no answer.
-        """
+        """A TCP connection from the host to this address. Raises TransportError."""
         ...
 
     def close(self) -> None: ...

@@ -8,9 +8,9 @@ from statistics import median
 from typing import Any
 
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
-from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addons.catalogue import enabled, on_host
 from mlops_infra.phases.addons.network import backend_findings
 from mlops_infra.phases.host.declared import DECLARED
@@ -273,7 +273,7 @@ def _disks(cluster: Cluster, host: Host, report: HostReport) -> Iterator[Preflig
 
 
 def _mib(size: str | None) -> int:
-    return int(quantity(size or 0)) // _MIB
+    return size_of(size) // _MIB if size else 0
 
 
 def _source(host: Host, report: HostReport) -> Iterator[PreflightFinding]:
