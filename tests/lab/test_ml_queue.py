@@ -174,7 +174,10 @@ def test_room_that_a_pod_outside_the_queue_frees_is_used(lab):
     bind(lab, "worker-2")
     submit(lab, made("Pod", "served", pod_spec(HOLDS_A_NODE, nodeSelector={HOST: "worker-2"}), "v1"))
     lab.kubectl("-n apps wait pod/served --for=condition=Ready --timeout=120s")
-    submit(lab, job("next", HOLDS_A_NODE, **mounting("on-worker-2")))
+    submit(lab, job("next", HOLDS_A_NODE, 4, **mounting("on-worker-2")))
+    wait_for(lambda: "next" in reasons(lab), 60, 3)
+    # Kueue writes the Workload of an edited Job anew.
+    lab.kubectl("""-n apps patch job next -p '{"spec": {"parallelism": 1}}'""")
     until(lab, next=f"needs 2 of {DONGLE}; no node that it can use has more than 1 free")
     # Retries for earlier events must be over.
     time.sleep(15)
@@ -199,15 +202,21 @@ def test_teams_get_their_shares(lab):
     until(lab, older=full, newer="")
 
 
-def test_a_job_that_is_never_ready_is_given_up_and_a_running_one_stays(lab):
+def test_a_job_that_is_never_ready_is_given_up_and_those_that_run_stay(lab):
     submit(lab, job("runs", HOLDS_A_NODE))
     until(lab, runs="")
     (before,) = pods_of(lab, "runs")
-    configure(lab.config, ml={"job_start_timeout": "20s", "job_start_retries": 0})
+    configure(lab.config, ml={"job_start_timeout": "60s", "job_start_retries": 0})
     up(lab)
+    # The first index fails before its pod was ever ready.
+    first = STEP | {"name": "first", "command": ["sh", "-c", 'test "$JOB_COMPLETION_INDEX" = 1']}
+    indexed = {"completionMode": "Indexed", "backoffLimitPerIndex": 0, "backoffLimit": None}
+    submit(lab, job("sweep", HOLDS_A_NODE, 2, indexed, initContainers=[first]))
+    wait_for(lambda: sorted(pod["status"]["phase"] for pod in pods_of(lab, "sweep")) == ["Failed", "Running"], 60, 3)
     submit(lab, job("slow", initContainers=[STEP | {"name": "fetch", "command": ["sleep", "3600"]}]))
     wait_for(lambda: "not ready in time too often" in reasons(lab).get("slow", ""), 180, 5)
     assert [pod["metadata"]["uid"] for pod in pods_of(lab, "runs")] == [before["metadata"]["uid"]]
+    assert sorted(pod["status"]["phase"] for pod in pods_of(lab, "sweep")) == ["Failed", "Running"]
 
 
 def test_the_operators_outlast_a_silent_api_server(lab):

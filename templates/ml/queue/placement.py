@@ -40,8 +40,8 @@ def unpin(api: Api, namespace: str, pod: Object) -> list[Object]:
 
 
 def complete(api: Api, namespace: str, workload: Object) -> list[Object]:
-    """The JSON patch that adds to a new Workload what Kueue needs to find room: the nodes that its volumes allow,
-    and a request if it has none. The Job and its pods are not changed."""
+    """The JSON patch that adds to the new pod sets of a Workload what Kueue needs to find room: the nodes that their
+    volumes allow, and a request if they have none. The Job and its pods are not changed."""
     patch = []
     for index, pods in enumerate(workload["spec"]["podSets"]):
         spec = pods["template"]["spec"]

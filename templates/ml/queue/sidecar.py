@@ -1,9 +1,10 @@
-"""Kueue's sidecar: serves the webhooks of placement.py, and has Kueue use the room that other pods free.
+"""Kueue's sidecar: serves the webhooks of placement.py, and tells Kueue of freed room and of failed indexes.
 
 Arguments: the port, the directory of Kueue's certificate, and the name of the root Cohort.
 """
 
 import base64
+import itertools
 import json
 import logging
 import os
@@ -25,7 +26,10 @@ _OTHER_PODS = (
     "/api/v1/pods?labelSelector=%21kueue.x-k8s.io/podset&fieldSelector=status.phase!=Succeeded,status.phase!=Failed"
 )
 """The pods outside the queue that hold room. A watch reports one that ends as deleted."""
+_KUEUE = "/apis/kueue.x-k8s.io/v1beta2"
 _WATCH_SECONDS = 4
+_ROUNDS_PER_LIST = 5
+"""Finished Workloads are listed too, so the list can be long."""
 log = logging.getLogger("sidecar")
 
 
@@ -52,8 +56,27 @@ def retry_if_freed(api: Api, cohort: str, since: str) -> str:
     if not since or watch(since) & {"DELETED", "ERROR"}:
         # Any change of a Cohort's spec causes a retry, and the weight of a root Cohort has no other effect.
         weight = {"weight": str(int(time.time()) % 10**6 + 1)}
-        api.patch(f"/apis/kueue.x-k8s.io/v1beta2/cohorts/{cohort}", {"spec": {"fairSharing": weight}})
+        api.patch(f"{_KUEUE}/cohorts/{cohort}", {"spec": {"fairSharing": weight}})
     return str(now)
+
+
+def mark_started(api: Api) -> None:
+    """Ends the start timeout of the Jobs in which an index has failed for good.
+
+    Kueue waits until a pod of each index is ready or has succeeded. It would stop the healthy ones for that.
+    """
+    for workload in api.items(f"{_KUEUE}/workloads"):
+        meta, conditions = workload["metadata"], workload.get("status", {}).get("conditions", [])
+        holds = {one["type"] for one in conditions if one["status"] == "True"}
+        starting = [one for one in conditions if (one["type"], one["reason"]) == ("PodsReady", "WaitForStart")]
+        if not starting or "Admitted" not in holds or "Finished" in holds:
+            continue
+        inside = f"namespaces/{meta['namespace']}"
+        jobs = (api.get(f"/apis/batch/v1/{inside}/jobs/{one['name']}") for one in meta.get("ownerReferences", ()))
+        if any(job and job["status"].get("failedIndexes") for job in jobs):
+            starting[0]["reason"] = "WaitForRecovery"
+            changes = {"metadata": {"resourceVersion": meta["resourceVersion"]}, "status": {"conditions": conditions}}
+            api.patch(f"{_KUEUE}/{inside}/workloads/{meta['name']}/status", changes)
 
 
 def watch(since: str) -> set[str]:
@@ -118,9 +141,11 @@ def main(port: str, certificates: str, cohort: str) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     threading.Thread(target=Server(int(port), Path(certificates)).serve_forever, daemon=True).start()
     since = ""
-    while True:
+    for turn in itertools.count():
         try:
             since = retry_if_freed(Api(), cohort, since)
+            if turn % _ROUNDS_PER_LIST == 0:
+                mark_started(Api())
         except RequestError as error:
             log.warning("%s", error)
             since = ""

@@ -268,3 +268,17 @@ def test_kueue_retries_when_another_pod_has_ended_or_may_have(monkeypatch, since
     api = Api()
     assert sidecar.retry_if_freed(api, "root", since) == "8"
     assert len(api.patched) == retries
+
+
+@pytest.mark.parametrize(
+    ("holds", "failed", "is_marked"),
+    [(["Admitted"], "1", True), (["Admitted"], "", False), (["Admitted", "Finished"], "1", False), ([], "1", False)],
+)
+def test_a_job_with_a_failed_index_counts_as_started(holds, failed, is_marked):
+    starting = {"type": "PodsReady", "status": "False", "reason": "WaitForStart"}
+    one = workload(asking({}), 2, [starting, *({"type": name, "status": "True", "reason": name} for name in holds)])
+    one["metadata"] |= {"name": "job-train-1", "resourceVersion": "7"}
+    api = Api({"jobs/train": {"status": {"failedIndexes": failed}}})
+    api.items = lambda _: [one]
+    sidecar.mark_started(api)
+    assert [path.partition("/workloads/")[2] for path in api.patched] == ["job-train-1/status"] * is_marked

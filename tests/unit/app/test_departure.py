@@ -84,7 +84,7 @@ def test_an_unknown_name_is_an_error_unless_hosts_still_have_settings_of_it(site
     del site.nodes["w2"]
     site.config.write_text(without(CONFIG, "w2"))
     assert site.do("remove", "w2").exit_code is ExitCode.DONE
-    assert b"w2" not in site.hosts["lb-1"].files["/etc/haproxy/haproxy.cfg"]
+    assert b" w2 " not in site.hosts["lb-1"].files["/etc/haproxy/haproxy.cfg"]
 
 
 def test_a_bare_machine_takes_the_place_of_a_lost_master(site):

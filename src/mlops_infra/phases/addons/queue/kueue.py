@@ -141,9 +141,14 @@ def _upstream(cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
 def _sidecar_hooks(cluster: Cluster) -> Iterator[Manifest]:
     """The sidecar's webhooks. They are in Kueue's configuration, into which Kueue writes its CA."""
     queued = {"matchExpressions": [{"key": QUEUED_PODS.selector, "operator": "Exists"}]}
-    for group, version, resource, selector in (
-        ("", "v1", "pods", {"objectSelector": queued}),
-        (GROUP, VERSION, "workloads", {}),
+    # Kueue writes the pod sets anew when a waiting Job is edited.
+    new_pods = {
+        "name": "new-pod-sets",
+        "expression": "oldObject == null || object.spec.podSets != oldObject.spec.podSets",
+    }
+    for group, version, resource, operations, selector in (
+        ("", "v1", "pods", ["CREATE"], {"objectSelector": queued}),
+        (GROUP, VERSION, "workloads", ["CREATE", "UPDATE"], {"matchConditions": [new_pods]}),
     ):
         yield {
             "name": f"{resource}.queue.mlops-infra.local",
@@ -152,7 +157,7 @@ def _sidecar_hooks(cluster: Cluster) -> Iterator[Manifest]:
             "failurePolicy": "Fail",
             "namespaceSelector": _teams(cluster),
             "rules": [
-                {"apiGroups": [group], "apiVersions": [version], "operations": ["CREATE"], "resources": [resource]}
+                {"apiGroups": [group], "apiVersions": [version], "operations": operations, "resources": [resource]}
             ],
             "sideEffects": "None",
             **selector,
@@ -185,10 +190,11 @@ def _settings(cluster: Cluster) -> Manifest:
         "integrations": {"frameworks": ["batch/job"]},
         "managedJobsNamespaceSelector": _teams(cluster),
         "fairSharing": {"preemptionStrategies": ["LessThanOrEqualToFinalShare"]},
-        # A Job whose pods do not all start, or no longer all run, frees its nodes and waits again.
+        # A Job whose pods do not all start frees its nodes and waits again.
         "waitForPodsReady": {
             "timeout": f"{seconds_of(cluster.ml.job_start_timeout)}s",
-            "recoveryTimeout": "10m",
+            # Off: Kueue would wait for the pod of an index that has failed for good, and then stop the others.
+            "recoveryTimeout": "0s",
             "blockAdmission": False,
             "requeuingStrategy": {"backoffLimitCount": cluster.ml.job_start_retries},
         },
