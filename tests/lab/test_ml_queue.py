@@ -213,8 +213,10 @@ def test_a_job_that_is_never_ready_is_given_up_and_those_that_run_stay(lab):
     indexed = {"completionMode": "Indexed", "backoffLimitPerIndex": 0, "backoffLimit": None}
     submit(lab, job("sweep", HOLDS_A_NODE, 2, indexed, initContainers=[first]))
     wait_for(lambda: sorted(pod["status"]["phase"] for pod in pods_of(lab, "sweep")) == ["Failed", "Running"], 60, 3)
+    submit(lab, job("large", HOLDS_A_NODE, 2))
     submit(lab, job("slow", initContainers=[STEP | {"name": "fetch", "command": ["sleep", "3600"]}]))
     wait_for(lambda: "not ready in time too often" in reasons(lab).get("slow", ""), 180, 5)
+    assert pods_of(lab, "large") == [], "the restarted Kueue has forgotten the limits of a running Job"
     assert [pod["metadata"]["uid"] for pod in pods_of(lab, "runs")] == [before["metadata"]["uid"]]
     assert sorted(pod["status"]["phase"] for pod in pods_of(lab, "sweep")) == ["Failed", "Running"]
 

@@ -39,6 +39,20 @@ def unpin(api: Api, namespace: str, pod: Object) -> list[Object]:
     ]
 
 
+def request_limits(_: Api, __: str, job: Object) -> list[Object]:
+    """The JSON patch that has a new Job request each resource for which it has only a limit, as its pods will.
+
+    After a restart Kueue counts only the requests of running Jobs, and would give their GPUs out again.
+    """
+    spec, patch = job["spec"]["template"]["spec"], []
+    for kind in ("initContainers", "containers"):
+        for index, container in enumerate(spec.get(kind) or ()):
+            limits, requests = (container.get("resources", {}).get(key) or {} for key in ("limits", "requests"))
+            if limits.keys() - requests.keys():
+                patch.append(_set(f"/spec/template/spec/{kind}/{index}/resources/requests", limits | requests))
+    return patch
+
+
 def complete(api: Api, namespace: str, workload: Object) -> list[Object]:
     """The JSON patch that adds to the new pod sets of a Workload what Kueue needs to find room: the nodes that their
     volumes allow, and a request if they have none. The Job and its pods are not changed."""
@@ -56,11 +70,10 @@ def complete(api: Api, namespace: str, workload: Object) -> list[Object]:
             ]
         if affinity:
             patch.append(_set(f"/spec/podSets/{index}/template/spec/affinity", affinity))
-        sizes = (
-            size for one in spec["containers"] for size in one.get("resources", {}).values() if isinstance(size, dict)
-        )
+        sizes = (one.get("resources", {}).get("requests", {}) for one in spec["containers"])
         if all(size.get(name, "0") == "0" for size in sizes for name in ("cpu", "memory")):
-            # Kueue looks for nodes only if a request has a quota. It does not compare the overhead with the Job.
+            # Kueue looks for nodes only if a request has a quota, and crashes at its start over a running Job that has
+            # no request at all. It does not compare the overhead with the Job.
             overhead = spec.get("overhead", {}) | {"memory": "1"}
             patch.append(_set(f"/spec/podSets/{index}/template/spec/overhead", overhead))
     return patch

@@ -19,9 +19,9 @@ from pathlib import Path
 from typing import Any
 
 from kube import ACCOUNT, Api, Object, RequestError, address, request
-from placement import complete, unpin
+from placement import complete, request_limits, unpin
 
-WEBHOOKS = {"pods": unpin, "workloads": complete}
+WEBHOOKS = {"jobs": request_limits, "pods": unpin, "workloads": complete}
 _OTHER_PODS = (
     "/api/v1/pods?labelSelector=%21kueue.x-k8s.io/podset&fieldSelector=status.phase!=Succeeded,status.phase!=Failed"
 )

@@ -15,7 +15,7 @@ from mlops_infra.errors import UnreachableError
 from mlops_infra.kube.node import NODES
 from mlops_infra.kube.pod import PODS
 from mlops_infra.phases.addons.queue.kueue import QUEUED_PODS, QUOTA, WORKLOADS, _other_resources
-from mlops_infra.phases.addons.queue.stuck import StuckJobs
+from mlops_infra.phases.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.ml import state_text
 
@@ -177,6 +177,35 @@ def test_a_job_without_a_counted_request_gets_one_and_up_requeues_it_until_then(
     overhead = changes(Api(), "workloads", bare)["/spec/podSets/0/template/spec/overhead"]
     fine = (workload(asking(requests, overhead=overhead)), workload(asking({GPU: "1"})))
     assert StuckJobs().diff(Facts({WORKLOADS: fine})) is None
+
+
+def test_a_job_requests_what_it_has_only_limits_for():
+    containers = [{}, {"resources": {"limits": {GPU: "1", "cpu": "4"}, "requests": {"cpu": "1"}}}]
+    spec = {"containers": containers, "initContainers": [{"resources": {"limits": {"memory": "1Gi"}}}]}
+    assert changes(Api(), "jobs", {"spec": {"template": {"spec": spec}}}) == {
+        "/spec/template/spec/containers/1/resources/requests": {GPU: "1", "cpu": "1"},
+        "/spec/template/spec/initContainers/0/resources/requests": {"memory": "1Gi"},
+    }
+
+
+def test_no_workload_with_only_limits_has_a_reservation_when_kueue_restarts():
+    def admitted(template, *conditions, pods=(("topologyAssignment", {}),)):
+        one = workload(template, 1, conditions, {"admission": {"podSetAssignments": [dict(pods)]}})
+        one["metadata"]["name"] = "job-train-1"
+        return one
+
+    limited = {"containers": [{"resources": {"limits": {"cpu": "1"}}}]}
+    change = JobsWithoutRequests().diff(Facts({WORKLOADS: (admitted(limited),)}))
+    assert change.diff == "~ Workload apps/job-train-1"
+    overhead = changes(Api(), "workloads", workload(limited))["/spec/podSets/0/template/spec/overhead"]
+    harmless = (
+        workload(limited),
+        admitted(limited, pods=()),
+        admitted(limited, {"type": "Finished", "status": "True"}),
+        admitted(limited | {"overhead": overhead}),
+    )
+    assert JobsWithoutRequests().diff(Facts({WORKLOADS: harmless})) is None
+    assert StuckJobs().diff(Facts({WORKLOADS: harmless[:1]})).diff == "~ Job apps/train"
 
 
 class Api:

@@ -12,7 +12,7 @@ from mlops_infra.phases.addons.addon import Addon
 from mlops_infra.phases.addons.checks import RunsCheck
 from mlops_infra.phases.addons.objects import Manifest, metadata
 from mlops_infra.phases.addons.queue.kueue import COHORT, GROUP, KUEUE, MANIFESTS, QUOTA, VERSION, images, kueue_objects
-from mlops_infra.phases.addons.queue.stuck import StuckJobs
+from mlops_infra.phases.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.phases.addons.shared import until_accepted
 from mlops_infra.phases.addons.smoke import Result, Smoke, SmokeCheck, failed, python_pod
 from mlops_infra.phases.context import PhaseContext
@@ -51,7 +51,8 @@ def _stages(cluster: Cluster, _: PhaseContext, kueue: tuple[Resource, ...]) -> t
     if not QUEUE.is_installed(cluster):
         return (ApiObjects("queues", (), inventory="queues", parting="Jobs that wait stay suspended"), *kueue)
     queues = tuple(_queues(cluster))
-    return (*kueue, ApiObjects("queues", queues, inventory="queues", before=(until_accepted(queues[1]),)), StuckJobs())
+    applied = ApiObjects("queues", queues, inventory="queues", before=(until_accepted(queues[1]),))
+    return (JobsWithoutRequests(), *kueue, applied, StuckJobs())
 
 
 def _job_test(smoke: Smoke) -> SmokeCheck:

@@ -147,6 +147,7 @@ def _sidecar_hooks(cluster: Cluster) -> Iterator[Manifest]:
         "expression": "oldObject == null || object.spec.podSets != oldObject.spec.podSets",
     }
     for group, version, resource, operations, selector in (
+        ("batch", "v1", "jobs", ["CREATE"], {}),
         ("", "v1", "pods", ["CREATE"], {"objectSelector": queued}),
         (GROUP, VERSION, "workloads", ["CREATE", "UPDATE"], {"matchConditions": [new_pods]}),
     ):

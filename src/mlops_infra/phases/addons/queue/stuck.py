@@ -1,7 +1,8 @@
-"""Jobs that hang because they entered the queue before Kueue had its sidecar."""
+"""Jobs that entered the queue before Kueue had its sidecar, and hang or would crash it."""
 
 from __future__ import annotations
 
+import json
 from dataclasses import dataclass
 from shlex import quote
 from typing import Any
@@ -12,7 +13,7 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.phases.addons.queue.kueue import GROUP, QUEUED_PODS, QUOTA, WORKLOADS
 from mlops_infra.resources import kubectl_prelude
 
-__all__ = ["StuckJobs"]
+__all__ = ["JobsWithoutRequests", "StuckJobs"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +43,49 @@ class StuckJobs:
         return Change(self.id, self.title, Kind.RUN, "they are queued again", tuple(actions.values()), lines)
 
 
+@dataclass(frozen=True, slots=True)
+class JobsWithoutRequests:
+    """The resource that frees the nodes which are reserved for running Jobs that have only limits. Their pods go on.
+
+    Kueue 0.17.8 crashes at every start while such a Job has a reservation, so this comes before a change of Kueue.
+    """
+
+    id: str = "api:Jobs without requests"
+    title: str = "running Jobs without requests"
+
+    def probes(self) -> frozenset[Probe[Any]]:
+        return frozenset({WORKLOADS})
+
+    def diff(self, facts: Facts) -> Change | None:
+        found = [one for one in map(Object, facts.value(WORKLOADS) or ()) if _crashes_kueue(one)]
+        if not found:
+            return None
+        patch = quote(
+            json.dumps([{"op": "remove", "path": "/status/admission/podSetAssignments/0/topologyAssignment"}])
+        )
+        script = "".join(
+            f"kubectl -n {quote(one.namespace)} patch {quote(f'workloads.{GROUP}/{one.name}')} "
+            f"--subresource=status --type=json -p {patch}\n"
+            for one in found
+        )
+        lines = "\n".join(f"~ Workload {one.namespace}/{one.name}" for one in found)
+        action = Shell("free their reserved nodes", kubectl_prelude() + script, 240)
+        return Change(self.id, self.title, Kind.RUN, "they would crash Kueue at its next start", (action,), lines)
+
+
+def _requests(workload: Object) -> dict[str, Any]:
+    """The requests of a Workload's pods, by resource. They are not summed, and limits do not count."""
+    spec = workload.spec["podSets"][0]["template"]["spec"]
+    sizes = (one.get("resources", {}) for one in (spec, *spec["containers"], *spec.get("initContainers", ())))
+    amounts = (spec.get("overhead", {}), *(size.get("requests", {}) for size in sizes))
+    return {name: amount for one in amounts for name, amount in one.items() if quantity(amount)}
+
+
+def _crashes_kueue(workload: Object) -> bool:
+    pods, *_ = workload.status.get("admission", {}).get("podSetAssignments") or ({},)
+    return "topologyAssignment" in pods and "Finished" not in workload.conditions and not _requests(workload)
+
+
 def _has_no_flavor(workload: Object) -> bool:
     """Whether a Job waits and requests nothing that has a quota, not even the overhead that the sidecar adds."""
     if (
@@ -50,10 +94,7 @@ def _has_no_flavor(workload: Object) -> bool:
         or "ownerReferences" not in workload.metadata
     ):
         return False
-    spec = workload.spec["podSets"][0]["template"]["spec"]
-    sizes = (one.get("resources", {}) for one in (spec, *spec["containers"], *spec.get("initContainers", ())))
-    amounts = (spec.get("overhead", {}), *(size.get(key, {}) for size in sizes for key in ("requests", "limits")))
-    return not any(quantity(one.get(name, 0)) for one in amounts for name in QUOTA)
+    return not _requests(workload).keys() & QUOTA.keys()
 
 
 def _is_pinned(pod: Pod) -> bool:
