@@ -23,6 +23,8 @@ RESERVE, FLOOR, GIVEN_UP = 0.20, 0.17, 0.10
 it has stored an upload: below FLOOR the keys stop writing."""
 MARGIN = 2 * 2**30
 """What can be written before the keeper notices: instances report their disks every ten seconds."""
+QUIET_SECONDS = 45
+"""The longest time between two full checks of a store."""
 
 
 @dataclass(frozen=True)
@@ -164,6 +166,28 @@ def limit_buckets(garage: Garage, members: list[Object], limit: int) -> dict[str
     return buckets
 
 
+# --- an idle store
+
+
+def outline(members: list[Object]) -> dict[str, object]:
+    """By instance, whether it is up, and its free space in steps of 32 MiB."""
+    return {one["id"]: (one["isUp"], (one.get("dataPartition") or {}).get("available", 0) >> 25) for one in members}
+
+
+def is_unchanged(seen: Object) -> bool:
+    """Whether one request shows that a whole store is as it was a short time ago.
+
+    A full check takes over a dozen requests, and Garage computes a password hash for each.
+    """
+    garage, before, until = quiet = seen.pop("quiet", (None, None, 0))
+    try:
+        if time.monotonic() < until and outline(garage.members()) == before:
+            seen["quiet"] = quiet
+    except RequestError:
+        pass  # the full check looks for an instance that answers
+    return "quiet" in seen
+
+
 # --- what main.py calls
 
 
@@ -173,7 +197,9 @@ def watch(api: Api, settings: Object, memory: Object) -> None:
     if time.monotonic() < memory.get("next", 0):
         return
     for store, size in settings["garage"].items():
-        garage, seen = arrange(api, store, size, settings["limit"]), memory.setdefault(store, {})
+        if is_unchanged(seen := memory.setdefault(store, {})):
+            continue
+        garage = arrange(api, store, size, settings["limit"])
         if garage is None:
             return
         members = garage.members()
@@ -194,6 +220,8 @@ def watch(api: Api, settings: Object, memory: Object) -> None:
         if store == settings["store"]:
             sizes = {f'store_bytes{{bucket="{name}"}}': one["bytes"] for name, one in buckets.items()}
             memory["metrics"] = {"store_limit_bytes": settings["limit"], **sizes}
+        if len(up) == size and not full:
+            seen["quiet"] = (garage, outline(members), time.monotonic() + QUIET_SECONDS)
     memory["next"] = time.monotonic() + 4
 
 

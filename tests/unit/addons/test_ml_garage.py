@@ -94,6 +94,7 @@ class Store:
 
     def watch(self):
         self.memory.pop("next", None)
+        self.memory.get("garage", {}).pop("quiet", None)
         garage.watch(self, self.settings, self.memory)
 
     def is_whole(self):
@@ -154,6 +155,23 @@ def may(client, bucket):
 
 def rights(client):
     return [may(client, bucket) for bucket in ("mlflow", "images", "datasets")]
+
+
+def test_an_idle_store_costs_one_request_until_an_instance_is_gone(store, monkeypatch):
+    asked, request = [], garage.request
+    monkeypatch.setattr(garage, "request", lambda *words, **more: asked.append(words[1]) or request(*words, **more))
+
+    def requests_of_a_round():
+        asked.clear()
+        store.memory.pop("next", None)
+        garage.watch(store, store.settings, store.memory)
+        return len(asked)
+
+    # Other tests change the free space of the disk.
+    until(lambda: requests_of_a_round() == 1)
+    store.stop(0)
+    until(lambda: requests_of_a_round() > 1)
+    assert requests_of_a_round() > 1
 
 
 def test_each_key_opens_its_own_buckets_and_follows_its_grant(store):

@@ -59,8 +59,9 @@ def _settings(copies: int) -> Manifest:
         # The time for an upload grows with the square of its blocks. Clients send parts that are multiples of this.
         "block_size": "4MiB",
         "block_ram_buffer_max": "128MiB",
-        # Garage gives a silent instance up only after about 70 s. Until then a read that asks it waits this long.
-        "rpc_timeout_msec": 10_000,
+        # Garage gives a silent instance up only after about 70 s. Until then a read that asks it waits this long, which
+        # is half of what boto3 waits. With 10 s, uploads to busy nodes fail.
+        "rpc_timeout_msec": 30_000,
         "rpc_ping_timeout_msec": 5_000,
         "rpc_bind_addr": f"0.0.0.0:{_RPC_PORT}",
         "s3_api": {"api_bind_addr": f"0.0.0.0:{S3_PORT}", "s3_region": REGION},
