@@ -19,7 +19,7 @@ from mlops_infra.model.checks.ml import check_ml
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.images import images_in
 from mlops_infra.phases.addons.ml.addon import ML
-from mlops_infra.phases.addons.ml.database import CLUSTER
+from mlops_infra.phases.addons.ml.database import CLUSTER, database_objects
 from mlops_infra.phases.addons.ml.object_store import STORE_PROBES, as_observed, object_store_objects, servers_of
 from mlops_infra.phases.addons.ml.registry import node_file, password_hash
 from mlops_infra.phases.addons.ml.shared import ROOT, STATE, Stores
@@ -207,6 +207,12 @@ def test_the_pinned_manifests_give_the_declared_images_and_keep_the_data(addon, 
     ]
     assert with_data and all(one["metadata"]["annotations"]["mlops-infra/adopted"] == "keep" for one in with_data)
     assert "mpod.kb.io" not in json.dumps(list(found.values()))
+
+
+def test_the_image_of_postgresql_is_among_those_that_nodes_pull_ahead():
+    made = cluster()
+    stores = Stores(made, PhaseContext(Secret(""), None, None, secrets={ROOT: Secret("root")}))
+    assert [image for one in database_objects(stores) for image in images_in(one)] == [stores.image("postgres")]
 
 
 @pytest.mark.parametrize(("port", "name"), [(443, "registry.ml.example.org"), (8443, "registry.ml.example.org:8443")])

@@ -9,8 +9,8 @@ from typing import Any
 
 __all__ = ["images_in"]
 
-# In a pod, or in a text such as the pod of local-path's helper.
-_IMAGE = re.compile(r'"image\\*": \\*"([^"\\]+)')
+# In a pod, in a text such as the pod of local-path's helper, or in a Cluster of CloudNativePG.
+_IMAGE = re.compile(r'"image(?:Name)?\\*": \\*"([^"\\]+)')
 
 
 def images_in(manifest: Mapping[str, Any]) -> tuple[str, ...]:

@@ -104,6 +104,8 @@ def database_objects(stores: Stores) -> tuple[Manifest, ...]:
     first = {"database": login["PGDATABASE"], "owner": login["PGUSER"], "dataChecksums": True}
     # There is no archive. With the operator's archive_timeout a few writes would use up the 2 GB in eleven hours.
     parameters = {"max_connections": "200", "max_slot_wal_keep_size": "2GB", "archive_timeout": "0"}
+    # A new replica waits for a checkpoint, which by default is spread over up to 270 s. The buffers are only 128 MB.
+    parameters["checkpoint_completion_target"] = "0.01"
     settings: Manifest = {"parameters": parameters}
     if is_replicated:
         settings["synchronous"] = {"method": "any", "number": 1, "dataDurability": "required", "failoverQuorum": True}
@@ -117,7 +119,7 @@ def database_objects(stores: Stores) -> tuple[Manifest, ...]:
             "size": cluster.ml.database_volume,
             "resizeInUseVolumes": False,
         },
-        "resources": {"requests": {"cpu": "50m", "memory": "160Mi"}},
+        "resources": {"requests": {"cpu": "150m", "memory": "160Mi"}},
         "affinity": {"podAntiAffinityType": "required", "topologyKey": "kubernetes.io/hostname"},
         "priorityClassName": "system-cluster-critical",
         # The operator's budgets count a replica that does not stream.
