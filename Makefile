@@ -23,9 +23,9 @@ export PATH := $(BIN):$(PATH):/usr/sbin:/sbin
 INSTALL := $(BIN)/pip install --quiet --disable-pip-version-check --no-compile --cache-dir $(CACHE)/pip
 
 # What the checks use beside the lab (which names and installs its own): a private sshd, several shells, real sudo,
-# nft, keepalived, promtool and amtool, shellcheck, zstd, and the PAM library for sudo-rs. With cargo 1.85 (on Debian 12:
+# nft, keepalived, PostgreSQL, promtool and amtool, shellcheck, zstd, and the PAM library for sudo-rs. With cargo 1.85 (on Debian 12:
 # apt-get install cargo-web) they also run the sudo of Ubuntu 26.04, and with cargo 1.88 test-full runs its coreutils.
-PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash busybox haproxy keepalived gpg gpg-agent iproute2 nftables age prometheus prometheus-alertmanager restic shellcheck zstd
+PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash busybox haproxy keepalived gpg gpg-agent iproute2 nftables age postgresql prometheus prometheus-alertmanager restic shellcheck zstd
 LINTED := src tests bench templates $(filter-out examples/ml-service,$(wildcard examples/*))
 # On all cores. Tests of one file share what they have set up.
 PARALLEL := pytest --numprocesses auto --dist loadfile

@@ -26,7 +26,7 @@ REGISTRY = E.get("REGISTRY_URL") or MLFLOW.replace("mlflow.", "registry.")
 TRUST = ssl.create_default_context(cafile=E.get("AWS_CA_BUNDLE"))
 S3 = boto3.client("s3", config=Config(signature_version="s3v4" if "AWS_ACCESS_KEY_ID" in E else UNSIGNED))
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
-KUBECTL_REFUSALS = ("forbidden", "Forbidden", "You must be logged in")
+KUBECTL_REFUSALS = ("forbidden", "Forbidden", "You must be logged in", "Unauthorized")
 
 
 class RefusedError(Exception):

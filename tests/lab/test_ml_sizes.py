@@ -92,7 +92,7 @@ def test_every_pod_requests_what_it_uses_at_rest(lab):
 
 
 @pytest.mark.parametrize(("kind", "seconds"), [("layer", 0), ("artifact", 0), ("layer", SLOWLY)])
-def test_4_gib_go_up_and_down_in_little_memory(lab, ada, controller, kind, seconds, record_property):
+def test_4_gib_go_up_and_down_in_little_memory(lab, ada, controller, kind, seconds, record_testsuite_property):
     wait_for(lambda: has_room(lab), 1500, 30)
     watched = pods(lab, "mlops-ml", "ingress-nginx")
     variables = lab.kubectl("-n mlops-ml exec -q deployment/registry -- cat /proc/self/environ").split("\0")
@@ -114,7 +114,7 @@ def test_4_gib_go_up_and_down_in_little_memory(lab, ada, controller, kind, secon
     digests = json.loads(output)
     assert digests["received"] == digests["sent"]
     most = dict(sorted([*seen, *peaks(lab, watched)]))
-    record_property("peak resident MiB", most)
+    record_testsuite_property(f"peak resident MiB: {controller}, {kind}, {seconds} s", most)
     assert most.keys() >= {*WATCHED, controller}
     assert {name: size for name, size in most.items() if size > MOST_MIB} == {}
     # A container that was killed for its memory has taken its peak with it.
