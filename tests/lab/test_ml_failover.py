@@ -96,7 +96,8 @@ def test_a_replica_that_cannot_catch_up_does_not_count_and_is_rebuilt(lab):
         lab.kubectl(f"{fence}-")
     lab.kubectl(f"-n mlops-ml wait pod/{behind} --for=condition=Ready --timeout=90s")
 
-    assert f"does not stream to {behind}" in lab.run("--lab", "doctor", "--only", "ml").stdout
+    # The operator counts the pod as ready some seconds later.
+    wait_for(lambda: f"does not stream to {behind}" in lab.run("--lab", "doctor", "--only", "ml").stdout, 60)
     services = {one["name"]: one["ready"] for one in lab.json("ml", "status", rc=2)["services"]}
     assert services["PostgreSQL"] == 2
     eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": good}})
