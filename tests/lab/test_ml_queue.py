@@ -221,6 +221,24 @@ def test_a_job_that_is_never_ready_is_given_up_and_those_that_run_stay(lab):
     assert sorted(pod["status"]["phase"] for pod in pods_of(lab, "sweep")) == ["Failed", "Running"]
 
 
+def test_jobs_from_before_the_sidecar_survive_a_restart_of_kueue(lab):
+    hooks = "mutatingwebhookconfiguration kueue-mutating-webhook-configuration"
+    without = [{"name": f"{kind}.queue.mlops-infra.local", "$patch": "delete"} for kind in ("jobs", "workloads")]
+    lab.kubectl(f"patch {hooks} -p {shlex.quote(json.dumps({'webhooks': without}))}")
+    time.sleep(3)
+    submit(lab, job("old", HOLDS_A_NODE, 3))
+    until(lab, old="")
+    submit(lab, job("behind", HOLDS_A_NODE))
+    until(lab, behind=f"needs 2 of {DONGLE}; no node has more than 1 free")
+    before = {pod["metadata"]["uid"] for pod in pods_of(lab, "old")}
+    configure(lab.config, ml={"job_start_retries": 9})
+    up(lab)
+    assert {pod["metadata"]["uid"] for pod in pods_of(lab, "old")} == before
+    assert set(lab.kubectl("-n kueue-system get pods -o jsonpath={..restartCount}").split()) == {"0"}
+    lab.kubectl("-n apps delete job old")
+    until(lab, behind="")
+
+
 def test_the_operators_outlast_a_silent_api_server(lab):
     restarts = "get pods -n {} -o jsonpath={{..restartCount}}"
     before = {name: lab.kubectl(restarts.format(name)) for name in ("kueue-system", "cnpg-system")}

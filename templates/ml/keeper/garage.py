@@ -23,6 +23,8 @@ RESERVE, FLOOR, GIVEN_UP = 0.20, 0.17, 0.10
 it has stored an upload: below FLOOR the keys stop writing."""
 MARGIN = 2 * 2**30
 """What can be written before the keeper notices: instances report their disks every ten seconds."""
+TIMEOUTS = {"GetNodeInfo": 4, "GetClusterStatus": 10}
+"""Seconds for what an instance answers alone. Other requests can wait 30 s for a silent instance."""
 QUIET_SECONDS = 45
 """The longest time between two full checks of a store."""
 
@@ -37,7 +39,7 @@ class Garage:
         method = "GET" if endpoint.startswith(("Get", "List")) else "POST"
         url = f"http://{address(self.host, ADMIN_PORT)}/v2/{endpoint}?{urlencode(query)}"
         login = {"Authorization": f"Bearer {os.environ['GARAGE_ADMIN_TOKEN']}"}
-        return loads(request(method, url, body, login, timeout=4 if endpoint == "GetNodeInfo" else 20) or "null")
+        return loads(request(method, url, body, login, timeout=TIMEOUTS.get(endpoint, 40)) or "null")
 
     def buckets(self) -> dict[str, Object]:
         listed = (self("GetBucketInfo", id=one["id"]) for one in self("ListBuckets"))

@@ -195,11 +195,13 @@ def test_no_workload_with_only_limits_has_a_reservation_when_kueue_restarts():
         return one
 
     limited = {"containers": [{"resources": {"limits": {"cpu": "1"}}}]}
-    change = JobsWithoutRequests().diff(Facts({WORKLOADS: (admitted(limited),)}))
-    assert change.diff == "~ Workload apps/job-train-1"
+    behind = workload(limited)
+    behind["metadata"]["name"] = "job-next-1"
+    change = JobsWithoutRequests().diff(Facts({WORKLOADS: (admitted(limited), behind)}))
+    assert change.diff == "~ Workload apps/job-next-1\n~ Workload apps/job-train-1"
     overhead = changes(Api(), "workloads", workload(limited))["/spec/podSets/0/template/spec/overhead"]
     harmless = (
-        workload(limited),
+        workload(limited, active=False),
         admitted(limited, pods=()),
         admitted(limited, {"type": "Finished", "status": "True"}),
         admitted(limited | {"overhead": overhead}),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import dataclass
-from shlex import quote
+from shlex import join, quote
 from typing import Any
 
 from mlops_infra.core import Change, Facts, Kind, Probe, Shell
@@ -48,29 +48,36 @@ class JobsWithoutRequests:
     """The resource that frees the nodes which are reserved for running Jobs that have only limits. Their pods go on.
 
     Kueue 0.17.8 crashes at every start while such a Job has a reservation, so this comes before a change of Kueue.
+    Such Jobs that wait are deactivated first, so that the old Kueue admits none; `StuckJobs` queues them again.
     """
 
     id: str = "api:Jobs without requests"
-    title: str = "running Jobs without requests"
+    title: str = "Jobs without requests"
 
     def probes(self) -> frozenset[Probe[Any]]:
         return frozenset({WORKLOADS})
 
     def diff(self, facts: Facts) -> Change | None:
-        found = [one for one in map(Object, facts.value(WORKLOADS) or ()) if _crashes_kueue(one)]
-        if not found:
+        workloads = [Object(one) for one in facts.value(WORKLOADS) or ()]
+        waiting = [one for one in workloads if _has_no_flavor(one) and one.spec.get("active", True)]
+        running = [one for one in workloads if _crashes_kueue(one)]
+        if not waiting and not running:
             return None
-        patch = quote(
-            json.dumps([{"op": "remove", "path": "/status/admission/podSetAssignments/0/topologyAssignment"}])
-        )
-        script = "".join(
-            f"kubectl -n {quote(one.namespace)} patch {quote(f'workloads.{GROUP}/{one.name}')} "
-            f"--subresource=status --type=json -p {patch}\n"
-            for one in found
-        )
-        lines = "\n".join(f"~ Workload {one.namespace}/{one.name}" for one in found)
-        action = Shell("free their reserved nodes", kubectl_prelude() + script, 240)
-        return Change(self.id, self.title, Kind.RUN, "they would crash Kueue at its next start", (action,), lines)
+        hold = {"op": "add", "path": "/spec/active", "value": False}
+        free = {"op": "remove", "path": "/status/admission/podSetAssignments/0/topologyAssignment"}
+        script = "".join(_patch(one, "{.metadata.name}", hold) for one in waiting)
+        script += "".join(_patch(one, "{..topologyAssignment}", free, "--subresource=status") for one in running)
+        lines = "\n".join(f"~ Workload {one.namespace}/{one.name}" for one in (*waiting, *running))
+        action = Shell(f"set aside {self.title}", kubectl_prelude() + script, 240)
+        return Change(self.id, self.title, Kind.RUN, "they could crash Kueue at its next start", (action,), lines)
+
+
+def _patch(workload: Object, field: str, step: dict[str, Any], *options: str) -> str:
+    """A script that patches a Workload if it still has this field. Its Job may have ended since the plan was made."""
+    kubectl, name = ("kubectl", "-n", workload.namespace), f"workloads.{GROUP}/{workload.name}"
+    read = join((*kubectl, "get", name, "--ignore-not-found", "-o", f"jsonpath={field}"))
+    write = join((*kubectl, "patch", name, *options, "--type=json", "-p", json.dumps([step])))
+    return f'found=$({read})\n[ -z "$found" ] || {write}\n'
 
 
 def _requests(workload: Object) -> dict[str, Any]:
