@@ -17,7 +17,7 @@ from ml_cluster import cluster
 from mlops_infra.app.addons import data
 from mlops_infra.app.ml import drill, migrate, restore, stores
 from mlops_infra.core import Plan, Secret
-from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.phases.addons.ml.shared import ROOT
 from mlops_infra.phases.addons.ml.streaming import STREAMING_SCRIPT
 from mlops_infra.phases.context import PhaseContext
@@ -305,3 +305,19 @@ def test_the_drill_names_the_models_without_files():
     models = [f"mlflow-artifacts:/1/{name}/artifacts {name}" for name in ("m-1", "m-10", "m-2", "a%20b")]
     files = ["/1/m-10/artifacts/MLmodel", "/1/m-2/artifacts", "/1/a b/artifacts/data/weights"]
     assert drill.missing_models(models, files) == ("m-1", "m-2")
+
+
+def test_a_restore_waits_for_an_api_server_that_is_busy(platform_of, monkeypatch):
+    namespace, asked = Namespace.of("garage"), []
+    platform, empty = platform_of(namespace), [f"mlops-ml/{name} on w0" for name in namespace.claims - {"dump"}]
+
+    def every_other(*words, **more):
+        asked.append(words)
+        if len(asked) % 2:
+            raise UnreachableError("No API server is ready")
+        return namespace.at_api(*words, **more)
+
+    monkeypatch.setattr(stores, "at_api", every_other)
+    monkeypatch.setattr("time.sleep", lambda _: None)
+    assert data.recover(platform, empty) == ((), ())
+    assert namespace.claims == {"dump"} and namespace.noted["restore"] == "yes"

@@ -15,6 +15,8 @@ from mlops_infra.phases.addons.catalogue import data_of
 __all__ = ["copies_on", "discard", "recover", "spare"]
 
 _RESTORE = "To replace them by their last backup: mlops-infra ml restore"
+_API_SECONDS = 180
+"""After a restore all pods start at once, and an API server that was ready can miss its check."""
 
 
 def copies_on(now: Situation, node: str) -> dict[AddonData, list[str]]:
@@ -39,13 +41,13 @@ def recover(platform: Platform, empty: Sequence[str]) -> tuple[tuple[str, ...], 
 
     Returns those that no add-on fills again in the next `up`, and the errors.
     """
-    left, errors = list(empty), []
+    left, errors, patience = list(empty), [], _API_SECONDS * platform.cluster.timeouts.scale
     for data in data_of(platform.cluster):
         claims = {text.partition(" on ")[0]: text for text in empty}
         own = [name for name in claims if any(fnmatchcase(name, pattern) for pattern in data.left_out)]
         try:
             if own:
-                stores.recover(stores.StoreAdmin(platform, "The ML stores stay empty", _RESTORE), _names(own))
+                stores.recover(stores.StoreAdmin(platform, "The ML stores stay empty", _RESTORE, patience), _names(own))
         except InfraError as error:
             errors.append(error)
             continue

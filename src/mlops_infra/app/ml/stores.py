@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from shlex import join
 from typing import Any
 
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.wait import attempts
 from mlops_infra.core import Unknown
-from mlops_infra.errors import InfraError
+from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, Ml
@@ -55,17 +57,25 @@ class StoreState:
 
 @dataclass(frozen=True, slots=True)
 class StoreAdmin:
-    """Commands for the namespace of the ML services. `brief` and `remedy` are those of their errors."""
+    """Commands for the namespace of the ML services. `brief` and `remedy` are those of their errors.
+
+    `patience`: the seconds for which each command waits for an API server that is not ready.
+    """
 
     platform: Platform
     brief: str
     remedy: str
+    patience: float = 0
 
     def error(self, details: str = "") -> InfraError:
         return InfraError(self.brief, details=details, remedy=self.remedy)
 
     def run(self, script: str, deadline: float = 180) -> str:
-        return at_api(self.platform.context, self.platform.transport, script, self.error(), deadline=deadline)
+        context, transport = self.platform.context, self.platform.transport
+        for _ in attempts(self.patience, 3) if self.patience else ():
+            with suppress(UnreachableError):
+                return at_api(context, transport, script, self.error(), deadline=deadline)
+        return at_api(context, transport, script, self.error(), deadline=deadline)
 
     def kubectl(self, *words: str, deadline: float = 180) -> str:
         return self.run(join(("kubectl", "-n", NAMESPACE, *words)), deadline)
