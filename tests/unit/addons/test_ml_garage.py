@@ -170,7 +170,6 @@ def test_an_idle_store_costs_one_request_until_an_instance_is_gone(store, monkey
     # Other tests change the free space of the disk.
     until(lambda: requests_of_a_round() == 1)
     store.stop(0)
-    until(lambda: requests_of_a_round() > 1)
     assert requests_of_a_round() > 1
 
 
