@@ -98,7 +98,8 @@ class PlatformLab:
         if done.stdout.startswith("{"):
             answer = json.loads(done.stdout)
             told += [json.dumps(r) for r in answer.get("results", ()) if r["outcome"] not in ("ok", "changed")]
-            told += [json.dumps(c) for c in (answer.get("smoke") or {}).get("checks", ()) if c["result"] != "ok"]
+            checks = (answer.get("smoke") or answer).get("checks", ())
+            told += [json.dumps(one) for one in checks if one.get("result") == "failed"]
         return "\n".join([*told, done.stderr[-3000:], done.stdout[-1500:]])
 
     def json(self, *arguments: str, rc: int = 0, timeout: float = 600) -> dict[str, Any]:

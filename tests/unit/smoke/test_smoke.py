@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
@@ -125,6 +127,25 @@ def test_a_failure_is_exit_2_and_shown_with_cause_and_command(tmp_path: Path, ho
     assert "FAILED   pods reach each other" in shown
     assert "w1 → w2: no" in shown
     assert "try: kubectl -n kube-flannel" in shown
+
+
+STAND_INS = r"""
+ctr() {
+  case "$*" in
+    *tasks*) printf '%s\n' 'before 11 STOPPED' 'probe 22 RUNNING' 'after 0 STOPPED' 'writer 33 RUNNING' ;;
+    *'pod.name"==smoke-2,'*) printf '%s\n' before probe after ;;
+    *) printf '%s\n' writer before probe after writer ;;
+  esac
+}
+timeout() { echo "$*"; }
+"""
+
+
+def test_probes_run_in_the_running_container_of_the_nodes_own_pod(tmp_path, hosts):
+    run_smoke(context_of(tmp_path), hosts.transport(), lambda _: None)
+    (script,) = [script for name, script in hosts.scripts if name == "w2"]
+    said = subprocess.run(["bash"], input=STAND_INS + script, capture_output=True, text=True, check=True).stdout
+    assert re.findall(r"nsenter -t (\d+)", said) == ["22"] * 3
 
 
 def test_a_worker_that_cannot_run_its_probes_fails_the_test(tmp_path, hosts):

@@ -83,7 +83,7 @@ def check_predictions(
     existing, checks = set(endpoints), []
     for endpoint, title in _ENDPOINTS.items():
         if endpoint not in existing:
-            what = "no IngressClass, or no load balancer" if endpoint == "ml-ingress" else "no pool gave an address"
+            what = "no IngressClass, or no load balancer" if endpoint == "ml-ingress" else "no address from a pool"
             checks.append(SmokeCheck(endpoint, title, Result.SKIPPED, details=f"there is {what}"))
             continue
         mine = {p.id.rpartition(":")[2]: p for p in probes if p.id.startswith(f"{endpoint}:")}
