@@ -63,7 +63,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)
         upgrades = [item for item in request.session.items if item.path == HERE / "test_upgrade.py"]
-        all_the_way = any(item.get_closest_marker("long") for item in upgrades)
+        all_the_way = any("newest" in item.name for item in upgrades)
         # Now, and not in these tests: beside a whole platform the build takes three times as long.
         for version in UPGRADES if all_the_way else UPGRADES[: len(upgrades)]:
             lab("mirror", "build", "--kubernetes", version, timeout=3000)

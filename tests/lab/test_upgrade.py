@@ -18,7 +18,7 @@ from platform_lab import INSTANCE, STOPS, UPGRADES, WEBSITE, PlatformLab, wait_f
 from mlops_infra.lab.poll import READABLE
 from mlops_infra.model.releases.upgrade_path import upgrade_path
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(12000)]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(12000)]
 
 BALANCER = "10.110.190.21"
 MASTERS = ("master-1", "master-2", "master-3")
@@ -90,12 +90,10 @@ def test_upgrade_continues_after_a_killed_run_and_nobody_notices(busy: PlatformL
         began = int(time.time()) - 1
         assert busy.json("upgrade", "status", rc=2)["unfinished"] == UPGRADES[0]
 
-    # Half the load of the long test: the machine of CI may be busy.
     _upgrade(busy, UPGRADES[:1], killed, rate=5)
     _assert_starts(busy, began, dict.fromkeys(CONTROL_PLANE, 1))
 
 
-@pytest.mark.long
 def test_upgrades_go_on_to_the_newest_release(busy: PlatformLab) -> None:
     began = int(time.time())
     for start, stop in pairwise(STOPS):
@@ -106,7 +104,6 @@ def test_upgrades_go_on_to_the_newest_release(busy: PlatformLab) -> None:
     wait_for(lambda: busy.run("--lab", "doctor").returncode == 0, timeout=240, every=3)
 
 
-@pytest.mark.long
 def test_a_backup_of_the_newest_release_is_complete_and_can_be_restored(busy: PlatformLab) -> None:
     made = busy.json("backup", "etcd")
     files = {one["path"] for one in busy.json("backup", "show")["files"]}
