@@ -131,7 +131,7 @@ def test_the_driver_is_updated_between_drain_and_reboot(lab):
         ("echo 18 >/run/nvidia-stand-in/error", "rm /run/nvidia-stand-in/error", "gpu.driver", "different versions"),
         (f"rm {UVM}; mknod {UVM} c 5 0", f"rm {UVM}; mknod {UVM} c 1 3", "gpu.cdi", "out of date"),
         (f"mv {LIBRARIES}/libcuda.so.580* /root", f"mv /root/libcuda* {LIBRARIES}", "gpu.cdi", "out of date"),
-        (NOUVEAU, "umount /sys/module; rm /run/nvidia-stand-in/error", "gpu.nouveau", "nouveau holds the cards"),
+        (NOUVEAU, "umount /sys/module; rm /run/nvidia-stand-in/error", "gpu.nouveau", "nouveau holds the GPUs"),
     ],
 )  # fmt: skip
 def test_doctor_finds_faults_of_the_driver(lab, fault, repair, check, words):

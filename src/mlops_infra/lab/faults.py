@@ -31,7 +31,7 @@ class Fault(StrEnum):
     FREEZE = "freeze"
     """The host does not respond, but its connections stay open, like with a hung hypervisor or kernel."""
     GPU_XID = "gpu-xid"
-    """The first card reports Xid 79. As on a real machine, only a reboot of the host ends it."""
+    """The first GPU reports Xid 79. As on a real machine, only a reboot of the host ends it."""
 
 
 def fail(fault: Fault, names: Sequence[str], config: Path | None, emit: Emit) -> None:
@@ -52,7 +52,7 @@ _WORDS = {
     Fault.CABLE: "cable unplugged",
     Fault.DISK_FULL: "disk full",
     Fault.FREEZE: "frozen",
-    Fault.GPU_XID: "a card has reported Xid 79",
+    Fault.GPU_XID: "a GPU has reported Xid 79",
 }
 
 

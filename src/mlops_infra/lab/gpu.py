@@ -1,4 +1,4 @@
-"""Cards for lab hosts: a stand-in for NVIDIA's driver, and its faults."""
+"""GPUs for lab hosts: a stand-in for NVIDIA's driver, and its faults."""
 
 from __future__ import annotations
 
@@ -35,12 +35,12 @@ def install_driver(hosts: Sequence[TwinHost], config: Path, emit: Emit) -> None:
             package = driver_package(DRIVER_VERSIONS[0], cache, find_go(cache, say)).write(Path(folder)).read_bytes()
         command = ssh_command(host, config, ["cat >/run/driver.deb && dpkg -i /run/driver.deb"], as_root=True)
         run(command, stdin=package, what=f"install {DRIVER_PACKAGE} on {host.name}")
-        say(f"{host.name} has two cards, with a stand-in for NVIDIA's driver")
+        say(f"{host.name} has two GPUs, with a stand-in for NVIDIA's driver")
 
 
 def report_xid(host: TwinHost, config: Path) -> None:
-    """The first card reports Xid 79 until the host boots again."""
+    """The first GPU reports Xid 79 until the host boots again."""
     if not succeeds(ssh_command(host, config, [_XID], as_root=True)):
         raise LabError(
-            "it has no card, or is not running", host=host.name, remedy="set `gpu: nvidia`, then mlops-infra lab up"
+            "it has no GPU, or is not running", host=host.name, remedy="set `gpu: nvidia`, then mlops-infra lab up"
         )

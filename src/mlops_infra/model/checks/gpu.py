@@ -25,12 +25,12 @@ def check_gpus(cluster: Cluster) -> Iterator[ConfigFinding]:
             elif host.adopted:
                 yield ConfigFinding(keys, "containerd of an adopted node is not configured", "remove `adopted` first")
             elif first and first.gpu and first.gpu.operator != host.gpu.operator:
-                message = f"`operator` differs from that of {first.name}, and the operator takes all hosts with cards"
+                message = f"`operator` differs from that of {first.name}, and the operator takes all hosts with GPUs"
                 yield ConfigFinding(keys, message, "set it on all of them or on none")
             elif host.gpu.share > 1 and host.gpu.operator:
-                yield ConfigFinding((*keys, "share"), "the operator shares the cards", "set time-slicing in its values")
+                yield ConfigFinding((*keys, "share"), "the operator shares the GPUs", "set time-slicing in its values")
             elif host.gpu.share > 1:
-                message = f"up to {host.gpu.share} pods share the memory of each card of {host.name}, without limits"
+                message = f"up to {host.gpu.share} pods share the memory of each GPU of {host.name}, without limits"
                 yield ConfigFinding(
                     (*keys, "share"), message, "one pod can make the others run out of it", warning=True
                 )

@@ -1,4 +1,4 @@
-"""The graphics cards of a host."""
+"""The GPUs of a host."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The add-on `gpu`: NVIDIA's cards for pods, by CDI."""
+"""The add-on `gpu`: NVIDIA's GPUs for pods, by CDI."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ _BOARD = Board(
     "GPUs",
     (
         Graph("Utilisation", "percentunit", (("gpu_utilization_ratio", _CARD),)),
-        Graph("Memory", "bytes", (("gpu_memory_used_bytes", _CARD), ("max(gpu_memory_total_bytes)", "largest card"))),
+        Graph("Memory", "bytes", (("gpu_memory_used_bytes", _CARD), ("max(gpu_memory_total_bytes)", "largest GPU"))),
         Graph("Temperature", "celsius", (("gpu_temperature_celsius", _CARD),)),
         Graph("Power", "watt", (("gpu_power_watts", _CARD),)),
         Graph("Xid errors since the boot", "short", (("sum by (node, xid) (gpu_xid_total)", "{{node}}: {{xid}}"),)),
@@ -50,7 +50,7 @@ _SMOKE = """\
 import ctypes, glob
 nvml = ctypes.CDLL("libnvidia-ml.so.1")
 assert (code := nvml.nvmlInit_v2()) == 0, f"NVML does not start: error {code}"
-assert len(cards := glob.glob("/dev/nvidia[0-9]*")) == 1, f"the pod has these cards: {cards}"
+assert len(cards := glob.glob("/dev/nvidia[0-9]*")) == 1, f"the pod has these GPUs: {cards}"
 print(cards[0])
 """
 
@@ -110,7 +110,7 @@ def _smoke(cluster: Cluster) -> Iterator[SmokeTest]:
             tolerations=[{"operator": "Exists"}],
         )  # fmt: skip
         pod["spec"]["containers"][0]["resources"]["limits"][resource_of(host)] = "1"
-        title = f"a pod on {host.name} gets one card and its driver"
+        title = f"a pod on {host.name} gets one GPU and its driver"
         yield partial(pod_test, title, pod, host.name, "mlops-infra doctor --only gpu")
 
 

@@ -1,4 +1,4 @@
-# The cards. gpu_* are the metrics of metrics.sh.
+# The GPUs. gpu_* are the metrics of metrics.sh.
 groups:
   - name: gpu
     rules:
@@ -10,8 +10,8 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} has lost a card"
-          description: "The driver lists fewer cards than during the last day, or the device plugin has marked one as unhealthy."
+          summary: "{{ $labels.node }} has lost a GPU"
+          description: "The driver lists fewer GPUs than during the last day, or the device plugin has marked one as unhealthy."
           runbook: "`mlops-infra doctor --only gpu`"
       - alert: GpuNeedsReset
         # The list is that of NVIDIA's Xid catalogue (docs.nvidia.com/deploy/xid-errors), as in report.py.
@@ -19,19 +19,19 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "a card of {{ $labels.node }} has reported Xid {{ $labels.xid }}"
-          description: "The card at {{ $labels.pci }} works again only after a reset. The alert ends with the next boot."
+          summary: "a GPU of {{ $labels.node }} has reported Xid {{ $labels.xid }}"
+          description: "The GPU at {{ $labels.pci }} works again only after a reset. The alert ends with the next boot."
           runbook: "`mlops-infra doctor --only gpu` has the commands that drain and reboot the node."
       - alert: GpuTooHot
         expr: gpu_temperature_celsius > 90
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "card {{ $labels.gpu }} of {{ $labels.node }} has {{ $value }} °C"
+          summary: "GPU {{ $labels.gpu }} of {{ $labels.node }} has {{ $value }} °C"
           description: "It slows down, and switches off if it gets hotter."
           runbook: "Check the fans and the air flow of the machine."
       - alert: GpuHeldButIdle
-        # Whole cards: more are held than work. Shared ones: some are held, and none works.
+        # Whole GPUs: more are held than work. Shared ones: some are held, and none works.
         expr: |
           sum by (node) (kube_pod_container_resource_requests{resource="nvidia_com_gpu"}
               and on (namespace, pod) kube_pod_status_phase{phase="Running"} == 1)
@@ -42,6 +42,6 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "a pod on {{ $labels.node }} holds a card that is idle"
-          description: "Nobody else can use the card meanwhile."
-          runbook: "`mlops-infra status` names the pods that hold cards."
+          summary: "a pod on {{ $labels.node }} holds a GPU that is idle"
+          description: "Nobody else can use the GPU meanwhile."
+          runbook: "`mlops-infra status` names the pods that hold GPUs."

@@ -20,7 +20,7 @@ __all__ = ["DRIVER", "RESTART_PLUGIN", "SETTINGS", "SOURCE", "TOOLKIT", "hosts_p
 
 NAME = "gpu-hosts"
 TOOLKIT = "nvidia-container-toolkit-base"
-"""Without libnvidia-container and its hook, whose containers lose their cards at each `systemctl daemon-reload`."""
+"""Without libnvidia-container and its hook, whose containers lose their GPUs at each `systemctl daemon-reload`."""
 SOURCE = PackageSource(
     "nvidia-container-toolkit",
     "https://nvidia.github.io/libnvidia-container/stable/deb/{arch}",
@@ -36,7 +36,7 @@ modules for one kernel, which an update of the driver removes."""
 SETTINGS = "/etc/mlops-infra/gpu"
 _PLUGIN = "crictl ps -q --label io.kubernetes.container.name=nvidia-device-plugin-ctr"
 RESTART_PLUGIN = f"{_PLUGIN} | xargs -r crictl stop --timeout 10"
-"""The kubelet starts it again. Pods keep their cards meanwhile."""
+"""The kubelet starts it again. Pods keep their GPUs meanwhile."""
 _RESTART_AND_WAIT = f"""\
 [ -n "$({_PLUGIN})" ] || exit 0
 {RESTART_PLUGIN}
@@ -70,7 +70,7 @@ _UNHELD = (
 
 
 def is_managed(host: Host) -> bool:
-    """Whether it has cards, and they are not left to NVIDIA's operator."""
+    """Whether it has GPUs, and they are not left to NVIDIA's operator."""
     return host.gpu is not None and not host.gpu.operator
 
 
@@ -94,7 +94,7 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
         found.append(DistributionRepository(SOURCE.name, SOURCE.url, context.apt_key(SOURCE.key), suites="/"))
     found += [
         Packages("nvidia-toolkit", {TOOLKIT: f"{cluster.versions.nvidia_toolkit}-*"}, hold=True, notifies=plugin),
-        # An update of the libraries alone would take the cards from all pods until the next boot.
+        # An update of the libraries alone would take the GPUs from all pods until the next boot.
         GuardedCommand(
             "hold-nvidia-driver",
             f"! {_UNHELD}",

@@ -1,4 +1,4 @@
-"""What a host reports about its cards, and the checks, refusals and lines of `status` that follow from it."""
+"""What a host reports about its GPUs, and the checks, refusals and lines of `status` that follow from it."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def probes_of(_: Cluster, host: Host) -> frozenset[Probe[Any]]:
 
 
 def driver_findings(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
-    """Refuses a new host without a working driver. Later it is a warning: one card must not stop every `up`."""
+    """Refuses a new host without a working driver. Later it is a warning: one GPU must not stop every `up`."""
     if not is_managed(host):
         return
     yield from _other_toolkit(cluster, host, facts)
@@ -85,7 +85,7 @@ def status_lines(_: Cluster, host: Host, facts: Facts) -> Iterator[StatusLine]:
     usable, users = _count(host, facts, "allocatable"), dict(_users(host, facts))
     free = None if usable is None else max(usable - sum(users.values()), 0)
     names = [f"{card[0]} ({card[1]} MiB)" for card in cards]
-    parts = [f"{names.count(name)} x {name}" for name in dict.fromkeys(names)] or ["no card responds"]
+    parts = [f"{names.count(name)} x {name}" for name in dict.fromkeys(names)] or ["no GPU responds"]
     parts += [f"driver {cards[0][-1]}"] if cards else []
     parts += [] if usable is None else [f"{free} of {usable} {resource} free"]
     parts += [f"held by {', '.join(users)}"] if users else []
@@ -121,7 +121,7 @@ def _nouveau(_: Host, facts: Facts) -> Fault | None:
     if not _values(facts, "nouveau") or not _values(facts, "error"):
         return None
     return Fault(
-        "nouveau holds the cards",
+        "nouveau holds the GPUs",
         "/sys/module/nouveau exists",
         "NVIDIA's driver cannot load beside it",
         _NO_NOUVEAU,
@@ -146,13 +146,13 @@ def _driver(_: Host, facts: Facts) -> Fault | None:
             arch = "sbsa" if system.arch in ("arm64", "aarch64") else "x86_64"
             install = _DEBIAN.format(release=system.os_version.partition(".")[0], arch=arch)
         return Fault("NVIDIA's driver is not installed", error, cause, install, reboots=True)
-    cause = "its module is not loaded, secure boot refuses it, or a card does not respond"
+    cause = "its module is not loaded, secure boot refuses it, or a GPU does not respond"
     return Fault("NVIDIA's driver does not work", error, cause, "journalctl -k -b -g 'NVRM|nvidia' -n 20")
 
 
 def _next_kernel(_: Host, facts: Facts) -> Fault | None:
     for kernel in _values(facts, "kernel"):
-        brief = f"after the next boot there are no cards: Linux {kernel} has no module nvidia"
+        brief = f"after the next boot there are no GPUs: Linux {kernel} has no module nvidia"
         cause = "DKMS has not built it, or the held package with the modules is behind (`hosts patch` updates it)"
         return Fault(brief, f"/lib/modules/{kernel}/modules.dep", cause, _HEADERS.format(kernel))
     return None
@@ -162,13 +162,13 @@ def _cdi(_: Host, facts: Facts) -> Fault | None:
     if not (stale := _values(facts, "stale")):
         return None
     cause = "the driver was changed or loaded again after the device plugin had started"
-    return Fault("the CDI file is out of date: new pods with a card fail", "\n".join(stale[:4]), cause, RESTART_PLUGIN)
+    return Fault("the CDI file is out of date: new pods with a GPU fail", "\n".join(stale[:4]), cause, RESTART_PLUGIN)
 
 
 def _xid(_: Host, facts: Facts) -> Fault | None:
     lines = [line for line in _values(facts, "xid") if _NEEDS_RESET.search(line)]
     return (
-        Fault("a card needs a reset", "\n".join(lines[-3:]), "the driver has reported this Xid", reboots=True)
+        Fault("a GPU needs a reset", "\n".join(lines[-3:]), "the driver has reported this Xid", reboots=True)
         if lines
         else None
     )
@@ -181,10 +181,10 @@ def _plugin(host: Host, facts: Facts) -> Fault | None:
     evidence = f"{resource_of(host)}: capacity {there}, allocatable {usable}"
     if usable or (there and _values(facts, "xid")):
         cause = "it does so after an Xid, and takes that back only when it is restarted"
-        return Fault("the device plugin has marked a card as unhealthy", evidence, cause, RESTART_PLUGIN)
-    cause = "the device plugin does not run, or has marked all cards as unhealthy"
+        return Fault("the device plugin has marked a GPU as unhealthy", evidence, cause, RESTART_PLUGIN)
+    cause = "the device plugin does not run, or has marked all GPUs as unhealthy"
     return Fault(
-        "Kubernetes can use no card",
+        "Kubernetes can use no GPU",
         evidence,
         cause,
         "tail -n 20 /var/log/pods/kube-system_nvidia-device-plugin*/*/*.log",
