@@ -36,11 +36,11 @@ def ml_platform(directory, program=None, **changes):
     shutil.copyfile(EXAMPLES / "train-and-serve/cluster.yaml", lab.config)
     configure(lab.config, **changes)
     if program:
-        # Earlier releases cannot compile metrics-server for this Kubernetes.
-        lab("mirror", "build", timeout=3000)
-        lab = program(lab)
+        # An earlier release cannot add to a mirror that has today's components.
+        lab("mirror", "build", "--with", "seaweedfs", "--with", "ml-backup", timeout=3000)
     try:
         lab("lab", "up", "--install", "--yes", timeout=3000)
+        lab = program(lab) if program else lab
         up(lab)
         yield lab
     finally:
