@@ -65,7 +65,6 @@ def test_the_release_stores_data_and_backs_it_up(earlier):
     earlier.config.with_name("early.json").write_text(json.dumps([user.id, str(user.variables)]))
     has_all(earlier, user, "early")
     configure(earlier.config, backup={"copies": [vault(earlier.on, address=LB)], "volumes": {"enabled": True}})
-    earlier("lab", "up", "--yes", timeout=900)
     up(earlier)
     assert "mlops-ml/dump" in {one["claim"] for one in earlier.json("backup", "volumes")["saved"]}
     shutil.copyfile(earlier.config.with_name("written.json"), earlier.config.with_name("saved.json"))
@@ -88,6 +87,20 @@ def test_up_keeps_seaweedfs_and_names_its_faults(lab, early):
     assert "ml migrate" in lab.run("--lab", "secrets", "rotate", "ml-stores", "--yes").stderr
     has_all(lab, early, "carried-on")
     has_all(lab, User.granted(lab, "today"), "today")
+
+
+def test_a_migration_is_given_up(lab, early):
+    def of_garage():
+        return [name for name in lab.kubectl("-n mlops-ml get statefulsets,pvc -o name").split() if "garage" in name]
+
+    assert "No migration is unfinished" in lab.run("--lab", "ml", "migrate", "--abort", "--yes").stderr
+    interrupted = lab.start("--lab", "ml", "migrate", "--yes")
+    wait_for(lambda: len(of_garage()) == 4, 300, 2)
+    interrupted.send_signal(signal.SIGINT)
+    interrupted.communicate(timeout=300)
+    lab("--lab", "ml", "migrate", "--abort", "--yes", timeout=900)
+    assert of_garage() == [] and selected(lab) == "objects" and lab.json("plan")["empty"]
+    has_all(lab, early, "given-up")
 
 
 def test_the_old_store_serves_again_after_an_interruption(lab, early):
