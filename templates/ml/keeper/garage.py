@@ -176,18 +176,15 @@ def outline(members: list[Object]) -> dict[str, object]:
     return {one["id"]: (one["isUp"], (one.get("dataPartition") or {}).get("available", 0) >> 25) for one in members}
 
 
-def is_unchanged(seen: Object) -> bool:
+def is_unchanged(garage: Garage, before: dict[str, object], until: float) -> bool:
     """Whether one request shows that a whole store is as it was a short time ago.
 
     A full check takes over a dozen requests, and Garage computes a password hash for each.
     """
-    garage, before, until = quiet = seen.pop("quiet", (None, None, 0))
     try:
-        if time.monotonic() < until and outline(garage.members()) == before:
-            seen["quiet"] = quiet
+        return time.monotonic() < until and outline(garage.members()) == before
     except RequestError:
-        pass  # the full check looks for an instance that answers
-    return "quiet" in seen
+        return False  # the full check looks for an instance that answers
 
 
 # --- what main.py calls
@@ -199,8 +196,10 @@ def watch(api: Api, settings: Object, memory: Object) -> None:
     if time.monotonic() < memory.get("next", 0):
         return
     for store, size in settings["garage"].items():
-        if is_unchanged(seen := memory.setdefault(store, {})):
+        seen = memory.setdefault(store, {})
+        if "quiet" in seen and is_unchanged(*seen["quiet"]):
             continue
+        seen.pop("quiet", None)
         garage = arrange(api, store, size, settings["limit"])
         if garage is None:
             return
