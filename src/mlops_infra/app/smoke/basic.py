@@ -235,8 +235,7 @@ def _probe_all(run: SmokeRun, deployed: Deployed, master: str) -> tuple[list[Pro
         script = render(
             "smoke/inside.sh.j2",
             token=run.token, patience=PATIENCE, namespace=run.namespace, pods=others, service=deployed.service,
-            pod=f"smoke-{[node.name for node in run.nodes].index(name) + 1}",
-            query=printf_words(query(_service_name(run))),
+            pod=deployed.names[name], query=printf_words(query(_service_name(run))),
         )  # fmt: skip
         said = run.run_script(name, script, PATIENCE + 30.0)
         if said.startswith("! no-pod "):

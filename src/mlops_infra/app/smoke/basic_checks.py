@@ -61,6 +61,8 @@ class Deployed:
     problem: str = ""
     verdict: str = ""
     """Why the wait for the pods and the address has ended without them."""
+    names: Mapping[str, str] = field(default_factory=dict)
+    """By node, the name of its ready pod."""
 
 
 _INGRESS = "Ingress Refused"
@@ -70,6 +72,7 @@ _INGRESS = "Ingress Refused"
 def parse_deployed(text: str) -> Deployed:
     """Reads the output of `smoke/deploy.sh`."""
     pods: dict[str, str] = {}
+    names: dict[str, str] = {}
     waiting: list[str] = []
     events: list[str] = []
     one: dict[str, str] = {}
@@ -81,7 +84,7 @@ def parse_deployed(text: str) -> Deployed:
             words = rest.split(" ")
             name, node, address, ready = (*words, "", "", "", "")[:4]
             if ready == "True" and address:
-                pods[node] = address
+                pods[node], names[node] = address, name
             else:
                 waiting.append(node or name)
         elif kind == "event":
@@ -101,6 +104,7 @@ def parse_deployed(text: str) -> Deployed:
         tuple(events),
         one.get("problem", ""),
         one.get("verdict", ""),
+        names,
     )
 
 
