@@ -186,6 +186,20 @@ def test_room_that_a_pod_outside_the_queue_frees_is_used(lab):
     until(lab, next="")
 
 
+def test_a_waiting_job_follows_its_volume(lab):
+    bind(lab, "worker-2")
+    lab.kubectl("cordon worker-2")
+    try:
+        submit(lab, job("moved", {"command": ["sleep", "3600"]}, **mounting("on-worker-2")))
+        wait_for(lambda: reasons(lab).get("moved"), 60, 3)
+        lab.kubectl("-n apps delete pod/fill-worker-2 pvc/on-worker-2")
+        filler = pod_spec(nodeSelector={HOST: "worker-3"}, **mounting("on-worker-2"))
+        submit(lab, claim("on-worker-2"), made("Pod", "fill", filler, "v1"))
+        until(lab, moved="")
+    finally:
+        lab.kubectl("uncordon worker-2")
+
+
 def test_teams_get_their_shares(lab):
     configure(lab.config, access={"operator_namespaces": ["apps", "research"]}, ml={"shares": {"research": 3}})
     up(lab)

@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from kube import Api, Object
 
+KUEUE = "/apis/kueue.x-k8s.io/v1beta2"
 GATE = "kueue.x-k8s.io/topology"
 """The scheduling gate that Kueue replaces with a node selector."""
 UNPINNED = "mlops-infra/unpinned"
@@ -25,7 +26,7 @@ def unpin(api: Api, namespace: str, pod: Object) -> list[Object]:
     if {"name": GATE} not in gates or "kueue.x-k8s.io/podset-unconstrained-topology" not in notes:
         return []
     name = quote(notes["kueue.x-k8s.io/workload"], safe="")
-    workload = api.get(f"/apis/kueue.x-k8s.io/v1beta2/namespaces/{namespace}/workloads/{name}")
+    workload = api.get(f"{KUEUE}/namespaces/{namespace}/workloads/{name}")
     nodes = [node for _, node in sorted(_reserved(workload or {}))]
     affinity = spec.get("affinity", {})
     # Kueue fills all nodes but one. The second term has kube-scheduler do the same, so that both see the same room.
@@ -77,6 +78,20 @@ def complete(api: Api, namespace: str, workload: Object) -> list[Object]:
             overhead = spec.get("overhead", {}) | {"memory": "1"}
             patch.append(_set(f"/spec/podSets/{index}/template/spec/overhead", overhead))
     return patch
+
+
+def has_moved(api: Api, workload: Object) -> bool:
+    """Whether a volume of a Workload is on other nodes than when `complete` saw it."""
+    for spec in (pods["template"]["spec"] for pods in workload["spec"]["podSets"]):
+        required = spec.get("affinity", {}).get("nodeAffinity", {}).get(_REQUIRED, {}).get("nodeSelectorTerms", [{}])
+        for terms in _node_terms(api, workload["metadata"]["namespace"], spec):
+            if not all(any(_includes(own, term) for term in terms) for own in required):
+                return True
+    return False
+
+
+def _includes(term: Object, other: Object) -> bool:
+    return all(rule in term.get(key, ()) for key, rules in other.items() for rule in rules)
 
 
 def _node_terms(api: Api, namespace: str, spec: Object) -> Iterator[list[Object]]:

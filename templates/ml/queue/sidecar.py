@@ -1,4 +1,4 @@
-"""Kueue's sidecar: serves the webhooks of placement.py, and tells Kueue of freed room and of failed indexes.
+"""Kueue's sidecar: serves placement.py's webhooks, and tells Kueue of freed room, moved volumes and failed indexes.
 
 Arguments: the port, the directory of Kueue's certificate, and the name of the root Cohort.
 """
@@ -19,14 +19,13 @@ from pathlib import Path
 from typing import Any
 
 from kube import ACCOUNT, Api, Object, RequestError, address, request
-from placement import complete, request_limits, unpin
+from placement import KUEUE, complete, has_moved, request_limits, unpin
 
 WEBHOOKS = {"jobs": request_limits, "pods": unpin, "workloads": complete}
 _OTHER_PODS = (
     "/api/v1/pods?labelSelector=%21kueue.x-k8s.io/podset&fieldSelector=status.phase!=Succeeded,status.phase!=Failed"
 )
 """The pods outside the queue that hold room. A watch reports one that ends as deleted."""
-_KUEUE = "/apis/kueue.x-k8s.io/v1beta2"
 _WATCH_SECONDS = 4
 _ROUNDS_PER_LIST = 5
 """Finished Workloads are listed too, so the list can be long."""
@@ -56,16 +55,27 @@ def retry_if_freed(api: Api, cohort: str, since: str) -> str:
     if not since or watch(since) & {"DELETED", "ERROR"}:
         # Any change of a Cohort's spec causes a retry, and the weight of a root Cohort has no other effect.
         weight = {"weight": str(int(time.time()) % 10**6 + 1)}
-        api.patch(f"{_KUEUE}/cohorts/{cohort}", {"spec": {"fairSharing": weight}})
+        api.patch(f"{KUEUE}/cohorts/{cohort}", {"spec": {"fairSharing": weight}})
     return str(now)
 
 
-def mark_started(api: Api) -> None:
+def follow_volumes(api: Api, workloads: list[Object]) -> None:
+    """Deletes the Workload of each waiting Job whose volume has moved. Kueue creates a new one."""
+    for workload in workloads:
+        meta, status = workload["metadata"], workload.get("status", {})
+        has_ended = any(one["type"] == "Finished" for one in status.get("conditions", ()))
+        waits = "admission" not in status and not has_ended and workload["spec"].get("active", True)
+        if waits and meta.get("ownerReferences") and has_moved(api, workload):
+            unchanged = {"preconditions": {"resourceVersion": meta["resourceVersion"]}}
+            api.delete(f"{KUEUE}/namespaces/{meta['namespace']}/workloads/{meta['name']}", unchanged)
+
+
+def mark_started(api: Api, workloads: list[Object]) -> None:
     """Ends the start timeout of the Jobs in which an index has failed for good.
 
     Kueue waits until a pod of each index is ready or has succeeded. It would stop the healthy ones for that.
     """
-    for workload in api.items(f"{_KUEUE}/workloads"):
+    for workload in workloads:
         meta, conditions = workload["metadata"], workload.get("status", {}).get("conditions", [])
         holds = {one["type"] for one in conditions if one["status"] == "True"}
         starting = [one for one in conditions if (one["type"], one["reason"]) == ("PodsReady", "WaitForStart")]
@@ -76,7 +86,7 @@ def mark_started(api: Api) -> None:
         if any(job and job["status"].get("failedIndexes") for job in jobs):
             starting[0]["reason"] = "WaitForRecovery"
             changes = {"metadata": {"resourceVersion": meta["resourceVersion"]}, "status": {"conditions": conditions}}
-            api.patch(f"{_KUEUE}/{inside}/workloads/{meta['name']}/status", changes)
+            api.patch(f"{KUEUE}/{inside}/workloads/{meta['name']}/status", changes)
 
 
 def watch(since: str) -> set[str]:
@@ -145,7 +155,9 @@ def main(port: str, certificates: str, cohort: str) -> None:
         try:
             since = retry_if_freed(Api(), cohort, since)
             if turn % _ROUNDS_PER_LIST == 0:
-                mark_started(Api())
+                workloads = Api().items(f"{KUEUE}/workloads")
+                mark_started(Api(), workloads)
+                follow_volumes(Api(), workloads)
         except RequestError as error:
             log.warning("%s", error)
             since = ""

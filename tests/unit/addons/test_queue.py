@@ -286,6 +286,13 @@ def test_a_workload_waits_for_the_node_of_its_bound_claim():
     made = changes(api, "workloads", workload(asking({"cpu": "1"}, volumes=volumes, affinity=affinity([a], [b]))))
     assert made == {"/spec/podSets/0/template/spec/affinity": affinity([a, there], [b, there])}
     assert changes(api, "workloads", workload(asking({"cpu": "1"}, volumes=volumes[:3]))) == {}
+    api.delete = lambda path, _: api.patched.append(path)
+    for values, status, is_deleted in ((["w2"], {}, False), (["w3"], {}, True), (["w3"], {"admission": {}}, False)):
+        one = workload(asking({}, volumes=volumes, affinity=affinity([a, there | {"values": values}])), status=status)
+        one["metadata"] |= {"name": "job-train-1", "resourceVersion": "7"}
+        api.patched = []
+        sidecar.follow_volumes(api, [one])
+        assert bool(api.patched) == is_deleted
     api.objects["persistentvolumes/v"] = RequestError("no answer")
     assert reviewed(api, "workloads", workload(asking({"cpu": "1"}, volumes=volumes)))["allowed"] is False
 
@@ -310,6 +317,5 @@ def test_a_job_with_a_failed_index_counts_as_started(holds, failed, is_marked):
     one = workload(asking({}), 2, [starting, *({"type": name, "status": "True", "reason": name} for name in holds)])
     one["metadata"] |= {"name": "job-train-1", "resourceVersion": "7"}
     api = Api({"jobs/train": {"status": {"failedIndexes": failed}}})
-    api.items = lambda _: [one]
-    sidecar.mark_started(api)
+    sidecar.mark_started(api, [one])
     assert [path.partition("/workloads/")[2] for path in api.patched] == ["job-train-1/status"] * is_marked
