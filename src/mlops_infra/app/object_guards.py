@@ -11,6 +11,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.addons.catalogue import ADDONS, enabled
 from mlops_infra.phases.addons.logging.store import log_loss_findings
+from mlops_infra.phases.addons.ml.dump import DUMP_PODS
 from mlops_infra.phases.addons.ml.shared import ROOT
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -51,6 +52,9 @@ def object_findings(
     if ROOT in request.rotate and SEAWEEDFS in cluster.ml_stores:
         cause = "instances of SeaweedFS with different secrets cannot talk to each other"
         yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated yet", cause, "mlops-infra ml migrate")
+    if ROOT in request.rotate and (dump := api.value(DUMP_PODS)) and not dump.get("status", {}).get("readyReplicas"):
+        cause = "the pod `dump` is not ready, so the services would keep logins that no longer work"
+        yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated now", cause, "mlops-infra ml status")
     for step in (step for phase in phases for step in phase.steps if step.host == API):
         part, taken = step.phase.removesuffix(READY), dict[Owned, None]()
         # The log store has a refusal and an option of its own.

@@ -13,6 +13,7 @@ from mlops_infra.app.object_guards import deletions, object_findings
 from mlops_infra.app.platform import Request
 from mlops_infra.core import ABSENT, API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ml.dump import DUMP_PODS
 from mlops_infra.phases.addons.objects import deployment, namespace
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.programs import install_phases
@@ -145,3 +146,13 @@ def test_adopt_takes_over_what_was_installed_from_upstreams_manifests(part: str)
     plan, (warned,) = planned(api, cluster, adopt=True)
     assert warned.severity == "warn"
     assert all(ADOPTED in step.changes[0].actions[0].script for step in plan.steps)
+
+
+@pytest.mark.parametrize("ready", [0, 1])
+def test_the_ml_logins_are_not_rotated_while_the_dump_is_down(ready: int) -> None:
+    request = Request(Path("cluster.yaml"), rotate=frozenset({"ml-stores"}))
+    context: Any = SimpleNamespace(cluster=site())
+    found = object_findings(
+        context, request, (), Plan("site", ()), Facts({DUMP_PODS: {"status": {"readyReplicas": ready}}})
+    )
+    assert [one.brief for one in found] == ["ml-stores cannot be rotated now"] * (not ready)

@@ -5,15 +5,17 @@ The files of the running stores cannot be saved instead: they change meanwhile, 
 
 from __future__ import annotations
 
+from mlops_infra.core import ApiObject
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, Stores
 from mlops_infra.phases.addons.objects import Manifest, config_map, container, deployment, pod_security
 from mlops_infra.phases.addons.shared import data_volume, kept, volume_claim
 from mlops_infra.render import render
 
-__all__ = ["DUMP", "dump_objects"]
+__all__ = ["DUMP", "DUMP_PODS", "dump_objects"]
 
 DUMP = "dump"
 """The name of its Deployment and its claim."""
+DUMP_PODS = ApiObject("apps/v1", "Deployment", DUMP, NAMESPACE)
 
 
 def dump_objects(stores: Stores) -> tuple[Manifest, ...]:
