@@ -20,6 +20,7 @@ def serve(port: str, destination: str) -> None:
     import admin
     import downloads
     import places
+    import uploads
     import uvicorn
     from mlflow import server
 
@@ -31,6 +32,7 @@ def serve(port: str, destination: str) -> None:
         sys.exit("MLflow's database could not be prepared")
     server.handlers.initialize_backend_stores()
     places.confine(destination)
+    uploads.explain_refusals()
     uvicorn.run(
         downloads.create_app(),
         host="0.0.0.0",  # noqa: S104 - in the pod

@@ -109,6 +109,9 @@ def test_uploads_stop_at_the_limit_and_before_a_disk_is_full(lab, ada, tmp_path)
     configure(lab.config, ml={"volume": f"{used // 2**20 + 20}Mi"})
     up(lab)
     assert "Bucket size quota is reached" in refusal()
+    url = f"https://mlflow.{DOMAIN}/api/2.0/mlflow-artifacts/artifacts/0/large"
+    upload = f'curl -sk -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD" -T {file} {url}'
+    assert "The object store is full" in ada.run("sh", "-c", upload).stdout
     configure(lab.config, ml={"volume": None})
     up(lab)
     free, size = map(int, lab.on("worker-1", "df -B1 --output=avail,size /var/lib | tail -n 1").split())
@@ -308,12 +311,14 @@ def test_a_backup_brings_all_back_to_bare_hosts(lab, ada):
     lab.json("backup", "etcd")
     drill = lab.json("backup", "drill", timeout=900)["ml"]
     assert drill["complete"] and drill["runs"] > 5 and drill["models"] >= 4 and drill["missing"] == []
+    served = ada.run(EXAMPLES / "train-and-serve/client.py").stdout.partition(",")[0]
+    assert served.endswith(": ok")
     lab("lab", "reset", "master-1", *WORKERS, "--yes", timeout=600)
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
     assert done["exit_code"] in (0, 2) and "mlops-ml" not in str(done["empty_volumes"]), done
     wait_until_healthy(lab)
     assert ada.does("lost", written(lab)) == []
-    wait_for(lambda: "version 4: ok" in ada.run(EXAMPLES / "train-and-serve/client.py").stdout, 420, 5)
+    wait_for(lambda: served in ada.run(EXAMPLES / "train-and-serve/client.py").stdout, 420, 5)
 
 
 def test_the_stores_go_back_to_their_backup(lab, ada, tmp_path):

@@ -25,6 +25,8 @@ MARGIN = 2 * 2**30
 """What can be written before the keeper notices: instances report their disks every ten seconds."""
 TIMEOUTS = {"GetNodeInfo": 4, "GetClusterStatus": 10}
 """Seconds for what an instance answers alone. Other requests can wait 30 s for a silent instance."""
+FETCH_DELAY = 62
+"""Seconds after which an instance fetches a block that it lacks: twice its time limit for a request."""
 QUIET_SECONDS = 45
 """The longest time between two full checks of a store."""
 
@@ -36,7 +38,7 @@ class Garage:
     host: str
 
     def __call__(self, endpoint: str, body: object = None, **query: str) -> Any:
-        method = "GET" if endpoint.startswith(("Get", "List")) else "POST"
+        method = "GET" if body is None and endpoint.startswith(("Get", "List")) else "POST"
         url = f"http://{address(self.host, ADMIN_PORT)}/v2/{endpoint}?{urlencode(query)}"
         login = {"Authorization": f"Bearer {os.environ['GARAGE_ADMIN_TOKEN']}"}
         return loads(request(method, url, body, login, timeout=TIMEOUTS.get(endpoint, 40)) or "null")
@@ -148,9 +150,13 @@ def is_full(members: list[Object]) -> bool:
     return room is not None and room < 0
 
 
+def bytes_in(bucket: Object) -> int:
+    return bucket["bytes"] + bucket["unfinishedMultipartUploadBytes"]
+
+
 def quotas(buckets: dict[str, Object], members: list[Object], limit: int) -> dict[str, int]:
     """The quotas that have to change. Garage has them only for single buckets, so each is offered all that is left."""
-    used = {name: one["bytes"] + one["unfinishedMultipartUploadBytes"] for name, one in buckets.items()}
+    used = {name: bytes_in(one) for name, one in buckets.items()}
     on_disk = disk_room(members, RESERVE)
     room = min(limit - sum(used.values()), limit if on_disk is None else on_disk)
     wanted = {name: max(one["bytes"], used[name] + room) for name, one in buckets.items()}
@@ -219,7 +225,7 @@ def watch(api: Api, settings: Object, memory: Object) -> None:
                 garage("CleanupIncompleteUploads", {"bucketId": one["id"], "olderThanSecs": 60 if full else 86400})
             seen["cleaning"] = time.monotonic() + 3600
         if store == settings["store"]:
-            sizes = {f'store_bytes{{bucket="{name}"}}': one["bytes"] for name, one in buckets.items()}
+            sizes = {f'store_bytes{{bucket="{name}"}}': bytes_in(one) for name, one in buckets.items()}
             memory["metrics"] = {"store_limit_bytes": settings["limit"], **sizes}
         if len(up) == size and not full:
             seen["quiet"] = (garage, outline(members), time.monotonic() + QUIET_SECONDS)
@@ -233,6 +239,12 @@ def regroup(api: Api, settings: Object) -> None:
             api.delete(path_of(f"pods/{pod['metadata']['name']}"))
 
 
+def missing_buckets(api: Api, settings: Object) -> None:
+    """Prints those of the services' buckets that the store lacks: all of them if it is new, or has lost its data."""
+    if (store := settings["store"]) in settings["garage"]:
+        print(*set(settings["own_buckets"]) - working(api, store).buckets().keys(), end="")
+
+
 def create_buckets(api: Api, settings: Object) -> None:
     """Creates the buckets that are missing, with their quotas."""
     for store in settings["garage"]:
@@ -240,6 +252,24 @@ def create_buckets(api: Api, settings: Object) -> None:
         for name in set(settings["own_buckets"] + settings["buckets"]) - garage.buckets().keys():
             garage("CreateBucket", {"globalAlias": name})
         limit_buckets(garage, garage.members(), settings["limit"])
+
+
+def still_fetching(garage: Garage, nodes: set[str]) -> int:
+    """The length of the longest queue of blocks that an instance has not caught up with; 0 if all have.
+
+    A layout is complete when the metadata has arrived; the blocks follow. A queue also has entries for each recent
+    write and deletion, so under load it is never empty. But its worker is idle only when no entry is due.
+    """
+    due, waiting = time.monotonic() + FETCH_DELAY, dict.fromkeys(nodes, 0)
+    while waiting and time.monotonic() < due + 30:
+        for node in [*waiting]:
+            is_due, workers = time.monotonic() > due, garage("ListWorkers", {}, node=node)["success"][node]
+            (worker,) = (one for one in workers if one["name"] == "Block resync worker #1")
+            waiting[node] = worker["queueLength"]
+            if not waiting[node] or (is_due and worker["state"] == "idle"):
+                del waiting[node]
+        time.sleep(bool(waiting))
+    return max(waiting.values(), default=0)
 
 
 def spare(api: Api, settings: Object, node: str) -> None:
@@ -252,15 +282,18 @@ def spare(api: Api, settings: Object, node: str) -> None:
         sys.exit("fewer than two instances of the object store are up on other nodes")
     if is_moving(garage):
         sys.exit("a new instance of the object store is still being filled")
+    if lagging := still_fetching(garage, others):
+        sys.exit(f"another instance of the object store still has to check {lagging} blocks. Try again later")
     for other in others:
         if lacking := [one for one in garage("ListBlockErrors", node=other)["success"][other] if one["refcount"]]:
             sys.exit(f"an instance of the object store on another node lacks {len(lacking)} blocks")
 
 
 def space(api: Api, settings: Object) -> None:
-    """Prints a line with the claim, and the used and the free KiB, for each instance that is up."""
+    """Prints for each instance that is up its claim, its used KiB, and the free and the total KiB of its disk."""
     for store in settings["garage"]:
         garage = working(api, store)
-        used = sum(one["bytes"] for one in garage.buckets().values())
+        used = sum(map(bytes_in, garage.buckets().values()))
         for node in (one for one in garage.members() if one["isUp"] and one.get("dataPartition")):
-            print(f"data-{node['role']['zone']}", -(-used // 1024), node["dataPartition"]["available"] // 1024)
+            disk = node["dataPartition"]
+            print(f"data-{node['role']['zone']}", -(-used // 1024), disk["available"] // 1024, disk["total"] // 1024)

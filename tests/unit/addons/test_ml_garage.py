@@ -26,6 +26,7 @@ from mlops_infra.lab.mirror.layout import MirrorLayout
 from mlops_infra.lab.mirror.recipes.ml import garage_program, rclone_program
 from mlops_infra.lab.mirror.versions import Versions, prebuilt
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.ml.copier import copy_script
 from mlops_infra.phases.addons.ml.garage import _settings
 from mlops_infra.phases.addons.ml.shared import Stores
 from mlops_infra.phases.context import PhaseContext
@@ -216,14 +217,14 @@ def test_all_buckets_together_stay_within_the_limit_and_a_full_disk_stops_writes
 def test_an_instance_with_a_new_disk_gets_all_objects(store):
     content = os.urandom(100_000)
     store.client(KEYS["platform"]).put_object(Bucket="datasets", Key="set", Body=content)
-    garage.spare(store, store.settings, "w2")
     store.stop(2, loses_disk=True)
     with pytest.raises(SystemExit, match="fewer than two"):
         garage.spare(store, store.settings, "w1")
     store.start(2)
     until(lambda: store.watch() or garage.working(store, "garage")("GetClusterLayout")["version"] == 2)
     until(store.is_whole)
-    until(lambda: any(file.is_file() and file.read_bytes() == content for file in store.directory.glob("2/**/*")))
+    garage.spare(store, store.settings, "w1")
+    assert any(file.is_file() and file.read_bytes() == content for file in store.directory.glob("2/**/*"))
 
 
 def test_two_empty_instances_replace_nobody(store):
@@ -260,16 +261,28 @@ class Dump:
         (self.tools / "rclone").chmod(0o755)
 
     def __call__(self, *words, failing=0):
-        (self.tools / "calls").write_text("")
         script = render(
             "ml/dump.sh.j2", directory=str(self.directory), tools=str(self.tools), database=False, objects=True
         )
+        return self.run(script, *words, FAILING=str(failing))
+
+    def copy(self):
+        """The script of a migration, from the store into a directory."""
+        old = {"TYPE": "s3", "PROVIDER": "Other", "ENV_AUTH": "true", "REGION": "us-east-1", "LIST_VERSION": "2"}
+        old |= {"LIST_URL_ENCODE": "true", "ENDPOINT": f"http://{self.store.network}.1:8333"}
+        script = "set -e\n" + copy_script(compares=True).replace("/tmp/", f"{self.tools}/").replace(
+            "new:", f"{self.tools}/new"
+        )
+        return self.run(script, **{f"RCLONE_CONFIG_OLD_{name}": value for name, value in old.items()})
+
+    def run(self, script, *words, **more):
+        (self.tools / "calls").write_text("")
         environment = {
-            "PATH": os.environ["PATH"],
+            "PATH": f"{self.tools}:{os.environ['PATH']}",
             "AWS_ENDPOINT_URL": f"http://{self.store.network}.1:8333",
             "AWS_ACCESS_KEY_ID": KEYS["platform"]["id"],
             "AWS_SECRET_ACCESS_KEY": KEYS["platform"]["secret"],
-            "FAILING": str(failing),
+            **more,
         }
         command = ["sh", "-c", script, "dump.sh", *words]
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
@@ -322,6 +335,51 @@ def test_a_dump_is_complete_or_says_so_and_fills_only_empty_stores(store):
     assert script.set_up(is_restoring=True) == ["load-objects", "use"]
     assert [one["Key"] for one in s3.list_objects_v2(Bucket="datasets")["Contents"]] == keys
     assert script("save").returncode == 0
+
+
+def test_a_key_that_rclone_would_skip_fails_the_dump_and_the_migration(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    for key, content in (("folder/", b""), ("a b/.hidden/...", b"content")):
+        s3.put_object(Bucket="datasets", Key=key, Body=content)
+    assert script("save").returncode == 0 and script.copy().returncode == 0
+    for key in ("train//a.jpg", "./a.jpg", "train/../a.jpg", "train/"):
+        s3.put_object(Bucket="datasets", Key=key, Body=b"content")
+        for done in (script("save"), script.copy()):
+            assert done.returncode and "Rename it" in done.stderr, key
+        assert script("saved").stdout
+        s3.delete_object(Bucket="datasets", Key=key)
+
+
+def test_a_dump_that_would_fill_its_disk_leaves_the_last_one_alone(store):
+    script = Dump(store)
+    script.set_up()
+    assert script("save").returncode == 0
+    store.client(KEYS["platform"]).put_object(Bucket="datasets", Key="large", Body=bytes(300 * 2**20))
+    (stand_in := script.tools / "stat").write_text("#!/bin/sh\necho 2200 10000 1048576\n")
+    stand_in.chmod(0o755)
+    assert "MiB more, and its disk has 200 MiB" in script("save").stderr and script("saved").stdout
+    stand_in.unlink()
+    assert script("save").returncode == 0 and script("size").stdout == f"{300 * 2**20}\n"
+
+
+def test_a_write_to_a_store_that_has_lost_its_data_does_not_keep_the_dump_from_being_loaded(store, capsys):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    s3.put_object(Bucket="datasets", Key="old", Body=b"1")
+    assert script("save").returncode == 0
+    for number in range(3):
+        store.stop(number, loses_disk=True)
+    for number in range(3):
+        store.start(number)
+    until(store.is_whole)
+    capsys.readouterr()
+    garage.missing_buckets(store, store.settings)
+    assert "images" in capsys.readouterr().out and script("expect-load").returncode == 0
+    store.set_up()
+    until(lambda: may(s3, "mlflow") == "rw")
+    assert script.set_up() == ["load-objects", "use"]
+    assert s3.get_object(Bucket="datasets", Key="old")["Body"].read() == b"1"
 
 
 @pytest.mark.parametrize(

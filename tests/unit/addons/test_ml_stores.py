@@ -44,6 +44,7 @@ class Namespace:
     written: set = field(default_factory=lambda: set(OBJECTS))
     streams: tuple = ("postgres-2", "postgres-3")
     is_held: bool = False
+    gib_in_dump: int = 1
     copier: str = ""
     failing: int = 0
     after: bool = False
@@ -86,7 +87,11 @@ class Namespace:
                 return "2026-01-02 03:04:05 UTC\n"
             case ["set", "--", "dump", "hold", "2026-01-02 03:04:05 UTC"]:
                 self.is_held = True
-            case ["set", "--", "space" | "keeper" | "weed_repair", *_]:
+            case ["set", "--", "dump", "size"]:
+                return f"{self.gib_in_dump * 2**30}\n"
+            case ["set", "--", "space"]:
+                return f"data-{self.store}-0 {10 * 2**20} {40 * 2**20} {100 * 2**20}\n"
+            case ["set", "--", "keeper" | "weed_repair", *_]:
                 pass
             case ["printf", "%s", pod, *_]:
                 self.content["garage"], self.copier = set(self.content["objects"]), pod
@@ -224,6 +229,15 @@ def test_ml_restore_deletes_nothing_before_the_dump_is_held_and_the_restore_is_n
         assert has_succeeded == (namespace.failing == 0) and "dump" in namespace.claims
         if has_succeeded or namespace.claims != before.claims:
             assert namespace.is_held and namespace.noted["restore"] == "yes" and namespace.noted["store"] == store
+
+
+@pytest.mark.parametrize(("gib", "refusal"), [(28, ""), (29, "room for only 28.0 GiB"), (101, "more than `ml.volume`")])
+def test_ml_restore_deletes_nothing_for_a_dump_that_would_not_fit(platform_of, gib, refusal):
+    namespace = Namespace.of("garage")
+    namespace.gib_in_dump = gib
+    with pytest.raises(InfraError, match=refusal) if refusal else nullcontext():
+        run(restore.RestoreMl())(platform_of(namespace))
+    assert ("postgres-1" in namespace.claims) == bool(refusal)
 
 
 @pytest.mark.parametrize(

@@ -12,11 +12,11 @@ from shlex import quote
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
 from mlops_infra.app.ml.logins import keys_of_seaweedfs
+from mlops_infra.app.ml.room import check_room, space_of
 from mlops_infra.app.ml.stores import LONGEST, StoreAdmin, StoreState
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse, refuse_problems
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
-from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.ml import SEAWEEDFS
@@ -198,18 +198,12 @@ def _old_claims(state: StoreState) -> tuple[str, ...]:
 
 def _size(admin: StoreAdmin, source: str, *, is_first: bool) -> int | None:
     """Raises InfraError if the objects do not fit into `ml.volume`, which SeaweedFS did not enforce, or on a disk."""
-    lines = map(str.split, admin.tool("space", cluster=admin.platform.cluster.with_ml_store(source)).splitlines())
-    sizes = [[int(n) * 1024 for n in one[1:]] for one in lines if len(one) == 3 and store_of_claim(one[0]) == source]
-    if not sizes:
+    cluster = admin.platform.cluster
+    if not (disks := space_of(source, admin.tool("space", cluster=cluster.with_ml_store(source)))):
         return None
     # SeaweedFS spreads two copies over its instances.
-    size = sum(used for used, _ in sizes) // min(len(sizes), 2)
-    brief = f"The objects take up to {size / 2**30:.1f} GiB"
-    if size > quantity(admin.platform.cluster.ml.volume):
-        raise InfraError(f"{brief}, more than `ml.volume`, which Garage enforces", remedy="Raise it in cluster.yaml.")
-    if is_first and size > (least := min(free for _, free in sizes)):
-        remedy = "Free some space: docs/how-to/ml.md tells how to delete old runs and images."
-        raise InfraError(f"{brief}, and a node has only {least / 2**30:.1f} GiB free for their copy", remedy=remedy)
+    size = sum(one.used for one in disks) // min(len(disks), 2)
+    check_room(size, cluster.ml, [one.room for one in disks if is_first])
     return size
 
 

@@ -6,12 +6,13 @@ from dataclasses import dataclass
 
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
-from mlops_infra.app.ml.stores import StoreAdmin, wipe
+from mlops_infra.app.ml.room import check_room, space_of
+from mlops_infra.app.ml.stores import LONGEST, StoreAdmin, wipe
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import ConfigError, InfraError
-from mlops_infra.model.sections.ml import Ml
+from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
 from mlops_infra.phases.addons.ml.dump import DUMP
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, has_dump
 
@@ -34,7 +35,7 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
     question: str = "Delete the present data?"
 
     def plan(self, platform: Platform) -> MlRestore:
-        """Raises InfraError if there is no complete copy."""
+        """Raises InfraError if there is no complete copy, or if it would not fit."""
         cluster = platform.cluster
         if not has_dump(cluster):
             raise ConfigError("The ML stores have no backups", remedy="They need `ml` and `backup.volumes.enabled`.")
@@ -46,6 +47,10 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
                 break
         if not (saved := admin.tool("dump", "saved")):
             raise InfraError("There is no complete copy of the ML stores", remedy=remedy)
+        if cluster.ml.has_object_store and (store := admin.state().store) != SEAWEEDFS:
+            # The disks of a store that is down are unknown. That does not keep it from being replaced.
+            rooms = [one.room + one.used for one in space_of(store, admin.tool("space"))]
+            check_room(int(admin.tool("dump", "size", deadline=LONGEST)), cluster.ml, rooms)
         return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml)
 
     def refuse(self, planned: MlRestore) -> None:

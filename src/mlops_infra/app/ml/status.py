@@ -9,6 +9,7 @@ from typing import Any
 
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.ml.jobs import JOB_PROBES, QueuedJob, jobs_in
+from mlops_infra.app.ml.room import parse_space
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.storage import CLAIMS, VOLUMES
@@ -102,11 +103,11 @@ def _services(cluster: Cluster, api: Facts, streaming: Streaming | None) -> Iter
 
 
 def _volumes(api: Facts, measured: str) -> Iterator[Volume]:
-    sizes = {words[0]: words[1:] for words in map(str.split, measured.splitlines()) if len(words) == 3}
+    sizes = {claim: (one.used, one.free) for claim, one in parse_space(measured).items()}
     volumes = {one["metadata"]["name"]: one for one in api.value(VOLUMES) or ()}
     for claim in (one for one in map(Object, api.value(CLAIMS) or ()) if one.namespace == NAMESPACE):
         volume = volumes.get(claim.spec.get("volumeName", ""), {})
-        used, free = (int(n) * 1024 if n.isdigit() else None for n in sizes.get(claim.name, ("", "")))
+        used, free = sizes.get(claim.name, (None, None))
         yield Volume(
             claim.name, node_of_volume(volume), volume.get("spec", {}).get("local", {}).get("path", ""), used, free
         )

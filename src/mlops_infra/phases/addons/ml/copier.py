@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from mlops_infra.phases.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.phases.addons.objects import NOBODY, Manifest, container, from_secret, labels, metadata, pod_security
+from mlops_infra.render import render
 
-__all__ = ["COPIER", "copier_pod"]
+__all__ = ["COPIER", "copier_pod", "copy_script"]
 
 COPIER = "copier"
-_COPY = "rclone sync --metadata old: new:"
+_COPY = "bytes_in old: /tmp/keys >/dev/null\nrclone sync --metadata old: new:"
 _CHECK = "rclone check --download old: new:"
 _COMPARE = f"""\
 {_CHECK} --differ /tmp/differ && exit
@@ -16,6 +17,10 @@ rclone copy --metadata --ignore-times --files-from-raw /tmp/differ old: new:
 {_CHECK}
 """
 """Compares every byte. `sync` goes by size and time, so it can miss an object that was replaced."""
+
+
+def copy_script(*, compares: bool) -> str:
+    return f"{render('ml/listing.sh.j2')}{_COPY}\n{_COMPARE * compares}"
 
 
 def copier_pod(stores: Stores, source: str, target: str, *, compares: bool) -> Manifest:
@@ -28,7 +33,7 @@ def copier_pod(stores: Stores, source: str, target: str, *, compares: bool) -> M
     # Not the whole Secret: it names the Service `s3` as the endpoint.
     keys = [from_secret(name, "s3", name) for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")]
     program = container(
-        "rclone", stores.image("rclone"), (f"{_COPY}\n{_COMPARE * compares}",), command=["sh", "-ec"], ports={},
+        "rclone", stores.image("rclone"), (copy_script(compares=compares),), command=["sh", "-ec"], ports={},
         cpu="100m", memory="256Mi", mounts={"/tmp": "tmp"},  # noqa: S108 - in the container
         env=[*keys, *({"name": f"RCLONE_{key}", "value": value} for key, value in settings.items())],
     )  # fmt: skip
