@@ -130,7 +130,9 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
     ]
     try:
         time.sleep(20)
-        lab("lab", "fail", "power", victim)
+        # Without the cable the host would refuse connections, where a real one is silent.
+        for fault in ("cable", "power"):
+            lab("lab", "fail", fault, victim)
         cut = time.time()
         hook.wait("HostDown", 400)
         alerted = time.time() - cut
