@@ -63,6 +63,16 @@ def test_a_mirror_with_the_buildable_version_of_an_add_on_is_not_built_again(
     assert len(filled) == 1
 
 
+@pytest.mark.parametrize("order", [("1", ""), ("", "1")])
+def test_a_mirror_gets_the_garage_that_the_lab_will_run(filled, tmp_path, monkeypatch, order):
+    plan = MirrorPlan().with_components("garage")
+    for compiled in order * 2:
+        monkeypatch.setenv("MLOPS_INFRA_COMPILE_GARAGE", compiled)
+        images = ensure_built(tmp_path / "m", None, "source", plan).images
+        assert f"docker.io/dxflrs/garage:v{'2.5.0' if compiled else '2.2.0'}" in images
+    assert len(filled) == 2
+
+
 def test_a_missing_image_is_restored(filled: list[MirrorPlan], tmp_path: Path) -> None:
     made = ensure_built(tmp_path / "m", None, "source")
     repository, tag = made.images[0].rsplit(":", 1)

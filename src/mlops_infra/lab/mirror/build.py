@@ -98,7 +98,8 @@ def build_mirror(
             images = fill_from_upstream(layout, plan, say, homes)
         else:
             layout.digests_file.unlink(missing_ok=True)  # images built from source have other digests
-            images = fill_from_source(layout, plan.from_source(), say)
+            plan = plan.from_source()
+            images = fill_from_source(layout, plan, say)
         for codename in plan.codenames:
             check_repository(layout.repository(codename).directory)
         fingerprint = layout.signing_key.ensure()
@@ -145,6 +146,8 @@ def _holds(layout: MirrorLayout, plan: MirrorPlan, source: Source) -> bool:
     note = layout.note()
     if note.get("made_by") != _made_by() or source not in ("auto", note.get("source")):
         return False
+    if note["source"] == "source":
+        plan = plan.from_source()
     held = next((one for one in note.get("held", ()) if plan.is_within(one)), None)
     return (
         held is not None
