@@ -30,6 +30,7 @@ __all__ = [
     "artifact",
     "download",
     "fetch",
+    "helm_builds",
     "in_repository",
     "version_key",
 ]
@@ -98,26 +99,47 @@ LOG_PLUGIN = Artifact(
 )
 """Grafana's data source for VictoriaLogs, which Grafana's pod downloads. Four other projects pin this checksum."""
 
-HELM_VERSION = "4.2.0"
-HELM = {
-    system: Artifact("helm", HELM_VERSION, f"https://get.helm.sh/{file}", sha256, f"helm/v{HELM_VERSION}/{file}")
-    for system, sha256 in {
-        "linux-amd64": "97dbeb971be4ac4b27e3839976d9564c0fb35c6f3b1da89dd1e292d236af4096",
-        "linux-arm64": "1f8de130dfbd04de64978e7b852a7a547be1404956a366608276d2520b678670",
-        "darwin-amd64": "1376ea697140e4db316736e760d5a47d12afc1524dce704476ef06fd7fdeddc6",
-        "darwin-arm64": "f13f959015447b6bc309f9fd506509926543988a39035c088b52522ec95e2acb",
-    }.items()
-    for file in (f"helm-v{HELM_VERSION}-{system}.tar.gz",)
-}
-"""Helm's archives, with the checksums of its release notes."""
+
+def _helm_archives(version: str, *checksums: str) -> dict[str, Artifact]:
+    systems = ("linux-amd64", "linux-arm64", "darwin-amd64", "darwin-arm64")
+    return {
+        system: Artifact("helm", version, f"https://get.helm.sh/{file}", sha256, f"helm/v{version}/{file}")
+        for system, sha256 in zip(systems, checksums, strict=True)
+        for file in (f"helm-v{version}-{system}.tar.gz",)
+    }
+
+
+HELM_VERSION = "4.2.4"
+HELM = _helm_archives(
+    HELM_VERSION,
+    "c306b46f719b0a4da32d0f78ee21bf90ce8d602f15b22ab753f0674d1670a7f3",
+    "564de2191b881e9f71b5606b25345821ea1682f06ab90499d3ab22b530176da1",
+    "6c163d687ca03c3b5c01928e53bbbcf9518278f47ce7a2f249a5a08e8bdaa2bc",
+    "d747eb4e28bd2727173d15b759fa0a17822291ec09db7ced3d55af290a3661a2",
+)
+"""Helm's archives, with the checksums that other projects pin."""
+_HELM_OF_OLDER_MIRRORS = _helm_archives(
+    "4.2.0",
+    "97dbeb971be4ac4b27e3839976d9564c0fb35c6f3b1da89dd1e292d236af4096",
+    "1f8de130dfbd04de64978e7b852a7a547be1404956a366608276d2520b678670",
+    "1376ea697140e4db316736e760d5a47d12afc1524dce704476ef06fd7fdeddc6",
+    "f13f959015447b6bc309f9fd506509926543988a39035c088b52522ec95e2acb",
+)
 HELM_FROM_CONDA = Artifact(
     "helm",
-    HELM_VERSION,
+    "4.2.0",
     "https://conda.anaconda.org/conda-forge/linux-64/kubernetes-helm-4.2.0-h519d9b9_0.conda",
     "8101057a541c4e16ef20c83f0f4422ee36b4675219a3284125c28af66bec03ba",
-    f"helm/v{HELM_VERSION}/helm-conda-forge-linux-amd64",
+    "helm/v4.2.0/helm-conda-forge-linux-amd64",
 )
 """What a mirror that is built from source has instead: the program in that package, with its own checksum."""
+
+
+def helm_builds(system: str, *, has_mirror: bool) -> list[Artifact]:
+    """The builds of Helm for a system, in the order in which they are tried."""
+    others = [_HELM_OF_OLDER_MIRRORS[system], *([HELM_FROM_CONDA] if system == "linux-amd64" else [])]
+    return [HELM[system], *(others if has_mirror else [])]
+
 
 ARTIFACTS: tuple[Artifact, ...] = (
     *in_repository("flannel", "flannel-io/flannel", "Documentation/kube-flannel.yml", FLANNEL),

@@ -22,7 +22,7 @@ from mlops_infra.phases.addons.user.helm import LABEL
 from mlops_infra.phases.addons.user.phase import with_user_addons
 from mlops_infra.phases.addons.user.removal import Removed
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.render.catalogue import HELM_FROM_CONDA
+from mlops_infra.render.catalogue import HELM_FROM_CONDA, helm_builds
 
 CHARTS, PASSWORD = Path(__file__).parents[2] / "lab/charts", "S3cr&t/word"
 SHOP = {"name": "shop", "chart": str(CHARTS / "shop"), "secrets": {"auth.password": PASSWORD}}
@@ -36,6 +36,13 @@ def helm(tmp_path, monkeypatch):
     program.symlink_to(helm_from_conda(MirrorLayout(default_directory()).products))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     return Helm((tmp_path / "files").as_uri())
+
+
+@pytest.mark.parametrize("system", ["linux-amd64", "darwin-arm64"])
+def test_a_mirror_of_an_earlier_release_still_has_a_helm_for_us(system):
+    paths = [one.mirror_path for one in helm_builds(system, has_mirror=True)]
+    assert paths[:2] == [f"helm/v{version}/helm-v{version}-{system}.tar.gz" for version in ("4.2.4", "4.2.0")]
+    assert [one.version for one in helm_builds(system, has_mirror=False)] == ["4.2.4"]
 
 
 def resources(tmp_path, helm, *addons):

@@ -27,7 +27,7 @@ from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.edit import replace_file
 from mlops_infra.model.sections.addons import Chart, UserAddon
-from mlops_infra.render.catalogue import HELM, HELM_FROM_CONDA, HELM_VERSION, ArtifactError, download, fetch
+from mlops_infra.render.catalogue import HELM, HELM_VERSION, ArtifactError, download, fetch, helm_builds
 
 __all__ = ["Helm", "cached", "chart_path"]
 
@@ -144,14 +144,16 @@ class Helm:
         return path
 
     def _download(self, system: str) -> bytes:
-        kept = cache_directory() / "artifacts"
-        try:
-            archive = fetch(HELM[system], self, kept, login=self.login)
-        except ArtifactError:
-            if self.files and system == "linux-amd64":
-                with suppress(ArtifactError):
-                    return fetch(HELM_FROM_CONDA, self, kept, login=self.login)
-            raise
-        with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-            member = tar.extractfile(f"{system}/helm")
-            return member.read() if member else b""
+        errors = []
+        for build in helm_builds(system, has_mirror=bool(self.files)):
+            try:
+                content = fetch(build, self, cache_directory() / "artifacts", login=self.login)
+            except ArtifactError as error:
+                errors.append(error)
+                continue
+            if not build.url.endswith(".tar.gz"):
+                return content
+            with tarfile.open(fileobj=io.BytesIO(content)) as tar:
+                member = tar.extractfile(f"{system}/helm")
+                return member.read() if member else b""
+        raise errors[0]

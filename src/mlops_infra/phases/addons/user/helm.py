@@ -17,7 +17,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.render import render
-from mlops_infra.render.catalogue import HELM, HELM_FROM_CONDA, HELM_VERSION
+from mlops_infra.render.catalogue import HELM_VERSION, helm_builds
 from mlops_infra.render.writers import curl_config
 
 __all__ = ["LABEL", "PROGRAM", "SECRETS", "Revision", "install_helm", "revisions"]
@@ -82,11 +82,10 @@ def revisions(secrets: Iterable[Mapping[str, Any]]) -> list[Revision]:
 def install_helm(cluster: Cluster, context: PhaseContext) -> Shell:
     """Downloads Helm unless the master has it. The mirror's login is on standard input."""
     files = (cluster.mirrors.files or "").rstrip("/")
-    builds = {"x86_64": [HELM["linux-amd64"], *([HELM_FROM_CONDA] if files else [])], "aarch64": [HELM["linux-arm64"]]}
     sources = [
         (machine, f"{files}/{item.mirror_path}" if files else item.url, item.sha256)
-        for machine, items in builds.items()
-        for item in items
+        for machine, system in (("x86_64", "linux-amd64"), ("aarch64", "linux-arm64"))
+        for item in helm_builds(system, has_mirror=bool(files))
     ]
     options = {} if files or not (proxy := proxy_of(cluster, "https:")) else {"proxy": proxy}
     if files and (login := context.mirror_logins.get(urlsplit(files).netloc)):
