@@ -40,6 +40,16 @@ _COPY = {
     "name": "vault",
     "s3": {"bucket": "backups", "access_key": {"env": "S3_KEY"}, "secret_key": {"env": "S3_SECRET"}},
 }
+_KUBELET = """\
+kubelet:
+  config:
+    # Pods cannot take this from the operating system, the kubelet and containerd.
+    systemReserved: {cpu: 100m, memory: 256Mi}
+    kubeReserved: {cpu: 100m, memory: 512Mi}
+    # Unused images are removed early enough to leave space for volumes and the object store.
+    imageGCHighThresholdPercent: 70
+    imageGCLowThresholdPercent: 60
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,6 +190,8 @@ def compose(answers: Answers) -> str:
         "",
         *_ml_lines(a),
         "",
+        *_KUBELET.splitlines(),
+        "",
         "# With containerd 2, every pod could otherwise open only 1024 files.",
         "containerd:",
         "  max_open_files: 1048576",
@@ -229,15 +241,9 @@ def _with_gpu(a: Answers) -> list[NewHost]:
 
 
 def _ml_lines(a: Answers) -> list[str]:
-    settings = (
-        "ml: {tracking: true, registry: true, queue: true}",
-        "kubelet:",
-        "  config: {imageGCHighThresholdPercent: 70, imageGCLowThresholdPercent: 60}",
-    )
     return [
         "# MLflow, S3, a registry and a queue for Jobs. They need `ingress.domain`, and three workers for a failover.",
-        "# The kubelets remove unused images early enough to leave space for the object store.",
-        *(line if a.ml else f"# {line}" for line in settings),
+        f"{'' if a.ml else '# '}ml: {{tracking: true, registry: true, queue: true}}",
     ]
 
 
