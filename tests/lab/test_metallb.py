@@ -86,9 +86,9 @@ class TestWhatUpBuilt:
         )
         assert "denied the request" in said, said
 
-    def test_the_retired_controller_is_said_and_is_no_finding(self, platform: PlatformLab) -> None:
+    def test_old_versions_are_said_and_are_no_finding(self, platform: PlatformLab) -> None:
         plan = platform.json("plan")
-        assert plan["empty"] and any("ingress-nginx is retired" in note for note in plan["notes"])
+        assert plan["empty"] and any("past their end of life" in note for note in plan["notes"])
 
 
 class TestDriftInTheApi:

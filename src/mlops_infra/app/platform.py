@@ -14,6 +14,7 @@ from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, sc
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
 from mlops_infra.app.site.guards import unknown_secrets
+from mlops_infra.app.site.notes import notes_of
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
 from mlops_infra.app.site.record import Record, record_of
@@ -383,7 +384,7 @@ class Platform:
 
     def _warnings(self) -> tuple[str, ...]:
         """What is true whatever the hosts answer: versions past their end, and what is pending."""
-        return (*(w.message for w in self.context.warnings), *pending(self.cluster))
+        return (*notes_of(self.context.warnings, in_lab=self.context.site.lab), *pending(self.cluster))
 
 
 @contextmanager

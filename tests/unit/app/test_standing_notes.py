@@ -8,6 +8,7 @@ from typing import Any
 
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
+from mlops_infra.app.site.notes import notes_of
 from mlops_infra.core import Plan
 from mlops_infra.engine.observation import Observation
 from mlops_infra.ui.console import Style
@@ -55,3 +56,10 @@ def test_with_a_pool_nothing_is_pending(tmp_path: Path) -> None:
     for text in told(opened(tmp_path, "metallb: {pool: [10.0.0.100-10.0.0.110]}\n")):
         assert "pending" not in text
         assert "ingress-nginx is retired" in text
+
+
+def test_the_lab_says_once_that_its_versions_are_old(tmp_path: Path) -> None:
+    warnings = opened(tmp_path).context.warnings
+    site, lab = (" ".join(notes_of(warnings, in_lab=in_lab)) for in_lab in (False, True))
+    assert site.count("end of life") > 2 and "on purpose" not in site
+    assert lab.count("end of life") == 1 and "on purpose" in lab and "there is no receiver" in lab
