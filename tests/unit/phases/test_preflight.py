@@ -363,6 +363,12 @@ def test_a_disk_that_the_platform_would_soon_fill_gets_a_warning(cluster):
     assert (judged(3), judged(8), judged(40)) == (["refuse"], ["warn"], [])
 
 
+def test_a_node_without_a_name_server_gets_a_warning(cluster):
+    report = "prepared no\nkubeadm no\nno-name-server /etc/resolv.conf\n"
+    found = judge(cluster, facts_for(cluster, dict.fromkeys(("worker-1", cluster.hosts.lb[0].name), report)))
+    assert briefs(found) == [("worker-1", "warn", "/etc/resolv.conf has no name server that pods can reach")]
+
+
 def test_the_worst_comes_first(cluster: Cluster) -> None:
     found = judge(cluster, facts_for(cluster, worker_1={"cgroup_version": 1}, worker_2={"cpus": 0}))
     assert [f.severity for f in found] == ["refuse", "note"]

@@ -239,6 +239,14 @@ def _state(
     if report.prepared:
         return
     yield from _disks(cluster, host, report)
+    if report.empty_resolver and role != "lb" and not host.adopted:
+        yield PreflightFinding(
+            host.name,
+            "warn",
+            f"{report.empty_resolver} has no name server that pods can reach",
+            "CoreDNS does not start without one, so pods could not look up each other's names",
+            "give the host a name server that is no loopback address; without DNS, any address of the site will do",
+        )
     if not report.kubeadm:
         for port in sorted(report.listening & needed_ports(cluster, role)):
             look = f"ss -ltnp 'sport = :{port}'"

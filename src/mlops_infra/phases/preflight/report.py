@@ -63,6 +63,8 @@ class HostReport:
     """The interface with the node's address."""
     disk_size: int | None = None
     """MiB of the file system of /var/lib."""
+    empty_resolver: str = ""
+    """The resolv.conf that pods would get, if it has no name server that they can reach."""
 
 
 def parse_report(stdout: str) -> HostReport:
@@ -97,6 +99,7 @@ def parse_report(stdout: str) -> HostReport:
         zone="".join(values.get("zone", ())),
         card=values.get("card", [""])[0],
         disk_size=_mebibytes(values.get("disk-size")),
+        empty_resolver="".join(values.get("no-name-server", ())),
     )
 
 
