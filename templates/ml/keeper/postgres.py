@@ -14,6 +14,8 @@ from nodes import heartbeats
 CLUSTER = path_of("clusters/postgres", "postgresql.cnpg.io/v1")
 BEHIND = "mlops-infra/behind"
 """The label of a replica that does not stream. The replicas' disruption budget does not count it."""
+MISSING = "mlops-infra/missing-replicas"
+"""The annotation of a replica that streams while others do not."""
 UNRECOVERABLE = "alpha.cnpg.io/unrecoverable"
 """With this annotation the operator replaces a replica and its volume."""
 NO_SPACE_FOR_WAL = 4
@@ -60,6 +62,7 @@ def watch(api: Api, settings: Object, memory: Object) -> None:
     is_complete = len(pods) == settings["replicas"] - 1
     if primary.streams_to is not None:
         label(api, primary, pods)
+        refresh_budget(api, [pods[name] for name in primary.streams_to & pods.keys()], settings["replicas"] - 1)
     if primary.has_space is False:
         memory["full"] = primary.pod["metadata"]["uid"]
         if was_full == memory["full"] and is_complete and not is_fenced(cluster):
@@ -132,6 +135,14 @@ def label(api: Api, primary: Instance, replicas: dict[str, Object]) -> None:
                 change(api, pod, labels={BEHIND: None}, annotations={UNRECOVERABLE: None})
         elif primary.streams_to and not is_marked:
             change(api, pod, labels={BEHIND: "true"})
+
+
+def refresh_budget(api: Api, streaming: list[Object], wanted: int) -> None:
+    """Has Kubernetes count the replicas of the budget again. It does so only when a pod changes that is still in it."""
+    missing = str(wanted - len(streaming)) if len(streaming) < wanted else None
+    for pod in streaming:
+        if pod["metadata"].get("annotations", {}).get(MISSING) != missing:
+            change(api, pod, annotations={MISSING: missing})
 
 
 def change(api: Api, pod: Object, **metadata: Object) -> None:

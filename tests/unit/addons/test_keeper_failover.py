@@ -187,6 +187,15 @@ def test_the_primary_stays_unless_it_is_full_and_both_replicas_can_take_over(sit
     assert not site.has_deleted
 
 
+def test_the_last_replica_that_streams_changes_after_the_other_has_left_their_budget(site):
+    whole = site.metrics["postgres-1"]
+    site.lose_the_third()
+    assert site.run(postgres, 60) == [("PATCH", "pods/postgres-3"), ("PATCH", "pods/postgres-2")]
+    site.metrics["postgres-1"] = whole
+    site.run(postgres, 10)
+    assert site.marked("annotations", postgres.MISSING) == []
+
+
 @pytest.mark.parametrize(("is_stopped", "patience"), [(False, 120), (True, 900)])
 def test_a_replica_that_makes_no_progress_is_rebuilt(site, is_stopped, patience):
     site.lose_the_third()
@@ -247,6 +256,7 @@ def test_the_last_replica_that_streamed_stays_in_the_budget(site):
 def test_a_failed_copy_starts_again(site):
     site.fail_a_copy()
     assert site.run(postgres, 60) == [
+        ("PATCH", "pods/postgres-2"),
         ("DELETE", "persistentvolumeclaims/postgres-3"),
         ("DELETE", "jobs/postgres-3-join"),
     ]
@@ -262,7 +272,8 @@ def test_a_failed_copy_starts_again(site):
 def test_a_running_copy_and_a_finished_volume_stay(site, obstacle):
     site.fail_a_copy()
     obstacle(site)
-    assert site.run(postgres, 60) == []
+    site.run(postgres, 60)
+    assert not site.has_deleted
 
 
 _ALWAYS = ("clusters/postgres", "pods", "postgres-1", "postgres-2")
