@@ -12,11 +12,13 @@ import threading
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from urllib.parse import urlsplit
 
 import boto3
+from botocore.config import Config
 from botocore.exceptions import ClientError
 
 E = os.environ
@@ -144,6 +146,12 @@ def upload(file, key):
     boto3.client("s3").upload_file(file, "datasets", key)
 
 
+def refusals(bucket):
+    """The statuses of uploads that cannot succeed. boto3 sends their bodies only after "100 Continue"."""
+    s3 = boto3.client("s3", config=Config(retries={"total_max_attempts": 1}))
+    return [outcome(partial(s3.put_object, Bucket=bucket, Key="a", Body=bytes(size))) for size in (32, 2**16) * 4]
+
+
 def presigned(key):
     """The object, by a URL with boto3's default signature."""
     url = boto3.client("s3").generate_presigned_url("get_object", {"Bucket": "datasets", "Key": key})
@@ -186,8 +194,8 @@ def chat(host, key, question):
     return {"text": text, "without_key": refused, "pauses": pauses}
 
 
-def load():
-    """Logs runs until SIGTERM, a new one every half second. Returns the writes, and start, end and success of each."""
+def load(pause=0.5):
+    """Logs runs until SIGTERM, a new one after each pause. Returns the writes, and start, end and success of each."""
     acknowledged, attempts, stopped = [], [], []
     signal.signal(signal.SIGTERM, lambda *_: stopped.append(True))
 
@@ -202,7 +210,7 @@ def load():
     with ThreadPoolExecutor(40) as pool:
         while not stopped:
             pool.submit(attempt)
-            time.sleep(0.5)
+            time.sleep(float(pause))
     return {"acknowledged": acknowledged, "attempts": sorted(attempts)}
 
 

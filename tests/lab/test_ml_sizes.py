@@ -91,6 +91,10 @@ def test_every_pod_requests_what_it_uses_at_rest(lab):
     assert found == []
 
 
+def test_a_refused_upload_gets_its_answer(ada):
+    assert ada.does("refusals", "missing") == [404] * 8
+
+
 @pytest.mark.parametrize(("kind", "seconds"), [("layer", 0), ("artifact", 0), ("layer", SLOWLY)])
 def test_4_gib_go_up_and_down_in_little_memory(lab, ada, controller, kind, seconds, record_testsuite_property):
     wait_for(lambda: has_room(lab), 1500, 30)

@@ -67,6 +67,7 @@ def test_operators_get_no_namespace_of_an_add_on(make):
 def test_traefik_gives_layers_and_artifacts_more_time(make, ml, seconds):
     made = traefik.objects(make(ingress=DOMAIN | {"controller": "traefik"}, ml=ml))
     assert f"https.transport.respondingtimeouts.readtimeout={seconds}s" in str(made)
+    assert ("no-expect@file" in str(made), "no-expect:" in str(made)) == (bool(ml), bool(ml))
 
 
 def test_nginx_gets_the_settings_for_the_stores_and_keeps_those_of_the_site(make, context):

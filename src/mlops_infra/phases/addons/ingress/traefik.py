@@ -53,7 +53,12 @@ timeout is for the pause between two reads."""
 
 def objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
     """Traefik's own objects. The shared ones are in `entry_points.entry_objects`."""
-    health = render("ingress/traefik-health.yaml.j2", host=cluster.endpoint_name, path=cluster.ingress.health_path)
+    health = render(
+        "ingress/traefik-health.yaml.j2",
+        host=cluster.endpoint_name,
+        path=cluster.ingress.health_path,
+        has_stores=cluster.ml.has_stores,
+    )
     watched = "services secrets configmaps"
     return (
         account(TRAEFIK, NAMESPACE),
@@ -142,6 +147,8 @@ def _arguments(cluster: Cluster) -> list[str]:
         ]
         if name != "metrics":
             words.append(f"{ends}.respondingtimeouts.readtimeout={read}s")
+        if name != "metrics" and cluster.ml.has_stores:
+            words.append(f"--entrypoints.{name}.http.middlewares=no-expect@file")
         if name != "metrics" and cluster.lb.ingress.proxy_protocol:
             words.append(f"--entrypoints.{name}.proxyprotocol.trustedips={','.join(trusted(cluster))}")
     return words
