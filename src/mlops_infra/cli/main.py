@@ -241,7 +241,7 @@ def _show_usage(error: typer.TyperException, *, as_json: bool) -> int:
         _write(sys.stderr, f"{error.format_message()}\n")
         return ExitCode.USAGE
     remedy = f"`{context.command_path} --help` shows its usage." if context is not None else ""
-    return _show(UsageError(error.format_message(), remedy=remedy), as_json=as_json)
+    return _show(UsageError(error.format_message().replace(": Value error, ", ": "), remedy=remedy), as_json=as_json)
 
 
 def main() -> NoReturn:

@@ -72,6 +72,7 @@ def granted_text(done: Granted, style: Style) -> str:
     ]
     if done.logins:
         lines.append(f"logins     {done.logins.path}   (in bash or zsh: . FILE)")
+        lines += [f"with       {path}" for path in done.logins.others]
     if done.shorter:
         lines.append(f"{style.note('note:')} the cluster does not sign certificates for a longer time")
     lines += [
@@ -115,7 +116,7 @@ def revoked_text(done: Revoked, style: Style) -> str:
         for user in done.rights_left
     ]
     if any(g.role == "operator" for g in done.revoked):
-        lines.append(f"{style.note('note:')} {NOT_REVOCABLE[1]}")
+        lines.append(f"{style.note('note:')} what this does not revoke: {NOT_REVOCABLE[1]}")
     return "\n".join(lines)
 
 

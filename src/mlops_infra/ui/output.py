@@ -53,7 +53,7 @@ class Output:
             return True
         if not sys.stdin.isatty():
             raise UsageError(
-                "This changes hosts and must be confirmed, but there is no terminal",
+                "This change must be confirmed, but there is no terminal",
                 remedy="Add --yes to confirm in advance, or run the command in a terminal.",
             )
         write(self.err, f"{question} [{f'type {word}' if word else 'y/N'}] ", self.redact)

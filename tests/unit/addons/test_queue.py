@@ -90,7 +90,7 @@ def facts(one, *pods):
         (
             workload(asking({}), queueName="user-queue"),
             "the queue user-queue does not exist; "
-            "run `kubectl label job train --overwrite kueue.x-k8s.io/queue-name=default`",
+            "run `kubectl -n apps label job train --overwrite kueue.x-k8s.io/queue-name=default`",
         ),
         (
             workload(asking({}), status={"requeueState": {"requeueAt": "2026-01-02T03:34:05Z"}}),
@@ -117,7 +117,7 @@ def waiting(kind, reason):
     ("pods", "reason"),
     [
         ([pod(status={"phase": "Running"}), pod("", {"phase": "Failed"})], ""),
-        ([], "it has no pod yet; if that lasts, `kubectl describe job train` says why"),
+        ([], "it has no pod yet; if that lasts, `kubectl -n apps describe job train` says why"),
         ([pod(status={"phase": "Running"}), pod("", UNSCHEDULABLE)], "its pod has no node: 0/2 nodes"),
         ([pod(status=waiting("containerStatuses", "ImagePullBackOff"))], "its image typo:1 cannot be pulled: no"),
         ([pod(status=waiting("initContainerStatuses", "ErrImagePull"))], "its image typo:1 cannot be pulled: no"),

@@ -57,7 +57,7 @@ def jobs_in(api: Facts) -> tuple[QueuedJob, ...]:
         # A Job has one set of pods.
         count, template = one.spec["podSets"][0]["count"], Pod(one.spec["podSets"][0]["template"])
         if _holds(one, "Admitted"):
-            reason = _why_not_running(name, of_job[f"{one.namespace}/{name}"])
+            reason = _why_not_running(one.namespace, name, of_job[f"{one.namespace}/{name}"])
         else:
             reason = _why_held(one, name, queues) or _why_no_room(template, count, nodes, used) or _last_answer(one)
         total = {resource: float(amount * count) for resource, amount in _requests(template).items()}
@@ -92,10 +92,10 @@ def _requests(pod: Pod) -> Amounts:
     return dict(total)
 
 
-def _why_not_running(job: str, pods: Sequence[Pod]) -> str:
+def _why_not_running(namespace: str, job: str, pods: Sequence[Pod]) -> str:
     """Why a Job that the queue has admitted does not run; empty if it does."""
     if not pods:
-        return f"it has no pod yet; if that lasts, `kubectl describe job {job}` says why"
+        return f"it has no pod yet; if that lasts, `kubectl -n {namespace} describe job {job}` says why"
     return next(filter(None, (_why_not_started(pod) for pod in pods if not pod.has_ended)), "")
 
 
@@ -107,14 +107,17 @@ def _why_not_started(pod: Pod) -> str:
         waiting = one.get("state", {}).get("waiting", {})
         detail = waiting.get("message") or waiting.get("reason")
         if waiting.get("reason") in _NO_IMAGE:
-            return f"its image {one['image']} cannot be pulled: {detail}"
+            # Each layer of the runtime repeats the image's name in quotes before the cause.
+            cause = str(detail).rpartition('": ')[2]
+            return f"its image {one['image']} cannot be pulled: {cause}"
         if waiting and waiting.get("reason") not in ("ContainerCreating", "PodInitializing"):
             return f"its container {one['name']} does not start: {detail}"
     if pod.status.get("phase") != "Pending":
         return ""
     if running := [one["name"] for one in first if "running" in one.get("state", {})]:
         return f"its init container {running[-1]} has not finished"
-    return f"{pod.node} pulls its image and mounts its volumes; if that lasts, see `kubectl describe pod {pod.name}`"
+    look = f"kubectl -n {pod.namespace} describe pod {pod.name}"
+    return f"{pod.node} pulls its image and mounts its volumes; if that lasts, see `{look}`"
 
 
 def _why_held(workload: Object, job: str, queues: set[str]) -> str:
@@ -123,7 +126,8 @@ def _why_held(workload: Object, job: str, queues: set[str]) -> str:
     if f"{workload.namespace}/{queue}" not in queues:
         if f"{workload.namespace}/default" not in queues:
             return "its namespace has no queue any more; delete the Job and create it again"
-        return f"the queue {queue} does not exist; run `kubectl label job {job} --overwrite {GROUP}/queue-name=default`"
+        relabel = f"kubectl -n {workload.namespace} label job {job} --overwrite {GROUP}/queue-name=default"
+        return f"the queue {queue} does not exist; run `{relabel}`"
     if workload.spec.get("active") is False:
         is_given_up = "RequeuingLimitExceeded" in workload.conditions.get("Evicted", {}).get("reason", "")
         why = "its pods were not ready in time too often" if is_given_up else "it was deactivated"

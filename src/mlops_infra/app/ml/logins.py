@@ -39,10 +39,14 @@ _RETRIED = "The masters try again every five minutes. To see what is wrong: mlop
 
 @dataclass(frozen=True, slots=True)
 class Logins:
-    """`path`: the file with the variables. `problem`: why the services do not know them yet."""
+    """`path`: the file with the variables. `problem`: why the services do not know them yet.
+
+    `others`: the files to which the variables refer, besides the kubeconfig.
+    """
 
     path: Path
     problem: InfraError | None = None
+    others: tuple[Path, ...] = ()
 
 
 def files_of(cluster: Cluster, kubeconfig: Path) -> tuple[Path, ...]:
@@ -101,7 +105,8 @@ def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
         *(f"export {name}={quote(value)}" for name, value in values.items()),
     ]
     store("\n".join(lines) + "\n", path)
-    return Logins(path, _update(platform, "", "The logins do not work yet"))
+    others = tuple(one for one in beside.values() if one != path)
+    return Logins(path, _update(platform, "", "The logins do not work yet"), others)
 
 
 def remove_logins(platform: Platform, grants: Iterable[Grant]) -> InfraError | None:
