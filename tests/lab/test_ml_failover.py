@@ -65,7 +65,7 @@ def fault_under_load(lab, user, tmp_path, record, *faults):
     finally:
         load.kill()
         lab("lab", "heal", victim)
-    wait_until_healthy(lab)
+    wait_until_healthy(lab, 600)  # a kubelet reports disk pressure for five more minutes
     assert all(is_ok for _, _, is_ok in done["attempts"][-10:])
     (tmp_path / "written.json").write_text(json.dumps(done["acknowledged"]))
     assert user.does("lost", tmp_path / "written.json") == []

@@ -14,7 +14,19 @@ from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import HOSTS, host_directory
 from mlops_infra.lab.shell import run, succeeds
 
-__all__ = ["BOUND", "attach", "bound", "destroy", "fill", "free", "is_full", "mounts", "root", "unmount"]
+__all__ = [
+    "BOUND",
+    "attach",
+    "bound",
+    "destroy",
+    "fill",
+    "free",
+    "has_loop_devices",
+    "is_full",
+    "mounts",
+    "root",
+    "unmount",
+]
 
 BOUND = ("containerd", "kubelet", "etcd")
 _SIZE = 40 << 30  # bytes; sparse, so only written blocks use space
@@ -64,8 +76,12 @@ def attach(name: str, rootfs: Path) -> Path:
     return merged
 
 
+def has_loop_devices() -> bool:
+    return Path("/dev/loop-control").exists()
+
+
 def _mount_disk(image: Path, disk: Path) -> None:
-    if not Path("/dev/loop-control").exists():
+    if not has_loop_devices():
         return
     if not image.exists():
         fresh = image.with_suffix(".new")

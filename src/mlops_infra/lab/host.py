@@ -83,6 +83,7 @@ def prepare(host: TwinHost, authorized_key: str) -> Path:
     merged = disk.attach(host.name, rootfs_path(host.codename))
     if not (merged / "etc/machine-id").exists():
         _name(host, merged)
+        _configure_network(host, merged)
         _install_host_keys(host, merged)
         _add_user(host, merged, authorized_key)
         _make_lists_stale(merged)
@@ -97,8 +98,21 @@ def _name(host: TwinHost, merged: Path) -> None:
         f"127.0.1.1\t{host.name}\n"
         "\n::1\tlocalhost ip6-localhost ip6-loopback\nff02::1\tip6-allnodes\nff02::2\tip6-allrouters\n"
     )
-    # Nothing responds at this address, as in an air-gapped network. Without a name server CoreDNS would not start.
-    (merged / "etc/resolv.conf").write_text(f"nameserver {host.gateway}\n")
+
+
+def _configure_network(host: TwinHost, merged: Path) -> None:
+    """CoreDNS needs a name server, so the gateway is one. It does not respond, as in an air-gapped network."""
+    resolver = merged / "etc/resolv.conf"
+    resolver.unlink(missing_ok=True)
+    if host.is_debian12:
+        resolver.write_text(f"nameserver {host.gateway}\n")
+        return
+    resolver.symlink_to("../run/systemd/resolve/stub-resolv.conf")
+    addresses = "".join(f"Address={address}\n" for address in host.addresses)
+    (merged / "etc/systemd/network/10-lab.network").write_text(
+        f"[Match]\nName={host.interface}\n\n[Network]\n{addresses}Gateway={host.gateway}\nDNS={host.gateway}\n"
+    )
+    run(["systemctl", f"--root={merged}", "--quiet", "enable", "systemd-networkd", "systemd-resolved"])
 
 
 def _install_host_keys(host: TwinHost, merged: Path) -> None:

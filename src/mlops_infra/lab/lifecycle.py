@@ -133,7 +133,9 @@ def _write_overlay(cluster: Cluster, twin: Twin, path: Path, upgraded: dict[str,
     yaml = YAML(typ="safe", pure=True)
     yaml.default_flow_style = False
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
-    overlay = make_overlay(cluster, twin, open_files=open_files, cgroup_v1=not discover().unified)
+    overlay = make_overlay(
+        cluster, twin, open_files=open_files, cgroup_v1=not discover().unified, shared_disk=not disk.has_loop_devices()
+    )
     overlay["versions"] |= upgraded
     with path.open("w") as file:
         file.write("# Written by `mlops-infra lab up` and read by every command with --lab. Changes are overwritten.\n")

@@ -22,6 +22,10 @@ REGISTRIES = ("registry.k8s.io", "ghcr.io", "quay.io", "docker.io")
 _CRI = "io.containerd.grpc.v1.cri"
 _WANTED_OPEN_FILES = 1048576  # the value in containerd's systemd unit
 _FILES_PER_CONNECTION = 5  # HAProxy needs two per connection and some more
+_NO_EVICTION: dict[str, Any] = {
+    "imageGCHighThresholdPercent": 100,
+    "evictionHard": {"nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%"},
+}
 # These settings do not belong to a network namespace: hosts that share the kernel cannot set them.
 _SHARED_SYSCTLS = (
     "fs.file-max",
@@ -42,11 +46,14 @@ _SHARED_SYSCTLS = (
 )
 
 
-def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bool = False) -> dict[str, Any]:
+def make_overlay(
+    cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bool = False, shared_disk: bool = False
+) -> dict[str, Any]:
     """The overlay as plain data. Its paths are relative to cluster.yaml.
 
     `open_files` is the hard limit of this machine: without CAP_SYS_RESOURCE root cannot raise it for services.
     `cgroup_v1`: this machine uses it, so its lab hosts do.
+    `shared_disk`: the hosts have no disks of their own, so their kubelets would react to the disk of this machine.
     """
     http = f"http://{twin.bridge_address}:{APT_PORT}"
     registry = f"http://{twin.bridge_address}:{REGISTRY_PORT}"
@@ -72,19 +79,10 @@ def make_overlay(cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bo
         },
         "host": {"time_sync": "chrony", "chrony_options": "-x", "skip_sysctls": list(_SHARED_SYSCTLS)},
         "containerd": {
-            "config": {
-                "plugins": {_CRI: {"restrict_oom_score_adj": True, "containerd": {"discard_unpacked_layers": True}}}
-            },
+            "config": {"plugins": {_CRI: {"restrict_oom_score_adj": True}}},
             "max_open_files": _open_files(cluster, open_files),
         },
-        "kubelet": {
-            "config": {
-                "failSwapOn": False,
-                "imageGCHighThresholdPercent": 100,
-                "evictionHard": {"nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%"},
-                **({"failCgroupV1": False} if cgroup_v1 else {}),
-            }
-        },
+        "kubelet": {"config": (_NO_EVICTION if shared_disk else {}) | ({"failCgroupV1": False} if cgroup_v1 else {})},
         # The version that the lab can build without a public registry (lab/mirror/ingress.py). Its digest differs from
         # upstream.
         "versions": {"ingress_nginx": INGRESS_VERSION, **older},

@@ -34,9 +34,11 @@ _PACKAGES = (
     "systemd",
     "systemd-sysv",
 )
+_OF_RELEASE = {DEBIAN_13: ("systemd-resolved",)}
+"""Hosts with Debian 13 run systemd-networkd and systemd-resolved, as Ubuntu does. Debian 12 stands for ifupdown."""
 _EXCLUDED = ("/usr/share/doc/*", "/usr/share/man/*", "/usr/share/locale/*")
-# A container has no terminals and devices, and its network exists before it starts.
-_MASKED = ("systemd-networkd", "getty@tty1", "console-getty", "systemd-udevd", "systemd-firstboot")
+# A container has no terminals and devices.
+_MASKED = ("getty@tty1", "console-getty", "systemd-udevd", "systemd-firstboot")
 
 # cgroup v1 only: nspawn mounts the controllers read-only. "remount,rw" fails with EBUSY, "remount,bind,rw" works.
 # The kubelet needs shared mount propagation for bidirectional mounts; on a real machine systemd sets it.
@@ -78,6 +80,11 @@ _JOURNAL = """\
 [Journal]
 ReadKMsg=no
 """
+# With a writable /sys it would wait for udev.
+_NETWORKD = """\
+[Service]
+BindReadOnlyPaths=/sys
+"""
 _REVISION = 1
 
 
@@ -92,12 +99,17 @@ _FILES = (
     _File("usr/local/sbin/lab-cgroup", _PREPARE, 0o755),
     _File("etc/systemd/system/lab-cgroup.service", _PREPARE_UNIT, 0o644),
     _File("etc/systemd/journald.conf.d/lab.conf", _JOURNAL, 0o644),
+    _File("etc/systemd/system/systemd-networkd.service.d/lab.conf", _NETWORKD, 0o644),
 )
+
+
+def _packages(codename: str) -> tuple[str, ...]:
+    return (*_PACKAGES, *_OF_RELEASE.get(codename, ()))
 
 
 def recipe_digest(codename: str) -> str:
     """A digest (12 hex digits) of the recipe: a changed recipe gets a new root file system."""
-    recipe = repr((codename, _PACKAGES, _EXCLUDED, _MASKED, _FILES, _REVISION))
+    recipe = repr((codename, _packages(codename), _EXCLUDED, _MASKED, _FILES, _REVISION))
     return hashlib.sha256(recipe.encode()).hexdigest()[:12]
 
 
@@ -152,7 +164,7 @@ def _mmdebstrap(codename: str, root: Path) -> list[str]:
         "--mode=root",
         '--aptopt=Acquire::Languages "none"',
         *(f"--dpkgopt=path-exclude={pattern}" for pattern in _EXCLUDED),
-        f"--include={','.join(_PACKAGES)}",
+        f"--include={','.join(_packages(codename))}",
         codename,
         str(root),
     ]

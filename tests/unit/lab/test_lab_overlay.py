@@ -50,7 +50,6 @@ def test_the_merged_overlay_is_valid(config: Path) -> None:
     assert lab.host.time_sync == "chrony"
     assert lab.host.chrony_options == "-x"
     assert lab.host.time_servers == ("ntp.example.org",), "what the lab does not need stays the user's"
-    assert lab.kubelet.config["evictionHard"]["nodefs.available"] == "0%"
     assert lab.kubeadm.kube_proxy == {"conntrack": {"maxPerCore": 0}}
     assert lab.kubeadm.ignore_preflight_errors == ("HTTPProxyCIDR",)
 
@@ -83,7 +82,13 @@ def test_limits_are_not_higher_than_in_production(config: Path) -> None:
     assert rich["containerd"]["max_open_files"] == 1048576
     assert rich["lb"]["max_connections"] == plain.lb.max_connections
     assert cri(poor)["restrict_oom_score_adj"] is True
-    assert cri(poor)["containerd"]["discard_unpacked_layers"] is True
+
+
+def test_the_kubelet_keeps_its_thresholds_where_hosts_have_their_own_disks(config: Path) -> None:
+    plain = load_cluster(config).cluster
+    own, shared = (make_overlay(plain, make_twin(plain), open_files=1, shared_disk=one) for one in (False, True))
+    assert own["kubelet"]["config"] == {}
+    assert shared["kubelet"]["config"]["evictionHard"]["nodefs.available"] == "0%"
 
 
 def test_settings_of_network_namespaces_are_not_skipped(config: Path) -> None:
