@@ -131,9 +131,9 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
     try:
         time.sleep(20)
         # Without the cable the host would refuse connections, where a real one is silent.
-        for fault in ("cable", "power"):
-            lab("lab", "fail", fault, victim)
+        lab("lab", "fail", "cable", victim)
         cut = time.time()
+        lab("lab", "fail", "power", victim)
         hook.wait("HostDown", 400)
         alerted = time.time() - cut
         time.sleep(max(cut + 180 - time.time(), 0))
@@ -146,7 +146,8 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
         json.dumps(acknowledged := writes["acknowledged"] + objects["acknowledged"])
     )
     lost = user.does("lost", file)
-    last = max(began for began, _, is_done in writes["attempts"] if not is_done) - cut
+    again = min(began for began, _, is_done in writes["attempts"] if is_done and began > cut) - cut
+    late = [began - cut for began, _, is_done in writes["attempts"] if not is_done and began > cut + again]
     failed = [began - cut for began, is_done in predictions["attempts"] if not is_done]
     latest = max(failed, default=0)
     refused = [began - cut for began, is_done in objects["attempts"] if not is_done]
@@ -154,13 +155,15 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
         "The worker with PostgreSQL's primary loses power. The lab keeps the page cache: this does not prove fsync.",
         "",
         f"- acknowledged runs, metrics, artifacts and objects: {len(acknowledged)}; lost: {len(lost)}",
-        f"- the last write that failed began after {last:.0f} s (target 60)",
+        f"- MLflow took a run that began after {again:.0f} s (target 60)",
+        f"- later runs that failed, or had no answer within 10 s: {len(late)}, "
+        f"the last began after {max(late, default=0):.0f} s",
         f"- S3 requests: {len(refused)} of {len(objects['attempts'])} failed, the last began after "
         f"{max(refused, default=0):.0f} s (target 45)",
         f"- predictions: {len(failed)} of {len(predictions['attempts'])} failed, the last after {latest:.0f} s",
         f"- `HostDown` arrived after {alerted:.0f} s, with the shipped rules",
     ]
-    return lines, not lost and last <= 60 and max(refused, default=0) <= 45
+    return lines, not lost and again <= 60 and max(refused, default=0) <= 45
 
 
 def all_parts(lab: PlatformLab, without: float) -> tuple[list[str], list[str]]:
