@@ -157,13 +157,13 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
         f"- acknowledged runs, metrics, artifacts and objects: {len(acknowledged)}; lost: {len(lost)}",
         f"- MLflow took a run that began after {again:.0f} s (target 60)",
         f"- later runs that failed, or had no answer within 10 s: {len(late)}, "
-        f"the last began after {max(late, default=0):.0f} s",
+        f"the last began after {max(late, default=0):.0f} s (target 60)",
         f"- S3 requests: {len(refused)} of {len(objects['attempts'])} failed, the last began after "
         f"{max(refused, default=0):.0f} s (target 45)",
         f"- predictions: {len(failed)} of {len(predictions['attempts'])} failed, the last after {latest:.0f} s",
         f"- `HostDown` arrived after {alerted:.0f} s, with the shipped rules",
     ]
-    return lines, not lost and again <= 60 and max(refused, default=0) <= 45
+    return lines, not lost and max([again, *late]) <= 60 and max(refused, default=0) <= 45
 
 
 def all_parts(lab: PlatformLab, without: float) -> tuple[list[str], list[str]]:

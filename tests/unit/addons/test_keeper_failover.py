@@ -272,8 +272,7 @@ def test_a_failed_copy_starts_again(site):
 def test_a_running_copy_and_a_finished_volume_stay(site, obstacle):
     site.fail_a_copy()
     obstacle(site)
-    site.run(postgres, 60)
-    assert not site.has_deleted
+    assert site.run(postgres, 60) == [("PATCH", "pods/postgres-2")]
 
 
 _ALWAYS = ("clusters/postgres", "pods", "postgres-1", "postgres-2")
