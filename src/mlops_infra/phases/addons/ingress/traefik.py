@@ -145,10 +145,11 @@ def _arguments(cluster: Cluster) -> list[str]:
             f"{ends}.lifecycle.requestacceptgracetimeout={_GRACE}s",
             f"{ends}.lifecycle.gracetimeout={_LAST_REQUESTS}s",
         ]
-        if name != "metrics":
-            words.append(f"{ends}.respondingtimeouts.readtimeout={read}s")
-        if name != "metrics" and cluster.ml.has_stores:
+        if name == "metrics":
+            continue
+        words.append(f"{ends}.respondingtimeouts.readtimeout={read}s")
+        if cluster.ml.has_stores:
             words.append(f"--entrypoints.{name}.http.middlewares=no-expect@file")
-        if name != "metrics" and cluster.lb.ingress.proxy_protocol:
+        if cluster.lb.ingress.proxy_protocol:
             words.append(f"--entrypoints.{name}.proxyprotocol.trustedips={','.join(trusted(cluster))}")
     return words
