@@ -2,10 +2,10 @@
 groups:
   - name: nodes
     rules:
-      # Warnings about workloads leave these namespaces out: HostDown names them, and one event gives one message.
-      - record: namespace:pods_on_dead_hosts:count
+      # Warnings about workloads leave these pods out: HostDown counts them, and one event gives one message.
+      - record: workload:pods_on_dead_hosts:count
         expr: >-
-          count by (node, namespace) (kube_pod_info and on (node) up{job="node-exporter"} == 0
+          count by (node, namespace, created_by_kind, created_by_name) (kube_pod_info and on (node) up{job="node-exporter"} == 0
           unless on (namespace, pod) kube_pod_status_phase{phase=~"Succeeded|Failed"} == 1)
       - alert: HostDown
         expr: up{job="node-exporter"} == 0
@@ -14,7 +14,7 @@ groups:
         annotations:
           summary: >-
             {{ $labels.node }} does not respond
-            {{- range $i, $pods := printf "namespace:pods_on_dead_hosts:count{node=%q}" $labels.node | query | sortByLabel "namespace" }}
+            {{- range $i, $pods := printf "sum by (namespace) (workload:pods_on_dead_hosts:count{node=%q})" $labels.node | query | sortByLabel "namespace" }}
             {{- if $i }},{{ else }}; its pods by namespace:{{ end }} {{ $pods.Labels.namespace }} ({{ $pods.Value }}){{ end }}
           description: "node-exporter on {{ $labels.instance }} has not responded for three minutes: the host, its network or the exporter is down."
           runbook: "`mlops-infra hosts ping` tests SSH; then check power, network and console. If only the exporter is down: `mlops-infra monitoring apply`."

@@ -14,7 +14,7 @@ groups:
         expr: >-
           sum by (namespace, pod) (max by (namespace, pod) (kube_pod_status_phase{phase=~"Pending|Unknown|Failed"})
           * on (namespace, pod) group_left (owner_kind) topk by (namespace, pod) (1, max by (namespace, pod, owner_kind) (kube_pod_owner{owner_kind!="Job"}))) > 0
-          unless on (namespace) namespace:pods_on_dead_hosts:count
+          unless on (namespace, pod) (kube_pod_info and on (namespace, created_by_kind, created_by_name) workload:pods_on_dead_hosts:count)
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -32,7 +32,8 @@ groups:
       - alert: KubeDeploymentReplicasMismatch
         expr: >-
           kube_deployment_spec_replicas > kube_deployment_status_replicas_available and changes(kube_deployment_status_replicas_updated[10m]) == 0
-          unless on (namespace) namespace:pods_on_dead_hosts:count
+          unless on (namespace, deployment) max by (namespace, deployment) (kube_deployment_spec_replicas - kube_deployment_status_replicas_available)
+          <= sum by (namespace, deployment) (label_replace(workload:pods_on_dead_hosts:count{created_by_kind="ReplicaSet"}, "deployment", "$1", "created_by_name", "(.+)-[^-]+"))
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -40,7 +41,10 @@ groups:
           description: "Fewer pods are available than requested, and the rollout does not progress."
           runbook: "`kubectl -n {{ $labels.namespace }} rollout status deployment/{{ $labels.deployment }}`; `rollout undo` reverts it."
       - alert: KubeStatefulSetReplicasMismatch
-        expr: kube_statefulset_status_replicas_ready != kube_statefulset_replicas unless on (namespace) namespace:pods_on_dead_hosts:count
+        expr: >-
+          kube_statefulset_status_replicas_ready != kube_statefulset_replicas
+          unless on (namespace, statefulset) max by (namespace, statefulset) (kube_statefulset_replicas - kube_statefulset_status_replicas_ready)
+          <= sum by (namespace, statefulset) (label_replace(workload:pods_on_dead_hosts:count{created_by_kind="StatefulSet"}, "statefulset", "$1", "created_by_name", "(.+)"))
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -48,7 +52,10 @@ groups:
           description: "Fewer pods are ready than requested."
           runbook: "`kubectl -n {{ $labels.namespace }} get pods`, then `describe` the first that is not ready."
       - alert: KubeDaemonSetRolloutStuck
-        expr: kube_daemonset_status_number_available < kube_daemonset_status_desired_number_scheduled unless on (namespace) namespace:pods_on_dead_hosts:count
+        expr: >-
+          kube_daemonset_status_number_available < kube_daemonset_status_desired_number_scheduled
+          unless on (namespace, daemonset) max by (namespace, daemonset) (kube_daemonset_status_desired_number_scheduled - kube_daemonset_status_number_available)
+          <= sum by (namespace, daemonset) (label_replace(workload:pods_on_dead_hosts:count{created_by_kind="DaemonSet"}, "daemonset", "$1", "created_by_name", "(.+)"))
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -74,6 +81,19 @@ groups:
           summary: "{{ $labels.node }} has evicted {{ $labels.namespace }}/{{ $labels.pod }}{{ with $labels.created_by_name }} of the {{ $labels.created_by_kind }} {{ . }}{{ end }}"
           description: "The node was short of disk space or memory, or the pod exceeded its limit of ephemeral storage."
           runbook: "`kubectl -n {{ $labels.namespace }} describe pod {{ $labels.pod }}` names the resource, and how much of it the pod used."
+      # The kernel is often faster than the kubelet's eviction.
+      - alert: KubeJobOutOfMemory
+        expr: >-
+          max by (node, namespace, pod, created_by_name) (kube_pod_info{created_by_kind="Job"}
+          and on (namespace, pod) (kube_pod_container_status_terminated_reason{reason="OOMKilled"} == 1
+          or kube_pod_container_status_last_terminated_reason{reason="OOMKilled"} == 1)
+          unless on (namespace, pod) (kube_pod_container_status_terminated_reason{reason="OOMKilled"} offset 30m == 1
+          or kube_pod_container_status_last_terminated_reason{reason="OOMKilled"} offset 30m == 1))
+        labels: {severity: warning}
+        annotations:
+          summary: "the Job {{ $labels.namespace }}/{{ $labels.created_by_name }} has run out of memory on {{ $labels.node }}"
+          description: "The kernel has killed a container of it, at its own limit or because the node had no memory left."
+          runbook: "`kubectl -n {{ $labels.namespace }} describe pod {{ $labels.pod }}` shows its request and its limit."
       - alert: CPUThrottlingHigh
         expr: >-
           sum by (namespace, pod, container) (increase(container_cpu_cfs_throttled_periods_total{container!=""}[5m]))

@@ -63,10 +63,10 @@ def _routes(**subnets: str) -> Series:
     return found
 
 
-def _evicted(values: str) -> Series:
+def _evicted(values: str, metric: str = "status_reason", reason: str = "Evicted") -> Series:
     return {
         'kube_pod_info{namespace="a",pod="p",node="w1",created_by_kind="Job",created_by_name="j"}': "1x70",
-        'kube_pod_status_reason{namespace="a",pod="p",reason="Evicted"}': values,
+        f'kube_pod_{metric}{{namespace="a",pod="p",reason="{reason}"}}': values,
     }
 
 
@@ -176,6 +176,8 @@ CASES: tuple[Case, ...] = (
     Case("PodRoutesMissing", _routes(w1="12", w2="2"), _routes(w1="12", w2="12")),
     Case("PodRoutesMissing", _routes(w1="1", m1=""), _routes(w1="1", m1="1")),
     Case("KubePodEvicted", _evicted("0x50 1x20"), _evicted("1x70"), at="60m"),
+    Case("KubeJobOutOfMemory",
+         *(_evicted(values, "container_status_terminated_reason", "OOMKilled") for values in ("0x50 1x20", "1x70")), at="60m"),
     Case(
         "KubeNodeNotReady",
         {'kube_node_status_condition{node="w1",condition="Ready",status="true"}': "0x30",
@@ -564,7 +566,7 @@ RECORDED: tuple[Recorded, ...] = (
         {_up("node-exporter"): "0x30", 'kube_pod_status_phase{namespace="a",pod="done",phase="Succeeded"}': "1x30",
          **{f'kube_pod_info{{namespace="a",pod="{pod}",node="{node}"}}': "1x30"
             for pod, node in (("p", "w1"), ("done", "w1"), ("q", "w2"))}},
-        {"namespace:pods_on_dead_hosts:count": {'{namespace="a",node="w1"}': 1}},
+        {"workload:pods_on_dead_hosts:count": {'{namespace="a",node="w1"}': 1}},
     ),
     # 36 hours, the default.
     Recorded({}, {"mlops_infra:backup_max_age:seconds": {"{}": 129600}}),

@@ -146,35 +146,43 @@ def test_every_recording_rule_records_what_it_should(tmp_path: Path, rule_files:
 
 @pytest.mark.tools
 def test_a_dead_worker_fires_one_alert_that_names_its_pods(tmp_path, rule_files):
+    def pod(namespace, kind, owner, number):
+        place = f'namespace="{namespace}",pod="{owner}-0",node="w1",pod_ip="10.244.1.{number}"'
+        return f'kube_pod_info{{{place},created_by_kind="{kind}",created_by_name="{owner}"}}'
+
     down = [f'up{{job="{job}",node="w1",instance="10.0.2.1:1"}}' for job in ("node-exporter", "cadvisor", "pods")]
     down += [
         'up{job="alertmanager",instance="10.244.1.5:9093"}',
         'haproxy_server_status{job="haproxy",node="lb-1",proxy="web",server="w1",state="UP"}',
         'kube_daemonset_status_number_available{namespace="monitoring",daemonset="d"}',
         'kube_statefulset_status_replicas_ready{namespace="apps",statefulset="s"}',
-        'kube_statefulset_status_replicas_ready{namespace="other",statefulset="s"}',
+        'kube_statefulset_status_replicas_ready{namespace="apps",statefulset="elsewhere"}',
+        'kube_deployment_status_replicas_available{namespace="apps",deployment="my-web"}',
+        'kube_deployment_status_replicas_updated{namespace="apps",deployment="my-web"}',
     ]
     up = [f'up{{job="{job}"}}' for job in ("apiserver", "coredns", "kube-state-metrics", "ingress")]
     up += [f'up{{job="kube-{job}"}}' for job in ("scheduler", "controller-manager")]
     up += [
         'log_store_used_bytes{job="logging"}',
-        'kube_pod_info{namespace="monitoring",pod="a",node="w1",pod_ip="10.244.1.5"}',
-        'kube_pod_info{namespace="apps",pod="s-0",node="w1",pod_ip="10.244.1.6"}',
+        pod("monitoring", "DaemonSet", "d", 5),
+        pod("apps", "StatefulSet", "s", 6),
+        pod("apps", "ReplicaSet", "my-web-5d4f", 7),
+        'kube_deployment_spec_replicas{namespace="apps",deployment="my-web"}',
         'kube_daemonset_status_desired_number_scheduled{namespace="monitoring",daemonset="d"}',
         'kube_statefulset_replicas{namespace="apps",statefulset="s"}',
-        'kube_statefulset_replicas{namespace="other",statefulset="s"}',
+        'kube_statefulset_replicas{namespace="apps",statefulset="elsewhere"}',
     ]
-    firing = ('{alertname="HostDown"}', '{alertname="KubeStatefulSetReplicasMismatch",namespace="other"}')
+    firing = ('{alertname="HostDown"}', '{alertname="KubeStatefulSetReplicasMismatch",statefulset="elsewhere"}')
     (host_down,) = (rule["annotations"] for rule in alerts("nodes") if rule["alert"] == "HostDown")
     said = {name: text.replace("{{ $labels.instance }}", "10.0.2.1:1") for name, text in host_down.items()}
-    said["summary"] = "w1 does not respond; its pods by namespace: apps (1), monitoring (1)"
+    said["summary"] = "w1 does not respond; its pods by namespace: apps (2), monitoring (1)"
     labels = {"job": "node-exporter", "node": "w1", "instance": "10.0.2.1:1", "severity": "critical"}
     test = {
         "interval": "1m",
         "input_series": [{"series": one, "values": f"{int(one in up)}x30"} for one in (*down, *up)],
         "promql_expr_test": [
             {
-                "expr": 'count by (alertname, namespace) (ALERTS{severity!="none"})',
+                "expr": 'count by (alertname, statefulset) (ALERTS{severity!="none"})',
                 "eval_time": "20m",
                 "exp_samples": [{"labels": one, "value": 1} for one in firing],
             }

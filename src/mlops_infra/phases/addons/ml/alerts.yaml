@@ -16,7 +16,8 @@ groups:
         expr: |
           max by (namespace) (cnpg_pg_replication_streaming_replicas{namespace="mlops-ml"})
             < count by (namespace) (kube_persistentvolumeclaim_info{namespace="mlops-ml", persistentvolumeclaim=~"postgres-[0-9]+"}) - 1
-            unless on (namespace) namespace:pods_on_dead_hosts:count
+            unless on (namespace) (workload:pods_on_dead_hosts:count{created_by_name="postgres"}
+              and on (namespace) cnpg_pg_replication_streaming_replicas > 0)
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -29,7 +30,7 @@ groups:
             and on (pod) SeaweedFS_master_is_leader == 1) > 0
           or max by (namespace, node) ({__name__=~"(garage_)?block_resync_errored_blocks", namespace="mlops-ml"}) > 0
           or max by (namespace, node) ({__name__=~"(garage_)?cluster_healthy", namespace="mlops-ml"}) == 0)
-          unless on (namespace) namespace:pods_on_dead_hosts:count
+          unless on (namespace) workload:pods_on_dead_hosts:count{created_by_kind="StatefulSet"}
         for: 30m
         labels: {severity: warning}
         annotations:
