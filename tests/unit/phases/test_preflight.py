@@ -363,6 +363,14 @@ def test_a_disk_that_the_platform_would_soon_fill_gets_a_warning(cluster):
     assert (judged(3), judged(8), judged(40)) == (["refuse"], ["warn"], [])
 
 
+def test_reserved_memory_does_not_count_for_pods(make):
+    cluster = make(kubelet={"config": {"systemReserved": {"memory": "256Mi"}, "kubeReserved": {"memory": "0.5Gi"}}})
+    found = judge(cluster, facts_for(cluster, master_1={"memory": 2 * GIB}, worker_1={"memory": 2 * GIB}))
+    assert briefs(found) == [
+        ("master-1", "warn", "2048 MiB of memory, of which 768 are reserved: the pods of a master need 1700")
+    ]
+
+
 def test_a_node_without_a_name_server_gets_a_warning(cluster):
     report = "prepared no\nkubeadm no\nno-name-server /etc/resolv.conf\n"
     found = judge(cluster, facts_for(cluster, dict.fromkeys(("worker-1", cluster.hosts.lb[0].name), report)))

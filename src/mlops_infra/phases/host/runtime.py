@@ -32,7 +32,7 @@ from mlops_infra.phases.host.node_packages import containerd_packages, kubernete
 from mlops_infra.phases.host.proxy import proxy_environment
 from mlops_infra.phases.host.running_node import JOINED, OnRunningNode, node_health, node_rollout, restart_kubelet
 from mlops_infra.phases.host.toml import deep_merged, to_toml
-from mlops_infra.phases.kubeadm.config import CRI_SOCKET, RESOLV_CONF
+from mlops_infra.phases.kubeadm.config import CRI_SOCKET, RESOLV_CONF, RESOLVED
 from mlops_infra.phases.kubeadm.damaged import intact_manifests
 from mlops_infra.phases.kubeadm.node_settings import node_settings
 from mlops_infra.phases.kubeadm.releases import pause_image
@@ -50,7 +50,6 @@ from mlops_infra.resources import (
 __all__ = ["CRI", "containerd_config", "hosts_toml", "registry_file", "runtime_phase"]
 
 NAME = "runtime"
-_RESOLVED = "/run/systemd/resolve/resolv.conf"
 _JOINED = "/etc/kubernetes/kubelet.conf"
 CRI = "io.containerd.grpc.v1.cri"
 
@@ -72,11 +71,11 @@ class PodResolvConf:
         return "resolv.conf for pods"
 
     def probes(self) -> frozenset[Probe[Any]]:
-        return frozenset({Stat(_RESOLVED), Stat(RESOLV_CONF), ReadLink(RESOLV_CONF)})
+        return frozenset({Stat(RESOLVED), Stat(RESOLV_CONF), ReadLink(RESOLV_CONF)})
 
     def diff(self, facts: Facts) -> Change | None:
-        resolved = facts.value(Stat(_RESOLVED)) is not None
-        return Symlink(RESOLV_CONF, _RESOLVED if resolved else "/etc/resolv.conf").diff(facts)
+        resolved = facts.value(Stat(RESOLVED)) is not None
+        return Symlink(RESOLV_CONF, RESOLVED if resolved else "/etc/resolv.conf").diff(facts)
 
 
 def runtime_phase(cluster: Cluster, context: PhaseContext) -> Phase:

@@ -20,6 +20,7 @@ from mlops_infra.render import render, to_yaml
 __all__ = [
     "CRI_SOCKET",
     "ENCRYPTION_ARGUMENTS",
+    "RESOLVED",
     "RESOLV_CONF",
     "accepts_cgroup_v1",
     "api_server",
@@ -37,6 +38,8 @@ __all__ = [
 
 _API = "kubeadm.k8s.io/v1beta4"
 CRI_SOCKET = "unix:///run/containerd/containerd.sock"
+RESOLVED = "/run/systemd/resolve/resolv.conf"
+"""The real name servers behind the stub of systemd-resolved."""
 RESOLV_CONF = "/var/lib/mlops-infra/resolv.conf"
 """A symbolic link on each host to the resolv.conf for pods. All nodes share one kubelet configuration, but only some
 run systemd-resolved. Its stub address 127.0.0.53 would make CoreDNS query itself."""

@@ -8,6 +8,7 @@ from statistics import median
 from typing import Any
 
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
+from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
@@ -15,7 +16,7 @@ from mlops_infra.phases.addons.catalogue import enabled, on_host
 from mlops_infra.phases.addons.network import backend_findings
 from mlops_infra.phases.host.declared import DECLARED
 from mlops_infra.phases.host.distribution import ARCHITECTURES, SUPPORTED, is_supported
-from mlops_infra.phases.kubeadm.config import accepts_cgroup_v1
+from mlops_infra.phases.kubeadm.config import RESOLVED, accepts_cgroup_v1
 from mlops_infra.phases.kubeadm.drift import drift, read_configuration
 from mlops_infra.phases.kubeadm.encryption import encryption_findings
 from mlops_infra.phases.kubeadm.manifests import MANIFESTS, manifest_of
@@ -110,6 +111,7 @@ def _command(cluster: Cluster, host: Host) -> Command:
         # An adopted node gets packages and images from where it got them until now.
         outbound=() if host.adopted else download_servers(cluster, host),
         udp=udp_targets(cluster, host),
+        resolved=RESOLVED,
     )
     return Command("preflight", used_script(cluster, host) + text, timeout=35)
 
@@ -167,6 +169,11 @@ def _machine(cluster: Cluster, host: Host, system: SystemFact) -> Iterator[Prefl
         has = system.memory // _MIB
         message = f"{has} MiB of memory: a master that also runs applications should have {both}"
         yield PreflightFinding(host.name, "warn", message, "", "give it more memory")
+    reserved = _reserved_memory(cluster)
+    if role != "lb" and memory <= (has := system.memory // _MIB) < memory + reserved:
+        message = f"{has} MiB of memory, of which {reserved} are reserved: the pods of a {role} need {memory}"
+        remedy = "give it more memory, or lower `systemReserved` and `kubeReserved` in `kubelet.config`"
+        yield PreflightFinding(host.name, "warn", message, "", remedy)
     yield from judge_cgroup(cluster, host, system)
     if host.node_address not in system.addresses:
         yield PreflightFinding(
@@ -176,6 +183,12 @@ def _machine(cluster: Cluster, host: Host, system: SystemFact) -> Iterator[Prefl
             f"it has {', '.join(system.addresses) or 'none'}",
             "correct `address`, or set `internal_address` to an address of the machine",
         )
+
+
+def _reserved_memory(cluster: Cluster) -> int:
+    """The MiB that a kubelet withholds from pods."""
+    reservations = (cluster.kubelet.config.get(name) for name in ("systemReserved", "kubeReserved"))
+    return int(sum(quantity(one.get("memory")) for one in reservations if isinstance(one, Mapping))) // _MIB
 
 
 def judge_cgroup(cluster: Cluster, host: Host, system: SystemFact) -> Iterator[PreflightFinding]:
