@@ -13,6 +13,9 @@ __all__ = ["BACKEND", "patched"]
 
 BACKEND = "mlops-infra/backend"
 """An annotation that restarts the pods: flanneld reads its configuration only when it starts."""
+_ROUTES = "mlops-infra/routes"
+"""An annotation that restarts the pods once where the hosts had no service that restores routes. That service cannot
+know the routes that were lost before it came."""
 
 
 def patched(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
@@ -31,6 +34,8 @@ def patched(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
             network["Backend"] = {"Type": backend} if backend == "host-gw" else {"Type": "vxlan", "DirectRouting": True}
             template = _daemonset(documents)["spec"]["template"]
             template.setdefault("metadata", {}).setdefault("annotations", {})[BACKEND] = backend
+            if backend == "vxlan-direct":
+                template["metadata"]["annotations"][_ROUTES] = "restored"
         config["data"]["net-conf.json"] = json.dumps(network, indent=2) + "\n"
         pod = _daemonset(documents)["spec"]["template"]["spec"]
         flanneld = next(c for c in pod["containers"] if c["name"] == "kube-flannel")
