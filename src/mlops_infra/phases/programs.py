@@ -39,6 +39,7 @@ from mlops_infra.phases.lifecycle import restore as restoring
 from mlops_infra.phases.nodes import nodes_phase
 from mlops_infra.phases.passes.image_digests import with_digests
 from mlops_infra.phases.passes.prepull import with_prepull
+from mlops_infra.phases.passes.priorities import with_priorities
 from mlops_infra.phases.passes.stale_files import with_removals
 from mlops_infra.phases.passes.waits import waits_last
 from mlops_infra.phases.ready import ready_phase
@@ -84,6 +85,7 @@ def install_phases(cluster: Cluster, context: PhaseContext) -> tuple[Phase, ...]
     A phase that waits for an add-on follows all others.
     """
     phases = (with_digests(phase(cluster, context), context.image_digests) for phase in INSTALL)
+    phases = (with_priorities(phase, cluster) for phase in phases)
     return with_user_addons(cluster, context, with_removals(waits_last(with_prepull(cluster, phases))))
 
 

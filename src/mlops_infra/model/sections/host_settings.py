@@ -70,6 +70,9 @@ class Kubelet(Section):
     """Fields of KubeletConfiguration, merged recursively into the generated ones."""
     extra_args: dict[FlagName, Text] = Field(default_factory=dict)
     """Command-line flags of the kubelet for settings that its configuration file does not support."""
+    protect_platform: bool = False
+    """True: the platform's own pods get the priority class `system-cluster-critical`. A kubelet that is short of memory
+    or disk space then evicts only other pods, and the scheduler preempts other pods if no node has room for them."""
 
 
 class ExtraVolume(Section):

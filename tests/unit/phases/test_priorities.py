@@ -1,0 +1,34 @@
+"""`kubelet.protect_platform`."""
+
+import pytest
+
+from mlops_infra.core import Facts
+from mlops_infra.phases.programs import install_phases
+from mlops_infra.resources import ApiObjects
+from mlops_infra.resources.api_objects import probe_of
+
+
+@pytest.fixture
+def declared(make, context):
+    def objects(**kubelet):
+        cluster = make(kubelet=kubelet, ingress={"controller": "traefik"}, metallb={"enabled": False})
+        resources = (r for phase in install_phases(cluster, context) for step in phase.steps for r in step.resources)
+        return {one.name: one for one in resources if isinstance(one, ApiObjects)}
+
+    return objects
+
+
+def classes(resources):
+    workloads = (one for r in resources.values() for one in r.manifests if "template" in one.get("spec", {}))
+    return {one["metadata"]["name"]: one["spec"]["template"]["spec"].get("priorityClassName") for one in workloads}
+
+
+def test_every_workload_is_critical_but_only_with_the_setting(declared):
+    before, after = classes(declared()), classes(declared(protect_platform=True))
+    assert before["traefik"] is None and before["node-exporter"] == "system-node-critical"
+    assert after == {name: given or "system-cluster-critical" for name, given in before.items()}
+
+
+def test_the_class_leaves_with_the_setting(declared):
+    running = Facts({probe_of(one): one for one in declared(protect_platform=True)["Traefik"].manifests})
+    assert "priorityClassName: system-cluster-critical → (none)" in declared()["Traefik"].diff(running).diff
