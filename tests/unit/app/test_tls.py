@@ -97,6 +97,8 @@ LAYOUTS = {
     "one line": lambda leaf, issuer, _: (leaf + issuer).replace("\n", " "),
     "from JSON": lambda leaf, issuer, _: (leaf + issuer).replace("\n", "\\n"),
     "UTF-16": lambda leaf, issuer, _: (leaf + issuer).encode("utf-16"),
+    "leaf and PKCS#7": lambda leaf, _, folder: leaf.encode() + LAYOUTS["PKCS#7"](leaf, _, folder),
+    "trusted": lambda leaf, _, folder: leaf.encode() + openssl(folder, "x509 -in issuer.crt -addtrust serverAuth"),
     "PKCS#7": lambda _, __, folder: openssl(folder, "crl2pkcs7 -nocrl -certfile site.crt -certfile issuer.crt"),
 }
 
@@ -132,11 +134,13 @@ def test_pkcs12_and_a_cut_chain_are_refused_with_the_way_out(tmp_path, chain):
 @pytest.mark.parametrize(
     ("of_issuer", "of_leaf", "said"),
     [
-        ({}, {"more": f"{LEAF} -addext extendedKeyUsage=clientAuth"}, "is not for servers"),
+        ({}, {"more": f"{LEAF} -addext extendedKeyUsage=clientAuth"}, "certificate purpose"),
         ({}, {"more": f"{LEAF} -sha1"}, "is signed with SHA1"),
-        ({}, {"more": f"{LEAF} -addext 1.2.3.4=critical,DER:0500"}, "unknown critical extension"),
+        ({}, {"more": f"{LEAF} -addext 1.2.3.4=critical,DER:0500"}, "unhandled critical extension"),
         ({}, {"more": LEAF, "key": "rsa:1024"}, "only 1024 bits"),
-        ({"more": "-addext basicConstraints=CA:FALSE"}, {"more": LEAF}, "CN=issuer is not that of a CA"),
+        ({"more": "-addext basicConstraints=CA:FALSE"}, {"more": LEAF}, "invalid CA"),
+        ({"more": "-addext keyUsage=digitalSignature"}, {"more": LEAF}, "invalid CA"),
+        ({"more": "-addext nameConstraints=permitted;DNS:example.net"}, {"more": LEAF}, "subtree violation"),
     ],
 )
 def test_what_openssl_refuses_gets_a_warning(tmp_path, of_issuer, of_leaf, said):
@@ -151,3 +155,12 @@ def test_what_openssl_refuses_gets_a_warning(tmp_path, of_issuer, of_leaf, said)
 def test_an_issuer_with_the_right_name_and_another_key_is_not_in_the_chain(tmp_path, chain):
     _, warnings = validated(tmp_path, chain[0] + issue(tmp_path, "issuer", "root"))
     assert "lacks the certificate" in warnings[0] and "does not belong to the chain" in warnings[1]
+
+
+def test_a_second_intermediate_may_be_missing_or_allow_no_other(tmp_path):
+    issue(tmp_path, "root")
+    upper = issue(tmp_path, "upper", "root", "-addext basicConstraints=CA:TRUE,pathlen:0")
+    issuer = issue(tmp_path, "issuer", "upper")
+    start = issue(tmp_path, "site", "issuer", LEAF) + issuer
+    (missing,), (too_long,) = validated(tmp_path, start)[1], validated(tmp_path, start + upper)[1]
+    assert "issuer CN=upper" in missing and "path length" in too_long

@@ -83,5 +83,8 @@ def _blocks(content: bytes, labels: tuple[str, ...], options: str) -> list[tuple
             der = b64decode(re.sub(r"\\[rn]|[^A-Za-z0-9+/=]", "", block[2]))
         except ValueError:
             der = b""
+        if block[1] == "TRUSTED CERTIFICATE" and der.startswith(b"\x30\x82"):
+            # OpenSSL's trust settings follow the certificate, whose header has its length.
+            der = der[: 4 + int.from_bytes(der[2:4])]
         found.append((line, der))
     return found

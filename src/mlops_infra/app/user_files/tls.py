@@ -26,6 +26,8 @@ __all__ = ["check_ca_file", "check_tls", "site_certificate"]
 
 T = TypeVar("T")
 _CERTIFICATE, _KEY = ("ingress", "tls", "certificate"), ("ingress", "tls", "key")
+_BEGIN = "-----BEGIN CERTIFICATE-----"
+"""Go skips certificates in blocks of any other type."""
 _UNPARSED = (ValueError, UnsupportedAlgorithm, x509.DuplicateExtension, x509.UnsupportedGeneralNameType)
 
 
@@ -48,9 +50,10 @@ def site_certificate(cluster: Cluster, base: Path) -> dict[str, str]:
     certificates, chain_text = _read(base, tls.certificate, certificates_in)
     key, key_text = _read(base, tls.key, key_in)
     ordered = _leaf_first(certificates, key)
-    is_kept = ordered == certificates and "BEGIN CERTIFICATE" in chain_text
+    is_kept = ordered == certificates and chain_text.count(_BEGIN) == len(certificates)
+    rewritten = "".join(one.public_bytes(Encoding.PEM).decode() for one in dict.fromkeys(ordered))
     return {
-        "tls.crt": chain_text if is_kept else "".join(one.public_bytes(Encoding.PEM).decode() for one in ordered),
+        "tls.crt": chain_text if is_kept else rewritten,
         "tls.key": key_text or key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()).decode(),
     }
 
@@ -70,7 +73,7 @@ def check_tls(cluster: Cluster, base: Path) -> Iterator[ConfigFinding]:
             yield ConfigFinding(_KEY, "the key does not belong to the certificate")
         yield from _check_names(certificates[0], f"*.{cluster.ingress.domain}")
         # These may not stop a restore.
-        yield from (ConfigFinding(_CERTIFICATE, *one, warning=True) for one in objections(certificates))
+        yield from (ConfigFinding(_CERTIFICATE, *one, warning=True) for one in objections(certificates, key))
     except ConfigError as error:
         yield ConfigFinding(keys, error.brief)
     except _UNPARSED as error:
@@ -79,17 +82,17 @@ def check_tls(cluster: Cluster, base: Path) -> Iterator[ConfigFinding]:
 
 def check_ca_file(keys: Keys, name: str, content: bytes) -> Iterator[ConfigFinding]:
     """Other programs read such a file as it is."""
-    has_pem = b"-----BEGIN CERTIFICATE-----" in content
+    has_pem = _BEGIN.encode() in content
     try:
-        certificates_in(content)
+        certificates = certificates_in(content)
     except Unreadable as error:
         yield ConfigFinding(keys, f"{name} {error}", warning=has_pem)
         return
     if not has_pem:
         hint = "convert it: openssl x509 -in FILE -out NEW; for PKCS#7: openssl pkcs7 -print_certs -in FILE -out NEW"
         yield ConfigFinding(keys, f"{name} is not a certificate in PEM format", hint)
-    elif not regular_text(content):
-        hint = "put each BEGIN and END on a line of its own, and indent no line"
+    elif regular_text(content).count(_BEGIN) != len(certificates):
+        hint = "use only blocks of the type CERTIFICATE, with BEGIN and END on lines of their own, not indented"
         yield ConfigFinding(keys, f"{name} has certificates that other programs skip", hint, warning=True)
 
 
