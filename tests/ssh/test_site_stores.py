@@ -66,7 +66,6 @@ def test_a_good_login_has_no_finding(site, server, has_ca):
     [
         ({"password": "wrong"}, "password authentication failed"),
         ({"name": "missing"}, "does not exist"),
-        ({"name": "postgres"}, "may not create tables"),
     ],
 )
 def test_what_the_pods_could_not_do_is_refused(site, server, changes, said):
@@ -76,9 +75,13 @@ def test_what_the_pods_could_not_do_is_refused(site, server, changes, said):
 
 @pytest.mark.parametrize(
     ("changes", "said"),
-    [({"address": "localhost"}, "certificate verify failed"), ({"port": 1}, "connection is refused")],
+    [
+        ({"address": "localhost"}, "certificate verify failed"),
+        ({"port": 1}, "connection is refused"),
+        ({"name": "postgres"}, "may not create tables"),
+    ],
 )
-def test_a_connection_that_fails_is_a_warning(site, server, changes, said):
+def test_what_may_not_stop_the_pods_is_a_warning(site, server, changes, said):
     (found,) = findings(site, server, **changes)
     assert found.severity == "warn" and said in found.brief
 

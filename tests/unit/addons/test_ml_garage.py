@@ -387,6 +387,7 @@ def test_a_write_to_a_store_that_has_lost_its_data_does_not_keep_the_dump_from_b
     [
         ({}, ""),
         ({"secret_key": "wrong"}, "403"),
+        ({"access_key": "GK" + "0" * 24}, "403"),
         ({"bucket": "missing"}, "NoSuchBucket"),
         ({"bucket": "images"}, "403"),
     ],
@@ -399,4 +400,5 @@ def test_preflight_logs_in_to_a_site_s_own_store(store, changes, said):
     secrets = {"ml-access-key": Secret(s3["access_key"]), "ml-secret-key": Secret(s3["secret_key"])}
     stores = Stores(Cluster.model_validate(site), PhaseContext(Secret("s"), bytes, bytes, secrets=secrets))
     found = list(login_findings(stores, "m", lambda *to: socket.create_connection(to)))
-    assert [(one.severity, said in one.brief) for one in found] == [("refuse", True)] * bool(said)
+    severity = "warn" if s3["bucket"] == "images" else "refuse"
+    assert [(one.severity, said in one.brief) for one in found] == [(severity, True)] * bool(said)

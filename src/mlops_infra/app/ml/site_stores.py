@@ -25,6 +25,8 @@ __all__ = ["login_findings"]
 Connect = Callable[[str, int], socket.socket]
 _NO_BODY = hashlib.sha256().hexdigest()
 _MAY_CREATE = "SELECT coalesce(has_schema_privilege(current_schema(), 'CREATE'), false)"
+_WRONG_S3 = re.compile("InvalidAccessKeyId|SignatureDoesNotMatch|NoSuchBucket|Invalid signature|No such key")
+"""The last two are Garage's messages: its code for a wrong login is AccessDenied, as for a missing right."""
 
 
 class _RefusedError(Exception):
@@ -32,14 +34,15 @@ class _RefusedError(Exception):
 
 
 def login_findings(stores: Stores, node: str, connect: Connect) -> Iterator[PreflightFinding]:
-    """A refusal for what the store has said. A failed connection is a warning: pods resolve the names of Services,
-    which a node does not, and trust other CAs than the workstation."""
+    """A refusal for a wrong login, or a missing bucket or database. All else is a warning, because pods may work all
+    the same: they resolve the names of Services, have other CAs and clocks, follow redirects and try again."""
     ml, texts = stores.cluster.ml, stores.context.texts
     logins: dict[str, Callable[[], None]] = {}
     if ml.database and ml.needs_database:
         logins["ml.database"] = partial(_postgresql, connect, stores.database, texts.get("ml.database.ca_file"))
     if ml.s3 and ml.has_stores:
-        logins["ml.s3"] = partial(_s3, connect, stores.s3(), ml.s3.bucket, ml.s3.prefix, texts.get("ml.s3.ca_file"))
+        bucket, folder = stores.place("mlflow" if ml.tracking else "images")
+        logins["ml.s3"] = partial(_s3, connect, stores.s3(), bucket, f"{folder}/", texts.get("ml.s3.ca_file"))
     for key, log_in in logins.items():
         try:
             log_in()
@@ -47,7 +50,7 @@ def login_findings(stores: Stores, node: str, connect: Connect) -> Iterator[Pref
             remedy = f"correct `{key}` in cluster.yaml, or let the store accept this login from the nodes"
             yield PreflightFinding(node, "refuse", f"cannot log in to `{key}`: {error}", "", remedy)
         except (InfraError, OSError, http.client.HTTPException, pg8000.native.Error) as error:
-            yield PreflightFinding(node, "warn", f"not known whether it can log in to `{key}`: {error}")
+            yield PreflightFinding(node, "warn", f"not known whether pods can use `{key}`: {error}")
 
 
 def _postgresql(connect: Connect, login: Mapping[str, str], ca: str | None) -> None:
@@ -59,13 +62,14 @@ def _postgresql(connect: Connect, login: Mapping[str, str], ca: str | None) -> N
             )  # fmt: skip
             with session:
                 if not session.run(_MAY_CREATE)[0][0]:
-                    raise _RefusedError(f"{login['PGUSER']} may not create tables in {login['PGDATABASE']}")
+                    raise InfraError(f"{login['PGUSER']} may not create tables, as a new or upgraded MLflow must")
     except pg8000.native.Error as error:
         said = error.args[0]
-        # The classes of a wrong login and of a missing database or right. Others, such as "starting up", pass.
-        if isinstance(said, dict) and said.get("C", "").startswith(("28", "3D", "42")):
-            raise _RefusedError(said["M"]) from error
-        raise
+        if not isinstance(said, dict):
+            raise
+        # A wrong login, a missing database, no right to connect. pg_hba.conf may have other rules for pods.
+        is_sure = said["C"].startswith(("28", "3D", "42501")) and "pg_hba.conf" not in said["M"]
+        raise (_RefusedError if is_sure else InfraError)(said["M"]) from error
 
 
 def _s3(connect: Connect, login: Mapping[str, str], bucket: str, prefix: str, ca: str | None) -> None:
@@ -80,11 +84,10 @@ def _s3(connect: Connect, login: Mapping[str, str], bucket: str, prefix: str, ca
         connection.request("GET", f"{path}?{query}", headers=_signed(login, url.netloc, path, query))
         response = connection.getresponse()
         text = response.read(2**16).decode(errors="replace")
-    if response.status >= http.client.INTERNAL_SERVER_ERROR:
-        raise http.client.HTTPException(f"it answers {response.status} {response.reason}")
     if "<ListBucketResult" not in text:
         said = ": ".join(re.findall(r"<(?:Code|Message)>([^<]*)", text)) or "that is not the answer of an S3 store"
-        raise _RefusedError(f"listing the bucket {bucket} gives {response.status}, {said}")
+        problem = f"listing {bucket}/{prefix} gives {response.status}, {said}"
+        raise (_RefusedError if _WRONG_S3.search(said) else InfraError)(problem)
 
 
 def _trusting(ca: str | None) -> ssl.SSLContext:
