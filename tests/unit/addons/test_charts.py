@@ -10,12 +10,14 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.app.addons.helm import Helm, cached, chart_path
+from mlops_infra.app.addons.mirror import mirror_addons
 from mlops_infra.app.addons.prepare import prepare
 from mlops_infra.app.scope import Request
 from mlops_infra.core import Facts, Secret, Shell
-from mlops_infra.lab.mirror import default_directory
+from mlops_infra.lab.mirror import Homes, default_directory
 from mlops_infra.lab.mirror.conda import helm_from_conda
 from mlops_infra.lab.mirror.layout import MirrorLayout
+from mlops_infra.lab.mirror.progress import MirrorError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.user.helm import LABEL
@@ -45,9 +47,13 @@ def test_a_mirror_of_an_earlier_release_still_has_a_helm_for_us(system):
     assert [one.version for one in helm_builds(system, has_mirror=False)] == ["4.2.4"]
 
 
-def resources(tmp_path, helm, *addons):
+def cluster_with(*addons):
     hosts = {"masters": [{"name": "m", "address": "10.0.0.1"}]}
-    cluster = Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "addons": addons})
+    return Cluster.model_validate({"name": "a", "ssh": {"user": "u"}, "hosts": hosts, "addons": addons})
+
+
+def resources(tmp_path, helm, *addons):
+    cluster = cluster_with(*addons)
     prepared = prepare(cluster, Site(tmp_path / "cluster.yaml"), helm)
     context = PhaseContext(Secret("key"), lambda _: b"", lambda _: b"", addons=prepared)
     return [phase.steps[0].resources[0] for phase in with_user_addons(cluster, context, ())[1:]]
@@ -186,3 +192,11 @@ def test_a_chart_that_needs_the_cluster_is_left_to_helm_on_a_master(tmp_path, he
 def test_a_chart_that_fails_for_its_values_is_refused(tmp_path, helm):
     (broken,) = resources(tmp_path, helm, chart_with(tmp_path, requiring(".Values.name")))
     assert "it is missing" in broken.problem
+
+
+@pytest.mark.tools
+def test_a_mirror_is_not_complete_without_the_images_of_an_unrendered_chart(tmp_path, helm):
+    cluster = cluster_with(chart_with(tmp_path, requiring('lookup "v1" "Secret" "default" "login"')))
+    with pytest.raises(MirrorError) as raised:
+        mirror_addons(cluster, tmp_path / "cluster.yaml", tmp_path, Homes(), lambda _: None)
+    assert "`images`" in raised.value.details and "it is missing" in raised.value.details
