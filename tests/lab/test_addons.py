@@ -218,6 +218,28 @@ def test_a_release_of_somebody_else_is_adopted_only_when_asked(lab):
     assert lab.json("plan")["empty"]
 
 
+def test_a_chart_that_needs_the_cluster_is_planned_with_it(lab):
+    template = """\
+{{ $token := (lookup "v1" "Secret" "team" "token").data | required "no token" }}
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: {{ required "a name is needed" .Values.name }} }
+data: {copy: {{ $token.word | b64dec }} }
+"""
+    write(lab, {"asks/Chart.yaml": "{apiVersion: v2, name: asks, version: 1.0.0}", "asks/templates/a.yaml": template})
+    write(lab, {"asks.yaml": "name: first\n"})
+    declare(lab, ADDONS | {"asks": {"chart": "asks", "values": "asks.yaml"}})
+    shown = plan(lab) + up(lab)
+    assert "+ ConfigMap default/first" in shown and "team-word" not in shown
+    assert lab.json("plan")["empty"]
+    write(lab, {"asks.yaml": "name: second\n"})
+    assert "- ConfigMap default/first" in plan(lab)
+    write(lab, {"asks.yaml": "nmae: second\n"})
+    assert "a name is needed" in plan(lab)
+    declare(lab, ADDONS)
+    up(lab)
+
+
 def test_a_mirror_gets_the_charts_and_replaces_their_repositories(lab):
     inside, kept = ["ip", "netns", "exec", f"lab{lab.instance}-net"], default_directory() / "files/charts"
     try:

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from copy import copy
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
 from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse
@@ -214,6 +215,12 @@ class Platform:
         phases, engine, plan, seen = self._first_plan(queries)
         seed = choose_seed(self.cluster, seen.facts)
         context, kept, away = as_running(self.context, seen, self.request.upgrade)
+        if self.cluster.addons and seen.api_host and not plan.is_empty:
+            from mlops_infra.app.addons.on_master import rendered_on_master  # slow to import
+            from mlops_infra.app.masters import at_api
+
+            run = partial(at_api, context, self.transport, failure=InfraError("Helm does not run"))
+            context = replace(context, rendered=tuple(rendered_on_master(phases, plan, run)))
         running, containerd = self.with_context(context), ""
         restarts = plan if self.request.phases is None and restarting_masters(self.cluster, plan) else None
         # The cluster lives on another master than the file's first: steps that join through it look different. Or it is

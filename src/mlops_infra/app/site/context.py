@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mlops_infra.app.site.object_store import with_noted_store
 from mlops_infra.app.site.package_sources import check_package_sources
@@ -19,6 +19,9 @@ from mlops_infra.model.loading.problem import Problem
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.model.site import Site
+
+if TYPE_CHECKING:
+    from mlops_infra.phases.addons.user.inputs import Prepared
 
 __all__ = ["SiteContext", "open_site"]
 
@@ -38,6 +41,8 @@ class SiteContext:
     """Nodes that an unfinished upgrade has not passed: only `upgrade apply` changes their runtime."""
     edited: str | None = None
     """The text of cluster.yaml after an edit that is planned, and not yet written."""
+    rendered: tuple[Prepared, ...] = ()
+    """Charts as a master has rendered them, which replace those of the workstation."""
 
     def with_version(self, component: str, version: str) -> SiteContext:
         """The same platform with another version of a component than cluster.yaml names, and of what follows it.

@@ -116,7 +116,9 @@ def _addons(context: SiteContext, logins: Mapping[str, Secret]) -> tuple[Prepare
     from mlops_infra.app.addons.prepare import prepare
 
     files = context.cluster.mirrors.files
-    return prepare(context.cluster, context.site, Helm(files, logins.get(urlsplit(files or "").netloc)))
+    rendered = {one.declared.name: one for one in context.rendered}
+    prepared = prepare(context.cluster, context.site, Helm(files, logins.get(urlsplit(files or "").netloc)))
+    return tuple(rendered.get(one.declared.name, one) for one in prepared)
 
 
 def _mirror_logins(context: SiteContext, secrets: Mapping[str, Secret]) -> dict[str, Secret]:

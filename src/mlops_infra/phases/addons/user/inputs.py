@@ -16,7 +16,7 @@ class PreparedChart:
     """`digest`: of the chart's content. `values`: with the secrets.
 
     `read` parses the manifest of a release. `unrendered`: the error of a chart that may need the cluster to be
-    rendered; its objects are not known before Helm installs it.
+    rendered; its objects are not known. `has_read_cluster`: its objects may contain any Secret of the cluster.
     """
 
     name: str
@@ -26,6 +26,7 @@ class PreparedChart:
     values: Mapping[str, Any] = field(repr=False)
     read: Callable[[str], Sequence[dict[str, Any]]] = field(repr=False, compare=False)
     unrendered: str = ""
+    has_read_cluster: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -182,11 +182,13 @@ class HelmRelease(UserResource):
         addon, objects = self.addon, self.lookup.objects
         installed = self._installed(history[-1]) if history else ()
         kept = dict.fromkeys(Owned.of(one) for one in (*installed, *objects) if one["kind"] in WITH_DATA)
+        needs_cluster = bool(self.chart.unrendered) or self.chart.has_read_cluster
+        has_secrets = bool(addon.secrets) or needs_cluster
         archive = f"/run/mlops-infra/chart-{addon.name}.tgz"
         script = render(
             "addons/upgrade.sh.j2",
             program=PROGRAM, name=addon.name, namespace=addon.namespace, archive=archive, final=FINAL,
-            label=f"{LABEL}={self.chart.digest},{SECRETS}={str(bool(addon.secrets)).lower()}",
+            label=f"{LABEL}={self.chart.digest},{SECRETS}={str(has_secrets).lower()}",
             adopt=addon.adopt, wait=addon.wait, patience=addon.timeout,
             longest=LONGEST_WAIT, pods="\n".join(self._pods()), kept=[one.document().decode() for one in kept],
             stuck=[one.secret["metadata"]["name"] for one in history if one.status.startswith("pending")],
@@ -201,12 +203,11 @@ class HelmRelease(UserResource):
         )
         deletes = tuple(line[2:] for line in lines if line.startswith("- "))
         kind = Kind.UPDATE if history else Kind.CREATE
-        if addon.secrets or (history and history[-1].labels.get(SECRETS) != "false"):
+        if has_secrets or (history and history[-1].labels.get(SECRETS) != "false"):
             lines = [*map(_without_values, lines)]
-        at_risk = deletes
+        at_risk = tuple(Owned.of(one).title for one in installed) if needs_cluster else deletes
         if self.chart.unrendered:
             lines = ["? Helm renders it on a master", f"    without the cluster: {self.chart.unrendered}"]
-            at_risk = tuple(Owned.of(one).title for one in installed)
         actions = (*keep_claims(at_risk), *actions)
         return Change(self.id, self.title, kind, reason, actions, "\n".join(lines), deletes=deletes)
 
