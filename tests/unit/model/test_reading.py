@@ -173,6 +173,7 @@ def test_a_range_is_the_same_in_the_file_and_on_the_command_line(text):
     ("base", "said"),
     [
         (BASE.replace("name: x", "name:\u00a0x"), "U+00A0"),
+        (BASE.replace("name: x", "name:\u00a0x\n\n# The login."), "U+00A0"),
         (BASE.replace("user: u", "user:u"), "a key needs a space after its colon: `user: `"),
         (BASE.replace("{name: m, ", "{name:m, "), "a key needs a space after its colon: `name: `"),
     ],

@@ -92,11 +92,12 @@ def _syntax_problem(error: Exception, path: Path, lines: list[str]) -> Problem:
         line, column = len(lines) - 1, 0
     text, shown = lines[line], masked_line(lines, line)
     reason = error.problem or "syntax error"
+    before = next((number for number in reversed(range(line)) if lines[number].partition("#")[0].strip(" ")), line)
     hint = ""
     if "\t" in text[: column + 1] and not text[:column].strip():
         hint = "indent with spaces: YAML does not allow tabs here"
-    elif odd := next((one for one in (text, lines[max(line - 1, 0)]) if "\u00a0" in one), ""):
-        where = "it" if odd == text else "the line before"
+    elif odd := next((number + 1 for number in (line, before) if "\u00a0" in lines[number]), 0):
+        where = "it" if odd == line + 1 else f"line {odd}"
         hint = f"{where} contains the character U+00A0, which only looks like a space"
     elif shown != text:
         hint = "put a password with special characters in single quotes"
