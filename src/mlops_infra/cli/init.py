@@ -12,6 +12,7 @@ from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.app.existing.login import Login
 from mlops_infra.app.site.gitignore import ignore_state
 from mlops_infra.app.site.new_config import Answers, NewHost, parse_host, refuse_existing, write_cluster_file
+from mlops_infra.cli.init_questions import ask_optional
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
 from mlops_infra.model.loading.problem import Problem
@@ -85,15 +86,16 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
         if not answers.user and may_ask:
             answers.user = _ask_user()
     else:
+        if may_ask:
+            refuse_existing(options.config, force=force)
         answers = _from_options(name, user, lb, master, worker, may_ask=may_ask)
         answers.port = port or answers.port
-        if not master:
-            gpu = gpu or _ask("Nodes with NVIDIA's GPUs, if any", form="names or addresses")
-            ml = ml or typer.prompt("Domain for MLflow, S3 and the registry, if wanted", default="", show_default=False)
     answers.identity = identity or answers.identity
     answers.lb_settings = {"external": external_lb} if external_lb else answers.lb_settings
     answers.endpoint, answers.kubernetes = endpoint or answers.endpoint, kubernetes or answers.kubernetes
     answers.pool, answers.ml, answers.gpus = pool or answers.pool, ml.strip() or None, gpu
+    if not (master or from_cluster or from_ansible):
+        ask_optional(answers)
     warnings = write_cluster_file(options.config, answers, force=force)
     ignore_state(options.config)
     if options.json:
@@ -160,9 +162,9 @@ def _ask_user() -> str:
     return said
 
 
-def _ask(title: str, default: str | None = "", form: str = "addresses or NAME=ADDRESS") -> list[str]:
+def _ask(title: str, default: str | None = "") -> list[str]:
     """Repeats the question until there is an answer, unless there is a default."""
-    words = f"{title}: {form}, with spaces between"
+    words = f"{title}: addresses or NAME=ADDRESS, with spaces between"
     said: str = typer.prompt(words, default=default, show_default=False)
     return said.replace(",", " ").split()
 

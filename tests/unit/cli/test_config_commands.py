@@ -131,7 +131,8 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
 ) -> None:
     # The second is the default; that there are masters is insisted on.
     os.write(keyboard, b"demo\n\nbalancer=10.0.0.2\n\n10.0.0.3, 10.0.0.4 m3=10.0.0.5\n10.0.0.6\n")
-    os.write(keyboard, b"worker-1\nml.example.org\n")
+    os.write(keyboard, b"worker-9\nworker-1\nhttps://ml\nml.example.org\nhttps://hooks.test/hush\nSlack\n")
+    os.write(keyboard, b"/backups\nhttps://me:hush@s3.test/all\ns3://\nhttps://s3.test:9000/all/site eu-1\n")
     assert run(["init"]) == 0
     said = "".join(capsys.readouterr())
     questions = ["Name of the cluster", "User that SSH logs in as", "Load balancers", "Masters", "Masters", "Workers"]
@@ -141,6 +142,9 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
     cluster = load_cluster(here / "cluster.yaml").cluster
     assert (cluster.name, cluster.ssh.user) == ("demo", "ubuntu")
     assert cluster.ml.tracking and cluster.ingress.domain == "ml.example.org" and cluster.hosts.workers[0].gpu
+    assert cluster.monitoring.receivers[0].slack.url.env == "SLACK_URL" and "hush" not in said
+    s3 = cluster.backup.copies[0].s3
+    assert (s3.endpoint, s3.bucket, s3.prefix, s3.region) == ("https://s3.test:9000", "all", "site/", "eu-1")
     hosts = {h.name: h.address for h in cluster.all_hosts}
     assert hosts == {
         "balancer": "10.0.0.2",
@@ -152,7 +156,7 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
 
 
 def test_init_asks_only_for_what_no_option_says(here: Path, keyboard: int) -> None:
-    os.write(keyboard, b"10.0.0.3\n\n\n")
+    os.write(keyboard, b"10.0.0.3\n\n\n\n\n")
     assert (
         run(["init", "--name", "d", "--user", "u", "--lb", "10.0.0.2", "--worker", "10.0.0.4", "--port", "2222"]) == 0
     )

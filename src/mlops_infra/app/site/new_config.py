@@ -23,6 +23,7 @@ from mlops_infra.model.sections.ranges import IP
 from mlops_infra.model.sections.values import is_dns_name
 
 __all__ = [
+    "S3_KEYS",
     "Answers",
     "NewHost",
     "Part",
@@ -36,12 +37,11 @@ __all__ = [
 
 SCHEMA = ".mlops-infra/cluster.schema.json"
 """Stored next to cluster.yaml, so that editors work offline."""
-_COPY = {
-    "name": "vault",
-    "s3": {"bucket": "backups", "access_key": {"env": "S3_KEY"}, "secret_key": {"env": "S3_SECRET"}},
-}
+S3_KEYS = {"access_key": {"env": "S3_KEY"}, "secret_key": {"env": "S3_SECRET"}}
 _KUBELET = """\
 kubelet:
+  # A node that is short of memory or disk space evicts Jobs and applications, and not the platform's own pods.
+  protect_platform: true
   config:
     # Pods cannot take this from the operating system, the kubelet and containerd.
     systemReserved: {cpu: 100m, memory: 256Mi}
@@ -102,6 +102,8 @@ class Answers:
     """The domain of the ML services."""
     gpus: list[str] = field(default_factory=list)
     """Names or addresses of the nodes with GPUs."""
+    receiver: dict[str, Any] | None = None
+    backup_s3: dict[str, Any] | None = None
     parts: list[Part] = field(default_factory=list)
 
 
@@ -199,10 +201,12 @@ def compose(answers: Answers) -> str:
     ]
     lines += ["# Monitoring outlives any one node, Prometheus and Alertmanager have a login, Grafana keeps its data."]
     lines += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
-    lines += ["  # receivers: [{name: team, slack: {url: {env: SLACK_URL}}}]   # without one, no alert is sent", ""]
+    no_receiver = "  # receivers: [{name: team, slack: {url: {env: SLACK_URL}}}]   # without one, no alert is sent"
+    lines += [f"  receivers: [{_flow(a.receiver)}]" if a.receiver else no_receiver, ""]
     lines += ["# All volumes but those of metrics and logs are backed up, once `copies` has a destination."]
     lines += ["backup:", "  volumes: {enabled: true}"]
-    lines += [f"  # copies: [{_flow(_COPY)}]", ""]
+    copy = {"name": "vault", "s3": a.backup_s3 or {"bucket": "backups", **S3_KEYS}}
+    lines += [f"  {'' if a.backup_s3 else '# '}copies: [{_flow(copy)}]", ""]
     lines += ["# Your own Helm charts and manifests.", "# addons: [{name: team, manifests: manifests/}]", ""]
     lines += [
         "# The logs of all pods and hosts in one place, for `mlops-infra logs --search`. `none`: only on the hosts."

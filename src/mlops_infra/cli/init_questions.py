@@ -1,0 +1,81 @@
+"""The optional questions of `init`. None of them asks for a secret."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable
+from functools import partial
+from typing import Any, TypeVar
+
+import typer
+from pydantic import ValidationError
+
+from mlops_infra.app.site.new_config import S3_KEYS, Answers
+from mlops_infra.model.sections.backup import S3Destination
+from mlops_infra.model.sections.values import is_dns_name
+from mlops_infra.ui.console import write
+
+__all__ = ["ask_optional"]
+
+T = TypeVar("T")
+_CHANNELS = dict.fromkeys(("slack", "msteams", "discord", "webhook"), "url") | {"pagerduty": "routing_key"}
+_BUCKET = re.compile(
+    r"(s3:/|(?P<endpoint>https?://[^/@\s]+))/(?P<bucket>[^/@\s]{3,})(/(?P<prefix>[^?\s]*?))?/?( +(?P<region>\S+))?"
+)
+
+
+def ask_optional(answers: Answers) -> None:
+    """Fills in what no option has set."""
+    _say("The rest is optional: Enter skips a question.")
+    answers.gpus = answers.gpus or _ask("Nodes with NVIDIA's GPUs: names or addresses", partial(_nodes, answers)) or []
+    answers.ml = answers.ml or _ask("Domain for MLflow, S3 and the registry", _domain)
+    answers.receiver = _ask(f"Send alerts to ({', '.join(_CHANNELS)})", _receiver)
+    answers.backup_s3 = _ask("Copy backups to (https://HOST/BUCKET, or s3://BUCKET REGION)", _bucket)
+
+
+def _ask(question: str, parse: Callable[[str], T]) -> T | None:
+    """Asks again while `parse` raises ValueError."""
+    while said := typer.prompt(question, default="", show_default=False).strip():
+        try:
+            return parse(said)
+        except ValidationError as error:
+            _say(f"  the {error.errors()[0]['loc'][0]} is not valid")
+        except ValueError as error:
+            _say(f"  {error}")
+    return None
+
+
+def _say(line: str) -> None:
+    write(sys.stderr, f"{line}\n")
+
+
+def _nodes(answers: Answers, said: str) -> list[str]:
+    nodes, words = (*answers.masters, *answers.workers), said.replace(",", " ").split()
+    if {*words} - {word for host in nodes for word in (host.name, host.address)}:
+        raise ValueError(f"the nodes are {', '.join(host.name for host in nodes)}")
+    return words
+
+
+def _domain(said: str) -> str:
+    if not is_dns_name(said.lower()):
+        raise ValueError("write a DNS name, such as ml.example.com")
+    return said.lower()
+
+
+def _receiver(said: str) -> dict[str, Any]:
+    if not (key := _CHANNELS.get(channel := said.lower())):
+        raise ValueError("write one of these words; e-mail and others can be added to the file")
+    variable = f"{channel}_{key}".upper()
+    _say(f"  set {variable} in the environment before `up`")
+    return {"name": "team", channel: {key: {"env": variable}}}
+
+
+def _bucket(said: str) -> dict[str, Any]:
+    if not (found := _BUCKET.fullmatch(said)):
+        raise ValueError("write a bucket's URL without a login; an SSH host can be added to the file")
+    parts = found.groupdict() | {"prefix": found["prefix"] and f"{found['prefix']}/"}
+    s3 = {key: value for key, value in parts.items() if value} | S3_KEYS
+    S3Destination.model_validate(s3)
+    _say(f"  set {' and '.join(one['env'] for one in S3_KEYS.values())} in the environment before `up`")
+    return s3
