@@ -3,6 +3,7 @@
 `mlflow server` loads all of MLflow only to start uvicorn, and then stays in memory beside it.
 """
 
+import functools
 import multiprocessing
 import os
 import sys
@@ -23,6 +24,7 @@ def serve(port: str, destination: str) -> None:
     import uploads
     import uvicorn
     from mlflow import server
+    from mlflow.server.auth import sqlalchemy_store as users
 
     # A child has MLflow loaded already, and its exit releases the lock in the database.
     preparation = multiprocessing.get_context("fork").Process(target=admin.prepare)
@@ -33,6 +35,9 @@ def serve(port: str, destination: str) -> None:
     server.handlers.initialize_backend_stores()
     places.confine(destination)
     uploads.explain_refusals()
+    # Whenever MLflow's cache of logins expires, all waiting requests would run scrypt at once, so a busy server would
+    # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
+    users.check_password_hash = functools.lru_cache(256)(users.check_password_hash)
     uvicorn.run(
         downloads.create_app(),
         host="0.0.0.0",  # noqa: S104 - in the pod

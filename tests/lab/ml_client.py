@@ -200,12 +200,14 @@ def load(pause=0.5):
     signal.signal(signal.SIGTERM, lambda *_: stopped.append(True))
 
     def attempt():
-        began = time.time()
+        began, writes = time.time(), []
         try:
-            log_run(acknowledged, timeout=10)
+            log_run(writes, timeout=10)
             attempts.append((began, time.time(), True))
-        except (OSError, RefusedError, http.client.HTTPException):
+        except (OSError, RefusedError, http.client.HTTPException) as error:
             attempts.append((began, time.time(), False))
+            print(f"{time.ctime(began)}: {error!r} after {len(writes)} writes", file=sys.stderr)  # noqa: T201
+        acknowledged.extend(writes)
 
     with ThreadPoolExecutor(40) as pool:
         while not stopped:

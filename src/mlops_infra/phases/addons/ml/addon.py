@@ -79,7 +79,7 @@ def _images(part: str, versions: Any) -> tuple[str, ...]:
 
 def _objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ...]:
     operator = operator_objects(Stores(cluster, context)) if cluster.ml.has_database else ()
-    return (kept(namespace(NAMESPACE)), *operator)
+    return (kept(namespace(NAMESPACE, privileged=GARAGE in cluster.ml_stores)), *operator)
 
 
 def _files(cluster: Cluster) -> dict[str, FileName]:

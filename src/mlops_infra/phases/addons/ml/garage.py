@@ -35,6 +35,8 @@ def garage_objects(stores: Stores, name: str) -> tuple[Manifest, ...]:
         "containers": [server],
         "volumes": [{"name": "settings", "configMap": {"name": name}}],
     }
+    if instances_of(stores.cluster, name) > 1:
+        pod["initContainers"] = [_tcp_timeout(stores)]
     notes = {
         "mlops-infra/config": stores.derived("config", files)[:16],
         "mlops-infra/peers": peers_digest(stores),
@@ -42,6 +44,18 @@ def garage_objects(stores: Stores, name: str) -> tuple[Manifest, ...]:
         "prometheus.io/port": str(_ADMIN_PORT),
     }
     return config_map(name, NAMESPACE, files), secret(name, NAMESPACE, secrets), stores.servers(name, pod, notes)
+
+
+def _tcp_timeout(stores: Stores) -> Manifest:
+    """A container that makes the pod's kernel close the connection to a dead instance after 25 s.
+
+    Garage itself does that after 70 to 85 s, and every read that asks this instance waits meanwhile. A kubelet sets
+    this sysctl for a pod only if its configuration allows it, so the container is privileged.
+    """
+    return container(
+        "tcp-timeout", stores.image("python"), ("-c", "echo 6 >/proc/sys/net/ipv4/tcp_retries2"), command=["sh"],
+        ports={}, cpu="10m", memory="16Mi", securityContext={"privileged": True, "runAsUser": 0, "runAsNonRoot": False},
+    )  # fmt: skip
 
 
 def _settings(copies: int) -> Manifest:
@@ -59,8 +73,7 @@ def _settings(copies: int) -> Manifest:
         # The time for an upload grows with the square of its blocks. Clients send parts that are multiples of this.
         "block_size": "4MiB",
         "block_ram_buffer_max": "128MiB",
-        # Garage gives a silent instance up only after about 70 s. Until then a read that asks it waits this long, which
-        # is half of what boto3 waits. With 10 s, uploads to busy nodes fail.
+        # A read waits this long for a frozen instance: half of what boto3 waits. With 10 s, uploads to busy nodes fail.
         "rpc_timeout_msec": 30_000,
         "rpc_ping_timeout_msec": 5_000,
         "rpc_bind_addr": f"0.0.0.0:{_RPC_PORT}",
