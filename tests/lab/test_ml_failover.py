@@ -50,12 +50,18 @@ def fault(lab, user, tmp_path, record_testsuite_property):
 def fault_under_load(lab, user, tmp_path, record, *faults):
     """Breaks the primary's node, and enters the block after the failover. No acknowledged write may be lost."""
     victim, load = primary(lab), user.start(sys.executable, CLIENT, "load")
+
+    def has_failed_over():
+        if "disk-full" in faults:  # as a Job that goes on writing: the kubelet frees the space of images and pods
+            lab("lab", "fail", "disk-full", victim)
+        return primary(lab) not in ("", victim)
+
     try:
         time.sleep(10)
         for kind in faults:
             lab("lab", "fail", kind, victim)
         began = time.time()
-        wait_for(lambda: primary(lab) not in ("", victim), 180, 5)
+        wait_for(has_failed_over, 180, 3)
         time.sleep(30)
         load.terminate()
         done = json.loads(load.communicate()[0])
