@@ -190,7 +190,7 @@ def main() -> int:
     publish(
         "ml",
         "The ML services",
-        ["The platform of examples/train-and-serve: five hosts, three of them workers.", "", *started, *lines],
+        ["The platform of tests/lab/ml_cluster.yaml: five hosts, three of them workers.", "", *started, *lines],
     )
     return int(bool(late + missed))
 

@@ -1,6 +1,16 @@
-# A small platform with the services for machine learning. `make demo-ml` builds it in the lab.
+# What `mlops-infra init --ml ml.example.test` writes, without its comments. `make demo-ml` builds it in the lab.
 name: ml
-versions: {kubernetes: "1.34.3"}
+# Kubernetes, Prometheus, Alertmanager and node-exporter are older than in a new file: the lab gets these ready-made.
+versions:
+  kubernetes: "1.34.3"
+  containerd: "2.3.6"
+  flannel: "0.28.11"
+  metallb: "0.16.2"
+  grafana: "12.4.15"
+  local_path: "0.0.37"
+  metrics_server: "0.9.0"
+  kube_state_metrics: "2.20.0"
+  fluentd: "1.19"
 ssh: {user: ubuntu}
 hosts:
   lb:
@@ -11,8 +21,20 @@ hosts:
     - {name: worker-1, address: 10.119.42.21}
     - {name: worker-2, address: 10.119.42.22}
     - {name: worker-3, address: 10.119.42.23}
-network: {service_cidr: 10.96.0.0/16, backend: vxlan-direct}
-metallb: {enabled: false}
-ingress: {domain: ml.example.test}
-kubelet: {config: {imageGCHighThresholdPercent: 70, imageGCLowThresholdPercent: 60}}
+network: {backend: vxlan-direct}
+lb: {ingress: {proxy_protocol: true}}
+ingress: {controller: traefik, domain: ml.example.test}
 ml: {tracking: true, registry: true, queue: true}
+kubelet:
+  protect_platform: true
+  config:
+    systemReserved: {cpu: 100m, memory: 256Mi}
+    kubeReserved: {cpu: 100m, memory: 512Mi}
+    imageGCHighThresholdPercent: 70
+    imageGCLowThresholdPercent: 60
+containerd: {max_open_files: 1048576}
+monitoring: {replicas: 2, login: {enabled: true}, grafana: {volume: 1Gi}}
+backup: {volumes: {enabled: true}}
+logging: {store: victorialogs}
+security: {encrypt_secrets: true}
+metallb: {pool: [10.119.42.100-10.119.42.110]}

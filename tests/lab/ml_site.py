@@ -1,4 +1,4 @@
-"""What the tests and the benchmark of the ML services share: the example's platform, a login, and clients."""
+"""What the tests and the benchmark of the ML services share: a platform, a login, and clients."""
 
 import json
 import os
@@ -15,8 +15,11 @@ from urllib.parse import quote
 from failure_site import configure, fetch
 from instances import free_instance
 from platform_lab import MAIN, PlatformLab, wait_for
+from ruamel.yaml import YAML
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
+CLUSTER = Path(__file__).with_name("ml_cluster.yaml")
+HOSTS = YAML(typ="safe").load(CLUSTER)["hosts"]
 LB, DOMAIN, WORKERS = "10.119.42.10", "ml.example.test", ("worker-1", "worker-2", "worker-3")
 
 
@@ -26,20 +29,27 @@ def running_lab():
     return config and PlatformLab(Path(config), os.environ.get("MLOPS_INFRA_LAB_INSTANCE", ""))
 
 
+def with_defaults(lab):
+    shutil.copyfile(CLUSTER, lab.config)
+
+
 @contextmanager
-def ml_platform(directory, program=None, **changes):
-    """`program`: gets the lab, and returns it with another program, such as an earlier release."""
+def ml_platform(directory, program=None, write=with_defaults, **changes):
+    """`program`: gets the lab, and returns it with another program, such as an earlier release.
+
+    `write`: gets the lab, and writes its cluster.yaml.
+    """
     if running := running_lab():
         yield running
         return
     lab = PlatformLab(directory / "cluster.yaml", free_instance("m"))
-    shutil.copyfile(EXAMPLES / "train-and-serve/cluster.yaml", lab.config)
+    write(lab)
     configure(lab.config, **changes)
     if program:
         # An earlier release cannot add to a mirror that has today's components.
         lab("mirror", "build", "--with", "seaweedfs", "--with", "ml-backup", timeout=3000)
     try:
-        lab("lab", "up", "--install", "--yes", timeout=3000)
+        lab("lab", "up", "--install", "--yes", timeout=5000)
         lab = program(lab) if program else lab
         up(lab)
         yield lab

@@ -1,4 +1,4 @@
-"""The ML services on the example's platform, from the first login to a restore on bare hosts.
+"""The ML services on one platform, from the first login to a restore on bare hosts.
 
 Each test uses the platform as the last one left it. All that a test has written must be readable in the later ones.
 """
@@ -18,6 +18,7 @@ from failure_site import configure, vault
 from ml_site import (
     DOMAIN,
     EXAMPLES,
+    HOSTS,
     LB,
     WORKERS,
     User,
@@ -80,6 +81,7 @@ def test_the_services_work_and_are_watched(lab, ada):
     assert lab.json("doctor", "--only", "ml,queue")["findings"] == []
     assert all(one["used"] and one["free"] for one in lab.json("ml", "status")["volumes"])
     assert whole_instances(lab) == 3
+    assert lab.on("worker-1", "nsenter -n -t $(pgrep -f '^/garage ') sysctl -n net.ipv4.tcp_retries2") == "6\n"
     for query in (query for graph in ML.boards(None)[0].graphs for query, _ in graph.lines):
         wait_for(lambda q=query: series(lab, q), 120, 5)
     for name in sorted(set(re.findall(r"garage_local\w+|mlops_infra_ml_\w+|\(garage_\)\?\w+", ML.alerts))):
@@ -281,7 +283,7 @@ def test_a_dead_worker_is_removed(lab, ada):
 def test_a_new_worker_gets_the_third_instances(lab, ada):
     configure(lab.config, ml={"replicas": None})
     assert "set `ml.replicas: 3`" in lab.run("--lab", "up", "--yes").stderr
-    configure(lab.config, hosts=YAML(typ="safe").load(EXAMPLES / "train-and-serve/cluster.yaml")["hosts"])
+    configure(lab.config, hosts=HOSTS)
     lab("lab", "reset", "worker-3", "--yes")
     up(lab)
     wait_until_healthy(lab)

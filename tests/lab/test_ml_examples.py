@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from failure_site import configure
-from ml_site import DOMAIN, EXAMPLES, User, install, ml_platform, up, wait_until_healthy, whole_instances
+from ml_site import DOMAIN, EXAMPLES, HOSTS, User, install, ml_platform, up, wait_until_healthy, whole_instances
 from platform_lab import wait_for
 from ruamel.yaml import YAML
 from site_stores import site_stores
@@ -24,7 +24,7 @@ from mlops_infra.phases.addons.images import images_in
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
-WORKERS = YAML(typ="safe").load(EXAMPLES / "train-and-serve/cluster.yaml")["hosts"]["workers"]
+WORKERS = HOSTS["workers"]
 
 
 @pytest.fixture(scope="module")

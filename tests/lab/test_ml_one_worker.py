@@ -5,15 +5,14 @@ import sys
 from pathlib import Path
 
 import pytest
-from ml_site import EXAMPLES, User, ml_platform
-from ruamel.yaml import YAML
+from ml_site import HOSTS, User, ml_platform
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    workers = YAML(typ="safe").load(EXAMPLES / "train-and-serve/cluster.yaml")["hosts"]["workers"][:1]
+    workers = HOSTS["workers"][:1]
     changes = {"ml": {"registry": False, "queue": False}, "monitoring": {"enabled": False}}
     with ml_platform(tmp_path_factory.mktemp("ml"), hosts={"workers": workers}, **changes) as made:
         yield made
