@@ -139,6 +139,8 @@ def flannel(version: str) -> GoProgram:
         version=f"v{version}",
         commands={"flanneld": module, **installer},
         packages=450,
+        # These releases exit if klog lacks a flag that came with the libraries of Kubernetes 1.36.
+        own=("k8s.io/klog",) if installer else (),
         left_out=("pkg/backend/udp", "pkg/backend/tencentvpc"),
     )
 
