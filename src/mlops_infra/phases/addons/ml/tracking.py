@@ -35,6 +35,11 @@ default_permission = READ
 auth_cache_ttl_seconds = 5
 """
 """Without its cache every request would look its user up in the database."""
+_KEEPALIVE = [
+    {"name": "net.ipv4.tcp_keepalive_time", "value": "5"},
+    {"name": "net.ipv4.tcp_keepalive_intvl", "value": "2"},
+]
+"""An idle connection to a dead instance of the object store would stay in the pool, and hold an upload for a minute."""
 _UPLOADS = "4Gi"
 """An upload passes through a file. Under disk pressure the kubelet first evicts pods that exceed their request."""
 
@@ -74,10 +79,7 @@ def _pod(stores: Stores) -> Manifest:
         # It would encrypt its users' API keys with a published passphrase.
         "MLFLOW_ENABLE_AI_GATEWAY": "false",
         "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false",
-        # An idle connection to a dead instance of the store would stay in the pool, and hold an upload for a minute.
         "BOTOCORE_TCP_KEEPALIVE": "true",
-        "BOTOCORE_TCP_KEEPALIVE_IDLE": "5",
-        "BOTOCORE_TCP_KEEPALIVE_INTERVAL": "2",
         # A name does not match a header with a port.
         "MLFLOW_SERVER_ALLOWED_HOSTS": ",".join(f"{host},{host}:*" for host in (*hosts, "localhost")),
         "MLFLOW_SERVER_CORS_ALLOWED_ORIGINS": f"{url},{url}:{cluster.lb.ingress.https_port}",
@@ -94,7 +96,7 @@ def _pod(stores: Stores) -> Manifest:
     # It serves until it has left the Service.
     server["lifecycle"] = {"preStop": {"exec": {"command": ["sleep", "5"]}}}
     return {
-        "securityContext": pod_security(NOBODY),
+        "securityContext": pod_security(NOBODY) | {"sysctls": _KEEPALIVE},
         "containers": [server],
         "volumes": [{"name": "settings", "configMap": {"name": MLFLOW.name}}, {"name": "tmp", "emptyDir": {}}],
     }
