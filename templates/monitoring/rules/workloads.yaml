@@ -76,7 +76,7 @@ groups:
           max by (node, namespace, pod, created_by_kind, created_by_name) (kube_pod_info
           and on (namespace, pod) kube_pod_status_reason{reason="Evicted"} == 1
           unless on (namespace, pod) kube_pod_status_reason{reason="Evicted"} offset 30m == 1)
-        labels: {severity: warning}
+        labels: {severity: warning, host: "{{ $labels.node }}"}
         annotations:
           summary: "{{ $labels.node }} has evicted {{ $labels.namespace }}/{{ $labels.pod }}{{ with $labels.created_by_name }} of the {{ $labels.created_by_kind }} {{ . }}{{ end }}"
           description: "The node was short of disk space or memory, or the pod exceeded its limit of ephemeral storage."
@@ -89,7 +89,7 @@ groups:
           or kube_pod_container_status_last_terminated_reason{reason="OOMKilled"} == 1)
           unless on (namespace, pod) (kube_pod_container_status_terminated_reason{reason="OOMKilled"} offset 30m == 1
           or kube_pod_container_status_last_terminated_reason{reason="OOMKilled"} offset 30m == 1))
-        labels: {severity: warning}
+        labels: {severity: warning, host: "{{ $labels.node }}"}
         annotations:
           summary: "the Job {{ $labels.namespace }}/{{ $labels.created_by_name }} has run out of memory on {{ $labels.node }}"
           description: "The kernel has killed a container of it, at its own limit or because the node had no memory left."
