@@ -6,6 +6,7 @@ import re
 import sys
 from collections.abc import Callable
 from functools import partial
+from importlib.util import find_spec
 from typing import Any, TypeVar
 
 import typer
@@ -78,4 +79,6 @@ def _bucket(said: str) -> dict[str, Any]:
     s3 = {key: value for key, value in parts.items() if value} | S3_KEYS
     S3Destination.model_validate(s3)
     _say(f"  set {' and '.join(one['env'] for one in S3_KEYS.values())} in the environment before `up`")
+    if not find_spec("boto3"):
+        _say("  copies to S3 need boto3: install mlops-infra with its extra, as in `pipx install --force '.[s3]'`")
     return s3
