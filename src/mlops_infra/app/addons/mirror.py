@@ -27,7 +27,7 @@ def mirror_addons(cluster: Cluster, config: Path, directory: Path, homes: Homes,
     client, images = RegistryClient(homes, layout.products.root / "downloads"), dict[str, None]()
     for one in prepare(cluster, Site(config.absolute()), Helm(layout.files.absolute().as_uri())):
         missing += [f"{one.declared.name}: {one.problem}"] if one.problem else []
-        if one.chart and one.chart.unrendered and not one.declared.images:
+        if one.chart and one.chart.unrendered and "images" not in one.declared.model_fields_set:
             unknown = "its images are not known; correct its values, or list `images` if it needs a cluster"
             missing.append(f"{one.declared.name}: {unknown}: {one.chart.unrendered}")
         images |= dict.fromkeys((*_images(one.objects), *one.declared.images))

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import tarfile
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import suppress
 from dataclasses import replace
-from functools import reduce
-from operator import getitem
 from shlex import quote
 
-from mlops_infra.app.addons.prepare import TEMPLATE_STOPS, without_secrets
-from mlops_infra.core import API, Kind, Phase, Plan
+from mlops_infra.app.addons.prepare import TEMPLATE_STOPS
+from mlops_infra.core import API, MASK, Kind, Phase, Plan
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.addons.user.helm import PROGRAM
 from mlops_infra.phases.addons.user.inputs import Prepared
@@ -25,6 +23,7 @@ from mlops_infra.render import render
 __all__ = ["rendered_on_master"]
 
 _FAILED = "failed:"
+_PLACE = re.compile(r"[\w./-]+/templates/[\w./-]+(:\d+)?")
 
 
 def rendered_on_master(phases: Iterable[Phase], plan: Plan, run: Callable[[str], str]) -> Iterator[Prepared]:
@@ -43,10 +42,12 @@ def rendered_on_master(phases: Iterable[Phase], plan: Plan, run: Callable[[str],
             if isinstance(release, HelmRelease) and release.chart.unrendered:
                 is_new = changed[phase.name] is Kind.CREATE
                 others = changed.keys() - {phase.name}
-                earlier = [name for name in others if release.addon.needs or not name.startswith(NAME)]
+                earlier = [name for name in others if release.addon.needs or not name.startswith(f"{NAME}/")]
                 may_heal = bool(earlier) or (is_new and _has_crds(release.chart.archive))
-                with suppress(InfraError):
+                try:
                     yield _judged(release, run(_script(release, is_new=is_new)), may_heal=may_heal)
+                except InfraError:
+                    yield _without_preview(release, "no dry run was possible on a master")
 
 
 def _judged(release: HelmRelease, output: str, *, may_heal: bool) -> Prepared:
@@ -54,11 +55,24 @@ def _judged(release: HelmRelease, output: str, *, may_heal: bool) -> Prepared:
     addon, chart = release.addon, release.chart
     if not output.startswith(_FAILED):
         return Prepared(addon, tuple(chart.read(output)), replace(chart, unrendered="", has_read_cluster=True))
+    said = _without_secrets(output, chart.archive)
     if may_heal or not TEMPLATE_STOPS.search(output):
-        return Prepared(addon, chart=chart)
-    secrets = (str(reduce(getitem, path.split("."), chart.values)) for path in addon.secrets)
-    said = without_secrets(output, secrets).partition("Error: ")[2].partition("Use --debug flag")[0]
-    return Prepared(addon, problem=f"{chart.name} {chart.version} fails with the cluster too: {' '.join(said.split())}")
+        return _without_preview(release, f"the dry run with it fails too: {said}")
+    return Prepared(addon, problem=f"{chart.name} {chart.version} fails with the cluster too: {said}")
+
+
+def _without_preview(release: HelmRelease, why: str) -> Prepared:
+    return Prepared(release.addon, chart=replace(release.chart, unrendered=f"{release.chart.unrendered}; {why}"))
+
+
+def _without_secrets(error: str, archive: bytes) -> str:
+    """The place of Helm's error, and its message as far as the chart spells it out: the rest may be from any Secret."""
+    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
+        source = b"".join(file.read() for one in tar if (file := tar.extractfile(one))).decode(errors="replace")
+    words = error.partition("Use --debug flag")[0].partition("): ")[2].split()
+    known = next(n for n in range(len(words), -1, -1) if " ".join(words[:n]) in source)
+    place = found[0] if (found := _PLACE.search(error)) else "`helm template --dry-run=server` shows why"
+    return " ".join([place, *words[:known], *[MASK] * (known < len(words))])
 
 
 def _has_crds(archive: bytes) -> bool:

@@ -33,7 +33,7 @@ from mlops_infra.phases.addons.objects import Manifest
 from mlops_infra.phases.addons.user.inputs import Prepared, PreparedChart
 from mlops_infra.phases.addons.user.objects import can_be_read
 
-__all__ = ["TEMPLATE_STOPS", "check_files", "prepare", "without_secrets"]
+__all__ = ["TEMPLATE_STOPS", "check_files", "prepare"]
 
 TEMPLATE_STOPS = re.compile(r"execution error at|nil pointer evaluating|error calling (index|b64dec)|invalid value")
 """Helm's messages for `fail` and `required`, and for the use of a result that is missing."""
@@ -85,7 +85,7 @@ def _chart(addon: UserAddon, chart: Chart, site: Site, helm: Helm, cluster: tupl
             return _parsed(addon, helm.template(addon, archive, values, *cluster))
         except ConfigError as error:
             sources = " with ".join(filter(None, (chart.path or f"{name} {version}", ", ".join(addon.values))))
-            problem = f"{sources}: {without_secrets(error.brief, secrets.values())}"
+            problem = f"{sources}: {_hidden(error.brief, secrets.values())}"
             if TEMPLATE_STOPS.search(problem) and _asks_the_cluster(archive):
                 return json.dumps(problem).encode()
             raise ConfigError(problem) from None
@@ -170,7 +170,7 @@ def _parsed(addon: UserAddon, manifest: str) -> bytes:
     return json.dumps([*filter(can_be_read, objects_in(manifest, "its templates", addon.namespace))]).encode()
 
 
-def without_secrets(text: str, secrets: Iterable[str]) -> str:
+def _hidden(text: str, secrets: Iterable[str]) -> str:
     for secret in secrets:
         for spelling in (secret, b64encode(secret.encode()).decode(), quote_plus(secret), json.dumps(secret)[1:-1]):
             text = text.replace(spelling, MASK)

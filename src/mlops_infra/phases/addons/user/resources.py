@@ -202,6 +202,9 @@ class HelmRelease(UserResource):
             replace(upgrade, stdin=values),
         )
         deletes = tuple(line[2:] for line in lines if line.startswith("- "))
+        if deletes and self.chart.has_read_cluster:
+            # They depend on the cluster, and a saved plan is compared by its reasons.
+            reason += f"; it drops {', '.join(deletes)}"
         kind = Kind.UPDATE if history else Kind.CREATE
         if has_secrets or (history and history[-1].labels.get(SECRETS) != "false"):
             lines = [*map(_without_values, lines)]
@@ -216,7 +219,9 @@ class HelmRelease(UserResource):
         for one in workloads(self.lookup.objects) if self.addon.wait else ():
             labels = one["spec"]["selector"]["matchLabels"]
             yield f"{Owned.of(one).namespace} {','.join(f'{key}={value}' for key, value in labels.items())}"
-        yield from (f"{job.namespace} job-name={job.name}" for job in map(Owned.of, self.hooks) if job.kind == "Job")
+        # A master renders anew for each plan, and a hook with a random name would outdate every saved one.
+        hooks = () if self.chart.has_read_cluster else self.hooks
+        yield from (f"{job.namespace} job-name={job.name}" for job in map(Owned.of, hooks) if job.kind == "Job")
 
 
 def _without_values(line: str) -> str:
