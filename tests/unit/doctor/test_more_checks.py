@@ -204,6 +204,7 @@ def test_each_problem_is_the_first_finding_with_its_remedy(
         lambda s: has(s, claim(phase="Bound"), claiming()),
         lambda s: has(s, killed(90)),
         lambda s: has(s, budget(1)),
+        lambda s: has(s, budget(0, name="postgres-one-primary", space="mlops-ml")),
         lambda s: has(s, budget(0, healthy=2)),
         lambda s: has(s, budget(0, healthy=0, pods=0)),
         lambda s: has(s, binding("x", "system:public-info-viewer", "system:unauthenticated")),

@@ -9,11 +9,15 @@ from mlops_infra.doctor.evidence.objects import Item, objects_finding, of_object
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Budget, Pod
+from mlops_infra.phases.addons.ml.database import budget_name
 from mlops_infra.phases.addons.ml.shared import DATABASE
 from mlops_infra.phases.addons.ml.shared import NAMESPACE as ML_NAMESPACE
 from mlops_infra.phases.lifecycle.outage import only_node
 
 __all__ = ["BLOCKED", "OVERLAP"]
+
+_OF_PRIMARY = (f"{ML_NAMESPACE}/{budget_name('primary')}", f"{ML_NAMESPACE}/{DATABASE}-primary")
+"""The second is the operator's own, which a platform of an earlier release has until its next `up`."""
 
 
 @of_objects("PodDisruptionBudget")
@@ -27,7 +31,7 @@ def _blocked(view: View, budgets: tuple[Item, ...]) -> Verdict:
         if budget.full_name == "ingress-nginx/ingress-nginx-controller" and view.cluster.ingress.replicas == 1:
             continue
         # Ours too. CloudNativePG moves the primary away from a cordoned node.
-        if budget.full_name == f"{ML_NAMESPACE}/{DATABASE}-primary":
+        if budget.full_name in _OF_PRIMARY:
             continue
         pods = (pod for pod in map(Pod, pods_of(view) or ()) if pod.kind and budget.covers(pod))
         owners = ", ".join(dict.fromkeys(f"{pod.kind} {pod.owner}" for pod in pods))

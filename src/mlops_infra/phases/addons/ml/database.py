@@ -19,7 +19,16 @@ from mlops_infra.phases.addons.shared import (
 from mlops_infra.render.catalogue import in_repository
 from mlops_infra.resources import ApiObjects, kubectl_prelude
 
-__all__ = ["CLUSTER", "MANIFESTS", "MOUNT_CERTIFICATE", "OPERATOR", "Operator", "database_objects", "operator_objects"]
+__all__ = [
+    "CLUSTER",
+    "MANIFESTS",
+    "MOUNT_CERTIFICATE",
+    "OPERATOR",
+    "Operator",
+    "budget_name",
+    "database_objects",
+    "operator_objects",
+]
 
 OPERATOR = ApiObject("apps/v1", "Deployment", "cnpg-controller-manager", "cnpg-system")
 CLUSTER = ApiObject("postgresql.cnpg.io/v1", "Cluster", DATABASE, NAMESPACE)
@@ -146,9 +155,13 @@ def database_objects(stores: Stores) -> tuple[Manifest, ...]:
     return kept(owner | {"type": "kubernetes.io/basic-auth"}), *more, kept(made | {"spec": spec})
 
 
+def budget_name(role: str) -> str:
+    return f"{DATABASE}-one-{role}"
+
+
 def _budget(role: str) -> Manifest:
     """Keeps one instance of this role during drains. The keeper labels a replica that does not stream."""
     selector: Manifest = {"matchLabels": {"cnpg.io/cluster": DATABASE, "cnpg.io/instanceRole": role}}
     if role == "replica":
         selector["matchExpressions"] = [{"key": "mlops-infra/behind", "operator": "DoesNotExist"}]
-    return budget(f"{DATABASE}-one-{role}", NAMESPACE) | {"spec": {"minAvailable": 1, "selector": selector}}
+    return budget(budget_name(role), NAMESPACE) | {"spec": {"minAvailable": 1, "selector": selector}}
