@@ -12,7 +12,7 @@ from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.app.existing.login import Login
 from mlops_infra.app.site.gitignore import ignore_state
 from mlops_infra.app.site.new_config import Answers, NewHost, parse_host, refuse_existing, write_cluster_file
-from mlops_infra.cli.init_questions import ask_optional
+from mlops_infra.cli.init_questions import ask_hosts, ask_name, ask_optional
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
 from mlops_infra.model.loading.problem import Problem
@@ -142,11 +142,12 @@ def _from_options(
     if not user and not may_ask:
         raise UsageError("SSH needs a user", remedy="--user NAME")
     if not master:
-        name = name or typer.prompt("Name of the cluster", default="mlops")
+        name = name or ask_name()
         user = user or _ask_user()
-        lb = lb or _ask("Load balancers")
-        master = _ask("Masters", default=None)
-        worker = worker or _ask("Workers")
+        lb = lb or ask_hosts("Load balancers")
+        while not master:
+            master = ask_hosts("Masters")
+        worker = worker or ask_hosts("Workers")
     user = user or _ask_user()
     return Answers(
         name=name or "mlops",
@@ -160,13 +161,6 @@ def _from_options(
 def _ask_user() -> str:
     said: str = typer.prompt("User that SSH logs in as", default="ubuntu")
     return said
-
-
-def _ask(title: str, default: str | None = "") -> list[str]:
-    """Repeats the question until there is an answer, unless there is a default."""
-    words = f"{title}: addresses or NAME=ADDRESS, with spaces between"
-    said: str = typer.prompt(words, default=default, show_default=False)
-    return said.replace(",", " ").split()
 
 
 def _hosts(given: list[str], role: str) -> list[NewHost]:

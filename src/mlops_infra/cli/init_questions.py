@@ -1,4 +1,4 @@
-"""The optional questions of `init`. None of them asks for a secret."""
+"""The questions of `init`. None of them asks for a secret."""
 
 from __future__ import annotations
 
@@ -10,20 +10,28 @@ from importlib.util import find_spec
 from typing import Any, TypeVar
 
 import typer
-from pydantic import ValidationError
+from pydantic import TypeAdapter, ValidationError
 
 from mlops_infra.app.site.new_config import S3_KEYS, Answers
 from mlops_infra.model.sections.backup import S3Destination
-from mlops_infra.model.sections.values import is_dns_name
+from mlops_infra.model.sections.values import ClusterName, HostOrAddress, NodeName, is_dns_name
 from mlops_infra.ui.console import write
 
-__all__ = ["ask_optional"]
+__all__ = ["ask_hosts", "ask_name", "ask_optional"]
 
 T = TypeVar("T")
 _CHANNELS = dict.fromkeys(("slack", "msteams", "discord", "webhook"), "url") | {"pagerduty": "routing_key"}
 _BUCKET = re.compile(
     r"(s3:/|(?P<endpoint>https?://[^/@\s]+))/(?P<bucket>[^/@\s]{3,})(/(?P<prefix>[^?\s]*?))?/?( +(?P<region>\S+))?"
 )
+
+
+def ask_name() -> str:
+    return _ask("Name of the cluster [mlops]", partial(_valid, ClusterName, "name, such as ml-lab")) or "mlops"
+
+
+def ask_hosts(title: str) -> list[str]:
+    return _ask(f"{title}: addresses or NAME=ADDRESS, with spaces between", _hosts) or []
 
 
 def ask_optional(answers: Answers) -> None:
@@ -51,6 +59,23 @@ def _say(line: str) -> None:
     write(sys.stderr, f"{line}\n")
 
 
+def _valid(kind: Any, what: str, said: str) -> str:
+    try:
+        TypeAdapter(kind).validate_python(said)
+    except ValidationError:
+        raise ValueError(f"`{said}` is not a valid {what}") from None
+    return said
+
+
+def _hosts(said: str) -> list[str]:
+    words = said.replace(",", " ").split()
+    for name, equals, address in (word.rpartition("=") for word in words):
+        _valid(HostOrAddress, "address", address)
+        if equals:
+            _valid(NodeName, "name, such as gpu-1", name)
+    return words
+
+
 def _nodes(answers: Answers, said: str) -> list[str]:
     nodes, words = (*answers.masters, *answers.workers), said.replace(",", " ").split()
     if {*words} - {word for host in nodes for word in (host.name, host.address)}:
@@ -74,7 +99,7 @@ def _receiver(said: str) -> dict[str, Any]:
 
 def _bucket(said: str) -> dict[str, Any]:
     if not (found := _BUCKET.fullmatch(said)):
-        raise ValueError("write a bucket's URL without a login; an SSH host can be added to the file")
+        raise ValueError("write a bucket's URL, without a login, and with a name of at least 3 characters")
     parts = found.groupdict() | {"prefix": found["prefix"] and f"{found['prefix']}/"}
     s3 = {key: value for key, value in parts.items() if value} | S3_KEYS
     S3Destination.model_validate(s3)
