@@ -26,7 +26,7 @@ pytestmark = [*needs_binaries, pytest.mark.tools]
 TEMPLATE = """\
 {{ if not (.Capabilities.APIVersions.Has "v1/Secret") }}{{ fail "no discovery" }}{{ end }}
 {{ $login := (lookup "v1" "Secret" "default" .Values.login).data | required (print "no Secret " .Values.login) }}
-{{ if eq .Values.name "leak" }}{{ fail (print "it differs from " ($login.word | b64dec)) }}{{ end }}
+{{ if eq .Values.name "leak" }}{{ fail (printf "%s is not the word" ($login.word | b64dec)) }}{{ end }}
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: {{ .Values.name }} }
@@ -83,14 +83,14 @@ def planned(master, program, tmp_path, monkeypatch):
 
 def test_a_mistake_is_refused_unless_another_add_on_may_yet_cure_it(planned):
     (change,), _ = planned(secrets={"login": "it's-wrong"})
-    assert "fails with the cluster too" in change.reason and change.reason.endswith("no Secret ********")
+    assert "fails in a dry run" in change.reason and change.reason.endswith("no Secret ********")
     (change,), _ = planned(secrets={"login": "later"}, needs=["later"])
     assert "Helm renders it on a master" in change.diff and "fails too" in change.diff
 
 
 def test_an_error_shows_no_secret_of_the_cluster(planned):
     (change,), _ = planned("leak")
-    assert change.reason.endswith("own/templates/own.yaml:3 it differs from ********")
+    assert change.reason.endswith("own/templates/own.yaml:3 ******** is not the word")
 
 
 def test_the_plan_has_its_objects_and_deletions_and_writes_nothing(planned, master):

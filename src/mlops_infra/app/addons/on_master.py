@@ -58,7 +58,7 @@ def _judged(release: HelmRelease, output: str, *, may_heal: bool) -> Prepared:
     said = _without_secrets(output, chart.archive)
     if may_heal or not TEMPLATE_STOPS.search(output):
         return _without_preview(release, f"the dry run with it fails too: {said}")
-    return Prepared(addon, problem=f"{chart.name} {chart.version} fails with the cluster too: {said}")
+    return Prepared(addon, problem=f"{chart.name} {chart.version} fails in a dry run: {said}")
 
 
 def _without_preview(release: HelmRelease, why: str) -> Prepared:
@@ -66,13 +66,13 @@ def _without_preview(release: HelmRelease, why: str) -> Prepared:
 
 
 def _without_secrets(error: str, archive: bytes) -> str:
-    """The place of Helm's error, and its message as far as the chart spells it out: the rest may be from any Secret."""
+    """The place of Helm's error, and those of its words that the templates have: others may be from any Secret."""
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        source = b"".join(file.read() for one in tar if (file := tar.extractfile(one))).decode(errors="replace")
+        source = b" ".join(file.read() for one in tar if "/templates/" in one.name and (file := tar.extractfile(one)))
+    known = set(re.split(r'[\s"`]+', source.decode(errors="replace")))
     words = error.partition("Use --debug flag")[0].partition("): ")[2].split()
-    known = next(n for n in range(len(words), -1, -1) if " ".join(words[:n]) in source)
     place = found[0] if (found := _PLACE.search(error)) else "`helm template --dry-run=server` shows why"
-    return " ".join([place, *words[:known], *[MASK] * (known < len(words))])
+    return " ".join([place, *(word if word in known else MASK for word in words)])
 
 
 def _has_crds(archive: bytes) -> bool:

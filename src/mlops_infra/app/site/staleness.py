@@ -39,18 +39,18 @@ def stale_findings(site: Site, record: Record, *, overwrite: bool) -> Iterator[P
         return
     lines = difference(record.config, _on_disk(site))
     more = [f"and {len(lines) - _LINES} more"] if len(lines) > _LINES else []
-    shown = "\n    ".join(("From the masters' file to this one:", *lines[:_LINES], *more))
+    title, shown = "From the masters' file to this one:", (*lines[:_LINES], *more)
     last = f"the masters have one that was applied {record.history[-1].by}"
     if doubt.is_stale and not overwrite:
         yield PreflightFinding(
             "",
             "refuse",
             f"{site.config.name} is stale: {last}",
-            f"This file {doubt.why}. {shown}",
+            "\n    ".join((f"This file {doubt.why}. {title}", *shown)),
             "`git pull`, or `mlops-infra config pull` for the masters' file; `up --overwrite` applies this one instead",
         )
     else:
-        yield PreflightFinding("", "warn", f"{site.config.name} {doubt.why}, and {last}. {shown}")
+        yield PreflightFinding("", "warn", f"{site.config.name} {doubt.why}, and {last}. {title} {'; '.join(shown)}")
 
 
 def why_not_prune(site: Site, record: Record) -> str:
