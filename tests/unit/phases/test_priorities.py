@@ -2,7 +2,9 @@
 
 import pytest
 
-from mlops_infra.core import Facts
+from mlops_infra.core import API, Facts, Phase, Step
+from mlops_infra.phases.addons.objects import daemon_set
+from mlops_infra.phases.passes.priorities import with_priorities
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_objects import probe_of
@@ -11,7 +13,7 @@ from mlops_infra.resources.api_objects import probe_of
 @pytest.fixture
 def declared(make, context):
     def objects(**kubelet):
-        cluster = make(kubelet=kubelet, ingress={"controller": "traefik"}, metallb={"enabled": False})
+        cluster = make(kubelet=kubelet, ingress={"controller": "traefik"})
         resources = (r for phase in install_phases(cluster, context) for step in phase.steps for r in step.resources)
         return {one.name: one for one in resources if isinstance(one, ApiObjects)}
 
@@ -27,6 +29,16 @@ def test_every_workload_is_critical_but_only_with_the_setting(declared):
     before, after = classes(declared()), classes(declared(protect_platform=True))
     assert before["traefik"] is None and before["node-exporter"] == "system-node-critical"
     assert after == {name: given or "system-cluster-critical" for name, given in before.items()}
+
+
+def test_only_containers_without_requests_get_some(make):
+    pod = {"containers": [{"name": "a"}, {"name": "b", "resources": {"requests": {"cpu": "1"}}}]}
+    phase = Phase("a", "A", (Step("a", API, (ApiObjects("a", (daemon_set("a", "a", pod),)),)),))
+    (made,) = with_priorities(phase, make(kubelet={"protect_platform": True})).steps[0].resources[0].manifests
+    assert [one["resources"]["requests"]["cpu"] for one in made["spec"]["template"]["spec"]["containers"]] == [
+        "50m",
+        "1",
+    ]
 
 
 def test_the_class_leaves_with_the_setting(declared):

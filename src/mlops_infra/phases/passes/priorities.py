@@ -21,6 +21,8 @@ Manifest = Mapping[str, Any]
 _CLASS = "system-cluster-critical"
 _MARK = "mlops-infra/protected"
 """An annotation that tells our class from one that somebody else has set."""
+_REQUESTS = {"cpu": "50m", "memory": "48Mi"}
+"""For MetalLB's containers, which have none: on a busy node they get no CPU, and fail their liveness probes."""
 
 
 def with_priorities(phase: Phase, cluster: Cluster) -> Phase:
@@ -47,7 +49,10 @@ def _protected(manifest: Manifest) -> Manifest:
         return manifest
     workload = deepcopy(manifest)
     workload["metadata"].setdefault("annotations", {})[_MARK] = "true"
-    workload["spec"]["template"]["spec"]["priorityClassName"] = _CLASS
+    pod = workload["spec"]["template"]["spec"]
+    pod["priorityClassName"] = _CLASS
+    for container in pod["containers"]:
+        container["resources"] = container.get("resources") or {"requests": dict(_REQUESTS)}
     return workload
 
 
