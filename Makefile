@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: demo demo-ml test-ml env test test-lab test-vm test-full lint help setup packages docs releases upstream root fit
+.PHONY: demo demo-ml test-ml test-init env test test-lab test-vm test-full lint help setup packages docs releases upstream root fit
 export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -73,11 +73,15 @@ test-ml: root setup $(VENV)/.go  ## The ML services and their examples in the la
 	$(MAKE) --no-print-directory packages PACKAGES='buildah chromium postgresql'
 	pytest --durations=10 tests/lab/test_ml*.py
 
+test-init: root setup $(VENV)/.go  ## The platform that `init --ml` writes, and an ordinary week on it. Needs root.
+	$(MAKE) --no-print-directory packages PACKAGES=buildah
+	pytest --durations=10 tests/lab/test_init.py
+
 test-full: root packages lint $(VENV)/.go  ## All of these with the long matrices: faults, kill points, an upgrade.
 	$(PARALLEL) $(UNIT) tests/shell tests/ssh
 	MLOPS_INFRA_TEST_COREUTILS=0.8.0 $(PARALLEL) tests/shell
 	MLOPS_INFRA_TEST_COREUTILS=0.10.0 $(PARALLEL) tests/shell
-	pytest --durations=25 --ignore-glob='*/test_ml*' tests/lab
+	pytest --durations=25 --ignore-glob='*/test_ml*' --ignore=tests/lab/test_init.py tests/lab
 	$(MAKE) --no-print-directory test-ml
 	$(MAKE) --no-print-directory test-vm
 

@@ -1,0 +1,25 @@
+"""What `init` writes is what `make demo-ml` shows."""
+
+from pathlib import Path
+
+import pytest
+
+from mlops_infra.app.site.new_config import Answers, NewHost, write_cluster_file
+from mlops_infra.model.load import load_cluster
+
+DEMO = Path(__file__).parents[1] / "examples/train-and-serve/cluster.yaml"
+
+
+@pytest.fixture
+def new_file(tmp_path):
+    demo = load_cluster(DEMO).cluster
+    hosts = {role: [NewHost(one.name, one.address) for one in listed] for role, listed in demo.hosts}
+    answers = Answers(demo.name, demo.ssh.user, ml=demo.ingress.domain, pool=demo.metallb.pool[0], **hosts)
+    write_cluster_file(tmp_path / "cluster.yaml", answers)
+    return tmp_path / "cluster.yaml"
+
+
+def test_the_demo_differs_only_in_what_takes_long_to_compile(new_file):
+    ready_made = {"versions": {"kubernetes", "prometheus", "alertmanager", "node_exporter"}}
+    demo, new = (load_cluster(file).cluster.model_dump(exclude=ready_made) for file in (DEMO, new_file))
+    assert demo == new
