@@ -216,7 +216,8 @@ def watch(api: Api, settings: Object, memory: Object) -> None:
             garage("LaunchRepairOperation", {"repairType": "tables"}, node="*")
         seen["up"] = up
         if full != seen.get("full"):
-            logins.s3_keys(api, settings)
+            # Only this store: the new one of a migration has no quorum until this loop has reached it.
+            logins.s3_keys(api, settings | {"garage": {store: size}})
             print(f"{store}: {'a disk is nearly full, so no key writes' if full else 'keys can write'}", flush=True)
             seen["full"] = full
         buckets = limit_buckets(garage, members, settings["limit"])

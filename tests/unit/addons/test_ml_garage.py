@@ -174,6 +174,14 @@ def test_an_idle_store_costs_one_request_until_an_instance_is_gone(store, monkey
     assert requests_of_a_round() > 1
 
 
+def test_the_new_store_of_a_migration_is_arranged_before_it_gets_keys(store, monkeypatch):
+    arranged, arrange, pods_of = [], garage.arrange, garage.pods_of
+    monkeypatch.setattr(garage, "pods_of", lambda api, name: pods_of(api, name) if name == "garage" else [])
+    monkeypatch.setattr(garage, "arrange", lambda *words: arranged.append(words[1]) or arrange(*words))
+    garage.watch(store, store.settings | {"garage": {"garage": 3, "new": 3}}, {})
+    assert arranged == ["garage", "new"]
+
+
 def test_each_key_opens_its_own_buckets_and_follows_its_grant(store):
     ada, bob = store.grant("ada", "operator"), store.grant("bob", "viewer")
     until(lambda: rights(bob) == ["", "", "r"], 10)
