@@ -207,7 +207,8 @@ def load(pause=0.5):
         except (OSError, RefusedError, http.client.HTTPException) as error:
             attempts.append((began, time.time(), False))
             print(f"{time.ctime(began)}: {error!r} after {len(writes)} writes", file=sys.stderr)  # noqa: T201
-        acknowledged.extend(writes)
+        finally:
+            acknowledged.extend(writes)
 
     with ThreadPoolExecutor(40) as pool:
         while not stopped:

@@ -72,7 +72,7 @@ def load(lab, ada, tmp_path, request, record_testsuite_property):
     record_testsuite_property(f"failed runs in {request.node.name}", f"{failed} of {len(done['attempts'])}")
     wait_until_healthy(lab, 900)
     wait_for(lambda: ada.run(*CLIENT, "write", "later").returncode == 0, 180, 3)
-    (tmp_path / "written.json").write_text(json.dumps(acknowledged))
+    (tmp_path / "written.json").write_text(json.dumps(acknowledged + ada.does("write", "later")))
     assert acknowledged and ada.does("lost", tmp_path / "written.json") == []
 
 
@@ -91,14 +91,14 @@ def has_routes(lab, nodes):
     return all(lab.on(node, "ip route show root 10.244.0.0/16").count(" via ") == others for node in nodes)
 
 
-def containers(lab, node=""):
-    """By the name of each running pod of the platform, the ids of its containers."""
+def containers(lab, node="", without=""):
+    """By the name of each running pod that is no Job's, the ids of its containers. `without`: a namespace."""
     pods = json.loads(lab.kubectl("get pods -A --field-selector=status.phase=Running -o json"))["items"]
     return {
         pod["metadata"]["name"]: [one.get("containerID") for one in pod["status"]["containerStatuses"]]
         for pod in pods
-        if pod["metadata"]["namespace"] != "apps" and node in ("", pod["spec"]["nodeName"])
-        if "deletionTimestamp" not in pod["metadata"]
+        if "job-name" not in pod["metadata"].get("labels", {}) and node in ("", pod["spec"]["nodeName"])
+        if "deletionTimestamp" not in pod["metadata"] and pod["metadata"]["namespace"] != without
     }
 
 
@@ -110,13 +110,14 @@ def greedy_job(lab, name, node, program, requests=None, **more):
     pod = {"restartPolicy": "Never", "nodeSelector": {"kubernetes.io/hostname": node}, "containers": [main], **more}
     job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": name}}
     job["spec"] = {"backoffLimit": 0, "template": {"spec": pod}}
-    before = containers(lab, node)
+    without = "apps" if requests else ""  # a kubelet evicts applications before a Job that stays within its request
+    before = containers(lab, node, without)
     lab.kubectl(f"-n apps create -f - <<'END'\n{json.dumps(job)}\nEND")
     wait_for(lambda: lab.kubectl(f"-n apps get job {name} -o jsonpath={{.status.failed}}"), 600, 5)
     alert = f'ALERTS{{alertname=~"KubePodEvicted|KubeJobOutOfMemory", created_by_name="{name}"}}'
     time.sleep(30)  # a kubelet evicts one pod after the other
     wait_for(lambda: series(lab, alert), 180, 5)
-    assert containers(lab, node) == before
+    assert containers(lab, node, without) == before
     return json.loads(lab.kubectl(f"-n apps get pods -l job-name={name} -o json"))["items"][0]["status"]
 
 
@@ -176,7 +177,8 @@ def test_a_job_fills_the_memory(lab, load):
     try:
         wait_for(lambda: quantity(lab.kubectl(allocatable)) < 4 * 2**30, 60)
         wait_until_healthy(lab)
-        greedy_job(lab, "memory", "worker-3", FILL_MEMORY)
+        status = str(greedy_job(lab, "memory", "worker-3", FILL_MEMORY))
+        assert "Evicted" in status or "OOMKilled" in status
     finally:
         lab.on("worker-3", f"rm -r {unit}; {restart}")
 
