@@ -202,10 +202,11 @@ def run(arguments: Sequence[str]) -> int:
         answer = command_tree().main(args=list(arguments), prog_name=PROGRAM, standalone_mode=False)
     except InfraError as error:
         return _show(error, as_json=as_json)
-    except KeyboardInterrupt:
-        _write(sys.stderr, "\ninterrupted\n")
-        return ExitCode.INTERRUPTED
-    except (Declined, typer.Abort, EOFError):
+    except (KeyboardInterrupt, Declined, typer.Abort, EOFError) as error:
+        # Typer's prompts turn Ctrl-C into Abort.
+        if KeyboardInterrupt in (type(error), type(error.__context__)):
+            _write(sys.stderr, "\ninterrupted\n")
+            return ExitCode.INTERRUPTED
         _write(sys.stderr, "aborted: not confirmed, nothing was changed\n")
         return ExitCode.FAILED
     except typer.TyperException as error:

@@ -152,6 +152,18 @@ def test_ctrl_c_exits_130(probe: Probe, capsys: pytest.CaptureFixture[str]) -> N
     assert "Traceback" not in capsys.readouterr().err
 
 
+def test_ctrl_c_at_a_question_exits_130(monkeypatch, tmp_path):
+    class Keyboard:
+        def isatty(self):
+            return True
+
+        def readline(self):
+            raise KeyboardInterrupt
+
+    monkeypatch.setattr("sys.stdin", Keyboard())
+    assert cli.run(["--config", str(tmp_path / "cluster.yaml"), "init"]) == 130
+
+
 WAITING = """
 import threading, time
 from mlops_infra.app.logs.from_hosts import SOURCES
