@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import io
 import json
 import re
-import tarfile
 from base64 import b64encode
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from shlex import quote
 
+from mlops_infra.app.addons.archive import files_in
 from mlops_infra.app.addons.prepare import TEMPLATE_STOPS
 from mlops_infra.core import API, MASK, Kind, Phase, Plan
 from mlops_infra.errors import InfraError
@@ -43,7 +42,8 @@ def rendered_on_master(phases: Iterable[Phase], plan: Plan, run: Callable[[str],
                 is_new = changed[phase.name] is Kind.CREATE
                 others = changed.keys() - {phase.name}
                 earlier = [name for name in others if release.addon.needs or not name.startswith(f"{NAME}/")]
-                may_heal = bool(earlier) or (is_new and _has_crds(release.chart.archive))
+                # Helm installs the definitions in crds/ before it renders, but not in a dry run.
+                may_heal = bool(earlier) or (is_new and any(files_in(release.chart.archive, "crds")))
                 try:
                     yield _judged(release, run(_script(release, is_new=is_new)), may_heal=may_heal)
                 except InfraError:
@@ -67,18 +67,11 @@ def _without_preview(release: HelmRelease, why: str) -> Prepared:
 
 def _without_secrets(error: str, archive: bytes) -> str:
     """The place of Helm's error, and those of its words that the templates have: others may be from any Secret."""
-    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        source = b" ".join(file.read() for one in tar if "/templates/" in one.name and (file := tar.extractfile(one)))
+    source = b" ".join(files_in(archive, "templates"))
     known = set(re.split(r'[\s"`]+', source.decode(errors="replace")))
     words = error.partition("Use --debug flag")[0].partition("): ")[2].split()
     place = found[0] if (found := _PLACE.search(error)) else "`helm template --dry-run=server` shows why"
     return " ".join([place, *(word if word in known else MASK for word in words)])
-
-
-def _has_crds(archive: bytes) -> bool:
-    """Helm installs those of crds/ before it renders, but not in a dry run."""
-    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        return any("/crds/" in name for name in tar.getnames())
 
 
 def _script(release: HelmRelease, *, is_new: bool) -> str:

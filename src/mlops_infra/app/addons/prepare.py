@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote_plus
 
+from mlops_infra.app.addons.archive import files_in
 from mlops_infra.app.addons.builtin_kinds import builtin_kinds
 from mlops_infra.app.addons.files import manifests_of, merged_values, objects_in, values_of
 from mlops_infra.app.addons.helm import Helm, cached
@@ -37,7 +38,7 @@ __all__ = ["TEMPLATE_STOPS", "check_files", "prepare"]
 
 TEMPLATE_STOPS = re.compile(r"execution error at|nil pointer evaluating|error calling (index|b64dec)|invalid value")
 """Helm's messages for `fail` and `required`, and for the use of a result that is missing."""
-_ASKS = re.compile(rb'\blookup\s+["$.(]|\.Capabilities\.APIVersions')
+_ASKS_THE_CLUSTER = re.compile(rb'\blookup\s+["$.(]|\.Capabilities\.APIVersions')
 
 
 def prepare(cluster: Cluster, site: Site, helm: Helm) -> tuple[Prepared, ...]:
@@ -86,7 +87,7 @@ def _chart(addon: UserAddon, chart: Chart, site: Site, helm: Helm, cluster: tupl
         except ConfigError as error:
             sources = " with ".join(filter(None, (chart.path or f"{name} {version}", ", ".join(addon.values))))
             problem = f"{sources}: {_hidden(error.brief, secrets.values())}"
-            if TEMPLATE_STOPS.search(problem) and _asks_the_cluster(archive):
+            if TEMPLATE_STOPS.search(problem) and any(map(_ASKS_THE_CLUSTER.search, files_in(archive, "templates"))):
                 return json.dumps(problem).encode()
             raise ConfigError(problem) from None
 
@@ -94,16 +95,6 @@ def _chart(addon: UserAddon, chart: Chart, site: Site, helm: Helm, cluster: tupl
     objects, unrendered = ((), rendered) if isinstance(rendered, str) else (tuple(rendered), "")
     prepared = PreparedChart(name, version, digest, archive, values, partial(_installed, addon), unrendered)
     return Prepared(addon, objects, prepared)
-
-
-def _asks_the_cluster(archive: bytes) -> bool:
-    """Whether a template of the chart, or of a chart in it, can give another result with a cluster."""
-    with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
-        files = ((one.name, file.read()) for one in tar if (file := tar.extractfile(one)))
-        return any(
-            _asks_the_cluster(content) if name.endswith(".tgz") else "/templates/" in name and _ASKS.search(content)
-            for name, content in files
-        )
 
 
 def _archive(addon: UserAddon, chart: Chart, site: Site, helm: Helm) -> tuple[bytes, str]:
