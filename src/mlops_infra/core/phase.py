@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from collections.abc import Callable
+from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from mlops_infra.aliases import with_former_names
@@ -73,3 +74,8 @@ class Phase:
     """Refuse disruptive changes when they would leave etcd without a majority of its members."""
     rollout: Rollout | None = None
     """None: disruptive changes are made on all hosts at once."""
+
+    def map_resources(self, change: Callable[[Resource], Resource]) -> Phase:
+        """The phase with `change` applied to each resource of each step."""
+        steps = (replace(step, resources=tuple(map(change, step.resources))) for step in self.steps)
+        return replace(self, steps=tuple(steps))

@@ -28,5 +28,4 @@ def with_digests(phase: Phase, digests: Mapping[str, str]) -> Phase:
         text = known.sub(lambda found: f"{found[0]}@{digests[found[0]]}", json.dumps(resource.manifests))
         return replace(resource, manifests=tuple(json.loads(text)))
 
-    steps = (replace(step, resources=tuple(map(applied, step.resources))) for step in phase.steps)
-    return replace(phase, steps=tuple(steps))
+    return phase.map_resources(applied)

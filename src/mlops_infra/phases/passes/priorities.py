@@ -35,8 +35,7 @@ def with_priorities(phase: Phase, cluster: Cluster) -> Phase:
             return replace(resource, manifests=tuple(map(_protected, resource.manifests)))
         return replace(resource, compare=partial(_with_removal, resource.compare))
 
-    steps = (replace(step, resources=tuple(map(applied, step.resources))) for step in phase.steps)
-    return replace(phase, steps=tuple(steps))
+    return phase.map_resources(applied)
 
 
 def _has_no_class(manifest: Manifest) -> bool:
