@@ -150,7 +150,7 @@ def test_the_site_has_its_own_stores_with_its_own_ca(lab, tmp_path):
         wrong = {"database": settings["database"] | {"password": "no"}, "s3": settings["s3"] | {"bucket": "none"}}
         configure(lab.config, ml=wrong)
         refused = lab.run("--lab", "up", "--yes")
-        assert refused.returncode == 5 and (refused.stdout + refused.stderr).count("cannot log in to") == 2
+        assert refused.returncode == 1 and refused.stderr.count("cannot log in to") == 2
         configure(lab.config, ml=settings)
         up(lab)
         user = User.granted(lab, "eve")
