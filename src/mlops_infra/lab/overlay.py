@@ -20,6 +20,8 @@ REGISTRY_PORT = 5000
 REGISTRIES = ("registry.k8s.io", "ghcr.io", "quay.io", "docker.io")
 
 _CRI = "io.containerd.grpc.v1.cri"
+_FEWER_SAMPLES = {"io.containerd.cri.v1.runtime": {"stats_collect_period": "30s"}}
+"""containerd 2.3 samples each container every second. For the containers of all hosts that takes half a core."""
 _WANTED_OPEN_FILES = 1048576  # the value in containerd's systemd unit
 _FILES_PER_CONNECTION = 5  # HAProxy needs two per connection and some more
 _NO_EVICTION: dict[str, Any] = {
@@ -61,6 +63,7 @@ def make_overlay(
     if not cluster.ml.has_object_store:
         older.pop("garage", None)
     of_addons = (image.partition("/")[0] for addon in enabled(cluster) for image in addon.images_of(cluster))
+    is_containerd_1 = cluster.versions.containerd.startswith("1.")
     overlay: dict[str, Any] = {
         "ssh": {
             "identity": ".mlops-infra/lab/id_ed25519",
@@ -79,7 +82,9 @@ def make_overlay(
         },
         "host": {"time_sync": "chrony", "chrony_options": "-x", "skip_sysctls": list(_SHARED_SYSCTLS)},
         "containerd": {
-            "config": {"plugins": {_CRI: {"restrict_oom_score_adj": True}}},
+            "config": {
+                "plugins": {_CRI: {"restrict_oom_score_adj": True}, **({} if is_containerd_1 else _FEWER_SAMPLES)}
+            },
             "max_open_files": _open_files(cluster, open_files),
         },
         "kubelet": {"config": (_NO_EVICTION if shared_disk else {}) | ({"failCgroupV1": False} if cgroup_v1 else {})},
