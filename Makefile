@@ -83,6 +83,7 @@ test-full: root packages lint $(VENV)/.go  ## All of these with the long matrice
 	MLOPS_INFRA_TEST_COREUTILS=0.10.0 $(PARALLEL) tests/shell
 	pytest --durations=25 --ignore-glob='*/test_ml*' --ignore=tests/lab/test_init.py tests/lab
 	$(MAKE) --no-print-directory test-ml
+	$(MAKE) --no-print-directory test-init
 	$(MAKE) --no-print-directory test-vm
 
 lint: setup  ## Style, types, who may import whom, and the scripts that reach hosts.

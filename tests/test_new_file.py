@@ -1,9 +1,11 @@
-"""What `init` writes is what `make demo-ml` shows."""
+"""What `init` writes is what `make demo-ml` shows, and what `make test-init` has tested."""
 
+import json
 from pathlib import Path
 
 import pytest
 
+from init_versions import RECORD, versions_of
 from mlops_infra.app.site.new_config import Answers, NewHost, write_cluster_file
 from mlops_infra.model.load import load_cluster
 
@@ -23,3 +25,7 @@ def test_the_demo_differs_only_in_what_takes_long_to_compile(new_file):
     ready_made = {"versions": {"kubernetes", "prometheus", "alertmanager", "node_exporter"}}
     demo, new = (load_cluster(file).cluster.model_dump(exclude=ready_made) for file in (DEMO, new_file))
     assert demo == new
+
+
+def test_its_versions_have_passed_in_the_lab(new_file):
+    assert versions_of(new_file) == json.loads(RECORD.read_text()), "run `make test-init`, which records them"

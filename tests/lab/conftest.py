@@ -129,9 +129,9 @@ def _skip_where_no_lab_can_be() -> None:
         pytest.skip(f"not installed: {', '.join(missing)} (mlops-infra lab up --install)")
 
 
-ORDER = {"test_lab_hosts.py": 0, "test_ml_one_worker.py": 0, "test_platform.py": 1, "test_newest_versions.py": 3}
+ORDER = {"test_lab_hosts.py": 0, "test_ml_one_worker.py": 0, "test_platform.py": 1}
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Sorts the tests: those that need bare hosts come first, and the one that leaves them bare is the last."""
+    """Sorts the tests: those that need bare hosts come first."""
     items.sort(key=lambda item: ORDER.get(item.path.name, 2) if item.path.parent == HERE else -1)
