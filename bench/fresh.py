@@ -265,7 +265,7 @@ def _pull_all(lab: Lab) -> None:
 
 def _flannel(lab: Lab) -> bytes:
     """The manifest of Flannel from the mirror."""
-    from mlops_infra.lab.mirror import default_directory
+    from mlops_infra.mirror import default_directory
 
     return max((default_directory() / "files/flannel").rglob("kube-flannel.yml")).read_bytes()
 

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from mlops_infra.cli.main import COMMANDS, command_tree, load
-from mlops_infra.lab.mirror.components import ASKED_COMPONENTS, OPTIONAL_COMPONENTS
+from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS
 
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = ("README.md", "CHANGELOG.md", "cluster.yaml", "Makefile")

@@ -12,7 +12,7 @@ from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 from ruamel.yaml import YAML
 
-from mlops_infra.lab.mirror import default_directory
+from mlops_infra.mirror import default_directory
 from mlops_infra.render.catalogue import HELM_FROM_CONDA
 
 CHARTS, BRIDGE, LOGIN = Path(__file__).with_name("charts"), "10.119.31.1", ("reader", "chart-word")

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from platform_lab import wait_for
 
-from mlops_infra.lab.mirror import default_directory
-from mlops_infra.lab.mirror.layout import MirrorLayout
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.layout import MirrorLayout
 
 BRIDGE, PASSWORD = "10.119.42.1", "it's a pass=word"
 

@@ -15,7 +15,7 @@ from platform_lab import MAIN, wait_for
 from mlops_infra.app.backup.site_files import site_files
 from mlops_infra.app.site.context import open_site
 from mlops_infra.cache import cache_directory
-from mlops_infra.lab.mirror import default_directory
+from mlops_infra.mirror import default_directory
 from mlops_infra.phases.addons.user.helm import PROGRAM
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]

@@ -17,7 +17,7 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
-from mlops_infra.lab.mirror import default_directory
+from mlops_infra.mirror import default_directory
 from mlops_infra.model.releases.addons import addons
 from mlops_infra.model.sections.versions import Versions
 

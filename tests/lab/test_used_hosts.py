@@ -13,11 +13,11 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
-from mlops_infra.lab.mirror import default_directory
-from mlops_infra.lab.mirror.apt_repository import packages_index
-from mlops_infra.lab.mirror.cache import Cache
-from mlops_infra.lab.mirror.debian import closure
 from mlops_infra.lab.overlay import APT_PORT
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.apt_repository import packages_index
+from mlops_infra.mirror.cache import Cache
+from mlops_infra.mirror.debian import closure
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400), pytest.mark.usefixtures("can_have_a_lab")]
 

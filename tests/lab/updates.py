@@ -12,10 +12,10 @@ from platform import release
 
 from platform_lab import PlatformLab
 
-from mlops_infra.lab.mirror import default_directory
-from mlops_infra.lab.mirror.apt_repository import packages_index
-from mlops_infra.lab.mirror.deb import Deb, DebFile
 from mlops_infra.lab.overlay import APT_PORT
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.apt_repository import packages_index
+from mlops_infra.mirror.deb import Deb, DebFile
 
 __all__ = ["INSTALLED", "Updates", "updates_for"]
 

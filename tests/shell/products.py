@@ -6,7 +6,7 @@ import json
 import os
 from pathlib import Path
 
-from mlops_infra.lab.mirror.versions import Versions
+from mlops_infra.mirror.versions import Versions
 
 __all__ = ["APISERVER", "ETCD", "ETCDCTL", "KUBEADM", "KUBECTL", "VICTORIA_LOGS"]
 

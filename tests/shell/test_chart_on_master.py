@@ -12,9 +12,9 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
 from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.engine.protocol.parse import parse_answers
-from mlops_infra.lab.mirror import default_directory
-from mlops_infra.lab.mirror.conda import helm_from_conda
-from mlops_infra.lab.mirror.layout import MirrorLayout
+from mlops_infra.lab.builds.conda import helm_from_conda
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.user.helm import PROGRAM

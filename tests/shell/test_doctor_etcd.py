@@ -12,7 +12,7 @@ from sandbox import Sandbox, needs_root
 
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.probes import ScriptOutput, parse_json
-from mlops_infra.lab.mirror import default_directory
+from mlops_infra.mirror import default_directory
 from mlops_infra.model.cluster import Cluster
 
 ETCD = shutil.which("etcd") or str(

@@ -11,8 +11,8 @@ from download_servers import serving
 
 from mlops_infra.app.downloads.packages import package_findings, read_offer
 from mlops_infra.core import Secret
-from mlops_infra.lab.mirror.apt_repository import SigningKey
-from mlops_infra.lab.mirror.deb import Deb, DebFile
+from mlops_infra.mirror.apt_repository import SigningKey
+from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.preflight.needs import PackageNeed
 from mlops_infra.resources import AptRepository

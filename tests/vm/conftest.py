@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab.mirror import MirrorPlan, default_directory, ensure_built
-from mlops_infra.lab.mirror.components import OPTIONAL_COMPONENTS
+from mlops_infra.lab.builds.mirror import ensure_built
 from mlops_infra.lab.requirements import missing_packages
+from mlops_infra.mirror import MirrorPlan, default_directory
+from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS
 from mlops_infra.model.load import load_cluster
 from vm.guest import QEMU
 from vm.guest_disk import run

@@ -63,7 +63,8 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     """
     from mlops_infra.app.addons.mirror import mirror_addons
     from mlops_infra.app.site.pinned_manifests import load_for_mirror
-    from mlops_infra.lab.mirror import Homes, MirrorPlan, build_mirror, default_directory, facts_of
+    from mlops_infra.lab.builds.mirror import build_mirror
+    from mlops_infra.mirror import Homes, MirrorPlan, default_directory, facts_of
     from mlops_infra.ui import mirror as ui
     from mlops_infra.ui.lab import progress
 
@@ -86,7 +87,7 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
 @app.command()
 def status(ctx: typer.Context, directory: Path | None = _DIRECTORY) -> None:
     """Show the contents and the signing key of a mirror."""
-    from mlops_infra.lab.mirror import default_directory, facts_of
+    from mlops_infra.mirror import default_directory, facts_of
     from mlops_infra.ui import mirror as ui
 
     ui.show(facts_of(directory or default_directory()), as_json=options_of(ctx).json)
@@ -105,7 +106,7 @@ def serve(
 
     Example:  mlops-infra mirror serve /srv/mirror --address 10.0.0.5
     """
-    from mlops_infra.lab.mirror import MirrorServer, default_directory, facts_of
+    from mlops_infra.mirror import MirrorServer, default_directory, facts_of
     from mlops_infra.ui import mirror as ui
 
     facts = facts_of(directory or default_directory())

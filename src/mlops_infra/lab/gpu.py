@@ -7,16 +7,16 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from mlops_infra.core import Emit
+from mlops_infra.lab.builds.golang import find_go
+from mlops_infra.lab.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS, driver_package
 from mlops_infra.lab.clients import ssh_command
 from mlops_infra.lab.errors import LabError
-from mlops_infra.lab.mirror import default_directory
-from mlops_infra.lab.mirror.golang import find_go
-from mlops_infra.lab.mirror.layout import MirrorLayout
-from mlops_infra.lab.mirror.programs import run
-from mlops_infra.lab.mirror.progress import say_through
-from mlops_infra.lab.mirror.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS, driver_package
 from mlops_infra.lab.shell import succeeds
 from mlops_infra.lab.twin import TwinHost
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.mirror.programs import run
+from mlops_infra.mirror.progress import say_through
 
 __all__ = ["install_driver", "report_xid"]
 

@@ -13,11 +13,10 @@ from ruamel.yaml import YAML
 
 from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, keys, machine, mirroring, network, state
+from mlops_infra.lab.builds.mirror import ensure_built, usable_source
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.gpu import install_driver
-from mlops_infra.lab.mirror import default_directory
-from mlops_infra.lab.mirror.build import usable_source
 from mlops_infra.lab.overlay import make_overlay
 from mlops_infra.lab.paths import HOSTS, STATE
 from mlops_infra.lab.requirements import COMPILER, PROGRAMS, install_missing, missing_packages, need_programs, need_root
@@ -25,6 +24,8 @@ from mlops_infra.lab.rootfs import ensure_rootfs
 from mlops_infra.lab.state import LabState
 from mlops_infra.lab.status import current, other_lab
 from mlops_infra.lab.twin import Twin, TwinHost, make_twin
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS, MirrorPlan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value
 from mlops_infra.model.releases.addons import addons
@@ -80,7 +81,9 @@ def up(
         hierarchies = discover()
         power_on([one for one in lab.twin.hosts if host.leader(one.name, hierarchies) is None], lab, hierarchies, emit)
         if mirror:
-            mirroring.serve(cluster, lab.twin, site.directory, hierarchies, emit)
+            # Disabled components may be enabled later in a running lab.
+            plan = MirrorPlan.of(cluster).with_components(*OPTIONAL_COMPONENTS)
+            mirroring.serve(ensure_built(default_directory(), emit, plan=plan), lab.twin, site.directory, hierarchies)
             install_driver([lab.twin.host(one.name) for one in cluster.nodes if one.gpu], config, emit)
     return lab
 

@@ -1,17 +1,14 @@
-"""The mirror in the lab: it is built if missing, serves on the address of the bridge, and stops with the lab."""
+"""The mirror in the lab: it serves on the address of the bridge, and stops with the lab."""
 
 from __future__ import annotations
 
 import shutil
 from pathlib import Path
 
-from mlops_infra.core import Emit
 from mlops_infra.lab.cgroup import Hierarchies
-from mlops_infra.lab.mirror import MirrorPlan, MirrorServer, default_directory, ensure_built
-from mlops_infra.lab.mirror.components import OPTIONAL_COMPONENTS
 from mlops_infra.lab.paths import MIRROR_CGROUP, NETWORK_NAMESPACE, STATE
 from mlops_infra.lab.twin import Twin
-from mlops_infra.model.cluster import Cluster
+from mlops_infra.mirror import MirrorFacts, MirrorServer
 
 __all__ = ["is_serving", "serve", "stop"]
 
@@ -27,15 +24,12 @@ def is_serving() -> bool:
     return _server(_HOME, "").running()
 
 
-def serve(cluster: Cluster, twin: Twin, site: Path, hierarchies: Hierarchies, emit: Emit) -> None:
-    """Builds the mirror for the versions of this cluster if it is missing, and serves it in the lab's network.
+def serve(mirror: MirrorFacts, twin: Twin, site: Path, hierarchies: Hierarchies) -> None:
+    """Serves the mirror in the lab's network.
 
     The signing key is stored at the path in the overlay. Both processes run in a cgroup of the lab, where `lab down`
     finds them.
     """
-    # Disabled components may be enabled later in a running lab.
-    plan = MirrorPlan.of(cluster).with_components(*OPTIONAL_COMPONENTS)
-    mirror = ensure_built(default_directory(), emit, plan=plan)
     server = _server(mirror.directory, twin.bridge_address)
     server.start()
     hierarchies.adopt(MIRROR_CGROUP, tuple(server.pids().values()))

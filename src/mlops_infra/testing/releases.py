@@ -17,7 +17,7 @@ from difflib import unified_diff
 from importlib.resources import files
 
 from mlops_infra.errors import InfraError
-from mlops_infra.lab.mirror.homes import Homes
+from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.addons import addons
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.releases.upgrade_path import is_older

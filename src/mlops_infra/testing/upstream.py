@@ -21,12 +21,12 @@ from typing import Literal
 
 from mlops_infra.core import SystemFact
 from mlops_infra.errors import InfraError
-from mlops_infra.lab.mirror.homes import Homes, NotFoundError
-from mlops_infra.lab.mirror.kubeadm_images import with_images_of
-from mlops_infra.lab.mirror.programs import run
-from mlops_infra.lab.mirror.upstream import docker_repository, kubernetes_repository
-from mlops_infra.lab.mirror.upstream_apt import SignedRepository, pick
-from mlops_infra.lab.mirror.versions import MirrorPlan
+from mlops_infra.mirror.homes import Homes, NotFoundError
+from mlops_infra.mirror.kubeadm_images import with_images_of
+from mlops_infra.mirror.programs import run
+from mlops_infra.mirror.upstream import docker_repository, kubernetes_repository
+from mlops_infra.mirror.upstream_apt import SignedRepository, pick
+from mlops_infra.mirror.versions import MirrorPlan
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
 from mlops_infra.model.sections.versions import Versions, tested_with

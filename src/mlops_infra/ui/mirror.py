@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from typing import Any, TextIO
 
-from mlops_infra.lab.mirror import MirrorFacts, MirrorServer
+from mlops_infra.mirror import MirrorFacts, MirrorServer
 from mlops_infra.ui.console import style_for, write, write_json
 
 __all__ = ["as_data", "settings", "show", "show_served"]

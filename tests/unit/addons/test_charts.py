@@ -14,10 +14,10 @@ from mlops_infra.app.addons.mirror import mirror_addons
 from mlops_infra.app.addons.prepare import prepare
 from mlops_infra.app.scope import Request
 from mlops_infra.core import Facts, Secret, Shell
-from mlops_infra.lab.mirror import Homes, default_directory
-from mlops_infra.lab.mirror.conda import helm_from_conda
-from mlops_infra.lab.mirror.layout import MirrorLayout
-from mlops_infra.lab.mirror.progress import MirrorError
+from mlops_infra.lab.builds.conda import helm_from_conda
+from mlops_infra.mirror import Homes, default_directory
+from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.user.helm import LABEL

@@ -13,8 +13,8 @@ from ml_cluster import DATABASE, S3, cluster
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.core import ABSENT, Facts, Secret
-from mlops_infra.lab.mirror.golang import Toolchain
-from mlops_infra.lab.mirror.recipes import recipe_of
+from mlops_infra.lab.builds.golang import Toolchain
+from mlops_infra.lab.builds.recipes import recipe_of
 from mlops_infra.model.checks.ml import check_ml
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addons.images import images_in

@@ -21,10 +21,11 @@ from kube import RequestError
 
 from mlops_infra.app.ml.site_stores import login_findings
 from mlops_infra.core import Secret
-from mlops_infra.lab.mirror import default_directory
-from mlops_infra.lab.mirror.layout import MirrorLayout
-from mlops_infra.lab.mirror.recipes.ml import garage_program, rclone_program
-from mlops_infra.lab.mirror.versions import Versions, prebuilt
+from mlops_infra.lab.builds.prebuilt import prebuilt
+from mlops_infra.lab.builds.recipes.ml import garage_program, rclone_program
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.ml.copier import copy_script
 from mlops_infra.phases.addons.ml.garage import _settings

@@ -10,15 +10,16 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.lab.mirror import addon_images
-from mlops_infra.lab.mirror.addon_images import AddonImages
-from mlops_infra.lab.mirror.cache import Cache
-from mlops_infra.lab.mirror.deb import Deb, DebFile
-from mlops_infra.lab.mirror.golang import Toolchain
-from mlops_infra.lab.mirror.oci import Image
-from mlops_infra.lab.mirror.progress import say_through
-from mlops_infra.lab.mirror.recipes import logging, recipes
-from mlops_infra.lab.mirror.versions import MirrorPlan, Versions
+from mlops_infra.lab.builds import addon_images
+from mlops_infra.lab.builds.addon_images import AddonImages
+from mlops_infra.lab.builds.golang import Toolchain
+from mlops_infra.lab.builds.prebuilt import buildable
+from mlops_infra.lab.builds.recipes import logging, recipes
+from mlops_infra.mirror.cache import Cache
+from mlops_infra.mirror.deb import Deb, DebFile
+from mlops_infra.mirror.oci import Image
+from mlops_infra.mirror.progress import say_through
+from mlops_infra.mirror.versions import MirrorPlan, Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addons.logging.shared import images_of
 from mlops_infra.phases.addons.metrics import METRICS
@@ -49,11 +50,11 @@ def test_a_mirror_has_the_images_of_the_phases() -> None:
 def test_a_lab_gets_versions_that_can_be_built() -> None:
     asked = MirrorPlan.of(cluster(**ALL, versions={"prometheus": "3.5.0", "grafana": "12.0.1", "metallb": "0.14.8"}))
     assert "quay.io/prometheus/prometheus:v3.5.0" in asked.images
-    built = asked.from_source().images
+    built = buildable(asked).images
     assert f"quay.io/prometheus/prometheus:v{Versions().prometheus}" in built
     assert "docker.io/grafana/grafana:12.0.1" in built
     supported = MirrorPlan.of(cluster(**ALL)).with_supported_addons()
-    assert "quay.io/prometheus/prometheus:v3.13.5" in supported.from_source().images
+    assert "quay.io/prometheus/prometheus:v3.13.5" in buildable(supported).images
 
 
 @pytest.fixture

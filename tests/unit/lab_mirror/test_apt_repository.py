@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab.mirror.apt_repository import FlatRepository, SigningKey, check_repository, packages_index
-from mlops_infra.lab.mirror.deb import Deb, DebFile
-from mlops_infra.lab.mirror.progress import MirrorError
-from mlops_infra.lab.mirror.upstream_apt import parse_index, verified_text
+from mlops_infra.mirror.apt_repository import FlatRepository, SigningKey, check_repository, packages_index
+from mlops_infra.mirror.deb import Deb, DebFile
+from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.upstream_apt import parse_index, verified_text
 
 pytestmark = pytest.mark.tools
 

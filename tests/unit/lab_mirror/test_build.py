@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.core import Event
-from mlops_infra.lab.mirror import build as building
-from mlops_infra.lab.mirror.build import build_mirror, ensure_built, facts_of, usable_source
-from mlops_infra.lab.mirror.deb import Deb
-from mlops_infra.lab.mirror.layout import MirrorLayout
-from mlops_infra.lab.mirror.oci import Image
-from mlops_infra.lab.mirror.packages import PLATFORM_PACKAGES
-from mlops_infra.lab.mirror.progress import MirrorError, Say
-from mlops_infra.lab.mirror.versions import MirrorPlan, Versions
+from mlops_infra.lab.builds import mirror as building
+from mlops_infra.lab.builds.mirror import build_mirror, ensure_built, usable_source
+from mlops_infra.mirror.build import facts_of
+from mlops_infra.mirror.deb import Deb
+from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.mirror.oci import Image
+from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.mirror.versions import PLATFORM_PACKAGES, MirrorPlan, Versions
 
 pytestmark = pytest.mark.tools
 

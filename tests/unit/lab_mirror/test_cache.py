@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab.mirror.cache import Cache, place
+from mlops_infra.mirror.cache import Cache, place
 
 
 def test_a_recipe_is_built_once(tmp_path: Path) -> None:

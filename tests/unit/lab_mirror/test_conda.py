@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.core import Event
-from mlops_infra.lab.mirror import conda
-from mlops_infra.lab.mirror.cache import Cache
-from mlops_infra.lab.mirror.progress import Say, silent
+from mlops_infra.lab.builds import conda
+from mlops_infra.mirror.cache import Cache
+from mlops_infra.mirror.progress import Say, silent
 
 pytestmark = pytest.mark.tools
 

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab.mirror.debian import machine_sources, sources_for
-from mlops_infra.lab.mirror.progress import MirrorError
+from mlops_infra.mirror.debian import machine_sources, sources_for
+from mlops_infra.mirror.progress import MirrorError
 
 DEB822 = """\
 Types: deb

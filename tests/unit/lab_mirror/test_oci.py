@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab.mirror.cache import Cache
-from mlops_infra.lab.mirror.oci import MANIFEST_TYPE, Image, LayerFile, RegistryStore, layer_of_files, split_reference
-from mlops_infra.lab.mirror.server import MirrorServer
+from mlops_infra.mirror.cache import Cache
+from mlops_infra.mirror.oci import MANIFEST_TYPE, Image, LayerFile, RegistryStore, layer_of_files, split_reference
+from mlops_infra.mirror.server import MirrorServer
 
 pytestmark = pytest.mark.tools
 

@@ -7,12 +7,11 @@ import tarfile
 
 import pytest
 
-from mlops_infra.lab.mirror.cache import Cache
-from mlops_infra.lab.mirror.components import ASKED_COMPONENTS, OPTIONAL_COMPONENTS
-from mlops_infra.lab.mirror.oci import Image, LayerFile, layer_of_files
-from mlops_infra.lab.mirror.official import like_official, official
-from mlops_infra.lab.mirror.progress import MirrorError
-from mlops_infra.lab.mirror.versions import MirrorPlan
+from mlops_infra.lab.builds.official import like_official, official
+from mlops_infra.mirror.cache import Cache
+from mlops_infra.mirror.oci import Image, LayerFile, layer_of_files
+from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS, MirrorPlan
 
 pytestmark = pytest.mark.tools
 

@@ -10,7 +10,7 @@ import pytest
 from ruamel.yaml import YAML
 
 from mlops_infra.cli.main import run
-from mlops_infra.lab.mirror import MirrorFacts, MirrorServer
+from mlops_infra.mirror import MirrorFacts, MirrorServer
 from mlops_infra.model.sections.mirrors import Mirrors
 from mlops_infra.ui import mirror as ui
 

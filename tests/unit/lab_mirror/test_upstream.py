@@ -15,17 +15,17 @@ from typing import Any
 import pytest
 
 from mlops_infra.app.addons.mirror import mirror_addons
-from mlops_infra.lab.mirror import upstream
-from mlops_infra.lab.mirror.apt_repository import SigningKey, packages_index
-from mlops_infra.lab.mirror.build import build_mirror, ensure_built
-from mlops_infra.lab.mirror.deb import Deb, DebFile
-from mlops_infra.lab.mirror.homes import Homes
-from mlops_infra.lab.mirror.layout import MirrorLayout
-from mlops_infra.lab.mirror.oci import RegistryStore, split_reference
-from mlops_infra.lab.mirror.progress import MirrorError
-from mlops_infra.lab.mirror.upstream_apt import IndexedPackage, pick
-from mlops_infra.lab.mirror.upstream_registry import RegistryClient
-from mlops_infra.lab.mirror.versions import MirrorPlan
+from mlops_infra.lab.builds.mirror import build_mirror, ensure_built
+from mlops_infra.mirror import upstream
+from mlops_infra.mirror.apt_repository import SigningKey, packages_index
+from mlops_infra.mirror.deb import Deb, DebFile
+from mlops_infra.mirror.homes import Homes
+from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.mirror.oci import RegistryStore, split_reference
+from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.upstream_apt import IndexedPackage, pick
+from mlops_infra.mirror.upstream_registry import RegistryClient
+from mlops_infra.mirror.versions import MirrorPlan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.render.catalogue import Artifact
 

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from mlops_infra.errors import InfraError
-from mlops_infra.lab.mirror.upstream_apt import verified_text
+from mlops_infra.mirror.upstream_apt import verified_text
 from mlops_infra.phases.host.openpgp import check_key, public_keys, signature_versions
 from openpgp_writer import CREATED, Signer, armour, packet
 

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from mlops_infra.core import Facts
-from mlops_infra.lab.mirror import components
-from mlops_infra.lab.mirror.golang import MACHINE_GO, Toolchain
-from mlops_infra.lab.mirror.progress import MirrorError
-from mlops_infra.lab.mirror.source import MODULE_FILES
-from mlops_infra.lab.mirror.versions import Versions
+from mlops_infra.lab.builds import components
+from mlops_infra.lab.builds.golang import MACHINE_GO, Toolchain
+from mlops_infra.lab.builds.source import MODULE_FILES
+from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import metallb_metrics
 from mlops_infra.phases.addons import flannel, metallb

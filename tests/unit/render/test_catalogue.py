@@ -15,7 +15,7 @@ import pytest
 
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
-from mlops_infra.lab.mirror.versions import MirrorPlan
+from mlops_infra.mirror.versions import MirrorPlan
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.sections.logging import LOG_PARTS
 from mlops_infra.render.catalogue import ARTIFACTS, IMAGES, Artifact, ArtifactError, artifact, fetch

@@ -5,10 +5,10 @@ import hashlib
 import pytest
 from download_servers import serving
 
-from mlops_infra.lab.mirror import upstream as sources
-from mlops_infra.lab.mirror.apt_repository import SigningKey
-from mlops_infra.lab.mirror.deb import Deb, DebFile
-from mlops_infra.lab.mirror.homes import Homes
+from mlops_infra.mirror import upstream as sources
+from mlops_infra.mirror.apt_repository import SigningKey
+from mlops_infra.mirror.deb import Deb, DebFile
+from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.data import etcd_image, releases
 from mlops_infra.model.sections import versions
 from mlops_infra.render.catalogue import IMAGES, Artifact

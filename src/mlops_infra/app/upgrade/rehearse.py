@@ -34,10 +34,11 @@ from mlops_infra.doctor.evidence.objects import name_of
 from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UsageError
 from mlops_infra.lab import lifecycle, state
+from mlops_infra.lab.builds.mirror import ensure_built
 from mlops_infra.lab.enter import lab_network
-from mlops_infra.lab.mirror import MirrorPlan, default_directory, ensure_built
 from mlops_infra.lab.poll import READABLE, request
 from mlops_infra.lab.status import need_free_machine
+from mlops_infra.mirror import MirrorPlan, default_directory
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value, set_value
 from mlops_infra.model.load import load_cluster

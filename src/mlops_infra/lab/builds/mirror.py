@@ -1,0 +1,98 @@
+"""Builds a mirror from the public sites, or from source if this machine cannot reach them."""
+
+from __future__ import annotations
+
+import hashlib
+import urllib.error
+import urllib.request
+from functools import partial
+from pathlib import Path
+from typing import Literal
+
+from mlops_infra.core import Emit
+from mlops_infra.lab.builds.prebuilt import buildable
+from mlops_infra.lab.builds.source import fill_from_source
+from mlops_infra.mirror.build import MirrorFacts, Origin, facts_of, fill_mirror
+from mlops_infra.mirror.homes import Homes
+from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.mirror.progress import say_through
+from mlops_infra.mirror.upstream import fill_from_upstream
+from mlops_infra.mirror.versions import MirrorPlan
+
+__all__ = ["Source", "build_mirror", "ensure_built", "usable_source"]
+
+Source = Literal["auto", "source", "upstream"]
+
+PROBE_URL = "https://registry.k8s.io/v2/"
+PROBE_SECONDS = 3.0
+
+
+def usable_source(probe: str = PROBE_URL, deadline: float = PROBE_SECONDS) -> Literal["source", "upstream"]:
+    """ "upstream" if the registry of Kubernetes is reachable from here, else "source"."""
+    request = urllib.request.Request(probe, method="HEAD")  # noqa: S310  (a constant https URL)
+    try:
+        with urllib.request.urlopen(request, timeout=deadline):  # noqa: S310
+            return "upstream"
+    except urllib.error.HTTPError as error:
+        with error:
+            # A registry responds with 401 without a token; a proxy that denies access with 403 or 407.
+            return "upstream" if error.code == 401 else "source"
+    except (OSError, ValueError):
+        return "source"
+
+
+def ensure_built(
+    directory: Path, emit: Emit | None = None, source: Source = "auto", plan: MirrorPlan | None = None
+) -> MirrorFacts:
+    """A mirror with at least the contents of the plan. It is built if necessary; else this takes milliseconds."""
+    layout = MirrorLayout(directory)
+    plan = plan or MirrorPlan()
+    if _holds(layout, plan, source):
+        return facts_of(directory)
+    # Keep components that the user added: the lab needs only the minimum.
+    there = {name for held in layout.note().get("held", ()) for name in held["components"]}
+    return build_mirror(directory, emit, source, plan.with_components(*there))
+
+
+def build_mirror(
+    directory: Path,
+    emit: Emit | None = None,
+    source: Source = "auto",
+    plan: MirrorPlan | None = None,
+    homes: Homes | None = None,
+) -> MirrorFacts:
+    """Builds the mirror from this source. `homes` has other URLs for the public sites."""
+    say, plan = say_through(emit), plan or MirrorPlan()
+    if source == "auto":
+        source = usable_source()
+        reach = "reachable" if source == "upstream" else f"not reachable within {PROBE_SECONDS:.0f} s"
+        say(f"the public registries are {reach}: building the mirror from {source}")
+    if source == "upstream":
+        return fill_mirror(directory, plan, Origin(source, partial(fill_from_upstream, homes=homes), _made_by()), say)
+    return fill_mirror(directory, buildable(plan), Origin(source, fill_from_source, _made_by()), say)
+
+
+def _holds(layout: MirrorLayout, plan: MirrorPlan, source: Source) -> bool:
+    note = layout.note()
+    if note.get("made_by") != _made_by() or source not in ("auto", note.get("source")):
+        return False
+    if note["source"] == "source":
+        plan = buildable(plan)
+    held = next((one for one in note.get("held", ()) if plan.is_within(one)), None)
+    return (
+        held is not None
+        and layout.key_file.exists()
+        and set(held["images"]) <= set(layout.registry.references())
+        and all(layout.repository(name).has("kubelet", "haproxy") for name in plan.codenames if plan.has_packages)
+    )
+
+
+def _made_by() -> str:
+    """The digest of the code that fills mirrors: after a change the mirror is built again, mostly from the cache."""
+    digest, builds = hashlib.sha256(), Path(__file__).parent
+    # These do not affect the contents of a mirror.
+    ignored = {"httpd.py", "server.py", "__init__.py", "progress.py"}
+    for file in sorted((*builds.rglob("*"), *(builds.parents[1] / "mirror").iterdir())):
+        if file.is_file() and file.name not in ignored and file.parent.name != "__pycache__":
+            digest.update(file.name.encode() + file.read_bytes())
+    return digest.hexdigest()

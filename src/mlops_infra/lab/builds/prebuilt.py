@@ -1,0 +1,43 @@
+"""The versions that the lab takes from Debian or conda-forge instead of compiling the wanted ones."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import replace
+from typing import Any
+
+from mlops_infra.lab.builds.prometheus import COMMANDS
+from mlops_infra.mirror.versions import MirrorPlan, Versions
+from mlops_infra.model.releases.addons import addons
+from mlops_infra.model.releases.data import minor_of
+from mlops_infra.model.releases.upgrade_path import is_older
+
+__all__ = ["CONDA_GARAGE", "buildable", "from_debian", "prebuilt"]
+
+CONDA_GARAGE = "2.2.0"
+
+
+def from_debian(versions: Any) -> dict[str, str]:
+    """Debian's version of each program of Prometheus that is not compiled: only supported minors and later ones are.
+
+    `versions`: an object with attributes such as `prometheus`.
+    """
+    return {
+        name: getattr(Versions(), name)
+        for name in COMMANDS
+        if is_older(getattr(versions, name), minor_of(addons()[name].supported))
+    }
+
+
+def prebuilt(versions: Any) -> dict[str, str]:
+    """The versions that replace those which would have to be compiled: Debian's, and conda-forge's Garage.
+
+    With the variable MLOPS_INFRA_COMPILE_GARAGE, Garage is compiled from crates.io.
+    """
+    return from_debian(versions) | ({} if os.environ.get("MLOPS_INFRA_COMPILE_GARAGE") else {"garage": CONDA_GARAGE})
+
+
+def buildable(plan: MirrorPlan) -> MirrorPlan:
+    """The plan with versions that can be built from source."""
+    versions = replace(plan.versions, ingress_nginx=Versions().ingress_nginx, **prebuilt(plan.versions))
+    return replace(plan, versions=versions)

@@ -1,0 +1,21 @@
+"""The recipe for the add-on `queue`."""
+
+from __future__ import annotations
+
+from mlops_infra.lab.builds.golang import GoProgram
+from mlops_infra.lab.builds.recipes import AddonRecipe
+from mlops_infra.mirror.versions import Versions
+from mlops_infra.phases.addons.queue.kueue import images
+
+__all__ = ["RECIPE"]
+
+_MODULE = "sigs.k8s.io/kueue"
+
+
+def _programs(versions: Versions, _: str) -> tuple[GoProgram, ...]:
+    return (GoProgram("kueue", _MODULE, f"v{versions.kueue}", {"kueue": f"{_MODULE}/cmd/kueue"}, 1100, own=("",)),)
+
+
+RECIPE = AddonRecipe(
+    _programs, lambda maker, _: (maker.bare(images(maker.versions)[0], "kueue", "kueue", "/manager"),), module=_MODULE
+)

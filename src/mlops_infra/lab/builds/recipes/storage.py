@@ -1,0 +1,35 @@
+"""The recipe for the add-on `storage`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from mlops_infra.lab.builds.addon_images import AddonImages
+from mlops_infra.lab.builds.golang import GoProgram
+from mlops_infra.lab.builds.recipes import AddonRecipe
+from mlops_infra.mirror.oci import Image, LayerFile, layer_of_files
+
+__all__ = ["RECIPE"]
+
+
+def _program(version: str) -> GoProgram:
+    module = "github.com/rancher/local-path-provisioner"
+    return GoProgram(
+        name="local-path",
+        module=module,
+        version=f"v{version}",
+        packages=12,
+        commands={"local-path-provisioner": module},
+        stamps={"main.VERSION": f"v{version}"},
+    )
+
+
+def _images(maker: AddonImages, _: str) -> Iterable[Image]:
+    reference = f"docker.io/rancher/local-path-provisioner:v{maker.versions.local_path}"
+    yield maker.bare(reference, "local-path", "local-path-provisioner", "/usr/bin/local-path-provisioner")
+    helper = f"docker.io/library/busybox:{maker.versions.busybox}"
+    maker.say(f"image {helper} (Debian's busybox)")
+    yield Image(helper, (layer_of_files([LayerFile(maker.busybox, "/bin/busybox")], maker.cache, "busybox"),))
+
+
+RECIPE = AddonRecipe(lambda versions, _: (_program(versions.local_path),), _images)

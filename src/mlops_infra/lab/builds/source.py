@@ -1,0 +1,200 @@
+"""Builds a mirror from Go modules and Debian packages, for networks without access to the public repositories."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from mlops_infra.lab.builds import components as programs
+from mlops_infra.lab.builds.addon_images import AddonImages
+from mlops_infra.lab.builds.conda import helm_from_conda, kubernetes_from_conda
+from mlops_infra.lab.builds.golang import GoProgram, Toolchain, build, find_go, libraries_of
+from mlops_infra.lab.builds.images import ImageMaker
+from mlops_infra.lab.builds.packages import PackageVersions, containerd_package, kubernetes_packages
+from mlops_infra.lab.builds.recipes import recipe_of, recipes
+from mlops_infra.lab.builds.traefik import build_traefik
+from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
+from mlops_infra.mirror.deb import Deb
+from mlops_infra.mirror.debian import BASE_CODENAME, closure, ingredients
+from mlops_infra.mirror.kubeadm_images import with_images_of
+from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.mirror.programs import missing_programs
+from mlops_infra.mirror.progress import Compiling, MirrorError, Say
+from mlops_infra.mirror.versions import PLATFORM_PACKAGES, MirrorPlan
+from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, artifact, version_key
+
+__all__ = ["fill_from_source"]
+
+MODULE_FILES = {
+    "flannel": ("github.com/flannel-io/flannel", "Documentation/kube-flannel.yml"),
+    "metallb": ("go.universe.tf/metallb", "config/manifests/metallb-native.yaml"),
+}
+"""The path of the manifest in the Go module, where it is identical to the release."""
+INGRESS_FILE = "deploy/static/provider/baremetal/deploy.yaml"
+
+
+def fill_from_source(layout: MirrorLayout, plan: MirrorPlan, say: Say) -> tuple[str, ...]:
+    """Builds the mirror, and returns its images. Results are cached, so an interrupted build continues where it
+    stopped."""
+    if missing := missing_programs("gcc", "dpkg-deb", "apt-get", "gpg", "zstd"):
+        raise MirrorError(
+            "programs are missing to build a mirror from source", remedy=f"apt-get install {' '.join(missing)}"
+        )
+    layout.digests_file.unlink(missing_ok=True)  # images built from source have other digests
+    cache = layout.products
+    toolchain = find_go(cache, say)
+    # Downloads first: a missing connection is then detected within seconds, not after the builds.
+    debian = {codename: closure(codename, cache, say) for codename in plan.codenames}
+    site = _Source(layout, plan, cache, toolchain, say)
+    site.write_files()
+    built = site.build_programs()
+    if "kubernetes" in built:
+        site = replace(site, plan=with_images_of(built["kubernetes"] / "kubeadm", plan))
+    for codename in plan.codenames:
+        site.fill_repository(codename, debian[codename], built)
+    site.fill_registry(built)
+    return site.plan.images
+
+
+@dataclass(frozen=True, slots=True)
+class _Source:
+    layout: MirrorLayout
+    plan: MirrorPlan
+    cache: Cache
+    toolchain: Toolchain
+    say: Say
+
+    def write_files(self) -> None:
+        for name, (module, path) in MODULE_FILES.items():
+            if name not in self.plan.components:
+                continue
+            version = getattr(self.plan.versions, name)
+            self._write_file(artifact(name, version), module, f"v{version}", path)
+        for addon in self.plan.addons:
+            for name in dict.fromkeys(one.name for one in addon.manifests):
+                item = artifact(name, getattr(self.plan.versions, version_key(name)), addon.manifests)
+                path = item.url.partition(f"/v{item.version}/")[2]
+                self._write_file(item, recipe_of(addon).module, f"v{item.version}", path)
+        if "helm" in self.plan.components:
+            self._put_file(HELM_FROM_CONDA, helm_from_conda(self.cache))
+        if "ingress" in self.plan.components:
+            self._write_file(
+                artifact("ingress_nginx", self.plan.versions.ingress_nginx), *programs.INGRESS_MODULE, INGRESS_FILE
+            )
+
+    def _write_file(self, item: Artifact, module: str, number: str, path: str) -> None:
+        scratch = self.cache.root / ".modules"
+        scratch.mkdir(parents=True, exist_ok=True)
+        self._put_file(item, self.toolchain.module(module, number, scratch) / path)
+
+    def _put_file(self, item: Artifact, found: Path) -> None:
+        if sha256_file(found) != item.sha256:
+            raise MirrorError(f"{found} is not the pinned file", cause="another source")
+        target = self.layout.files / item.mirror_path
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.write_bytes(found.read_bytes())
+        self.say(f"file {item.mirror_path}")
+
+    def build_programs(self) -> dict[str, Path]:
+        """The directory with the binaries of each program.
+
+        Kubernetes is first: it names the versions of etcd and CoreDNS, and brings the libraries of the others. These
+        are built one at a time: two builds at once would both compile the libraries that they share.
+        """
+        plan, built = self.plan, dict[str, Path]()
+        libraries = libraries_of(plan.versions.kubernetes, self.cache, self.toolchain)
+        has_kubernetes = "kubernetes" in plan.components
+        if has_kubernetes and (found := kubernetes_from_conda(plan.versions.kubernetes, self.cache, self.say)):
+            built["kubernetes"] = found
+            plan = with_images_of(found / "kubeadm", plan)
+        missing = [
+            one
+            for one in replace(self, plan=plan)._programs()
+            if one.name not in built and not self.cache.has(one.name, one.recipe(self.toolchain))
+        ]
+        compiling = Compiling(self.say, sum(one.packages for one in missing))
+
+        def made(program: GoProgram) -> Path:
+            return build(
+                program, self.cache, self.toolchain, self.say, libraries=libraries, compiled=compiling.one_more
+            )
+
+        if has_kubernetes and "kubernetes" not in built:
+            built["kubernetes"] = made(programs.kubernetes(plan.versions.kubernetes))
+            plan = with_images_of(built["kubernetes"] / "kubeadm", plan)
+        others = [one for one in replace(self, plan=plan)._programs() if one.name not in built]
+        built |= {one.name: made(one) for one in others}
+        if "traefik" in plan.components:
+            built["traefik"] = build_traefik(plan.versions.traefik, self.cache, self.toolchain, self.say)
+        return built
+
+    def _programs(self) -> tuple[GoProgram, ...]:
+        versions = self.plan.versions
+        offered: dict[str, tuple[GoProgram, ...]] = {
+            "kubernetes": (programs.kubernetes(versions.kubernetes), programs.crictl()),
+            "containerd": (programs.containerd(versions.containerd),),
+            "cni": (programs.cni_plugins(versions.cni),),
+            "etcd": programs.etcd(versions.etcd),
+            "coredns": (programs.coredns(versions.coredns),),
+            "flannel": (programs.flannel(versions.flannel),),
+            "metallb": (programs.metallb(versions.metallb),),
+            "ingress": (programs.ingress(versions.ingress_nginx),),
+            "monitoring": (programs.kube_state_metrics(versions.kube_state_metrics),),
+        }
+        wanted = {one.name: one for name, made in offered.items() if name in self.plan.components for one in made}
+        wanted |= {one.name: one for recipe, part in recipes(self.plan) for one in recipe.programs(versions, part)}
+        return tuple(wanted.values())
+
+    def fill_repository(self, codename: str, debian: Path, built: Mapping[str, Path]) -> None:
+        ours = [path for deb in self._debs(codename, built) if (path := self._deb(deb))]
+        repository = self.layout.repository(codename)
+        repository.fill([*sorted(debian.glob("*.deb")), *ours], keep=PLATFORM_PACKAGES)
+        self.layout.publish(repository)
+        self.say(f"apt repository {codename}: {len(repository.packages())} packages, signed")
+
+    def _debs(self, codename: str, built: Mapping[str, Path]) -> tuple[Deb, ...]:
+        versions = self.plan.versions
+        numbers = PackageVersions(versions.kubernetes, versions.containerd, versions.cri_tools, versions.cni)
+        debs: list[Deb] = []
+        if {"kubernetes", "cni"} <= built.keys():
+            debs += kubernetes_packages(numbers, built["kubernetes"], built["crictl"], built["cni"])
+        if "containerd" in built:
+            runc = ingredients(codename, self.cache, self.say) / "runc"
+            debs.append(containerd_package(numbers, built["containerd"], runc))
+        busybox = ingredients(BASE_CODENAME, self.cache, self.say) / "busybox"
+        maker = AddonImages(versions, built, busybox, self.cache, self.say, self.toolchain)
+        debs += (deb for addon in self.plan.addons for deb in recipe_of(addon).packages(maker))
+        return tuple(debs)
+
+    def _deb(self, deb: Deb) -> Path:
+        recipe: Recipe = {
+            "kind": "deb",
+            "compression": "zstd",
+            "control": deb.control(),
+            "scripts": deb.scripts,
+            "links": deb.links,
+            "files": [
+                [
+                    one.path,
+                    one.mode,
+                    one.conffile,
+                    sha256_file(one.source) if isinstance(one.source, Path) else one.source.hex(),
+                ]
+                for one in deb.files
+            ],
+        }
+        if not self.cache.has(f"deb-{deb.name}", recipe):
+            self.say(f"package {deb.name} {deb.version}")
+        home = self.cache.product(f"deb-{deb.name}", recipe, lambda into: _write(deb, into))
+        return home / deb.filename
+
+    def fill_registry(self, built: Mapping[str, Path]) -> None:
+        shells = ingredients(BASE_CODENAME, self.cache, self.say)
+        maker = ImageMaker(self.plan, built, shells, self.cache, self.say)
+        for image in maker.all(self.toolchain):
+            self.layout.registry.put(image)
+
+
+def _write(deb: Deb, into: Path) -> None:
+    deb.write(into)
