@@ -29,6 +29,7 @@ PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash bu
 LINTED := src tests bench templates $(filter-out examples/ml-service,$(wildcard examples/*))
 # On all cores. Tests of one file share what they have set up.
 PARALLEL := pytest --numprocesses auto --dist loadfile
+RUN := PYTHONPATH=tests python -m
 UNIT := tests/test_*.py tests/unit
 # CI runs each unit test once, so one that is skipped there runs nowhere.
 NO_SKIPS := $(if $(CI),--no-skips)
@@ -59,7 +60,7 @@ test: lint  ## Style, types, and the tests that need neither root nor apt: at mo
 
 # The unit tests are last, because some use the kubeadm, kubectl and etcdctl that the lab builds.
 test-lab: root packages setup $(VENV)/.go  ## The other tests, with one life of a lab platform: about an hour. Needs root.
-	python -m mlops_infra.testing.shellcheck
+	$(RUN) maintenance.shellcheck
 	$(PARALLEL) -m "not long" tests/shell tests/ssh
 	pytest -m "not long" --durations=10 tests/lab
 	$(PARALLEL) $(NO_SKIPS) -m "tools and not long" $(UNIT)
@@ -91,18 +92,19 @@ lint: setup  ## Style, types, who may import whom, and the scripts that reach ho
 	ruff format --check $(LINTED)
 	mypy
 	lint-imports
-	@if command -v shellcheck >/dev/null; then python -m mlops_infra.testing.shellcheck; \
+	@if command -v shellcheck >/dev/null; then $(RUN) maintenance.shellcheck; \
 	else echo 'Skipped: the check of the scripts, because shellcheck is not installed. `make test-lab` runs it.'; fi
 
 docs: setup  ## Write the generated pages of docs/reference again.
-	python -m mlops_infra.cli.reference docs/reference/commands.md
-	python -m mlops_infra.doctor.pages docs/reference/checks
+	$(RUN) maintenance.command_page docs/reference/commands.md
+	$(RUN) maintenance.check_pages docs/reference/checks
+	$(RUN) maintenance.key_page docs/reference
 
 releases: $(VENV)/.done  ## A diff of release_data.toml with the latest patch releases, and what else is new.
-	@python -m mlops_infra.testing.releases
+	@$(RUN) maintenance.releases
 
 upstream: $(VENV)/.done  ## Check that the public sources have every package, image and file of the catalogue.
-	@python -m mlops_infra.testing.upstream
+	@$(RUN) maintenance.upstream
 
 help:  ## Show this.
 	@grep -hE '^[a-z-]+:.*  ## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*  ## (.*)/  make \1\t\2/' | expand -t 20

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from maintenance.command_page import reference
 from mlops_infra.cli.main import COMMANDS, run
-from mlops_infra.cli.reference import reference
 
 
 def test_the_page_of_commands_is_what_the_commands_say(root: Path) -> None:

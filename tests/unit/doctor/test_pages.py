@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from mlops_infra.doctor.pages import pages, write
+from maintenance.check_pages import pages, write
 
 CHECKED = Path(__file__).resolve().parents[3] / "docs" / "reference" / "checks"
 

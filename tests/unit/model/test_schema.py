@@ -6,11 +6,12 @@ import json
 from pathlib import Path
 from typing import Any
 
+from maintenance.key_page import reference_page
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.schema import cluster_schema, reference_page, schema_text
+from mlops_infra.model.schema import cluster_schema, schema_text
 
 ROOT = Path(__file__).parents[3]
-STALE = "run `python -m mlops_infra.model.schema docs/reference`"
+STALE = "run `make docs`"
 
 
 def test_the_schema_in_the_docs_is_up_to_date() -> None:

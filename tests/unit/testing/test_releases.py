@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from importlib.resources import files
 
+from maintenance.releases import _of_prometheus, proposal, remarks
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.sections.versions import Versions
-from mlops_infra.testing.releases import _of_prometheus, proposal, remarks
 
 OFFERED = {
     "kubernetes": ["1.36.9", "1.36.100", "1.36.101-rc.0", "1.35.1", "1.99.0", "1.5.0"],

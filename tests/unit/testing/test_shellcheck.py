@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.testing.shellcheck import scripts
+from maintenance.shellcheck import scripts
 
 
 def test_scripts_that_are_made_in_python_are_checked() -> None:

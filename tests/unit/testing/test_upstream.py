@@ -5,6 +5,7 @@ import hashlib
 import pytest
 from download_servers import serving
 
+from maintenance import upstream
 from mlops_infra.mirror import upstream as sources
 from mlops_infra.mirror.apt_repository import SigningKey
 from mlops_infra.mirror.deb import Deb, DebFile
@@ -12,7 +13,6 @@ from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.data import etcd_image, releases
 from mlops_infra.model.sections import versions
 from mlops_infra.render.catalogue import IMAGES, Artifact
-from mlops_infra.testing import upstream
 from mlops_infra.transport.registry import ImageName, origin_of
 
 pytestmark = pytest.mark.tools

@@ -1,7 +1,7 @@
 """Checks that the public sources have every package, image and release file of the catalogue. Needs the internet, gpg
 and dpkg-deb, and Linux on amd64 to run kubeadm.
 
-python -m mlops_infra.testing.upstream [--home PUBLIC=URL]...     # or `make upstream`
+PYTHONPATH=tests python -m maintenance.upstream [--home PUBLIC=URL]...     # or `make upstream`
 
 Prints a line for each. Exit status 0: all are there; 1: something is missing; 2: something could not be checked.
 """

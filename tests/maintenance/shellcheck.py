@@ -1,7 +1,7 @@
 """shellcheck over the scripts that reach hosts: templates, what `up` sends for the example's phases, probes, and what
 other commands put together in Python.
 
-python -m mlops_infra.testing.shellcheck [DIRECTORY]     # the scripts stay in DIRECTORY
+PYTHONPATH=tests python -m maintenance.shellcheck [DIRECTORY]     # the scripts stay in DIRECTORY
 """
 
 from __future__ import annotations

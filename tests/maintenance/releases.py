@@ -1,6 +1,6 @@
 """Proposes the next state of release_data.toml, from the public apt repositories and the proxy of Go modules.
 
-python -m mlops_infra.testing.releases | git apply     # or `make -s releases | git apply`
+PYTHONPATH=tests python -m maintenance.releases | git apply     # or `make -s releases | git apply`
 
 The diff has the latest packaged patch release of each minor of Kubernetes and containerd: a tag is no evidence of a
 package. What a person decides is printed beside it, on stderr: new minors, whose end of life no proxy knows, and newer
@@ -16,13 +16,13 @@ from collections.abc import Iterable, Iterator, Mapping
 from difflib import unified_diff
 from importlib.resources import files
 
+from maintenance.upstream import packaged
 from mlops_infra.errors import InfraError
 from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.addons import addons
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.versions import Versions
-from mlops_infra.testing.upstream import packaged
 from mlops_infra.ui.console import write
 
 __all__ = ["main", "proposal", "remarks"]
