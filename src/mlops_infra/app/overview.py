@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
@@ -13,7 +13,7 @@ from mlops_infra.app.json_shapes import status_shape
 from mlops_infra.app.metallb.state import POOLS, SERVICES, MetallbState, state_of
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.status import Status
-from mlops_infra.core import API, Absent, ApiObject, Facts, Phase
+from mlops_infra.core import API, Absent, ApiObject, Facts, Phase, Plan
 from mlops_infra.doctor import probes
 from mlops_infra.doctor.checks.backup import newest_backup
 from mlops_infra.doctor.diagnosis import Diagnosis
@@ -49,6 +49,7 @@ class Addon:
     wanted: int | None = None
     known: bool = True
     needs_pods: bool = True
+    part: str = "addons"
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +79,7 @@ class Overview:
     updates: tuple[HostUpdates, ...] = ()
     lines: Mapping[str, tuple[StatusLine, ...]] = field(default_factory=dict)
     """By the name of an add-on."""
+    plan: Plan | None = None
 
 
 def overview_of(platform: Platform) -> Overview:
@@ -100,6 +102,7 @@ def overview_of(platform: Platform) -> Overview:
         last.path if last else "",
         tuple(pending_updates(cluster, seen)),
         {addon.name: lines for addon in enabled(cluster) if (lines := _lines(addon, cluster, seen))},
+        examined.plan,
     )
 
 
@@ -120,18 +123,19 @@ def pending_updates(cluster: Cluster, seen: Observation) -> Iterator[HostUpdates
 def addons_of(cluster: Cluster, api: Facts) -> tuple[Addon, ...]:
     """The components in the cluster that the platform needs."""
     versions = cluster.versions
-    parts: list[tuple[str, str, ApiObject]] = [
-        ("CoreDNS", "", probes.COREDNS),
-        ("kube-proxy", "", probes.KUBE_PROXY),
-        ("MetalLB", versions.metallb, probes.METALLB_CONTROLLER),
-        ("MetalLB speakers", "", probes.METALLB_SPEAKER),
-        ("ingress", _ingress_version(cluster), probes.ingress(cluster)),
+    parts: list[tuple[str, str, str, ApiObject]] = [
+        ("network", "CoreDNS", "", probes.COREDNS),
+        ("network", "kube-proxy", "", probes.KUBE_PROXY),
+        ("metallb", "MetalLB", versions.metallb, probes.METALLB_CONTROLLER),
+        ("metallb", "MetalLB speakers", "", probes.METALLB_SPEAKER),
+        ("ingress", "ingress", _ingress_version(cluster), probes.ingress(cluster)),
     ]
     if cluster.network.cni == "flannel":
-        parts.insert(0, ("Flannel", versions.flannel, probes.FLANNEL))
-    for name, workload in (pair for addon in enabled(cluster) for pair in addon.workloads_of(cluster).items()):
-        parts.append((name.replace("_", "-"), getattr(versions, name), workload))
-    return tuple(_addon(name, version, api.get(probe)) for name, version, probe in parts)
+        parts.insert(0, ("network", "Flannel", versions.flannel, probes.FLANNEL))
+    for addon in enabled(cluster):
+        for name, workload in addon.workloads_of(cluster).items():
+            parts.append((addon.name, name.replace("_", "-"), getattr(versions, name), workload))
+    return tuple(replace(_addon(name, version, api.get(probe)), part=part) for part, name, version, probe in parts)
 
 
 def _users_addons(phases: Iterable[Phase], seen: Observation) -> Iterator[Addon]:

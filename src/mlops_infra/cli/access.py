@@ -8,16 +8,14 @@ from typing import Literal
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import options_of
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 from mlops_infra.errors import ExitCode, UsageError
 
 __all__ = ["app"]
 
-PART = Part(frozenset({"access"}), ("nodes",))
 
-app = group("Roles and namespaces for users, and their kubeconfigs", PART, has_status=False)
+app = group("access")
 
 
 @app.command(epilog="Example:  mlops-infra access kubeconfig --role operator --for ada --expires 12h")

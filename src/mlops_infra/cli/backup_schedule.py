@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import typer
 
-from mlops_infra.cli.flow import Part, converge
+from mlops_infra.cli.flow import converge
 from mlops_infra.cli.options import options_of
+from mlops_infra.cli.parts import PARTS
 from mlops_infra.errors import UsageError
 
 __all__ = ["schedule"]
@@ -40,4 +41,4 @@ def schedule(
         raise UsageError(
             "backup.schedule.enabled is still true in cluster.yaml", remedy="Set it to false, then run this again."
         )
-    return converge(options, part=Part(frozenset({"backup", "volumes"})))
+    return converge(options, part=PARTS["backup"])

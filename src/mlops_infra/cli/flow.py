@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from contextlib import closing, contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from mlops_infra.cli.options import Options
+from mlops_infra.cli.parts import Part
 from mlops_infra.errors import ExitCode, InfraError
 
 if TYPE_CHECKING:
@@ -20,21 +20,12 @@ if TYPE_CHECKING:
     from mlops_infra.ui.output import Output
     from mlops_infra.ui.terminal import Terminal, View
 
-__all__ = ["Part", "connected", "converge", "output_of", "plan", "request_of", "show", "status", "terminal_of"]
+__all__ = ["connected", "converge", "output_of", "plan", "request_of", "show", "status", "terminal_of"]
 
 State = TypeVar("State")
 
 
-@dataclass(frozen=True, slots=True)
-class Part:
-    """A part of the platform: the names of its phases, and what of the status is about it."""
-
-    phases: frozenset[str]
-    shows: tuple[str, ...] = ()
-    roles: tuple[str, ...] = ()
-
-
-def plan(options: Options, *, out_file: Path | None = None, **asked: Any) -> int:
+def plan(options: Options, *, part: Part | None = None, out_file: Path | None = None, **asked: Any) -> int:
     """Shows what `up` would do. 0: nothing; 2: something; 3, 4: some or all hosts cannot be judged."""
     from mlops_infra.app.platform import exit_code_of_plan, open_platform
     from mlops_infra.engine.plan_json import plan_to_dict, plan_to_json
@@ -43,7 +34,9 @@ def plan(options: Options, *, out_file: Path | None = None, **asked: Any) -> int
     out = output_of(options)
     if out_file is not None and not out_file.parent.is_dir():
         raise InfraError(f"the plan cannot be saved: there is no directory {out_file.parent}")
-    with open_platform(request_of(options, preview=True, **asked), out.ask_secret) as platform:
+    with open_platform(
+        request_of(options, preview=True, phases=part.phases if part else None, **asked), out.ask_secret
+    ) as platform:
         proposal = platform.plan()
     out.text(plan_text(proposal.plan, out.style, all_lines=options.verbose > 0))
     out.answer(plan_to_dict(proposal.plan))

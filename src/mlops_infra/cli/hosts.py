@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
 from mlops_infra.cli.maintenance import app as maintenance
 from mlops_infra.cli.options import Options, options_of
+from mlops_infra.cli.parts import PARTS
 from mlops_infra.cli.remove import EVICT_JOBS, POD_LOSS
 from mlops_infra.errors import ExitCode
 
@@ -27,7 +27,6 @@ class Reboot(StrEnum):
 
 app = typer.Typer(help="Connect to the hosts, and prepare them.")
 app.add_typer(maintenance, name="maintenance")
-_PREPARED = Part(frozenset({"hosts", "runtime"}))
 
 
 @app.command()
@@ -140,7 +139,7 @@ def apply(ctx: typer.Context) -> int:
 
     Example:  mlops-infra hosts apply --limit worker-3
     """
-    return flow.converge(options_of(ctx), part=_PREPARED)
+    return flow.converge(options_of(ctx), part=PARTS["hosts"])
 
 
 @app.command(

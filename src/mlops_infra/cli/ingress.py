@@ -3,14 +3,10 @@
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import options_of
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 
-PHASES = frozenset({"ingress", "lb", "client-address", "masters"})
-"""HAProxy and the controller must agree on the PROXY protocol, and the masters renew the certificate."""
-
-app = group("Ingress controller", Part(PHASES, ("nodes", "lb")), has_status=False)
+app = group("ingress")
 
 
 @app.command(epilog="Example:  mlops-infra ingress ca > platform-ca.crt")

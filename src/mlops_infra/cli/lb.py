@@ -1,6 +1,5 @@
 """`lb apply|status`."""
 
-from mlops_infra.cli.flow import Part
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 
-app = group("Load balancers: HAProxy in front of API and ingress", Part(frozenset({"lb"}), ("lb",)))
+app = group("lb", has_status=True)

@@ -5,18 +5,14 @@ from __future__ import annotations
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
-from mlops_infra.cli.ingress import PHASES as INGRESS
 from mlops_infra.cli.options import options_of
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 from mlops_infra.errors import ExitCode
 
 __all__ = ["app"]
 
-# Prometheus scrapes the store, and has alerts for it. The ingress controller writes JSON for it.
-PART = Part(frozenset({"logging", "journals", "storage", "monitoring", *INGRESS}))
 
-app = group("Central logs: the store and its collectors", PART, has_status=False)
+app = group("logging")
 
 
 @app.command(epilog="Example:  mlops-infra logging password")

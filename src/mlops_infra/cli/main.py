@@ -28,6 +28,12 @@ __all__ = ["COMMANDS", "Entry", "app", "command_tree", "load", "main", "run"]
 PROGRAM = "mlops-infra"
 
 
+_ONLY_APPLY = ("network", "metrics", "addons", "security")
+"""Groups that have no module: their one command is `apply`."""
+_HIDDEN = (*_ONLY_APPLY, "storage", "ingress", "logging", "explain", "events", "runs")
+"""Commands that `--help` leaves out, because `up --only` and `status` replace them or few users need them."""
+
+
 @dataclass(frozen=True, slots=True)
 class Entry:
     """One line of the table. `network`: the command connects to hosts, so `--lab` moves it into the lab's network."""
@@ -40,10 +46,10 @@ class Entry:
 
     @property
     def module(self) -> str:
-        return f"mlops_infra.cli.{self.name.replace('-', '_')}"
+        return f"mlops_infra.cli.{'part_group' if self.name in _ONLY_APPLY else self.name.replace('-', '_')}"
 
 
-_PLATFORM, _PARTS, _HOSTS, _LAB = "Platform", "Parts of the platform", "Configuration, hosts, runs", "Lab and mirror"
+_PLATFORM, _PARTS, _HOSTS, _LAB = "Platform", "Parts of the platform", "Configuration and hosts", "Lab and mirror"
 
 COMMANDS: dict[str, Entry] = {
     entry.name: entry
@@ -107,9 +113,10 @@ class LazyGroup(TyperGroup):
         return name, command, rest
 
     def format_commands(self, ctx: Any, formatter: Any) -> None:
-        for section in dict.fromkeys(entry.section for entry in COMMANDS.values()):
+        shown = [entry for entry in COMMANDS.values() if entry.name not in _HIDDEN]
+        for section in dict.fromkeys(entry.section for entry in shown):
             with formatter.section(section):
-                formatter.write_dl([(e.name, e.help) for e in COMMANDS.values() if e.section == section])
+                formatter.write_dl([(e.name, e.help) for e in shown if e.section == section])
 
 
 def load(entry: Entry, *, forgiving: bool = False) -> Any:
@@ -135,7 +142,9 @@ def load(entry: Entry, *, forgiving: bool = False) -> Any:
 
 
 def _command_in(module: ModuleType, entry: Entry) -> Any:
-    commands: typer.Typer | None = getattr(module, "app", None)
+    commands: typer.Typer | None = (
+        module.group(entry.name) if entry.name in _ONLY_APPLY else getattr(module, "app", None)
+    )
     if commands is None:
         commands = typer.Typer(add_completion=False)
         commands.command()(getattr(module, entry.name.replace("-", "_")))
@@ -176,7 +185,8 @@ def _root(
 ) -> None:
     """Turns bare machines into a highly available Kubernetes platform over SSH, and keeps it healthy.
 
-    cluster.yaml describes the platform; `plan` shows what would change, `up` applies it.
+    cluster.yaml describes the platform; `plan` shows what would change, `up` applies it. For one part, use
+    `up --only PART` and `status PART`. docs/reference/commands.md also has the less common commands.
     """
 
 

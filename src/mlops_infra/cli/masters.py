@@ -3,16 +3,12 @@
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import AllHosts, options_of
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 from mlops_infra.cli.remove import EVICT_JOBS, ML_DATA_LOSS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS, check_limit
 from mlops_infra.cli.remove import remove as remove_node
 
-app = group(
-    "Control plane: API servers, etcd, controllers",
-    Part(frozenset({"masters", "control-plane", "certificates"}), ("nodes", "etcd"), ("master",)),
-)
+app = group("masters", has_status=True)
 
 
 @app.command(

@@ -5,16 +5,14 @@ from __future__ import annotations
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import options_of
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 from mlops_infra.errors import ExitCode
 
 __all__ = ["app"]
 
-PART = Part(frozenset({"metallb"}), ("nodes",))
 
-app = group("MetalLB: addresses for Services of type LoadBalancer", PART, has_status=False)
+app = group("metallb")
 
 
 @app.command(epilog="Examples:  mlops-infra metallb status  |  mlops-infra metallb status --json")

@@ -5,17 +5,14 @@ from __future__ import annotations
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
-from mlops_infra.cli.ingress import PHASES as INGRESS
 from mlops_infra.cli.options import options_of
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 from mlops_infra.errors import ExitCode, UsageError
 
 __all__ = ["app"]
 
-PART = Part(frozenset({"ml", "ml-hosts", "queue", "access", "storage", "monitoring", "volumes", *INGRESS}))
 
-app = group("Machine learning: MLflow, registry, object store, queue", PART, has_status=False)
+app = group("ml")
 
 
 @app.command(epilog="Examples:  mlops-infra ml status  |  mlops-infra ml status --json")

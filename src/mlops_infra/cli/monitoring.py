@@ -5,18 +5,14 @@ from __future__ import annotations
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
-from mlops_infra.cli.ingress import PHASES as INGRESS
 from mlops_infra.cli.options import options_of
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 from mlops_infra.errors import ExitCode
 
 __all__ = ["app"]
 
-# Exporters on load balancers and masters are part of those phases.
-PART = Part(frozenset({"monitoring", "storage", "lb", "masters", *INGRESS}), ("nodes",))
 
-app = group("Prometheus, Alertmanager, Grafana", PART, has_status=False)
+app = group("monitoring")
 alerts = typer.Typer(help="Test the delivery of alerts.")
 app.add_typer(alerts, name="alerts")
 

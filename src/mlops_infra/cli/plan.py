@@ -9,6 +9,7 @@ import typer
 from mlops_infra.cli import flow
 from mlops_infra.cli.allow import Allowed, allowing
 from mlops_infra.cli.options import options_of
+from mlops_infra.cli.parts import ONLY, selected
 
 app = typer.Typer()
 
@@ -19,10 +20,11 @@ def plan(
     ctx: typer.Context,
     out: Path | None = typer.Option(None, "--out", "-o", help="Save the plan for `up FILE`.", metavar="FILE"),
     *,
+    only: list[str] = ONLY,
     allowed: Allowed,
 ) -> int:
     """Show what `up` would change on each host, and why. Changes nothing.
 
     Exit codes: 0 nothing to do, 2 changes pending, 3 some hosts could not be checked, 4 no host was reachable.
     """
-    return flow.plan(options_of(ctx), out_file=out, **allowed)
+    return flow.plan(options_of(ctx), part=selected(only, is_saved=out is not None), out_file=out, **allowed)

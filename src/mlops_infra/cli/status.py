@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING
 import typer
 
 from mlops_infra.cli import flow
+from mlops_infra.cli.main import COMMANDS, load
 from mlops_infra.cli.options import options_of
+from mlops_infra.cli.parts import PARTS, part_named
 from mlops_infra.errors import ExitCode, UsageError
 
 if TYPE_CHECKING:
@@ -16,9 +18,10 @@ if TYPE_CHECKING:
 app = typer.Typer()
 
 
-@app.command(epilog="Examples:  mlops-infra status  |  mlops-infra status --watch")
+@app.command(epilog="Examples:  mlops-infra status  |  mlops-infra status --watch  |  mlops-infra status gpu")
 def status(
     ctx: typer.Context,
+    part: str = typer.Argument("", metavar="[PART]", help=f"Show only this part: {', '.join(PARTS)}."),
     watch: bool = typer.Option(False, "-w", "--watch", help="Refresh until Ctrl-C."),
     interval: float = typer.Option(5.0, "--interval", min=1.0, help="Seconds between two refreshes of --watch."),
 ) -> int:
@@ -27,7 +30,7 @@ def status(
     Also addresses of Services, the certificate that expires first, and the last backup. Changes nothing.
 
     Exit codes: 0, also with findings (`doctor` reports those by its exit code); 3 some hosts did not respond, 4 none
-    did.
+    did. A part whose group has a `status`, such as `ml status`, has the output and the exit codes of that command.
     """
     from mlops_infra.app.overview import overview_of, overview_shape
     from mlops_infra.app.platform import open_platform
@@ -36,6 +39,10 @@ def status(
     options = options_of(ctx)
     if watch and options.json:
         raise UsageError("--watch cannot be combined with --json", remedy="Leave one of them out.")
+    if part and watch:
+        raise UsageError("--watch shows the whole platform", remedy=f"For one part: watch mlops-infra status {part}")
+    if part:
+        return _of_part(ctx, part)
     out = flow.output_of(options)
 
     def observe() -> Overview:
@@ -49,5 +56,19 @@ def status(
     overview = observe()
     out.text(screen_text(overview, out.style))
     out.answer(overview_shape(overview))
-    code = overview.diagnosis.exit_code
+    return _exit_code(overview.diagnosis.exit_code)
+
+
+def _of_part(ctx: typer.Context, name: str) -> int:
+    from mlops_infra.app.part_status import part_shape, part_status
+    from mlops_infra.ui.status_screen import part_text
+
+    phases = part_named(name).phases
+    if name in COMMANDS and (own := load(COMMANDS[name]).commands.get("status")):
+        return int(ctx.invoke(own.callback))
+    found = flow.show(options_of(ctx), lambda platform: part_status(platform, name, phases), part_text, part_shape)
+    return _exit_code(found.overview.diagnosis.exit_code)
+
+
+def _exit_code(code: ExitCode) -> ExitCode:
     return code if code in (ExitCode.PARTLY, ExitCode.UNREACHABLE) else ExitCode.DONE

@@ -5,18 +5,13 @@ from __future__ import annotations
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import options_of
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 from mlops_infra.errors import ExitCode
 
 __all__ = ["app"]
 
-app = group(
-    "Persistent volumes: local-path provisioner",
-    Part(frozenset({"storage"}), ("nodes",)),
-    has_status=False,
-)
+app = group("storage")
 
 
 @app.command(epilog="Examples:  mlops-infra storage status  |  mlops-infra storage status --json")

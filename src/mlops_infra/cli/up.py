@@ -9,6 +9,7 @@ import typer
 from mlops_infra.cli.allow import Allowed, allowing
 from mlops_infra.cli.flow import converge
 from mlops_infra.cli.options import options_of
+from mlops_infra.cli.parts import ONLY, selected
 
 app = typer.Typer()
 
@@ -21,8 +22,9 @@ def up(
         None, help="A plan from `plan --out`: exactly this one is applied, without a question."
     ),
     *,
+    only: list[str] = ONLY,
     allowed: Allowed,
-    no_smoke: bool = typer.Option(False, "--no-smoke", help="Skip the smoke test."),
+    no_smoke: bool = typer.Option(False, "--no-smoke", help="Skip the smoke test, as --only does."),
 ) -> int:
     """Make the platform match cluster.yaml.
 
@@ -32,4 +34,5 @@ def up(
     Exit codes: 0 done, 1 failed, 2 done but the smoke test fails, 3 done on some hosts or a problem remains, 4 no host
     was reachable.
     """
-    return converge(options_of(ctx), saved=plan, smoke=not no_smoke, **allowed)
+    part = selected(only, is_saved=plan is not None)
+    return converge(options_of(ctx), part=part, saved=plan, smoke=not no_smoke and part is None, **allowed)

@@ -2,13 +2,12 @@
 
 import typer
 
-from mlops_infra.cli.flow import Part
 from mlops_infra.cli.options import AllHosts
-from mlops_infra.cli.part import group
+from mlops_infra.cli.part_group import group
 from mlops_infra.cli.remove import EVICT_JOBS, ML_DATA_LOSS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS
 from mlops_infra.cli.remove import remove as remove_node
 
-app = group("Worker nodes", Part(frozenset({"workers"}), ("nodes",), ("worker",)))
+app = group("workers", has_status=True)
 app.info.epilog = "To add a worker, enter it in cluster.yaml, then run `hosts trust NAME` and `up`."
 
 

@@ -6,12 +6,13 @@ from dataclasses import replace
 from datetime import datetime
 
 from mlops_infra.app.overview import Addon, HostUpdates, Overview
+from mlops_infra.app.part_status import PartStatus
 from mlops_infra.doctor.check import Severity
 from mlops_infra.ui.console import Style, count_of, one_line
 from mlops_infra.ui.plan import hosts_text
 from mlops_infra.ui.report import status_text, table
 
-__all__ = ["screen_text", "watched_text"]
+__all__ = ["part_text", "screen_text", "watched_text"]
 
 _SHOWN = 5
 _SOON_DAYS = 45
@@ -29,6 +30,19 @@ def screen_text(overview: Overview, style: Style) -> str:
     lines += [status_text(parts, style, ("access",))]
     notes = [f"{style.note('note:')} {note}" for note in overview.status.notes]
     return "\n".join([*lines, "", *_findings(overview, style), *([""] if notes else []), *notes])
+
+
+def part_text(found: PartStatus, style: Style) -> str:
+    """One part: its workloads, its pending changes, and the findings of the platform."""
+    overview, plan = found.overview, f"`mlops-infra plan --only {found.name}`"
+    lines = [_addon(one, style) for one in overview.addons] + [one.text for one in overview.lines.get(found.name, ())]
+    if found.changes is None:
+        lines.append(style.warn(f"It is unknown whether {found.name} matches cluster.yaml ({plan} says why)."))
+    elif found.changes:
+        lines.append(style.warn(f"{count_of(found.changes, 'change')} pending ({plan})"))
+    else:
+        lines.append(f"{found.name} matches cluster.yaml.")
+    return "\n".join([*lines, "", "The whole platform:", *_findings(overview, style)])
 
 
 def watched_text(overview: Overview, style: Style, interval: float) -> str:

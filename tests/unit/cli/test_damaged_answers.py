@@ -45,6 +45,8 @@ READING = (
     "metallb status",
     "monitoring status",
     "storage status",
+    "status storage",
+    "status network",
     "upgrade status",
 )
 WRITING = (

@@ -106,6 +106,27 @@ def test_a_plan_with_changes_exits_2_and_an_empty_one_0(there: FakePlatform) -> 
     assert there.agreed == [], "a plan never writes"
 
 
+def test_only_selects_what_the_apply_of_a_group_does(there):
+    for words in ("ingress apply", "up --only ingress", "plan --only ingress", "up --only lb,network --only metrics"):
+        cli.run([*words.split(), "--yes"])
+    first, *same, several = (request.phases for request in there.asked)
+    assert "client-address" in first and same == [first, first]
+    assert several == {"lb", "network", "metrics"} and not there.smoked
+
+
+@pytest.mark.parametrize(
+    "words", ["up --only gpus", "up --only=", "status gpus", "status lb -w", "up p --only lb", "plan -o p --only lb"]
+)
+def test_a_wrong_choice_of_parts_reaches_no_host(there, words):
+    assert cli.run([*words.split(), "--yes"]) == 64 and not there.asked
+
+
+def test_the_status_of_a_part_is_that_of_its_group(there, capsys):
+    assert cli.run(["lb", "status", "--json"]) == 0
+    of_group = json.loads(capsys.readouterr().out)
+    assert cli.run(["status", "lb", "--json"]) == 0 and json.loads(capsys.readouterr().out) == of_group
+
+
 def test_up_without_a_terminal_and_without_yes_is_refused(
     there: FakePlatform, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -193,11 +193,11 @@ def test_a_command_whose_module_is_missing_says_so_and_leaves_the_help_alone(
     assert cli.run(["--help"]) == 0
 
 
-def test_the_help_names_every_command(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_help_shows_at_most_25_commands(capsys):
     assert cli.run(["--help"]) == 0
-    shown = capsys.readouterr().out
-    for name in cli.COMMANDS:
-        assert f"\n  {name} " in shown
+    text = capsys.readouterr().out
+    shown = {name for name in cli.COMMANDS if f"\n  {name}  " in text}
+    assert len(shown) <= 25 and shown >= {"lb", "masters", "workers", "metallb", "monitoring", "backup", "upgrade"}
 
 
 def test_the_version_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:

@@ -6,12 +6,14 @@ from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
 from sick import ABSENT, NOW, STOPPED, Platform
 
 from mlops_infra.app.metallb.state import POOLS, SERVICES, state_of
 from mlops_infra.app.overview import Overview, addons_of, first_to_expire, overview_shape, pending_updates
+from mlops_infra.app.part_status import part_shape, part_status
 from mlops_infra.app.status import status_of
-from mlops_infra.core import CommandFact, Facts
+from mlops_infra.core import API, Change, CommandFact, Facts, HostProblem, Kind, Plan, PlannedStep, StepId
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
@@ -19,7 +21,7 @@ from mlops_infra.model.site import Site
 from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
 from mlops_infra.ui.console import Style
 from mlops_infra.ui.doctor_watch import DiagnosisWatch
-from mlops_infra.ui.status_screen import screen_text
+from mlops_infra.ui.status_screen import part_text, screen_text
 
 SERVICE = {
     "metadata": {"namespace": "shop", "name": "web"},
@@ -42,6 +44,23 @@ def overview(sick: Platform, tmp_path: Path, *, backup: bool = True) -> Overview
         "bundle.tar.age" if backup else "",
         tuple(pending_updates(sick.cluster, view.observation)),
     )
+
+
+@pytest.mark.parametrize(
+    ("phase", "problems", "said"),
+    [
+        ("network", (), "1 change pending"),
+        ("metallb", (), "\nnetwork matches cluster.yaml."),
+        ("metallb", (HostProblem("w1", "no route"),), "It is unknown"),
+    ],
+)
+def test_a_part_shows_its_own_workloads_and_changes(sick, tmp_path, monkeypatch, phase, problems, said):
+    step = PlannedStep(StepId(phase, API), (Change("api:x", "x", Kind.UPDATE, "differs", ()),))
+    whole = replace(overview(sick, tmp_path), plan=Plan("c", (step,), problems))
+    monkeypatch.setattr("mlops_infra.app.part_status.overview_of", lambda _: whole)
+    found = part_status(None, "network", frozenset({"network"}))
+    assert said in part_text(found, Style())
+    assert [one["name"] for one in part_shape(found)["addons"]] == ["Flannel", "CoreDNS", "kube-proxy"]
 
 
 def test_the_overview_fits_on_one_screen(sick: Platform, tmp_path: Path) -> None:

@@ -7,11 +7,13 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.app.platform import Request, scope
+from mlops_infra.cli.parts import PARTS
 from mlops_infra.core import ABSENT, API, Facts, Stat, StatFact, Step, StepId
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addons.catalogue import ADDONS
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.programs import INSTALL, install_phases
 
@@ -47,6 +49,12 @@ def test_the_page_of_phases_has_them_all_in_order(make: Callable[..., Cluster], 
     phases = install_phases(everything.with_hosts(workers=(with_gpu,)), replace(context, addons=()))
     # These two need upstream's manifests.
     assert list(dict.fromkeys(told)) == [*(phase.name for phase in phases), "ml-ready", "queue-ready"]
+
+
+def test_every_addon_is_a_part_and_parts_name_phases_that_exist(cluster, context):
+    names = {"addons", *(phase(cluster, context).name for phase in INSTALL)}
+    assert {name for part in PARTS.values() for name in part.phases} <= names
+    assert {addon.name for addon in ADDONS} <= PARTS.keys()
 
 
 def test_masters_join_one_after_the_other(cluster: Cluster, context: PhaseContext) -> None:

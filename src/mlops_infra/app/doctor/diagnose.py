@@ -13,7 +13,7 @@ from mlops_infra.app.backup.keys import key_state
 from mlops_infra.app.backup.store import bundles, directory_of
 from mlops_infra.app.doctor.history import Comparison, compare, load, save
 from mlops_infra.app.platform import Platform, ProbesByHost, Survey
-from mlops_infra.core import API, Phase, Probe
+from mlops_infra.core import API, Phase, Plan, Probe
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import Check, checks_by_id
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis, closure, diagnose, wanted_checks
@@ -38,6 +38,7 @@ class Examination:
     platform: Platform
     """With the versions that run."""
     phases: tuple[Phase, ...] = ()
+    plan: Plan | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +125,7 @@ def examine(
     )
     found = diagnose(CHECKS, view, wanted)
     found = replace(found, channels=platform.channels, seconds=time.monotonic() - started)
-    return Examination(found, observation, running, survey.phases if isinstance(survey, Survey) else ())
+    return Examination(found, observation, running, survey.phases if isinstance(survey, Survey) else (), view.plan)
 
 
 def examine_and_compare(platform: Platform, wanted: frozenset[str] | None = None) -> ComparedDiagnosis:

@@ -8,20 +8,22 @@ import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.allow import Allowed, allowing
-from mlops_infra.cli.flow import Part
+from mlops_infra.cli.main import COMMANDS
 from mlops_infra.cli.options import options_of
+from mlops_infra.cli.parts import PARTS
 
 __all__ = ["group"]
 
 
-def group(title: str, part: Part, *, has_status: bool = True) -> typer.Typer:
-    """A command group with `apply`, and with `status` unless the group has its own."""
+def group(name: str, *, has_status: bool = False) -> typer.Typer:
+    """The command group of a part, with `apply`. `has_status` adds a `status` that shows its hosts."""
+    title, part = COMMANDS[name].help.removesuffix("."), PARTS[name]
     commands = typer.Typer(help=f"{title}.")
     phases = ", ".join(sorted(part.phases))
     short = re.split("[:,]", title)[0]
 
     @commands.command(
-        help=f"Install or update: {short}.\n\nThis is `up`, limited to these phases and what they need: {phases}."
+        help=f"Install or update: {short}.\n\nThis is `up --only {name}`: these phases and what they need: {phases}."
     )
     @allowing(without=("adopt", "replace", "drop_recipient"))
     def apply(ctx: typer.Context, *, allowed: Allowed) -> int:
