@@ -9,14 +9,14 @@ from mlops_infra.app.backup.bundle import Manifest
 from mlops_infra.app.backup.create import NewBundle, StepTimer
 from mlops_infra.app.backup.keys import KeyState
 from mlops_infra.app.backup.listing import BackupList
-from mlops_infra.ui.console import Style, joined
+from mlops_infra.ui.console import Style, joined, size_text
 from mlops_infra.ui.errors import error_shape
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.report import table
 
 __all__ = [
     "STEPS", "backup_shape", "backup_text", "key_shape", "key_text", "list_shape", "list_text",
-    "manifest_shape", "manifest_text", "size_text", "steps_of", "versions_text",
+    "manifest_shape", "manifest_text",  "steps_of", "versions_text",
 ]  # fmt: skip
 
 STEPS = {
@@ -40,15 +40,6 @@ STEPS = {
     "smoke": "smoke test",
     "doctor": "checking the platform",
 }
-
-
-def size_text(size: int) -> str:
-    amount = float(size)
-    for unit in ("B", "KiB", "MiB"):
-        if amount < 1024:
-            return f"{amount:.0f} {unit}" if unit == "B" else f"{amount:.1f} {unit}"
-        amount /= 1024
-    return f"{amount:.1f} GiB"
 
 
 def backup_text(done: NewBundle, style: Style) -> str:

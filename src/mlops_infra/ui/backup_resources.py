@@ -7,8 +7,7 @@ from typing import Any
 
 from mlops_infra.app.backup.put_back import ObjectChanges, PutBackResult
 from mlops_infra.app.backup.resources import Difference, SaveResult
-from mlops_infra.ui.backup import size_text
-from mlops_infra.ui.console import Style, joined
+from mlops_infra.ui.console import Style, joined, size_text
 
 __all__ = [
     "changes_text",

@@ -14,8 +14,8 @@ from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
-from mlops_infra.ui.backup import size_text, versions_text
-from mlops_infra.ui.console import Style, joined
+from mlops_infra.ui.backup import versions_text
+from mlops_infra.ui.console import Style, joined, size_text
 from mlops_infra.ui.doctor import diagnosis_text
 from mlops_infra.ui.errors import error_shape
 from mlops_infra.ui.output import Output

@@ -11,7 +11,7 @@ from mlops_infra.app.ml.migrate import Migration, OldData, OldDataDeleted
 from mlops_infra.app.ml.restore import MlRestore
 from mlops_infra.app.ml.status import MlState, Service
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
-from mlops_infra.ui.console import Style
+from mlops_infra.ui.console import Style, size_text
 from mlops_infra.ui.report import table
 
 __all__ = [
@@ -33,7 +33,7 @@ def state_text(state: MlState, style: Style) -> str:
     parts = [table(services, style) or ["All ML services are off: see `ml` in cluster.yaml."]]
     # The long paths matter only for data that no service uses.
     is_idle = all(one.used is None for one in state.volumes)
-    volumes = [(v.claim, v.node, _size(v.used), _size(v.free), v.path * is_idle) for v in state.volumes]
+    volumes = [(v.claim, v.node, size_text(v.used), size_text(v.free), v.path * is_idle) for v in state.volumes]
     parts.append(table([("VOLUME", "NODE", "USED", "FREE", "DIRECTORY"), *volumes], style))
     jobs = [
         (j.namespace, j.name, "waits" if j.reason else "runs", j.since[:16].replace("T", " "), _asks(j))
@@ -83,7 +83,7 @@ def drill_shape(done: MlDrill | None) -> dict[str, Any] | None:
 def migration_text(planned: Migration, style: Style) -> str:
     if planned.source == planned.target:
         return f"{_STORES[planned.target]} has the objects. What is left is an `up`."
-    size = f" (up to {_size(planned.size)})" if planned.size else ""
+    size = f" (up to {size_text(planned.size)})" if planned.size else ""
     keys = f"These users need a new grant for S3: {', '.join(planned.without_key)}."
     return "\n".join(
         (
@@ -108,12 +108,6 @@ def deleted_text(done: OldDataDeleted, _: Style) -> str:
 
 def _state(service: Service) -> str:
     return f"{service.ready} of {service.wanted} ready" if service.wanted else "not installed"
-
-
-def _size(size: float | None) -> str:
-    if size is None:
-        return ""
-    return f"{size / 2**30:.1f} GiB" if size >= 2**30 else f"{size / 2**20:.0f} MiB"
 
 
 def _asks(job: QueuedJob) -> str:

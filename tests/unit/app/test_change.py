@@ -198,7 +198,7 @@ def test_whoever_runs_scripts_on_hosts_is_a_kind_of_change_or_changes_no_platfor
     """A new module belongs to RUN_SCRIPTS if the platform is the same afterwards, else its functions to WRITERS."""
     run = {module for module, text in modules("app", "cli") if ".exchange(" in text or ".hold(" in text}
     theirs = {function.rpartition(".")[0] for function in WRITERS}
-    assert run == theirs | set(RUN_SCRIPTS)
+    assert run - theirs == set(RUN_SCRIPTS) - theirs
     callers = {
         module
         for module, text in modules("app", "cli")

@@ -6,10 +6,11 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
+from mlops_infra.app.masters import at_api
 from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
-from mlops_infra.app.volumes.restore import VolumeRestore, new_home, put_volume, run_kubectl
+from mlops_infra.app.volumes.restore import VolumeRestore, new_home, put_volume
 from mlops_infra.errors import InfraError
 from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.phases.addons.catalogue import data_of
@@ -65,7 +66,8 @@ def discard_own_claims(now: Situation, node: str, platform: Platform) -> None:
     """
     if ours := [name.split("/") for name in own_claims(now, node)]:
         script = render("backup/volume-discard.sh.j2", claims=ours)
-        run_kubectl(look(platform), script, "The claims of the lost volumes were not deleted")
+        failure = InfraError("The claims of the lost volumes were not deleted", remedy="Run the same command again.")
+        at_api(platform.context, platform.transport, script, failure)
 
 
 def plan_moves(now: Situation, source: str, target: str, *, responds: bool) -> Moves:

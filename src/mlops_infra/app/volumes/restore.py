@@ -9,21 +9,19 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.masters import at_api
 from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform
-from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.app.storage import CLAIMS, VOLUMES, Claim
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
-from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.addons.catalogue import data_of
 from mlops_infra.render import render
-from mlops_infra.resources import kubectl_prelude
 
-__all__ = ["RestoreVolume", "VolumeRestore", "VolumeRestored", "new_home", "next_step", "put_volume", "run_kubectl"]
+__all__ = ["RestoreVolume", "VolumeRestore", "VolumeRestored", "new_home", "next_step", "put_volume"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,15 +146,8 @@ def _bind(platform: Platform, plan: VolumeRestore, volume: Mapping[str, Any]) ->
         running=[pod.name for pod in pods if now.is_ready(pod.node)],
         stuck=[pod.name for pod in pods if not now.is_ready(pod.node)],
     )  # fmt: skip
-    run_kubectl(now, script, f"The claim {plan.snapshot.claim} cannot be changed")
-
-
-def run_kubectl(now: Situation, script: str, brief: str) -> None:
-    """Runs a script on the master whose API has responded. Raises InfraError."""
-    master, platform = now.seen.api_host or now.working[0].name, now.platform
-    session = platform.transport.connect(targets_of(platform.context)[master])
-    if (reply := session.exchange(SCRIPT_COMMAND, (kubectl_prelude() + script).encode(), deadline=180)).rc:
-        raise InfraError(brief, host=master, details=reply.stderr[-600:], remedy="Run the same command again.")
+    failure = InfraError(f"The claim {plan.snapshot.claim} cannot be changed", remedy="Run the same command again.")
+    at_api(platform.context, platform.transport, script, failure)
 
 
 def _volume(now: Situation, claim: Claim, node: str) -> dict[str, Any]:
