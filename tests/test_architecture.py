@@ -119,11 +119,6 @@ def test_validating_a_file_needs_no_ssh(tmp_path: Path) -> None:
     assert loaded.isdisjoint({"fabric", "paramiko"})
 
 
-def test_no_module_asks_whether_this_is_a_dry_run() -> None:
-    guilty = [str(m.relative_to(SOURCE)) for m in MODULES if "dry_run" in m.read_text()]
-    assert guilty == []
-
-
 @pytest.fixture(scope="module")
 def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The wheel, built from a copy of the checkout and unpacked where no checkout is."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import re
 import signal
+import socket
 import stat
 from pathlib import Path
 from typing import Any
@@ -222,8 +223,7 @@ class TestTwoOperators:
             first.send_signal(signal.SIGCONT)
             said = second.stdout + second.stderr
             assert second.returncode == 1, said
-            assert "root@" in said or "root" in said
-            assert "since" in said
+            assert f" on {socket.gethostname()} pid {first.pid} since " in " ".join(said.split()), said
         finally:
             first.send_signal(signal.SIGCONT)
             first.communicate(timeout=300)
@@ -259,7 +259,8 @@ class TestALargerPlatform:
         text = lab.config.read_text()
         lab.config.write_text("".join(line for line in text.splitlines(True) if "worker-4" not in line))
         answer = lab.up()
-        assert any("worker-4" in note for note in answer["plan"]["notes"]) or "worker-4" in answer["status"]["orphans"]
+        assert any("worker-4" in note for note in answer["plan"]["notes"])
+        assert answer["status"]["orphans"] == ["worker-4"]
         assert lab.nodes()["worker-4"] is True
 
 

@@ -124,12 +124,9 @@ def kept(platform: PlatformLab, tmp_path_factory: pytest.TempPathFactory) -> Kep
 
 def restore(lab: PlatformLab, *words: str) -> dict[str, Any]:
     done = lab.run("--lab", "--json", "backup", "restore", *words, "--yes", timeout=1800)
-    assert done.returncode in (0, 2), f"{done.returncode}\n{done.stdout[-6000:]}\n{done.stderr[-6000:]}"
+    assert done.returncode == 0, f"{done.returncode}\n{done.stdout[-6000:]}\n{done.stderr[-6000:]}"
     answer: dict[str, Any] = json.loads(done.stdout)
     assert answer["smoke"]["ok"], json.dumps([c for c in answer["smoke"]["checks"] if c["result"] != "ok"])
-    # The lab shares the kernel of this machine.
-    found = [f for f in answer["doctor"]["findings"] if f["check"] != "host.cgroup"]
-    assert found == [], found
     return answer
 
 

@@ -326,7 +326,7 @@ def test_each_problem_is_the_first_finding_with_its_remedy(
     sicken(sick)
     assert sick.reported[:1] == [(check, host)]
     assert remedy in sick.findings[0].finding.remedy
-    assert sick.diagnosis().exit_code in (2, 3)
+    assert sick.diagnosis().exit_code == (3 if check in ("host.ssh", "host.hostkey", "host.login", "host.sudo") else 2)
 
 
 class TestThoseThatNeedMoreWords:

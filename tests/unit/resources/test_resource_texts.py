@@ -93,4 +93,4 @@ def test_a_file_that_cannot_be_read_is_never_edited() -> None:
 def test_ids_are_unique_on_a_host_and_survive_a_round_through_a_set() -> None:
     resources: list[Resource] = [File("/x", "a"), File("/y", "a"), UnitState("x.service"), Packages("x", {})]
     assert len({r.id for r in resources}) == len(resources)
-    assert restart_unit("a") == restart_unit("a")
+    assert len({restart_unit("a"), restart_unit("a"), restart_unit("b")}) == 2
