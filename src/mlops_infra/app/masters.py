@@ -40,18 +40,31 @@ def on_first_master(
 
 
 def at_api(
-    context: SiteContext, transport: Transport, script: str, failure: InfraError, *, deadline: float = 180
+    context: SiteContext,
+    transport: Transport,
+    script: str,
+    failure: InfraError,
+    *,
+    deadline: float = 180,
+    once: bool = False,
 ) -> str:
     """The output of a script that has `kubectl`, on the first master whose API server is ready.
 
     Raises `failure` with the script's last errors if it fails, and UnreachableError if there is no such master.
+    After a lost connection the next master runs the script again, unless `once` forbids that.
     """
     ready = f"kubectl --request-timeout=5s get --raw /readyz >/dev/null 2>&1 </dev/null || exit {_NO_API}\n"
     # As one command, so that nothing in it reads the rest of the script.
     text = f"{kubectl_prelude()}{ready}{{\n{script}\n}} </dev/null\n"
 
     def ask(host: Host, session: Session) -> str:
-        reply = session.exchange(SCRIPT_COMMAND, text.encode(), deadline=deadline)
+        try:
+            reply = session.exchange(SCRIPT_COMMAND, text.encode(), deadline=deadline)
+        except InfraError as error:
+            if not once:
+                raise
+            failure.host, failure.details = host.name, error.brief
+            raise failure from error
         if reply.rc == _NO_API:
             raise UnreachableError("its API server is not ready")
         if reply.rc:

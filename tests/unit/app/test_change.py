@@ -5,6 +5,7 @@ from __future__ import annotations
 import ast
 import importlib
 import io
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
@@ -81,7 +82,12 @@ RUN_SCRIPTS = {
     "mlops_infra.app.doctor.support_bundle": "nothing",
     "mlops_infra.app.logs.from_hosts": "nothing",
     "mlops_infra.app.logs.stored": "nothing",
-    "mlops_infra.app.masters": "what its callers give it: parts of the kinds of change above, and `ml status`",
+    "mlops_infra.app.masters": "what its callers give it",
+    "mlops_infra.app.ml.logins": "the logins of a grant, as a part of the changes of `access`",
+    "mlops_infra.app.ml.stores": "parts of migrations, restores and removals",
+    "mlops_infra.app.ml.status": "nothing",
+    "mlops_infra.app.volumes.move": "claims, as a part of a removal",
+    "mlops_infra.app.volumes.save": "nothing",
     "mlops_infra.app.hosts": "what the user's own command writes",
 }
 """The other modules that run scripts on hosts, and what these write."""
@@ -196,9 +202,9 @@ def test_nobody_else_asks_for_a_yes_or_applies_a_plan() -> None:
 
 def test_whoever_runs_scripts_on_hosts_is_a_kind_of_change_or_changes_no_platform() -> None:
     """A new module belongs to RUN_SCRIPTS if the platform is the same afterwards, else its functions to WRITERS."""
-    run = {module for module, text in modules("app", "cli") if ".exchange(" in text or ".hold(" in text}
+    run = {module for module, text in modules("app", "cli") if re.search(r"\.exchange\(|\.hold\(|\bat_api\(", text)}
     theirs = {function.rpartition(".")[0] for function in WRITERS}
-    assert run - theirs == set(RUN_SCRIPTS) - theirs
+    assert run == theirs | set(RUN_SCRIPTS)
     callers = {
         module
         for module, text in modules("app", "cli")

@@ -67,7 +67,7 @@ def discard_own_claims(now: Situation, node: str, platform: Platform) -> None:
     if ours := [name.split("/") for name in own_claims(now, node)]:
         script = render("backup/volume-discard.sh.j2", claims=ours)
         failure = InfraError("The claims of the lost volumes were not deleted", remedy="Run the same command again.")
-        at_api(platform.context, platform.transport, script, failure)
+        at_api(platform.context, platform.transport, script, failure, once=True)
 
 
 def plan_moves(now: Situation, source: str, target: str, *, responds: bool) -> Moves:

@@ -147,7 +147,7 @@ def _bind(platform: Platform, plan: VolumeRestore, volume: Mapping[str, Any]) ->
         stuck=[pod.name for pod in pods if not now.is_ready(pod.node)],
     )  # fmt: skip
     failure = InfraError(f"The claim {plan.snapshot.claim} cannot be changed", remedy="Run the same command again.")
-    at_api(platform.context, platform.transport, script, failure)
+    at_api(platform.context, platform.transport, script, failure, once=True)
 
 
 def _volume(now: Situation, claim: Claim, node: str) -> dict[str, Any]:
