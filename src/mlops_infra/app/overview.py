@@ -80,6 +80,7 @@ class Overview:
     lines: Mapping[str, tuple[StatusLine, ...]] = field(default_factory=dict)
     """By the name of an add-on."""
     plan: Plan | None = None
+    phases: tuple[Phase, ...] = ()
 
 
 def overview_of(platform: Platform) -> Overview:
@@ -103,6 +104,7 @@ def overview_of(platform: Platform) -> Overview:
         tuple(pending_updates(cluster, seen)),
         {addon.name: lines for addon in enabled(cluster) if (lines := _lines(addon, cluster, seen))},
         examined.plan,
+        examined.phases,
     )
 
 

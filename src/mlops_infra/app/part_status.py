@@ -7,20 +7,23 @@ from typing import Any
 
 from mlops_infra.app.overview import Overview, overview_of, overview_shape
 from mlops_infra.app.platform import Platform
-from mlops_infra.app.scope import part_of
+from mlops_infra.app.scope import scope
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addons.catalogue import ADDONS
 
 __all__ = ["PartStatus", "part_shape", "part_status"]
 
 
 @dataclass(frozen=True, slots=True)
 class PartStatus:
-    """The state of one part. `changes` counts what `up` would do in its phases; None if that is unknown.
+    """The state of one part. `changes` counts what `up --only` would do; None if that is unknown.
 
     The findings of `overview` are those of the whole platform, because the cause of a fault is often in another part.
     """
 
     name: str
     overview: Overview
+    is_on: bool
     changes: int | None
 
 
@@ -29,14 +32,24 @@ def part_status(platform: Platform, name: str, phases: frozenset[str]) -> PartSt
     whole = overview_of(platform)
     lines = {part: its for part, its in whole.lines.items() if part == name}
     overview = replace(whole, addons=tuple(one for one in whole.addons if one.part == name), lines=lines)
+    is_on = _is_on(platform.cluster, name)
     if whole.plan is None or whole.plan.problems or not any(one.known for one in whole.addons):
-        return PartStatus(name, overview, None)
-    steps = (step for step in whole.plan.steps if part_of(step.id) in phases)
-    return PartStatus(name, overview, sum(len(step.changes) + len(step.operations) for step in steps))
+        return PartStatus(name, overview, is_on, None)
+    selection = scope(whole.phases, replace(platform.request, phases=phases))
+    steps = (step for step in whole.plan.steps if selection.takes(step.id))
+    return PartStatus(name, overview, is_on, sum(len(step.changes) + len(step.operations) for step in steps))
+
+
+def _is_on(cluster: Cluster, name: str) -> bool:
+    switches = {addon.name: addon.is_on(cluster) for addon in ADDONS}
+    return (switches | {"ingress": cluster.ingress.controller != "none", "addons": bool(cluster.addons)}).get(
+        name, True
+    )
 
 
 def part_shape(found: PartStatus) -> dict[str, Any]:
     """As in docs/reference/json.md."""
     whole = overview_shape(found.overview)
-    kept = {key: whole[key] for key in ("addons", *found.overview.lines, "findings")}
-    return {"part": found.name, "changes": found.changes, **kept}
+    own = {"hosts": ("updates",), "backup": ("backup",)}.get(found.name, found.overview.lines)
+    kept = {key: whole[key] for key in ("addons", *own, "findings")}
+    return {"part": found.name, "enabled": found.is_on, "changes": found.changes, **kept}

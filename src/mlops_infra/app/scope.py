@@ -15,7 +15,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.lb import phase as lb
 from mlops_infra.phases.passes.waits import READY
 
-__all__ = ["ProbesByHost", "Request", "check_names", "merged", "part_of", "scope", "selected_phases", "without_hosts"]
+__all__ = ["ProbesByHost", "Request", "check_names", "merged", "scope", "selected_phases", "without_hosts"]
 
 ProbesByHost = Mapping[str, frozenset[Probe[Any]]]
 """What to query, by host name; `API` for the Kubernetes API."""
@@ -82,7 +82,7 @@ def scope(phases: Iterable[Phase], request: Request, seen: Observation | None = 
     if request.phases is None:
         return Selection(hosts=hosts)
     steps = {step.id: step for phase in phases for step in phase.steps}
-    named = {s for s in steps if part_of(s) in request.phases and (hosts is None or s.host in hosts)}
+    named = {s for s in steps if _part(s) in request.phases and (hosts is None or s.host in hosts)}
     meant = closure_of(named, lambda step: steps[step].needs)
     if seen is not None:
         fronts = {s for s in _fronts(steps, meant, seen) if hosts is None or s.host in hosts}
@@ -92,7 +92,7 @@ def scope(phases: Iterable[Phase], request: Request, seen: Observation | None = 
     )
 
 
-def part_of(step: StepId) -> str:
+def _part(step: StepId) -> str:
     """`ingress` for `ingress-ready`, `addons` for `addons/cert-manager`."""
     return step.phase.partition("/")[0].removesuffix(READY)
 

@@ -9,10 +9,12 @@ from typing import Any
 
 import typer
 
-__all__ = ["Allowed", "allowing"]
+__all__ = ["WHOLE_PLATFORM", "Allowed", "allowing"]
 
 Allowed = Mapping[str, Any]
 """Fields of `Request`."""
+WHOLE_PLATFORM = ("adopt", "replace", "drop_recipient")
+"""The options that a run of one part would apply only in part."""
 
 
 def _flag(name: str, text: str) -> tuple[Any, Any]:

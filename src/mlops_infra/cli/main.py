@@ -186,7 +186,7 @@ def _root(
     """Turns bare machines into a highly available Kubernetes platform over SSH, and keeps it healthy.
 
     cluster.yaml describes the platform; `plan` shows what would change, `up` applies it. For one part, use
-    `up --only PART` and `status PART`. docs/reference/commands.md also has the less common commands.
+    `up --only PART` and `status PART`. The manual's command reference also has the less common commands.
     """
 
 

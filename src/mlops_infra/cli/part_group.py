@@ -7,7 +7,7 @@ import re
 import typer
 
 from mlops_infra.cli import flow
-from mlops_infra.cli.allow import Allowed, allowing
+from mlops_infra.cli.allow import WHOLE_PLATFORM, Allowed, allowing
 from mlops_infra.cli.main import COMMANDS
 from mlops_infra.cli.options import options_of
 from mlops_infra.cli.parts import PARTS
@@ -25,7 +25,7 @@ def group(name: str, *, has_status: bool = False) -> typer.Typer:
     @commands.command(
         help=f"Install or update: {short}.\n\nThis is `up --only {name}`: these phases and what they need: {phases}."
     )
-    @allowing(without=("adopt", "replace", "drop_recipient"))
+    @allowing(without=WHOLE_PLATFORM)
     def apply(ctx: typer.Context, *, allowed: Allowed) -> int:
         return flow.converge(options_of(ctx), part=part, **allowed)
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 import typer
 
+from mlops_infra.cli.allow import WHOLE_PLATFORM, Allowed
 from mlops_infra.errors import UsageError
 
 __all__ = ["ONLY", "PARTS", "Part", "part_named", "selected"]
@@ -38,7 +39,7 @@ PARTS = {
     "metrics": Part(frozenset({"metrics"}), ("nodes",)),
     "monitoring": Part(_MONITORING, ("nodes",)),
     "logging": Part(_MONITORING | {"logging", "journals"}),
-    "gpu": Part(_MONITORING | {"gpu", "gpu-hosts", "nodes"}, ("nodes",)),
+    "gpu": Part(_MONITORING | {"gpu", "gpu-hosts"}, ("nodes",)),
     "ml": Part(_MONITORING | {"ml", "ml-hosts", "queue", "access", "volumes"}),
     "queue": Part(_MONITORING | {"queue", "access"}),
     "addons": Part(frozenset({"addons"}), ("nodes",)),
@@ -59,11 +60,14 @@ def part_named(name: str) -> Part:
     return PARTS[name]
 
 
-def selected(only: Iterable[str], *, is_saved: bool) -> Part | None:
+def selected(only: Iterable[str], allowed: Allowed, *, is_saved: bool) -> Part | None:
     """The values of `--only` as one part; None for the whole platform. `is_saved`: a plan is written or read."""
     parts = [part_named(name.strip()) for value in only for name in value.split(",")]
     if parts and is_saved:
         raise UsageError("--only cannot be combined with a saved plan", remedy="Leave one of them out.")
+    for name in (name for name in WHOLE_PLATFORM if parts and allowed[name]):
+        option = f"--{name.replace('_', '-')}"
+        raise UsageError(f"{option} concerns the whole platform", remedy="Run the command without --only.")
     if len(parts) > 1:
         return Part(frozenset(phase for part in parts for phase in part.phases), ("nodes",))
     return parts[0] if parts else None

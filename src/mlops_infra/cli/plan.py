@@ -27,4 +27,4 @@ def plan(
 
     Exit codes: 0 nothing to do, 2 changes pending, 3 some hosts could not be checked, 4 no host was reachable.
     """
-    return flow.plan(options_of(ctx), part=selected(only, is_saved=out is not None), out_file=out, **allowed)
+    return flow.plan(options_of(ctx), part=selected(only, allowed, is_saved=out is not None), out_file=out, **allowed)

@@ -21,7 +21,7 @@ app = typer.Typer()
 @app.command(epilog="Examples:  mlops-infra status  |  mlops-infra status --watch  |  mlops-infra status gpu")
 def status(
     ctx: typer.Context,
-    part: str = typer.Argument("", metavar="[PART]", help=f"Show only this part: {', '.join(PARTS)}."),
+    part: str = typer.Argument("", metavar="PART", help=f"Show only this part: {', '.join(PARTS)}."),
     watch: bool = typer.Option(False, "-w", "--watch", help="Refresh until Ctrl-C."),
     interval: float = typer.Option(5.0, "--interval", min=1.0, help="Seconds between two refreshes of --watch."),
 ) -> int:
@@ -64,8 +64,11 @@ def _of_part(ctx: typer.Context, name: str) -> int:
     from mlops_infra.ui.status_screen import part_text
 
     phases = part_named(name).phases
-    if name in COMMANDS and (own := load(COMMANDS[name]).commands.get("status")):
+    group = "ml" if name == "queue" else name  # `ml status` shows the Jobs
+    if group in COMMANDS and (own := load(COMMANDS[group]).commands.get("status")):
         return int(ctx.invoke(own.callback))
+    if options_of(ctx).limit:
+        raise UsageError(f"the status of {name} cannot be limited to hosts", remedy="Leave `--limit` out.")
     found = flow.show(options_of(ctx), lambda platform: part_status(platform, name, phases), part_text, part_shape)
     return _exit_code(found.overview.diagnosis.exit_code)
 

@@ -34,5 +34,5 @@ def up(
     Exit codes: 0 done, 1 failed, 2 done but the smoke test fails, 3 done on some hosts or a problem remains, 4 no host
     was reachable.
     """
-    part = selected(only, is_saved=plan is not None)
+    part = selected(only, allowed, is_saved=plan is not None)
     return converge(options_of(ctx), part=part, saved=plan, smoke=not no_smoke and part is None, **allowed)

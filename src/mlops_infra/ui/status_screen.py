@@ -36,12 +36,15 @@ def part_text(found: PartStatus, style: Style) -> str:
     """One part: its workloads, its pending changes, and the findings of the platform."""
     overview, plan = found.overview, f"`mlops-infra plan --only {found.name}`"
     lines = [_addon(one, style) for one in overview.addons] + [one.text for one in overview.lines.get(found.name, ())]
+    lines += _updates(overview.updates, style) if found.name == "hosts" else []
+    lines += [f"last backup: {_backup(overview, style)}"] if found.name == "backup" else []
+    lines += [] if found.is_on else [f"cluster.yaml does not enable {found.name}."]
     if found.changes is None:
-        lines.append(style.warn(f"It is unknown whether {found.name} matches cluster.yaml ({plan} says why)."))
+        lines.append(style.warn("It is unknown whether changes are pending (`mlops-infra plan` says why)."))
     elif found.changes:
-        lines.append(style.warn(f"{count_of(found.changes, 'change')} pending ({plan})"))
+        lines.append(style.warn(f"{count_of(found.changes, 'change')} pending in this part and what it needs ({plan})"))
     else:
-        lines.append(f"{found.name} matches cluster.yaml.")
+        lines.append("No changes are pending.")
     return "\n".join([*lines, "", "The whole platform:", *_findings(overview, style)])
 
 

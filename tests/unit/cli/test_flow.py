@@ -115,7 +115,18 @@ def test_only_selects_what_the_apply_of_a_group_does(there):
 
 
 @pytest.mark.parametrize(
-    "words", ["up --only gpus", "up --only=", "status gpus", "status lb -w", "up p --only lb", "plan -o p --only lb"]
+    "words",
+    [
+        "up --only gpus",
+        "up --only=",
+        "status gpus",
+        "status gpu --limit m1",
+        "up --only lb --drop-recipient k",
+        "plan --only lb --adopt",
+        "status lb -w",
+        "up p --only lb",
+        "plan -o p --only lb",
+    ],
 )
 def test_a_wrong_choice_of_parts_reaches_no_host(there, words):
     assert cli.run([*words.split(), "--yes"]) == 64 and not there.asked

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from sick import ABSENT, NOW, STOPPED, Platform
@@ -12,8 +13,9 @@ from sick import ABSENT, NOW, STOPPED, Platform
 from mlops_infra.app.metallb.state import POOLS, SERVICES, state_of
 from mlops_infra.app.overview import Overview, addons_of, first_to_expire, overview_shape, pending_updates
 from mlops_infra.app.part_status import part_shape, part_status
+from mlops_infra.app.scope import Request
 from mlops_infra.app.status import status_of
-from mlops_infra.core import API, Change, CommandFact, Facts, HostProblem, Kind, Plan, PlannedStep, StepId
+from mlops_infra.core import API, Change, CommandFact, Facts, HostProblem, Kind, Phase, Plan, PlannedStep, Step, StepId
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.check import Finding, Severity
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis
@@ -50,15 +52,19 @@ def overview(sick: Platform, tmp_path: Path, *, backup: bool = True) -> Overview
     ("phase", "problems", "said"),
     [
         ("network", (), "1 change pending"),
-        ("metallb", (), "\nnetwork matches cluster.yaml."),
+        ("metallb", (), "No changes are pending"),
         ("metallb", (HostProblem("w1", "no route"),), "It is unknown"),
     ],
 )
 def test_a_part_shows_its_own_workloads_and_changes(sick, tmp_path, monkeypatch, phase, problems, said):
     step = PlannedStep(StepId(phase, API), (Change("api:x", "x", Kind.UPDATE, "differs", ()),))
-    whole = replace(overview(sick, tmp_path), plan=Plan("c", (step,), problems))
+    whole = replace(
+        overview(sick, tmp_path), plan=Plan("c", (step,), problems), phases=(Phase(phase, "", (Step(phase, API),)),)
+    )
     monkeypatch.setattr("mlops_infra.app.part_status.overview_of", lambda _: whole)
-    found = part_status(None, "network", frozenset({"network"}))
+    platform = SimpleNamespace(cluster=sick.cluster, request=Request(tmp_path))
+    assert "does not enable gpu" in part_text(part_status(platform, "gpu", frozenset({"gpu"})), Style())
+    found = part_status(platform, "network", frozenset({"network"}))
     assert said in part_text(found, Style())
     assert [one["name"] for one in part_shape(found)["addons"]] == ["Flannel", "CoreDNS", "kube-proxy"]
 
