@@ -268,6 +268,12 @@ class Dump:
             f'exec {rclone_program(CACHE)} "$@"\n'
         )
         (self.tools / "rclone").chmod(0o755)
+        self.set_free_space(10_000)
+
+    def set_free_space(self, mebibytes):
+        """Stands in for `stat -f` on a disk of 10,000 MiB, because this machine's own disk may be nearly full."""
+        (self.tools / "stat").write_text(f"#!/bin/sh\necho {mebibytes} 10000 1048576\n")
+        (self.tools / "stat").chmod(0o755)
 
     def __call__(self, *words, failing=0):
         script = render(
@@ -365,10 +371,9 @@ def test_a_dump_that_would_fill_its_disk_leaves_the_last_one_alone(store):
     script.set_up()
     assert script("save").returncode == 0
     store.client(KEYS["platform"]).put_object(Bucket="datasets", Key="large", Body=bytes(300 * 2**20))
-    (stand_in := script.tools / "stat").write_text("#!/bin/sh\necho 2200 10000 1048576\n")
-    stand_in.chmod(0o755)
+    script.set_free_space(2200)
     assert "MiB more, and its disk has 200 MiB" in script("save").stderr and script("saved").stdout
-    stand_in.unlink()
+    script.set_free_space(2400)
     assert script("save").returncode == 0 and script("size").stdout == f"{300 * 2**20}\n"
 
 
