@@ -20,7 +20,7 @@ from common import median, run
 from own_lab import PROGRAM, Lab, bench_lab
 from results import publish
 
-from mlops_infra.phases.addons.logging.elk import INDEX
+from mlops_infra.addons.logging.elk import INDEX
 
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
 from log_store import arrive_once, http, store_pod, talk

@@ -25,9 +25,9 @@ from readings import Fault, Memory, arrivals, memory_of, memory_table, waiting_t
 from results import Part, measured, publish
 from weekly import Command, tried, wait_healthy
 
+from mlops_infra.addons.monitoring.alert_rules import with_delay
+from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.lab.cgroup import discover
-from mlops_infra.phases.addons.monitoring.alert_rules import with_delay
-from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.render import plain_templates
 
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))

@@ -15,7 +15,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
 SOURCE = ROOT / "src" / "mlops_infra"
-MODULES = sorted(SOURCE.rglob("*.py"))
+MODULES = sorted(one for one in SOURCE.rglob("*.py") if "templates" not in one.relative_to(SOURCE).parts)
 LONG = 400
 """Lines above which a module gets a warning here: one idea a file, near 300 lines."""
 TOO_LONG = 600

@@ -18,7 +18,7 @@ MODULES: Mapping[str, str] = {
     "mlops_infra.model.explain": "mlops_infra.model.loading.explain",
     "mlops_infra.model.tree": "mlops_infra.model.loading.tree",
     "mlops_infra.phases.catalogue": "mlops_infra.phases.programs",
-    "mlops_infra.phases.metrics": "mlops_infra.phases.addons.metrics",
+    "mlops_infra.phases.metrics": "mlops_infra.addons.metrics.addon",
     "mlops_infra.phases.toml": "mlops_infra.phases.host.toml",
 }
 NAMES: Mapping[str, Mapping[str, str]] = {

@@ -16,7 +16,7 @@ from mlops_infra.app.backup.site_files import site_files
 from mlops_infra.app.site.context import open_site
 from mlops_infra.cache import cache_directory
 from mlops_infra.mirror import default_directory
-from mlops_infra.phases.addons.user.helm import PROGRAM
+from mlops_infra.phases.user_addons.helm import PROGRAM
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 

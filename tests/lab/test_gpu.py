@@ -12,8 +12,8 @@ from failure_site import fetch
 from platform_lab import wait_for
 from ruamel.yaml import YAML
 
+from mlops_infra.addons.gpu.addon import GPU
 from mlops_infra.lab.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
-from mlops_infra.phases.addons.gpu.addon import GPU
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 

@@ -24,7 +24,7 @@ from log_store import (
 )
 from platform_lab import HOSTS, WEBSITE, PlatformLab, wait_for, website
 
-from mlops_infra.phases.addons.logging.addon import logs_board
+from mlops_infra.addons.logging.addon import logs_board
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long]
 

@@ -11,7 +11,7 @@ import pytest
 from log_store import found, http, logging_with, prometheus, store_pod, wait_for_content_alerts
 from platform_lab import HOSTS, PlatformLab, wait_for
 
-from mlops_infra.phases.addons.logging.elk import INDEX
+from mlops_infra.addons.logging.elk import INDEX
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long]
 

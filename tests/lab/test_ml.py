@@ -36,7 +36,7 @@ from platform_lab import wait_for
 from ruamel.yaml import YAML
 
 from console_blocks import examples_of, matches, outputs_of
-from mlops_infra.phases.addons.ml.addon import ML
+from mlops_infra.addons.ml.addon import ML
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 

@@ -18,8 +18,8 @@ from platform_lab import PlatformLab, wait_for
 from ruamel.yaml import YAML
 from webhook import ADDRESS, PORT, Webhook
 
+from mlops_infra.addons.monitoring.dashboards import DASHBOARDS
 from mlops_infra.app.smoke.full import ml_documents
-from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
 from mlops_infra.render import to_yaml
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long]

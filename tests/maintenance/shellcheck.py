@@ -21,9 +21,10 @@ from pathlib import Path
 from typing import Any
 
 import mlops_infra
+from all_templates import templates
+from mlops_infra.addons.monitoring import alert_delivery
 from mlops_infra.app.backup.age_metric import metric_script
 from mlops_infra.app.logs import from_hosts as logs
-from mlops_infra.app.monitoring import alert_delivery
 from mlops_infra.core import Change, Command, Facts, Probe, Secret
 from mlops_infra.doctor import probes
 from mlops_infra.doctor.collect import api_script, host_script
@@ -36,7 +37,6 @@ from mlops_infra.operations import copy_commands
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.programs import INSTALL
-from mlops_infra.render.loader import template_directory
 from mlops_infra.testing.shell import expanded
 
 __all__ = ["EXCLUDED", "main", "scripts"]
@@ -81,8 +81,7 @@ def scripts() -> dict[str, str]:
 
 def _templates() -> Iterator[tuple[str, str]]:
     """Those that no other one includes."""
-    directory = template_directory()
-    texts = {str(path.relative_to(directory)): path.read_text("utf-8") for path in sorted(directory.rglob("*.sh.j2"))}
+    texts = templates("*.sh.j2")
     included = {name for text in texts.values() for name in re.findall(r'{% include "([^"]+)" %}', text)}
     yield from (
         (name.removesuffix(".j2"), expanded(text, "value")) for name, text in texts.items() if name not in included

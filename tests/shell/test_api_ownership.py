@@ -11,13 +11,13 @@ import pytest
 from api_server import SERVER, needs_binaries, start_api_server
 from sandbox import NONCE, Sandbox
 
+from mlops_infra.addons.logging.shared import NAMESPACE
+from mlops_infra.addons.logging.store import _free_port
 from mlops_infra.core import Change, Facts
 from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.engine.protocol.parse import parse_answers
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.logging.shared import NAMESPACE
-from mlops_infra.phases.addons.logging.store import _free_port
-from mlops_infra.phases.addons.objects import config_map, deployment, namespace, port, service
+from mlops_infra.phases.addon.objects import config_map, deployment, namespace, port, service
 from mlops_infra.resources import ApiObjects
 
 pytestmark = needs_binaries

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from mlops_infra.app.metallb.arp import ArpReplies, arp_probe, parse_replies
+from mlops_infra.addons.metallb.arp import ArpReplies, arp_probe, parse_replies
 from mlops_infra.core import CommandFact, Facts
 
 ASKING, ANSWERING = "mlops-arp-a", "mlops-arp-b"

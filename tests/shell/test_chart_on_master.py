@@ -4,9 +4,9 @@ import pytest
 from api_server import SERVER, needs_binaries, start_api_server
 from sandbox import NONCE, Sandbox
 
-from mlops_infra.app.addons.helm import Helm
-from mlops_infra.app.addons.on_master import rendered_on_master
-from mlops_infra.app.addons.prepare import prepare
+from mlops_infra.app.user_addons.helm import Helm
+from mlops_infra.app.user_addons.on_master import rendered_on_master
+from mlops_infra.app.user_addons.prepare import prepare
 from mlops_infra.core import Secret
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
@@ -17,9 +17,9 @@ from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addons.user.helm import PROGRAM
-from mlops_infra.phases.addons.user.phase import with_user_addons
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.user_addons.helm import PROGRAM
+from mlops_infra.phases.user_addons.phase import with_user_addons
 from mlops_infra.render.catalogue import HELM_FROM_CONDA
 
 pytestmark = [*needs_binaries, pytest.mark.tools]

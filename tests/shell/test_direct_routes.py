@@ -33,7 +33,7 @@ ip route add 10.244.3.0/24 via 10.244.3.0 dev flannel.1 onlink; ip route add 10.
 def test_it_restores_the_last_direct_routes(events, routes):
     steps = "".join(f"{number}) {event} ;; " for number, event in enumerate([":", *events], 1))
     sleep = f"n=0; sleep() {{ n=$((n + 1)); case $n in {steps} *) return 1 ;; esac; }}\n"
-    script = render("hosts/direct-routes.sh.j2", pod_cidr="10.244.0.0/16")
+    script = render("flannel/direct-routes.sh.j2", pod_cidr="10.244.0.0/16")
     words = ["unshare", "--net", "--mount", "sh", "-c", f"{HOST}{sleep}{script}ip route show dev eth0 >&2"]
     said = subprocess.run(words, capture_output=True, text=True, check=True).stderr
     assert [" ".join((*line.split()[:3], "dev eth0")) for line in said.splitlines() if " via " in line] == routes

@@ -8,10 +8,10 @@ import pytest
 from api_server import needs_binaries, start_api_server
 from sandbox import Sandbox
 
+from mlops_infra.addons.ingress.reserved import claims, policy_objects
+from mlops_infra.addons.ingress.wildcard import wildcard_script
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ingress.reserved import claims, policy_objects
-from mlops_infra.phases.addons.ingress.wildcard import wildcard_script
 
 pytestmark = needs_binaries
 DOMAIN = "ml.example.org"

@@ -7,8 +7,8 @@ import json
 import pytest
 from sandbox import Sandbox, needs_root
 
+from mlops_infra.addons.logging.journals import STATE, sender
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.logging.journals import STATE, sender
 
 pytestmark = needs_root
 

@@ -16,7 +16,7 @@ from products import VICTORIA_LOGS
 
 pytestmark = pytest.mark.skipif(VICTORIA_LOGS is None, reason="the lab has not built VictoriaLogs")
 
-SIDECAR = runpy.run_path(str(Path(__file__).parents[2] / "templates/logging/sidecar.py"))
+SIDECAR = runpy.run_path(str(Path(__file__).parents[2] / "src/mlops_infra/addons/logging/templates/sidecar.py"))
 OLD, NEW = "10.244.1.2", "10.244.1.3"
 
 

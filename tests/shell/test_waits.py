@@ -9,13 +9,13 @@ import pytest
 from api_server import SERVER, needs_binaries, start_api_server
 from sandbox import Sandbox
 
+from mlops_infra.addons.storage.addon import volume_test
 from mlops_infra.app.smoke import full
 from mlops_infra.app.smoke.addons import AddonSmoke
 from mlops_infra.app.smoke.basic_checks import Deployed, parse_deployed
 from mlops_infra.core import SCALE_VARIABLE, Change, Facts, Kind
 from mlops_infra.engine.protocol.payload import BATCH_COMMAND, compile_batch, parse_batch, progress
 from mlops_infra.model.sections.metallb import MetalLB
-from mlops_infra.phases.addons.storage import volume_test
 from mlops_infra.phases.ready import NodesReady
 from mlops_infra.render import render
 from mlops_infra.resources.api_ready import wait_action

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.app.ml.site_stores import login_findings
+from mlops_infra.addons.ml.shared import Stores
+from mlops_infra.addons.ml.site_stores import login_findings
 from mlops_infra.core import Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ml.shared import Stores
 from mlops_infra.phases.context import PhaseContext
 
 from .conftest import Site

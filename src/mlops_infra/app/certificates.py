@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
+from mlops_infra.addons.ingress.wildcard import CERTIFICATE, authority
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.kubeconfig import Fetched, fetch_kubeconfig
 from mlops_infra.app.no_api import api_unreachable
@@ -20,7 +21,6 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ingress.wildcard import CERTIFICATE, authority
 from mlops_infra.phases.kubeadm.renewal import BEFORE_END, restart_phases, restart_probes
 from mlops_infra.phases.programs import renewal_phases
 from mlops_infra.phases.x509 import expiry_of

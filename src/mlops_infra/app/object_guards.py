@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from mlops_infra.addons.catalogue import ADDONS, enabled
+from mlops_infra.addons.logging.store import log_loss_findings
+from mlops_infra.addons.ml.dump import DUMP_PODS
+from mlops_infra.addons.ml.shared import ROOT
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Change, Facts, Phase, Plan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import SEAWEEDFS
-from mlops_infra.phases.addons.catalogue import ADDONS, enabled
-from mlops_infra.phases.addons.logging.store import log_loss_findings
-from mlops_infra.phases.addons.ml.dump import DUMP_PODS
-from mlops_infra.phases.addons.ml.shared import ROOT
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import ApiObjects

@@ -7,10 +7,13 @@ from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
+from mlops_infra.addons.catalogue import enabled
+from mlops_infra.addons.declaration import Addon as Declared
+from mlops_infra.addons.declaration import StatusLine
+from mlops_infra.addons.metallb.state import POOLS, SERVICES, MetallbState, state_of
 from mlops_infra.app.certificates import Certificate, certificates_of
 from mlops_infra.app.doctor.diagnose import diagnosis_shape, examine, workstation_state
 from mlops_infra.app.json_shapes import status_shape
-from mlops_infra.app.metallb.state import POOLS, SERVICES, MetallbState, state_of
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.status import Status
 from mlops_infra.core import API, Absent, ApiObject, Facts, Phase, Plan
@@ -21,11 +24,8 @@ from mlops_infra.doctor.view import View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.patch import boot_state
-from mlops_infra.phases.addons.addon import Addon as Declared
-from mlops_infra.phases.addons.addon import StatusLine
-from mlops_infra.phases.addons.catalogue import enabled
-from mlops_infra.phases.addons.user.resources import Broken, UserResource
 from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
+from mlops_infra.phases.user_addons.resources import Broken, UserResource
 
 __all__ = [
     "Addon",

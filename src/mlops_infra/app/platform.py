@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
+from mlops_infra.addons.metallb.addon import pending
 from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
@@ -33,7 +34,6 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.metallb import pending
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.first_master import choose_seed
 from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours
@@ -216,8 +216,8 @@ class Platform:
         seed = choose_seed(self.cluster, seen.facts)
         context, kept, away = as_running(self.context, seen, self.request.upgrade)
         if self.cluster.addons and seen.api_host and not plan.is_empty:
-            from mlops_infra.app.addons.on_master import rendered_on_master  # slow to import
             from mlops_infra.app.masters import at_api
+            from mlops_infra.app.user_addons.on_master import rendered_on_master  # slow to import
 
             run = partial(at_api, context, self.transport, failure=InfraError("Helm does not run"))
             context = replace(context, rendered=tuple(rendered_on_master(phases, plan, run)))

@@ -7,8 +7,10 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.app.metallb.address_guard import address_findings
-from mlops_infra.app.metallb.state import ASSIGNMENTS
+from mlops_infra.addons.logging.store import log_loss_findings
+from mlops_infra.addons.metallb.address_guard import address_findings
+from mlops_infra.addons.metallb.state import ASSIGNMENTS
+from mlops_infra.addons.ml.object_store import STORE_PROBES
 from mlops_infra.app.object_guards import object_findings
 from mlops_infra.app.scope import selected_phases
 from mlops_infra.app.site.guards import downgrade_findings
@@ -19,14 +21,12 @@ from mlops_infra.core import API, HostProblem, Phase, Plan, Probe
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
-from mlops_infra.phases.addons.logging.store import log_loss_findings
-from mlops_infra.phases.addons.ml.object_store import STORE_PROBES
-from mlops_infra.phases.addons.user.resources import BROKEN
 from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
 from mlops_infra.phases.running_versions import lost_metrics, version_probes
+from mlops_infra.phases.user_addons.resources import BROKEN
 
 if TYPE_CHECKING:
     from mlops_infra.app.platform import Proposal

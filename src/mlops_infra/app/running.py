@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
+from mlops_infra.addons.ml.object_store import as_observed
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kept import with_earlier_readings
 from mlops_infra.app.site.record import record_of
@@ -13,7 +14,6 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import nodes_in
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.phases.addons.ml.object_store import as_observed
 from mlops_infra.phases.adopted import managed_components
 from mlops_infra.phases.kubeadm.drift import cluster_version
 from mlops_infra.phases.lifecycle.outage import maintained

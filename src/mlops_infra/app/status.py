@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from mlops_infra.addons.ingress.names import web_url
 from mlops_infra.app.site.generated import STATS_PASSWORD
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
@@ -26,7 +27,6 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.kube import node as kube
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addons.ingress.names import web_url
 from mlops_infra.phases.lb.phase import BACKENDS, DISABLED, PROXIED
 from mlops_infra.phases.lifecycle.outage import maintained
 

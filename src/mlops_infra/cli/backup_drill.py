@@ -41,11 +41,12 @@ def drill(
     if not (context.cluster.backup.saves_volumes or volume):
         out.answer(drill_shape(done))
         return done.exit_code
-    from mlops_infra.app.ml.drill import drill_ml
+    from mlops_infra.addons.ml import view as ml
+    from mlops_infra.addons.ml.drill import drill_ml
+    from mlops_infra.addons.ml.shared import has_dump
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.volumes.drill import drill_volume
-    from mlops_infra.phases.addons.ml.shared import has_dump
-    from mlops_infra.ui import ml, volumes
+    from mlops_infra.ui import volumes
 
     with open_platform(flow.request_of(options_of(ctx)), out.ask_secret) as platform:
         tried = drill_volume(platform, volume)

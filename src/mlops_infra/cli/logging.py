@@ -18,7 +18,7 @@ app = group("logging")
 @app.command(epilog="Example:  mlops-infra logging password")
 def password(ctx: typer.Context) -> int:
     """Print user and password of the log store."""
-    from mlops_infra.app.logs.stored import log_password
+    from mlops_infra.addons.logging.stored import log_password
 
     with flow.connected(options_of(ctx)) as (out, context, transport):
         user, secret = context.cluster.logging.user, log_password(context, transport)

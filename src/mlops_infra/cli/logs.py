@@ -35,9 +35,9 @@ def logs(  # noqa: PLR0917 - Typer reads options from parameters
     Works while the API is down. With `logging.store` in cluster.yaml, --search finds lines of all pods and hosts, also
     of those that are gone, and so does the name of a pod whose log no host has any more.
     """
+    from mlops_infra.addons.logging.queries import LogQuery
+    from mlops_infra.addons.logging.stored import find_logs
     from mlops_infra.app.logs.from_hosts import Line, parse_since, source_of
-    from mlops_infra.app.logs.queries import LogQuery
-    from mlops_infra.app.logs.stored import find_logs
     from mlops_infra.ui.errors import show
     from mlops_infra.ui.stream import line_text, lines_shape, no_lines_text
 

@@ -21,8 +21,8 @@ def status(ctx: typer.Context) -> int:
 
     Changes nothing. Exit codes: 0 shown, 4 no API server responds.
     """
-    from mlops_infra.app.metallb.addresses import read_state
-    from mlops_infra.ui.metallb import state_shape, state_text
+    from mlops_infra.addons.metallb.addresses import read_state
+    from mlops_infra.addons.metallb.view import state_shape, state_text
 
     flow.show(options_of(ctx), read_state, state_text, state_shape)
     return ExitCode.DONE
@@ -41,11 +41,11 @@ def set_pool(
     address. Refuses, and keeps the file as it was, if an address in use would be lost, if the range overlaps another or
     is outside the hosts' network, or if another machine answers ARP for it.
     """
+    from mlops_infra.addons.metallb.addresses import PoolChange, PoolRequest
+    from mlops_infra.addons.metallb.set_pool import PoolSet, SetPool
+    from mlops_infra.addons.metallb.view import change_text, pool_set_shape, pool_set_text
     from mlops_infra.app.change import change
-    from mlops_infra.app.metallb.addresses import PoolChange, PoolRequest
-    from mlops_infra.app.metallb.set_pool import PoolSet, SetPool
     from mlops_infra.app.platform import open_platform
-    from mlops_infra.ui.metallb import change_text, pool_set_shape, pool_set_text
     from mlops_infra.ui.terminal import as_text
     from mlops_infra.ui.up import run_views
 

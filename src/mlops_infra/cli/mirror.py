@@ -61,8 +61,8 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     Examples:  mlops-infra mirror build --kubernetes 1.32.13
     mlops-infra mirror build --from upstream --with monitoring /srv/mirror
     """
-    from mlops_infra.app.addons.mirror import mirror_addons
     from mlops_infra.app.site.pinned_manifests import load_for_mirror
+    from mlops_infra.app.user_addons.mirror import mirror_addons
     from mlops_infra.lab.builds.mirror import build_mirror
     from mlops_infra.mirror import Homes, MirrorPlan, default_directory, facts_of
     from mlops_infra.ui import mirror as ui

@@ -21,8 +21,8 @@ def status(ctx: typer.Context) -> int:
 
     Changes nothing. Exit codes: 0 all instances are ready, 2 some are not, 4 no API server responds.
     """
-    from mlops_infra.app.ml.status import read_state
-    from mlops_infra.ui.ml import state_shape, state_text
+    from mlops_infra.addons.ml.status import read_state
+    from mlops_infra.addons.ml.view import state_shape, state_text
 
     state = flow.show(options_of(ctx), read_state, state_text, state_shape)
     return ExitCode.DONE if state.is_healthy else ExitCode.CHANGES
@@ -34,12 +34,12 @@ def restore(ctx: typer.Context) -> int:
 
     Shows the time of the backup, and asks. After an interruption run it again. Exit codes: as `up`.
     """
+    from mlops_infra.addons.ml.restore import MlRestore, RestoreMl
+    from mlops_infra.addons.ml.view import restore_text
     from mlops_infra.app.change import change
     from mlops_infra.app.follow_up import Followed
-    from mlops_infra.app.ml.restore import MlRestore, RestoreMl
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.up import UpResult
-    from mlops_infra.ui.ml import restore_text
     from mlops_infra.ui.terminal import as_text, silent
     from mlops_infra.ui.up import up_shape, up_views
 
@@ -66,12 +66,12 @@ def migrate(
     Copies while the services run. Then S3 is closed, every object is compared, and the new store takes over. The old
     data stays until you delete it. After an interruption run it again. Exit codes: as `up`.
     """
+    from mlops_infra.addons.ml.migrate import Abort, DeleteOldData, Migrate, Migration, OldData, OldDataDeleted
+    from mlops_infra.addons.ml.view import deleted_text, migration_text, old_data_text
     from mlops_infra.app.change import change
     from mlops_infra.app.follow_up import Followed
-    from mlops_infra.app.ml.migrate import Abort, DeleteOldData, Migrate, Migration, OldData, OldDataDeleted
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.up import UpResult
-    from mlops_infra.ui.ml import deleted_text, migration_text, old_data_text
     from mlops_infra.ui.terminal import as_text, silent
     from mlops_infra.ui.up import up_shape, up_views
 

@@ -23,8 +23,8 @@ def status(ctx: typer.Context) -> int:
 
     Changes nothing. Exit codes: 0 healthy, 2 a pod or a target is missing, 4 no API server responds.
     """
-    from mlops_infra.app.monitoring.state import read_state
-    from mlops_infra.ui.monitoring import state_shape, state_text
+    from mlops_infra.addons.monitoring.state import read_state
+    from mlops_infra.addons.monitoring.view import state_shape, state_text
 
     seen = flow.show(options_of(ctx), read_state, state_text, state_shape)
     return ExitCode.DONE if seen.is_well or not seen.installed else ExitCode.CHANGES
@@ -33,7 +33,7 @@ def status(ctx: typer.Context) -> int:
 @app.command(epilog="Example:  mlops-infra monitoring password")
 def password(ctx: typer.Context) -> int:
     """Print the logins of Grafana, and of Prometheus and Alertmanager."""
-    from mlops_infra.app.monitoring.state import grafana_password
+    from mlops_infra.addons.monitoring.state import grafana_password
     from mlops_infra.app.site.generated import LOGIN_PASSWORD, existing_secret
 
     with flow.connected(options_of(ctx)) as (out, context, transport):
@@ -56,8 +56,8 @@ def test(ctx: typer.Context) -> int:
     It takes the way of a real alert: a rule in a temporary ConfigMap fires in Prometheus, Alertmanager sends it. Takes
     one or two minutes. Exit 2: a receiver did not get it.
     """
-    from mlops_infra.app.monitoring.alert_delivery import run_alert_test
-    from mlops_infra.ui.monitoring import alert_test_shape, alert_test_text
+    from mlops_infra.addons.monitoring.alert_delivery import run_alert_test
+    from mlops_infra.addons.monitoring.view import alert_test_shape, alert_test_text
 
     with flow.connected(options_of(ctx)) as (out, context, transport):
         done = run_alert_test(context, transport, lambda text: out.aside(f"· {text}"))

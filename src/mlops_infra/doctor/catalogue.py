@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from mlops_infra.addons.flannel import checks as cni
+from mlops_infra.addons.ingress import checks as ingress
+from mlops_infra.addons.metallb import checks as metallb
+from mlops_infra.addons.monitoring import checks as monitoring
 from mlops_infra.core import Change
 from mlops_infra.doctor.check import Check
 from mlops_infra.doctor.checks import (
@@ -13,7 +17,6 @@ from mlops_infra.doctor.checks import (
     capacity,
     cert,
     cluster,
-    cni,
     cp,
     cri,
     dns,
@@ -22,11 +25,8 @@ from mlops_infra.doctor.checks import (
     extensions,
     file,
     host,
-    ingress,
     kubelet,
     lb,
-    metallb,
-    monitoring,
     net,
     node,
     pdb,

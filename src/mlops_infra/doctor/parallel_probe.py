@@ -7,12 +7,12 @@ from collections.abc import Iterable, Iterator
 from shlex import quote
 from urllib.parse import quote_plus
 
+from mlops_infra.addons.catalogue import enabled
+from mlops_infra.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.addons.monitoring.login import HEADER_FILE
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
-from mlops_infra.phases.addons.catalogue import enabled
-from mlops_infra.phases.addons.checks import AlertCheck
-from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
-from mlops_infra.phases.addons.monitoring.login import HEADER_FILE
+from mlops_infra.phases.addon.checks import AlertCheck
 from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
 
 __all__ = ["PROGRAM", "dns_address", "from_masters", "from_nodes"]

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any
 
+from mlops_infra.addons.catalogue import enabled
 from mlops_infra.lab.builds.prebuilt import prebuilt
 from mlops_infra.lab.twin import Twin
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.catalogue import enabled
 
 __all__ = ["APT_PORT", "REGISTRIES", "REGISTRY_PORT", "make_overlay"]
 

@@ -12,6 +12,7 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from mlops_infra.addons.monitoring.grafana import PINNED_PLUGIN_FROM
 from mlops_infra.errors import InfraError
 from mlops_infra.mirror.cache import sha256_file
 from mlops_infra.mirror.debian import closure
@@ -24,7 +25,6 @@ from mlops_infra.mirror.upstream_apt import SignedRepository, pick
 from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.mirror.versions import PLATFORM_PACKAGES, MirrorPlan
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.phases.addons.monitoring.grafana import PINNED_PLUGIN_FROM
 from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
 from mlops_infra.render.catalogue import HELM, LOG_PLUGIN, Artifact, artifact, fetch, version_key
 

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields, replace
 from typing import Any
 
+from mlops_infra.addons.catalogue import ADDONS, PACKAGES
+from mlops_infra.addons.declaration import Addon
 from mlops_infra.mirror.debian import CODENAMES
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import supported_addons
 from mlops_infra.model.releases.data import etcd_image, flannel_parts, parse_version
 from mlops_infra.model.sections.versions import following, tested_with
-from mlops_infra.phases.addons.addon import Addon
-from mlops_infra.phases.addons.catalogue import ADDONS, PACKAGES
 
 __all__ = [
     "ASKED_COMPONENTS",

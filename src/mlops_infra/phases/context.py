@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from mlops_infra.core import Secret
-from mlops_infra.phases.addons.user.inputs import Prepared
+from mlops_infra.phases.user_addons.inputs import Prepared
 
 __all__ = ["AptKey", "BackupInputs", "LoggingInputs", "MonitoringInputs", "PhaseContext"]
 

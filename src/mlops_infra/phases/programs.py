@@ -12,17 +12,16 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 
+from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons.flannel.addon import network_phase
+from mlops_infra.addons.ingress.addon import ingress_phase
+from mlops_infra.addons.metallb.addon import metallb_phase
+from mlops_infra.addons.monitoring.addon import monitoring_phase
 from mlops_infra.core import Phase, Resource, Step
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.restore import Restore
 from mlops_infra.phases.access import access_phase
-from mlops_infra.phases.addons.catalogue import ADDONS
-from mlops_infra.phases.addons.ingress.phase import ingress_phase
-from mlops_infra.phases.addons.metallb import metallb_phase
-from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
-from mlops_infra.phases.addons.network import network_phase
-from mlops_infra.phases.addons.user.phase import with_user_addons
 from mlops_infra.phases.backup import backup_phase
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.firewall import firewall_kept_phase, firewall_phase
@@ -44,6 +43,7 @@ from mlops_infra.phases.passes.stale_files import with_removals
 from mlops_infra.phases.passes.waits import waits_last
 from mlops_infra.phases.ready import ready_phase
 from mlops_infra.phases.record import record_phase
+from mlops_infra.phases.user_addons.phase import with_user_addons
 from mlops_infra.phases.volumes import restic_phase, volumes_phase
 
 __all__ = ["INSTALL", "install_phases", "renewal_phases", "repair_phases", "restore_phases"]

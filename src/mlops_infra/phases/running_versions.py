@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from mlops_infra.addons.catalogue import ADDONS, MANIFESTS
 from mlops_infra.core import ApiObject, Facts, Package, Probe
 from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
-from mlops_infra.phases.addons.catalogue import ADDONS, MANIFESTS
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.render.catalogue import version_key

@@ -6,13 +6,13 @@ import json
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 
+from mlops_infra.addons.catalogue import data_of
+from mlops_infra.addons.logging import shared as logs
+from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
-from mlops_infra.phases.addons.catalogue import data_of
-from mlops_infra.phases.addons.logging import shared as logs
-from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES
-from mlops_infra.phases.addons.objects import cluster_role, cluster_role_binding, rule
+from mlops_infra.phases.addon.objects import cluster_role, cluster_role_binding, rule
 from mlops_infra.phases.backup import assignments, backup_timer, bucket_url, known_host, window_of
 from mlops_infra.phases.context import BackupInputs, PhaseContext
 from mlops_infra.phases.kubeadm.first_master import seed_of

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from mlops_infra.cache import COMPILED
 from mlops_infra.core import scaled
 from mlops_infra.errors import InfraError
-from mlops_infra.render.loader import template_directory
+from mlops_infra.render.loader import template_path
 from mlops_infra.render.writers import comment_text, haproxy_word, plain_text, shell_words, systemd_value
 from mlops_infra.render.yaml import to_yaml
 
@@ -34,11 +34,11 @@ _WRITERS: dict[str, Callable[[Any], str]] = {
 
 @cache
 def _base() -> Environment:
-    from jinja2 import Environment, FileSystemLoader, StrictUndefined  # not needed to check a file
+    from jinja2 import Environment, FunctionLoader, StrictUndefined  # not needed to check a file
     from markupsafe import Markup
 
     environment = Environment(
-        loader=FileSystemLoader(template_directory()),
+        loader=FunctionLoader(lambda name: template_path(name).read_text("utf-8")),
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,
@@ -70,7 +70,7 @@ def template_environment(ending: str) -> Environment:
 
 
 def render(template: str, **values: Any) -> str:
-    """The text of `templates/<template>` with these values.
+    """The text of a template with these values.
 
     Values are given as they are, not quoted: the template's writer does that (`render.writers`).
 
@@ -82,7 +82,7 @@ def render(template: str, **values: Any) -> str:
     ending = "." + template.removesuffix(".j2").rpartition(".")[2]
     try:
         return template_environment(ending).get_template(template).render(**values)
-    except TemplateError as error:
+    except (TemplateError, OSError) as error:
         raise InfraError(
             f"The template {template} cannot be rendered",
             details=f"{type(error).__name__}: {error}",

@@ -1,4 +1,4 @@
-"""Finds `templates/`: of the checkout, or the copy in the wheel."""
+"""Finds templates: in the folder of an add-on, or else in `templates/` of the checkout or of the wheel."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 from mlops_infra.errors import InfraError
 
-__all__ = ["plain_templates", "template_directory"]
+__all__ = ["plain_templates", "template_directory", "template_path"]
 
 
 @cache
@@ -27,8 +27,15 @@ def template_directory() -> Path:
     )
 
 
+def template_path(name: str) -> Path:
+    """The file or directory with this name. `ml/dump.sh.j2` is `dump.sh.j2` among the templates of the add-on `ml`."""
+    first, _, rest = name.partition("/")
+    own = Path(__file__).parents[1] / "addons" / first / "templates"
+    return own / rest if own.is_dir() else template_directory() / name
+
+
 @cache
 def plain_templates(directory: str, suffix: str) -> dict[str, str]:
     """Files of a template directory that Jinja must not render, because they contain braces; by name without suffix."""
-    found = sorted((template_directory() / directory).glob(f"*{suffix}"))
+    found = sorted(template_path(directory).glob(f"*{suffix}"))
     return {path.name.removesuffix(suffix): path.read_text("utf-8") for path in found}

@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 
 from mlops_infra.render.environment import template_environment
-from mlops_infra.render.loader import template_directory
+from mlops_infra.render.loader import template_path
 from mlops_infra.render.writers import shell_words
 
 __all__ = ["UNPARSABLE", "expanded", "parse_errors"]
@@ -30,7 +30,7 @@ def expanded(source: str, value: str) -> str:
             inside = ""
         elif kind == "block_end":
             if words[0] == "include":
-                text += expanded((template_directory() / words[1].strip("\"'")).read_text("utf-8"), value)
+                text += expanded(template_path(words[1].strip("\"'")).read_text("utf-8"), value)
             inside = ""
         elif inside and kind != "whitespace":
             words.append(token)

@@ -3,7 +3,7 @@
 import io
 import tarfile
 
-from mlops_infra.app.addons.archive import files_in
+from mlops_infra.app.user_addons.archive import files_in
 
 
 def packed(files):

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.app.addons.helm import Helm, cached, chart_path
-from mlops_infra.app.addons.mirror import mirror_addons
-from mlops_infra.app.addons.prepare import prepare
 from mlops_infra.app.scope import Request
+from mlops_infra.app.user_addons.helm import Helm, cached, chart_path
+from mlops_infra.app.user_addons.mirror import mirror_addons
+from mlops_infra.app.user_addons.prepare import prepare
 from mlops_infra.core import Facts, Secret, Shell
 from mlops_infra.lab.builds.conda import helm_from_conda
 from mlops_infra.mirror import Homes, default_directory
@@ -20,10 +20,10 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addons.user.helm import LABEL
-from mlops_infra.phases.addons.user.phase import with_user_addons
-from mlops_infra.phases.addons.user.removal import Removed
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.user_addons.helm import LABEL
+from mlops_infra.phases.user_addons.phase import with_user_addons
+from mlops_infra.phases.user_addons.removal import Removed
 from mlops_infra.render.catalogue import HELM_FROM_CONDA, helm_builds
 
 CHARTS, PASSWORD = Path(__file__).parents[2] / "lab/charts", "S3cr&t/word"

@@ -6,11 +6,11 @@ import subprocess
 
 import pytest
 
+from mlops_infra.addons.gpu.host import DRIVER
+from mlops_infra.addons.gpu.report import REPORT, driver_findings
 from mlops_infra.core import CommandFact, Facts, Package, PackageFact
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.patch import boot_probe
-from mlops_infra.phases.addons.gpu.host import DRIVER
-from mlops_infra.phases.addons.gpu.report import REPORT, driver_findings
 
 OLD, NEW = "6.8.0-50-generic", "6.8.0-51-generic"
 

@@ -10,6 +10,12 @@ import bcrypt
 import pytest
 
 from ml_cluster import DATABASE, S3, cluster
+from mlops_infra.addons.ml.addon import ML
+from mlops_infra.addons.ml.database import CLUSTER, database_objects
+from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, object_store_objects, servers_of
+from mlops_infra.addons.ml.registry import node_file, password_hash
+from mlops_infra.addons.ml.shared import ROOT, STATE, Stores
+from mlops_infra.addons.queue.addon import QUEUE
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.core import ABSENT, Facts, Secret
@@ -17,13 +23,7 @@ from mlops_infra.lab.builds.golang import Toolchain
 from mlops_infra.lab.builds.recipes import recipe_of
 from mlops_infra.model.checks.ml import check_ml
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addons.images import images_in
-from mlops_infra.phases.addons.ml.addon import ML
-from mlops_infra.phases.addons.ml.database import CLUSTER, database_objects
-from mlops_infra.phases.addons.ml.object_store import STORE_PROBES, as_observed, object_store_objects, servers_of
-from mlops_infra.phases.addons.ml.registry import node_file, password_hash
-from mlops_infra.phases.addons.ml.shared import ROOT, STATE, Stores
-from mlops_infra.phases.addons.queue.addon import QUEUE
+from mlops_infra.phases.addon.images import images_in
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.volumes import volume_script
 from mlops_infra.render.catalogue import IMAGES, fetch

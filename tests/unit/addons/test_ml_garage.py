@@ -19,7 +19,10 @@ from botocore.config import Config
 from botocore.exceptions import ClientError
 from kube import RequestError
 
-from mlops_infra.app.ml.site_stores import login_findings
+from mlops_infra.addons.ml.copier import copy_script
+from mlops_infra.addons.ml.garage import _settings
+from mlops_infra.addons.ml.shared import Stores
+from mlops_infra.addons.ml.site_stores import login_findings
 from mlops_infra.core import Secret
 from mlops_infra.lab.builds.prebuilt import prebuilt
 from mlops_infra.lab.builds.recipes.ml import garage_program, rclone_program
@@ -27,9 +30,6 @@ from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ml.copier import copy_script
-from mlops_infra.phases.addons.ml.garage import _settings
-from mlops_infra.phases.addons.ml.shared import Stores
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
 from mlops_infra.render import render

@@ -14,12 +14,12 @@ import dump
 import pytest
 
 from ml_cluster import cluster
-from mlops_infra.app.addons import data
-from mlops_infra.app.ml import drill, migrate, restore, stores
+from mlops_infra.addons.ml import drill, migrate, restore, stores
+from mlops_infra.addons.ml.shared import ROOT
+from mlops_infra.addons.ml.streaming import STREAMING_SCRIPT
+from mlops_infra.app.user_addons import data
 from mlops_infra.core import Plan, Secret
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
-from mlops_infra.phases.addons.ml.shared import ROOT
-from mlops_infra.phases.addons.ml.streaming import STREAMING_SCRIPT
 from mlops_infra.phases.context import PhaseContext
 
 OBJECTS = frozenset({"model", "layer"})

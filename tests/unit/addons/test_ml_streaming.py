@@ -5,11 +5,11 @@ import subprocess
 
 import pytest
 
+from mlops_infra.addons.ml.checks import CHECKS
+from mlops_infra.addons.ml.database import CLUSTER
+from mlops_infra.addons.ml.streaming import STREAMING, STREAMING_SCRIPT, parse_streaming
 from mlops_infra.core import CommandFact, Facts, Unknown
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ml.database import CLUSTER
-from mlops_infra.phases.addons.ml.report import CHECKS
-from mlops_infra.phases.addons.ml.streaming import STREAMING, STREAMING_SCRIPT, parse_streaming
 
 NODES = "postgres-1=w1 postgres-2=w2 postgres-3=w3 "
 KUBECTL = """kubectl() {

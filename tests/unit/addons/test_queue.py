@@ -8,16 +8,16 @@ import pytest
 import sidecar
 from kube import RequestError
 
-from mlops_infra.app.ml.jobs import QUEUES, jobs_in
-from mlops_infra.app.ml.status import MlState
+from mlops_infra.addons.ml.jobs import QUEUES, jobs_in
+from mlops_infra.addons.ml.status import MlState
+from mlops_infra.addons.ml.view import state_text
+from mlops_infra.addons.queue.kueue import QUEUED_PODS, QUOTA, WORKLOADS, _other_resources
+from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.core import ABSENT, Facts, Unknown
 from mlops_infra.errors import UnreachableError
 from mlops_infra.kube.node import NODES
 from mlops_infra.kube.pod import PODS
-from mlops_infra.phases.addons.queue.kueue import QUEUED_PODS, QUOTA, WORKLOADS, _other_resources
-from mlops_infra.phases.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.ui.console import Style
-from mlops_infra.ui.ml import state_text
 
 GPU, HOST = "nvidia.com/gpu", "kubernetes.io/hostname"
 NOTES = {"kueue.x-k8s.io/podset-unconstrained-topology": "true", "kueue.x-k8s.io/workload": "job-train-1"}

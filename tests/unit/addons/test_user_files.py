@@ -2,7 +2,7 @@
 
 import pytest
 
-from mlops_infra.app.addons.files import manifests_of, values_of
+from mlops_infra.app.user_addons.files import manifests_of, values_of
 from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.loading.kubernetes import kubernetes_documents

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app.metallb.address_guard import address_findings, losses
-from mlops_infra.app.metallb.state import ASSIGNMENTS, OWNED, POOLS, SERVICES, state_of
+from mlops_infra.addons.metallb.address_guard import address_findings, losses
+from mlops_infra.addons.metallb.state import ASSIGNMENTS, OWNED, POOLS, SERVICES, state_of
 from mlops_infra.core import API, Change, Facts, Kind, Plan, PlannedStep, StepId
 from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.model.cluster import Cluster

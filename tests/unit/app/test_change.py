@@ -29,17 +29,17 @@ STEPS = {"plan", "is_needed", "refuse", "apply"}
 
 WRITES = {
     "mlops_infra.app.up.Converge": ["up"],
-    "mlops_infra.app.metallb.set_pool.SetPool": ["metallb", "set-pool", "10.0.0.100-110"],
+    "mlops_infra.addons.metallb.set_pool.SetPool": ["metallb", "set-pool", "10.0.0.100-110"],
     "mlops_infra.app.access.kubeconfig.GrantAccess": ["access", "kubeconfig", "--for", "ada"],
     "mlops_infra.app.access.revoke.Revoke": ["access", "revoke", "ada"],
     "mlops_infra.app.backup.put_back.PutBack": ["backup", "put-back", "--all"],
     "mlops_infra.app.backup.prune.Prune": ["backup", "prune"],
     "mlops_infra.app.backup.run_restore.RestoreCluster": ["backup", "restore"],
     "mlops_infra.app.volumes.restore.RestoreVolume": ["backup", "restore-volume", "shop/db"],
-    "mlops_infra.app.ml.restore.RestoreMl": ["ml", "restore"],
-    "mlops_infra.app.ml.migrate.Migrate": ["ml", "migrate"],
-    "mlops_infra.app.ml.migrate.DeleteOldData": ["ml", "migrate", "--delete-old-data"],
-    "mlops_infra.app.ml.migrate.Abort": ["ml", "migrate", "--abort"],
+    "mlops_infra.addons.ml.restore.RestoreMl": ["ml", "restore"],
+    "mlops_infra.addons.ml.migrate.Migrate": ["ml", "migrate"],
+    "mlops_infra.addons.ml.migrate.DeleteOldData": ["ml", "migrate", "--delete-old-data"],
+    "mlops_infra.addons.ml.migrate.Abort": ["ml", "migrate", "--abort"],
     "mlops_infra.app.doctor.fix.Fix": ["doctor", "--fix"],
     "mlops_infra.app.upgrade.apply.Upgrade": ["upgrade", "apply"],
     "mlops_infra.app.certificates.Renew": ["certs", "renew"],
@@ -51,7 +51,7 @@ WRITES = {
     "mlops_infra.app.nodes.maintenance.EndMaintenance": ["hosts", "maintenance", "off", "w1"],
 }
 """Each kind of change, and a command that makes it."""
-PARTS = {"mlops_infra.app.follow_up._Confirmed", "mlops_infra.app.metallb.set_pool.ApplyPool"}
+PARTS = {"mlops_infra.app.follow_up._Confirmed", "mlops_infra.addons.metallb.set_pool.ApplyPool"}
 """Kinds without a command: parts of a larger change, to which the person has agreed."""
 NOT_ASKED = {"mlops_infra.app.access.kubeconfig.GrantAccess"}
 """The command line names all that they do."""
@@ -66,7 +66,7 @@ WRITERS = {
 }
 """Functions that change a platform by scripts of their own."""
 RUN_SCRIPTS = {
-    "mlops_infra.app.monitoring.alert_delivery": "a temporary object",
+    "mlops_infra.addons.monitoring.alert_delivery": "a temporary object",
     "mlops_infra.app.smoke.hosts": "temporary objects",
     "mlops_infra.app.downloads.check": "temporary lists of apt",
     "mlops_infra.app.backup.drill": "temporary files and containers",
@@ -81,11 +81,11 @@ RUN_SCRIPTS = {
     "mlops_infra.app.backup.shared_key": "the public key of the site",
     "mlops_infra.app.doctor.support_bundle": "nothing",
     "mlops_infra.app.logs.from_hosts": "nothing",
-    "mlops_infra.app.logs.stored": "nothing",
+    "mlops_infra.addons.logging.stored": "nothing",
     "mlops_infra.app.masters": "what its callers give it",
-    "mlops_infra.app.ml.logins": "the logins of a grant, as a part of the changes of `access`",
-    "mlops_infra.app.ml.stores": "parts of migrations, restores and removals",
-    "mlops_infra.app.ml.status": "nothing",
+    "mlops_infra.addons.ml.logins": "the logins of a grant, as a part of the changes of `access`",
+    "mlops_infra.addons.ml.stores": "parts of migrations, restores and removals",
+    "mlops_infra.addons.ml.status": "nothing",
     "mlops_infra.app.volumes.move": "claims, as a part of a removal",
     "mlops_infra.app.volumes.save": "nothing",
     "mlops_infra.app.hosts": "what the user's own command writes",

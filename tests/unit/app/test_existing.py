@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from kubeadm_manifests import manifest
+from mlops_infra.addons.metallb.state import POOLS
 from mlops_infra.app.existing import read
 from mlops_infra.app.existing.convert import convert
 from mlops_infra.app.existing.haproxy import Entrance, entrances
@@ -24,7 +25,6 @@ from mlops_infra.app.existing.read import (
     Existing,
     read_cluster,
 )
-from mlops_infra.app.metallb.state import POOLS
 from mlops_infra.app.site.new_config import compose
 from mlops_infra.core import ABSENT, Command, CommandFact, Facts
 from mlops_infra.engine.connect import Master

@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app.metallb import addresses as metallb
-from mlops_infra.app.metallb.addresses import PoolRequest, prepare, refuse, wait_until_answered
-from mlops_infra.app.metallb.arp import ArpReplies, arp_probe, parse_replies
-from mlops_infra.app.metallb.set_pool import ApplyPool
-from mlops_infra.app.metallb.state import (
+from mlops_infra.addons.metallb import addresses as metallb
+from mlops_infra.addons.metallb.addresses import PoolRequest, prepare, refuse, wait_until_answered
+from mlops_infra.addons.metallb.arp import ArpReplies, arp_probe, parse_replies
+from mlops_infra.addons.metallb.set_pool import ApplyPool
+from mlops_infra.addons.metallb.state import (
     ADVERTISEMENTS,
     ANNOUNCED,
     PODS,
@@ -23,11 +23,11 @@ from mlops_infra.app.metallb.state import (
     WEBHOOK_PODS,
     state_of,
 )
+from mlops_infra.addons.metallb.view import change_text, state_shape, state_text
 from mlops_infra.core import ABSENT, API, Change, CommandFact, Facts, Kind, Plan, PlannedStep, StepId, Unknown
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.load import load_cluster
 from mlops_infra.ui.console import Style
-from mlops_infra.ui.metallb import change_text, state_shape, state_text
 
 FILE = """\
 name: site

@@ -9,12 +9,12 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.addons.ml.dump import DUMP_PODS
 from mlops_infra.app.object_guards import deletions, object_findings
 from mlops_infra.app.platform import Request
 from mlops_infra.core import ABSENT, API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ml.dump import DUMP_PODS
-from mlops_infra.phases.addons.objects import deployment, namespace
+from mlops_infra.phases.addon.objects import deployment, namespace
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources import ApiObjects

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.addons.metallb.state import OWNED, POOLS, SERVICES
 from mlops_infra.app import platform as module
-from mlops_infra.app.metallb.state import OWNED, POOLS, SERVICES
 from mlops_infra.app.platform import Platform, Proposal, Request, exit_code_of_plan, scope
 from mlops_infra.app.preflight_report import problems_of, refuse, remarks_of
 from mlops_infra.app.site.context import open_site

@@ -9,9 +9,9 @@ from urllib.parse import parse_qs
 
 import pytest
 
+from mlops_infra.addons.logging.queries import LogQuery, lines_of, request_of
+from mlops_infra.addons.logging.stored import find_logs
 from mlops_infra.app.logs.from_hosts import Line, source_of
-from mlops_infra.app.logs.queries import LogQuery, lines_of, request_of
-from mlops_infra.app.logs.stored import find_logs
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.testing.transport import FakeTransport
@@ -174,7 +174,7 @@ def test_following_reports_a_late_line_once(tmp_path: Path, monkeypatch: pytest.
             raise KeyboardInterrupt
         return Reply(0, "\n".join(map(json.dumps, answers.pop(0))).encode(), "")
 
-    monkeypatch.setattr("mlops_infra.app.logs.stored._PAUSE", 0)
+    monkeypatch.setattr("mlops_infra.addons.logging.stored._PAUSE", 0)
     with pytest.raises(KeyboardInterrupt):
         find_logs(site(tmp_path), FakeTransport({"m1": answer}), LogQuery(text="needle"), seen.append)
     assert [line.host for line in seen] == ["w9", "lb1"]

@@ -6,6 +6,7 @@ import subprocess
 
 import pytest
 
+from mlops_infra.addons.monitoring.addon import monitoring_objects, monitoring_phase
 from mlops_infra.app.backup.site_files import site_files
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.phase_inputs import phase_context
@@ -14,7 +15,6 @@ from mlops_infra.cli.main import run
 from mlops_infra.core import CommandFact, Facts
 from mlops_infra.model.checks.programs import OUR_JOBS
 from mlops_infra.model.loading.problem import ConfigProblems
-from mlops_infra.phases.addons.monitoring.phase import monitoring_objects, monitoring_phase
 from mlops_infra.render import parse_documents
 
 BASE = """\

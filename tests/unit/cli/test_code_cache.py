@@ -15,7 +15,7 @@ import dataclasses, pathlib, sys, jinja2
 from mlops_infra.cache import keeping_compiled_code
 from mlops_infra.render import environment
 
-environment.template_directory = pathlib.Path.cwd
+environment.template_path = pathlib.Path
 compiled = []
 with keeping_compiled_code():
     environment.template_environment(".sh")

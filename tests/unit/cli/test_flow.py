@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.addons.flannel import addon as network
 from mlops_infra.app import platform as platform_module
 from mlops_infra.app import up as up_module
 from mlops_infra.app.platform import Proposal, Request
@@ -23,7 +24,6 @@ from mlops_infra.core import Change, HostProblem, Kind, Outcome, Plan, PlannedSt
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
-from mlops_infra.phases.addons import network
 from mlops_infra.phases.host import phase as hosts
 from mlops_infra.phases.host import runtime
 from mlops_infra.phases.kubeadm import certificates, control_plane, workers

@@ -15,6 +15,9 @@ from test_failures import with_allow_list, with_claimed_name, with_volume, with_
 from test_more_checks import ADVISED, MORE, POOL, has, watched
 from test_obstacles import dead_webhook, two_budgets
 
+from mlops_infra.addons import catalogue
+from mlops_infra.addons.gpu.report import REPORT
+from mlops_infra.addons.logging.addon import WAITING
 from mlops_infra.core import ABSENT, API, ApiObject, CommandFact, Facts
 from mlops_infra.doctor import checks
 from mlops_infra.doctor import probes as p
@@ -24,10 +27,7 @@ from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.doctor.view import Local
 from mlops_infra.model.sections.addons import UserAddon
 from mlops_infra.model.sections.gpu import Gpu
-from mlops_infra.phases.addons import catalogue
-from mlops_infra.phases.addons.gpu.report import REPORT
-from mlops_infra.phases.addons.logging.addon import WAITING
-from mlops_infra.phases.addons.user.resources import Broken
+from mlops_infra.phases.user_addons.resources import Broken
 
 
 def on_healthy(sicken: Callable[[Platform], object]) -> Callable[[], Platform]:

@@ -31,6 +31,11 @@ from sick import (
     status_line,
 )
 
+from mlops_infra.addons.ml.database import CLUSTER
+from mlops_infra.addons.ml.keeper import KEEPER
+from mlops_infra.addons.ml.object_store import STORE_PROBES, servers_of
+from mlops_infra.addons.ml.shared import STATE
+from mlops_infra.addons.ml.streaming import STREAMING
 from mlops_infra.core import ABSENT, API, CommandFact, HostProblem
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
@@ -40,11 +45,6 @@ from mlops_infra.doctor.outside import Reply, Target
 from mlops_infra.doctor.probes import API_ENDPOINTS, DNS_ENDPOINTS
 from mlops_infra.doctor.view import KnownBackup, Local
 from mlops_infra.model.sections.ml import STORE_NAMES
-from mlops_infra.phases.addons.ml.database import CLUSTER
-from mlops_infra.phases.addons.ml.keeper import KEEPER
-from mlops_infra.phases.addons.ml.object_store import STORE_PROBES, servers_of
-from mlops_infra.phases.addons.ml.shared import STATE
-from mlops_infra.phases.addons.ml.streaming import STREAMING
 
 COPIED = {"copies": [{"name": "s3", "s3": {"bucket": "b", "access_key": {"env": "A"}, "secret_key": {"env": "B"}}}]}
 KUBELET_PEM = "/var/lib/kubelet/pki/kubelet-client-current.pem"

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 from sick import ABSENT, NOW, STOPPED, Platform
 
-from mlops_infra.app.metallb.state import POOLS, SERVICES, state_of
+from mlops_infra.addons.metallb.state import POOLS, SERVICES, state_of
 from mlops_infra.app.overview import Overview, addons_of, first_to_expire, overview_shape, pending_updates
 from mlops_infra.app.part_status import part_shape, part_status
 from mlops_infra.app.scope import Request

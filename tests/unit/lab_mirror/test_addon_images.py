@@ -10,6 +10,10 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.addons.logging.shared import images_of
+from mlops_infra.addons.metrics.addon import METRICS
+from mlops_infra.addons.monitoring.addon import monitoring_images
+from mlops_infra.addons.storage.addon import STORAGE
 from mlops_infra.lab.builds import addon_images
 from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.golang import Toolchain
@@ -21,10 +25,6 @@ from mlops_infra.mirror.oci import Image
 from mlops_infra.mirror.progress import say_through
 from mlops_infra.mirror.versions import MirrorPlan, Versions
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.logging.shared import images_of
-from mlops_infra.phases.addons.metrics import METRICS
-from mlops_infra.phases.addons.monitoring.phase import monitoring_images
-from mlops_infra.phases.addons.storage import STORAGE
 
 
 def cluster(**parts: Any) -> Cluster:

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from mlops_infra.addons.ingress.traefik import traefik_images
 from mlops_infra.lab.builds.golang import Toolchain
 from mlops_infra.lab.builds.traefik import build_traefik
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.progress import MirrorError, say_through
 from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS, MirrorPlan
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ingress.traefik import traefik_images
 
 # A module cache of two modules, and a build that lists what it was given.
 GO = """\

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
+from mlops_infra.addons.monitoring.dashboards import DASHBOARDS
 
 SERVICE = Path(__file__).resolve().parents[3] / "examples/ml-service/app/service.py"
 POD = 'job="pods",namespace="shop",app="ml-service",pod="p"'

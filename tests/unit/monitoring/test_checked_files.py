@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from mlops_infra.addons.monitoring.addon import monitoring_phase
+from mlops_infra.addons.monitoring.alertmanager import alertmanager_config
+from mlops_infra.addons.monitoring.loaded_rules import LoadedRules
+from mlops_infra.addons.monitoring.prometheus import prometheus_config
 from mlops_infra.core import CommandFact, Facts, Shell
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.monitoring.alertmanager import alertmanager_config
-from mlops_infra.phases.addons.monitoring.loaded_rules import LoadedRules
-from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
-from mlops_infra.phases.addons.monitoring.prometheus import prometheus_config
 from mlops_infra.phases.context import MonitoringInputs, PhaseContext
 
 KUBECTL = """\

@@ -9,10 +9,11 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app.monitoring import alert_delivery as alert_test
-from mlops_infra.app.monitoring.alert_delivery import counted, run_alert_test
-from mlops_infra.app.monitoring.prometheus import parse_responses, prometheus_path, query_script, samples
-from mlops_infra.app.monitoring.state import CLAIMS, DAEMON_SETS, DEPLOYMENTS, SERVICES, grafana_password, state_of
+from mlops_infra.addons.monitoring import alert_delivery as alert_test
+from mlops_infra.addons.monitoring.alert_delivery import counted, run_alert_test
+from mlops_infra.addons.monitoring.queries import parse_responses, prometheus_path, query_script, samples
+from mlops_infra.addons.monitoring.state import CLAIMS, DAEMON_SETS, DEPLOYMENTS, SERVICES, grafana_password, state_of
+from mlops_infra.addons.monitoring.view import alert_test_shape, alert_test_text, state_shape, state_text
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.site.record import PROBES, SECRETS
@@ -27,7 +28,6 @@ from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.facts import scripted
 from mlops_infra.transport import Reply
 from mlops_infra.ui.console import Style
-from mlops_infra.ui.monitoring import alert_test_shape, alert_test_text, state_shape, state_text
 from mlops_infra.ui.storage import state_text as storage_text
 
 PLAIN = Style()

@@ -14,14 +14,14 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.addons.monitoring.addon import monitoring_objects, monitoring_phase
+from mlops_infra.addons.monitoring.alertmanager import alertmanager_config
+from mlops_infra.addons.monitoring.dashboards import DASHBOARDS
+from mlops_infra.addons.monitoring.grafana import provisioning
+from mlops_infra.addons.monitoring.host_exporters import TEXTFILES, balancer_exporter, master_exporter
+from mlops_infra.addons.monitoring.prometheus import prometheus_config
 from mlops_infra.core import API, Facts, Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.monitoring.alertmanager import alertmanager_config
-from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
-from mlops_infra.phases.addons.monitoring.grafana import provisioning
-from mlops_infra.phases.addons.monitoring.host_exporters import TEXTFILES, balancer_exporter, master_exporter
-from mlops_infra.phases.addons.monitoring.phase import monitoring_objects, monitoring_phase
-from mlops_infra.phases.addons.monitoring.prometheus import prometheus_config
 from mlops_infra.phases.context import MonitoringInputs, PhaseContext
 from mlops_infra.render import parse_documents
 

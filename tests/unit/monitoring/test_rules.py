@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 from alert_cases import CASES, RECORDED, Case
 
+from mlops_infra.addons.gpu.addon import GPU
+from mlops_infra.addons.logging.addon import logs_board
+from mlops_infra.addons.monitoring.alert_rules import alert_rules, shipped_rules, with_delay
+from mlops_infra.addons.monitoring.dashboards import DASHBOARDS
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.gpu.addon import GPU
-from mlops_infra.phases.addons.logging.addon import logs_board
-from mlops_infra.phases.addons.monitoring.alert_rules import alert_rules, shipped_rules, with_delay
-from mlops_infra.phases.addons.monitoring.dashboards import DASHBOARDS
 from mlops_infra.render import parse_documents
 
 SHIPPED = shipped_rules()

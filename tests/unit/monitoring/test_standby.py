@@ -12,9 +12,9 @@ from dataclasses import replace
 import bcrypt
 import pytest
 
+from mlops_infra.addons.monitoring.addon import monitoring_objects
+from mlops_infra.addons.monitoring.spread_dns import SpreadDns
 from mlops_infra.core import Facts, Secret
-from mlops_infra.phases.addons.monitoring.phase import monitoring_objects
-from mlops_infra.phases.addons.monitoring.spread_dns import SpreadDns
 from mlops_infra.render import plain_templates
 
 

@@ -4,15 +4,15 @@ from dataclasses import replace
 
 import pytest
 
+from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons.ingress import traefik
+from mlops_infra.addons.ingress.addon import ingress_phase
+from mlops_infra.addons.ingress.reserved import policy_objects, reserved_hosts
+from mlops_infra.addons.logging.addon import LOGGING
+from mlops_infra.addons.ml.addon import ML
+from mlops_infra.addons.monitoring.addon import monitoring_phase
 from mlops_infra.core import ABSENT, Facts, Secret
 from mlops_infra.model.checks.cluster import check_access
-from mlops_infra.phases.addons.catalogue import ADDONS
-from mlops_infra.phases.addons.ingress import traefik
-from mlops_infra.phases.addons.ingress.phase import ingress_phase
-from mlops_infra.phases.addons.ingress.reserved import policy_objects, reserved_hosts
-from mlops_infra.phases.addons.logging.addon import LOGGING
-from mlops_infra.phases.addons.ml.addon import ML
-from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
 from mlops_infra.phases.running_versions import WORKLOADS
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_objects import probe_of

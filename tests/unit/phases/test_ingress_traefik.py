@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.addons.ingress.addon import ingress_phase
+from mlops_infra.addons.ingress.certificate import WebhookCertificate
+from mlops_infra.addons.ingress.entry_points import CONTROLLER_LABELS, entry_objects
+from mlops_infra.addons.ingress.nginx import objects as nginx_objects
+from mlops_infra.addons.ingress.traefik import objects, traefik_images
 from mlops_infra.core import ABSENT, ApiObject, Change, Facts, Resource, Shell
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ingress.certificate import WebhookCertificate
-from mlops_infra.phases.addons.ingress.entry_points import CONTROLLER_LABELS, entry_objects
-from mlops_infra.phases.addons.ingress.nginx import objects as nginx_objects
-from mlops_infra.phases.addons.ingress.phase import ingress_phase
-from mlops_infra.phases.addons.ingress.traefik import objects, traefik_images
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import haproxy_config
 from mlops_infra.render import parse_documents

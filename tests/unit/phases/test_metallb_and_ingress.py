@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 from sick import certificate
 
+from mlops_infra.addons.ingress.addon import ingress_phase
+from mlops_infra.addons.ingress.certificate import WebhookCertificate
+from mlops_infra.addons.ingress.nginx import objects
+from mlops_infra.addons.metallb.addon import metallb_phase, patched, pending, pools
 from mlops_infra.core import ABSENT, API, ApiObject, Facts, Shell, StepId, Unknown
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.ingress.certificate import WebhookCertificate
-from mlops_infra.phases.addons.ingress.nginx import objects
-from mlops_infra.phases.addons.ingress.phase import ingress_phase
-from mlops_infra.phases.addons.metallb import metallb_phase, patched, pending, pools
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import haproxy_config
 from mlops_infra.resources import ApiObjects, ApiReady

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mlops_infra.addons.flannel.manifest import patched
 from mlops_infra.core import ABSENT, ApiObject, Command, CommandFact, Facts, Stat, StatFact, System, SystemFact
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
-from mlops_infra.phases.addons.flannel import patched
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.distribution import (
     DistributionRepository,

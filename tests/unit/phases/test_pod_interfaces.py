@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from mlops_infra.addons.flannel.pod_interfaces import pod_interfaces
 from mlops_infra.core import ABSENT, Absent, Facts, Unit, UnitFact
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.host.pod_interfaces import pod_interfaces
 
 NETWORKD, MANAGER = "systemd-networkd.service", "NetworkManager.service"
 USED = UnitFact("loaded", "active", "running", "enabled", needs_reload=False)

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from mlops_infra.addons.flannel.addon import backend_findings, network_phase
 from mlops_infra.core import ApiObject, Facts
-from mlops_infra.phases.addons.network import backend_findings, network_phase
 from mlops_infra.phases.preflight.ports import udp_targets
 from mlops_infra.resources.api_objects import probe_of
 

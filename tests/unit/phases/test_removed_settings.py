@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 from pydantic import BaseModel
 
+from mlops_infra.addons.monitoring.alertmanager import secret_name
 from mlops_infra.core import ABSENT, API, Facts, PutFile, Resource, Secret, System, SystemFact
 from mlops_infra.engine.manifest import manifest_change
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.monitoring.alertmanager import secret_name
 from mlops_infra.phases.context import BackupInputs, MonitoringInputs, PhaseContext
 from mlops_infra.phases.lb.keepalived import VipGone
 from mlops_infra.phases.programs import install_phases

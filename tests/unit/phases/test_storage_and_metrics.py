@@ -6,11 +6,11 @@ import json
 from collections.abc import Callable
 from typing import Any
 
+from mlops_infra.addons.metrics.addon import metrics_objects, metrics_phase
+from mlops_infra.addons.monitoring.addon import monitoring_phase
+from mlops_infra.addons.storage.addon import STORAGE, storage_objects
 from mlops_infra.core import API, Facts, Kind, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.metrics import metrics_objects, metrics_phase
-from mlops_infra.phases.addons.monitoring.phase import monitoring_phase
-from mlops_infra.phases.addons.storage import STORAGE, storage_objects
 from mlops_infra.phases.context import PhaseContext
 
 Make = Callable[..., Cluster]

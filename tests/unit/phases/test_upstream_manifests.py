@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.addons.flannel import manifest as flannel
+from mlops_infra.addons.metallb import addon as metallb
 from mlops_infra.core import Facts
 from mlops_infra.lab.builds import components
 from mlops_infra.lab.builds.golang import MACHINE_GO, Toolchain
@@ -18,7 +20,6 @@ from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import metallb_metrics
-from mlops_infra.phases.addons import flannel, metallb
 from mlops_infra.phases.preflight.ports import guarded_ports, needed_ports
 from mlops_infra.phases.running_versions import WORKLOADS, running_versions
 from mlops_infra.render.catalogue import ARTIFACTS, Artifact

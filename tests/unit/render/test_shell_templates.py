@@ -11,13 +11,13 @@ from pathlib import Path
 
 import pytest
 
+from all_templates import templates
 from mlops_infra.errors import ConfigError
 from mlops_infra.render import render
-from mlops_infra.render.loader import template_directory
 from mlops_infra.render.writers import shell_words
 from mlops_infra.testing.shell import UNPARSABLE, expanded, parse_errors
 
-TEMPLATES = sorted(str(path.relative_to(template_directory())) for path in template_directory().rglob("*.sh.j2"))
+TEMPLATES = templates("*.sh.j2")
 HOSTILE = ("a b", "a&b", "$(echo x)", "`echo x`", "a'b\"c", "a\nb", "", "*", "~", "$HOME", "-n", "a;b", "\\", "é#")
 SHELLS = (["sh"], ["bash"], ["busybox", "sh"])
 
@@ -32,7 +32,7 @@ def complaint(source: str) -> str:
 
 @pytest.mark.parametrize("name", TEMPLATES)
 def test_every_value_of_a_shell_template_is_a_word(name: str) -> None:
-    assert complaint((template_directory() / name).read_text()) == ""
+    assert complaint(TEMPLATES[name]) == ""
 
 
 @pytest.mark.parametrize(

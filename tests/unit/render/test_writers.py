@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from all_templates import templates
 from mlops_infra.errors import ConfigError
 from mlops_infra.render import render
-from mlops_infra.render.loader import template_directory
 from mlops_infra.render.writers import comment_text, haproxy_word, plain_text, systemd_value
 
 BREAKS = ("a\nb", "a\rb", "a\0b", "a\x85b", "a\u2028b")
@@ -52,5 +52,5 @@ def test_what_systemd_reads_as_quoting_is_refused(value: str) -> None:
 
 def test_every_template_names_its_language() -> None:
     """Another ending needs a writer, or values that `plain_text` takes."""
-    endings = {Path(path.name.removesuffix(".j2")).suffix for path in template_directory().rglob("*.j2")}
+    endings = {Path(name.removesuffix(".j2")).suffix for name in templates("*.j2")}
     assert endings == {".sh", ".cfg", ".conf", ".nft", ".service", ".timer", ".yaml", ".yml"}

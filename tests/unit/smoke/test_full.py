@@ -14,6 +14,9 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.addons.logging.addon import logs_test
+from mlops_infra.addons.metrics.addon import top_test
+from mlops_infra.addons.storage.addon import volume_test
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.smoke import basic as smoke_module
 from mlops_infra.app.smoke import full as full_module
@@ -33,9 +36,6 @@ from mlops_infra.app.smoke.full_checks import (
     parse_output,
 )
 from mlops_infra.errors import InfraError
-from mlops_infra.phases.addons.logging.addon import logs_test
-from mlops_infra.phases.addons.metrics import top_test
-from mlops_infra.phases.addons.storage import volume_test
 from mlops_infra.render.examples import example_file
 from mlops_infra.testing import FakeTransport
 from mlops_infra.transport.session import Reply

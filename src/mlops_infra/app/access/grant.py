@@ -13,9 +13,9 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
+from mlops_infra.addons.ml.logins import Logins
 from mlops_infra.app.access.listing import LABEL, Grant, Role, bindings, valid_name
 from mlops_infra.app.masters import on_first_master
-from mlops_infra.app.ml.logins import Logins
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kubeconfig import certified_name, server_url, store
 from mlops_infra.app.site.ssh_targets import targets_of

@@ -6,10 +6,10 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from pathlib import Path
 
+from mlops_infra.addons.ml.logins import add_logins, files_of
 from mlops_infra.app.access.grant import Granted, grant, new_grant
 from mlops_infra.app.access.listing import Grant, Role
 from mlops_infra.app.change import Person, PlatformChange
-from mlops_infra.app.ml.logins import add_logins, files_of
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
 from mlops_infra.model.checks.cluster import check_access

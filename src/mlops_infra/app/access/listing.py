@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
+from mlops_infra.addons.ml.shared import NAMESPACE
+from mlops_infra.addons.ml.tool import LOGIN_LABEL
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.core import API, Absent, ApiList, ApiObject, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError
-from mlops_infra.phases.addons.ml.shared import NAMESPACE
-from mlops_infra.phases.addons.ml.tool import LOGIN_LABEL
 
 __all__ = [
     "LABEL",

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import datetime
 
+from mlops_infra.addons.ml.logins import remove_logins
 from mlops_infra.app.access.grant import Revoked, revoke
 from mlops_infra.app.access.listing import Grant, read_register, select_grants
 from mlops_infra.app.change import Person, PlatformChange
-from mlops_infra.app.ml.logins import remove_logins
 from mlops_infra.app.platform import Platform
 
 __all__ = ["Revocation", "Revoke"]

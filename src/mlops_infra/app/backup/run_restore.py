@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from mlops_infra.app.access.listing import Grant, read_register
-from mlops_infra.app.addons.data import recover
+from mlops_infra.app.addon_data import recover
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.keys import identities

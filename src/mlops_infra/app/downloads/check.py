@@ -7,6 +7,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import cached_property, partial
 
+from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.app.downloads.containerd import other_containerd
 from mlops_infra.app.downloads.images import image_findings
 from mlops_infra.app.downloads.packages import Offer, package_findings, read_offer
@@ -16,7 +17,6 @@ from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import Facts, Phase, Plan, Secret
 from mlops_infra.engine.connect import Connections, in_threads
 from mlops_infra.engine.observation import Observation
-from mlops_infra.phases.addons.ml.shared import Stores
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import ImageNeed, Needs, companion_needs, needs_of_plan
 from mlops_infra.transport import Transport
@@ -92,7 +92,7 @@ class Downloads:
         is_changed = any(step.id.phase == "ml" and step.changes for step in plan.steps)
         if node is None or not is_changed or not (cluster.ml.database or cluster.ml.s3):
             return ()
-        from mlops_infra.app.ml.site_stores import login_findings  # slow to import
+        from mlops_infra.addons.ml.site_stores import login_findings  # slow to import
 
         stores = Stores(cluster, phase_context(self._context))
         return tuple(login_findings(stores, node, lambda *to: self._connections.session(node).forward(*to)))

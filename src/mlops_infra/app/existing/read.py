@@ -10,9 +10,9 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from mlops_infra.addons.metallb.state import POOLS
 from mlops_infra.app.change import Person
 from mlops_infra.app.existing.login import Login
-from mlops_infra.app.metallb.state import POOLS
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets_of, transport_of
 from mlops_infra.app.trust import trust

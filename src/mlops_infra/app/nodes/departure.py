@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from mlops_infra.app.addons.data import copies_on, discard, spare
+from mlops_infra.app.addon_data import copies_on, discard, spare
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
 from mlops_infra.app.nodes.guards import foreign_hosts, obstacles, refuse_obstacles

@@ -21,7 +21,7 @@ from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.model.site import Site
 
 if TYPE_CHECKING:
-    from mlops_infra.phases.addons.user.inputs import Prepared
+    from mlops_infra.phases.user_addons.inputs import Prepared
 
 __all__ = ["SiteContext", "open_site"]
 

@@ -8,6 +8,9 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
+from mlops_infra.addons.catalogue import ADDONS, enabled
+from mlops_infra.addons.monitoring.alertmanager import secret_name
+from mlops_infra.addons.monitoring.scrape import scrape_secret
 from mlops_infra.app.backup.keys import ensure_key, key_path, key_state, new_key
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import Record, ask_masters
@@ -17,9 +20,6 @@ from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addons.catalogue import ADDONS, enabled
-from mlops_infra.phases.addons.monitoring.alertmanager import secret_name
-from mlops_infra.phases.addons.monitoring.scrape import scrape_secret
 from mlops_infra.transport import Transport
 
 __all__ = [

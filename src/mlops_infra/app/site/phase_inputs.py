@@ -8,6 +8,8 @@ from functools import cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from mlops_infra.addons.catalogue import MANIFESTS, enabled
+from mlops_infra.addons.monitoring.user_files import monitoring_files
 from mlops_infra.app.backup.timer_inputs import scheduled_inputs
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import (
@@ -24,7 +26,6 @@ from mlops_infra.app.site.generated import (
 )
 from mlops_infra.app.site.secrets import resolve
 from mlops_infra.app.site.signing_keys import signing_key
-from mlops_infra.app.user_files.monitoring import monitoring_files
 from mlops_infra.app.user_files.secrets_and_keys import image_digests
 from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
@@ -35,9 +36,8 @@ from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addons.catalogue import MANIFESTS, enabled
-from mlops_infra.phases.addons.user.inputs import Prepared
 from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
+from mlops_infra.phases.user_addons.inputs import Prepared
 from mlops_infra.render.catalogue import IMAGES, artifact, fetch, version_key
 from mlops_infra.render.parsed import as_json, cached
 
@@ -112,8 +112,8 @@ def config_copy(context: SiteContext) -> str:
 def _addons(context: SiteContext, logins: Mapping[str, Secret]) -> tuple[Prepared, ...]:
     if not context.cluster.addons:
         return ()
-    from mlops_infra.app.addons.helm import Helm  # most platforms do not pay for the import
-    from mlops_infra.app.addons.prepare import prepare
+    from mlops_infra.app.user_addons.helm import Helm  # most platforms do not pay for the import
+    from mlops_infra.app.user_addons.prepare import prepare
 
     files = context.cluster.mirrors.files
     rendered = {one.declared.name: one for one in context.rendered}

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from mlops_infra.addons.catalogue import MANIFESTS, enabled
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.releases.data import parse_version
-from mlops_infra.phases.addons.catalogue import MANIFESTS, enabled
 from mlops_infra.render.catalogue import version_key
 
 __all__ = ["check_pinned", "load_for_mirror"]

@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 
+from mlops_infra.addons.logging.queries import LogQuery
+from mlops_infra.addons.logging.stored import ask_store
 from mlops_infra.app.logs.from_hosts import Source
-from mlops_infra.app.logs.queries import LogQuery
-from mlops_infra.app.logs.stored import ask_store
 from mlops_infra.app.smoke.full_checks import parse_output
 from mlops_infra.app.smoke.hosts import SmokeRun
 from mlops_infra.app.wait import attempts
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addons.smoke import Output
+from mlops_infra.phases.addon.smoke import Output
 from mlops_infra.render import render
 from mlops_infra.resources.api_wait import LONGEST_WAIT
 

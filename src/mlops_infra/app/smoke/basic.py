@@ -16,6 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
+from mlops_infra.addons.ingress.wildcard import CERTIFICATE
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.smoke.basic_checks import (
@@ -42,7 +43,6 @@ from mlops_infra.app.smoke.from_workstation import can_reach, fetch, repeat
 from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.addons.ingress.wildcard import CERTIFICATE
 from mlops_infra.render import render
 from mlops_infra.resources import kubectl_prelude
 from mlops_infra.resources.api_wait import LONGEST_WAIT

@@ -14,7 +14,9 @@ from threading import Thread
 from typing import Any, TypeVar
 from urllib.parse import quote as url_quote
 
-from mlops_infra.app.monitoring.prometheus import ACTIVE_TARGETS
+from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons.monitoring.login import asking_prelude
+from mlops_infra.addons.monitoring.queries import ACTIVE_TARGETS
 from mlops_infra.app.smoke.addons import AddonSmoke
 from mlops_infra.app.smoke.basic_checks import Deployed, ProbeResult, Result, SmokeCheck, parse_probes
 from mlops_infra.app.smoke.from_workstation import families_at, prediction_at, repeat
@@ -33,8 +35,6 @@ from mlops_infra.app.smoke.full_checks import (
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import InfraError
-from mlops_infra.phases.addons.catalogue import ADDONS
-from mlops_infra.phases.addons.monitoring.login import asking_prelude
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
 from mlops_infra.resources.api_wait import LONGEST_WAIT
@@ -224,7 +224,7 @@ def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[
         ("targets", "prometheus-server:9090", ACTIVE_TARGETS),
         ("alerts", "alertmanager:9093", f"/api/v2/alerts?filter={url_quote('alertname=Watchdog')}"),
     ]
-    script = asking_prelude() + render("smoke/full-platform.sh.j2", server=run.server(master), queries=queries)
+    script = asking_prelude() + render("monitoring/smoke.sh.j2", server=run.server(master), queries=queries)
     told = 0.0
     for now in attempts(run.here(SCRAPED), 3):
         try:

@@ -8,9 +8,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.app.monitoring.prometheus import active_targets
+from mlops_infra.addons.monitoring.queries import active_targets
 from mlops_infra.app.smoke.basic_checks import ProbeResult, Result, SmokeCheck
-from mlops_infra.phases.addons.smoke import Output, failed
+from mlops_infra.phases.addon.smoke import Output, failed
 
 __all__ = [
     "FAMILIES",

@@ -6,19 +6,19 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
+from mlops_infra.addons.monitoring.addon import NAME
+from mlops_infra.addons.monitoring.prometheus import NAMESPACE
+from mlops_infra.addons.monitoring.user_files import monitoring_files
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.app.site.record import Record
-from mlops_infra.app.user_files.monitoring import monitoring_files
 from mlops_infra.app.user_files.secrets_and_keys import secret_doubts
 from mlops_infra.app.user_files.tls import check_tls
 from mlops_infra.core import ApiObject, Facts, Phase
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
-from mlops_infra.phases.addons.monitoring.phase import NAME
-from mlops_infra.phases.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
 

@@ -24,14 +24,14 @@ def validate_site(config: Path, *, lab: bool = False, secrets: bool = True) -> S
     def check_files(cluster: Cluster) -> Iterator[ConfigFinding]:
         found = list(check_secrets_and_keys(cluster, base, private=secrets))
         if any(references_in(cluster.monitoring)):
-            from mlops_infra.app.user_files.monitoring import monitoring_files  # slow to import
+            from mlops_infra.addons.monitoring.user_files import monitoring_files  # slow to import
 
             files = monitoring_files(cluster, base)
             known = {one.keys for one in found}
             found += (one for one in files.findings if one.keys not in known and (secrets or one.keys[-1] != "config"))
             found += files.refused.values()
         if cluster.addons:
-            from mlops_infra.app.addons.prepare import check_files as check_addons  # slow to import
+            from mlops_infra.app.user_addons.prepare import check_files as check_addons  # slow to import
 
             found += check_addons(cluster, base)
         if fault := outdated_store(with_noted_store(cluster, Site(config.absolute(), lab))):

@@ -5,6 +5,10 @@ from __future__ import annotations
 from shlex import quote
 from typing import Any
 
+from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons.declaration import Addon
+from mlops_infra.addons.monitoring.evidence import OFF, SILENT, answer
+from mlops_infra.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.core import API, ApiObject, Probe, Unknown
 from mlops_infra.doctor.check import (
     NO_API,
@@ -19,16 +23,12 @@ from mlops_infra.doctor.check import (
     on_host,
 )
 from mlops_infra.doctor.evidence.addons import addon_check
-from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
 from mlops_infra.doctor.probes import NODES, kubelet_of_masters
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.addons.addon import Addon
-from mlops_infra.phases.addons.catalogue import ADDONS
-from mlops_infra.phases.addons.checks import AddonCheck, AlertCheck, ApiCheck, Fault, HostCheck
-from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
-from mlops_infra.phases.addons.user.resources import BROKEN
+from mlops_infra.phases.addon.checks import AddonCheck, AlertCheck, ApiCheck, Fault, HostCheck
+from mlops_infra.phases.user_addons.resources import BROKEN
 
 __all__ = ["EARLY", "LATE", "OWN"]
 

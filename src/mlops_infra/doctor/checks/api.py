@@ -5,6 +5,8 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Mapping
 
+from mlops_infra.addons.monitoring.evidence import OFF, SILENT, answer
+from mlops_infra.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.core import Absent
 from mlops_infra.doctor.check import (
     NO_API,
@@ -22,7 +24,6 @@ from mlops_infra.doctor.check import (
 from mlops_infra.doctor.evidence.masters import MASTER, is_ready, own_server
 from mlops_infra.doctor.evidence.needs import endpoint_needs, master_needs
 from mlops_infra.doctor.evidence.objects import ready_addresses
-from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
 from mlops_infra.doctor.probes import (
     API_ENDPOINTS,
     CERTIFICATES,
@@ -32,7 +33,6 @@ from mlops_infra.doctor.probes import (
     output_of,
 )
 from mlops_infra.doctor.view import View
-from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.phases.x509 import names_of
 
 __all__ = ["DEPRECATED", "ENDPOINTS", "LB", "NONE", "SAN", "SERVER"]

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from mlops_infra.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.core import Absent
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, on_host
 from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.probes import NO_EXTERNAL_IPS, control_plane_of_masters
 from mlops_infra.doctor.view import View
-from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 
 __all__ = ["EXTERNALIPS", "METRICS", "MONITORING"]
 

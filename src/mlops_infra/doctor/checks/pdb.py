@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from mlops_infra.addons.ml.database import budget_name
+from mlops_infra.addons.ml.shared import DATABASE
+from mlops_infra.addons.ml.shared import NAMESPACE as ML_NAMESPACE
 from mlops_infra.doctor.check import Check, Finding, Severity, Verdict, api_probes
 from mlops_infra.doctor.evidence.objects import Item, objects_finding, of_objects, pods_of
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Budget, Pod
-from mlops_infra.phases.addons.ml.database import budget_name
-from mlops_infra.phases.addons.ml.shared import DATABASE
-from mlops_infra.phases.addons.ml.shared import NAMESPACE as ML_NAMESPACE
 from mlops_infra.phases.lifecycle.outage import only_node
 
 __all__ = ["BLOCKED", "OVERLAP"]

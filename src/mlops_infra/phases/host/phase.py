@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from mlops_infra.addons.catalogue import on_host
+from mlops_infra.addons.flannel.direct_routes import direct_routes
+from mlops_infra.addons.flannel.pod_interfaces import pod_interfaces
 from mlops_infra.core import FailurePolicy, Phase, Resource, Secret, Step
 from mlops_infra.model.cluster import AUDIT_POLICY, Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ranges import is_address
-from mlops_infra.phases.addons.catalogue import on_host
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import AptKey, PhaseContext
-from mlops_infra.phases.host.direct_routes import direct_routes
 from mlops_infra.phases.host.distribution import (
     DOCKER_KEY,
     DistributionRepository,
@@ -22,7 +23,6 @@ from mlops_infra.phases.host.distribution import (
 )
 from mlops_infra.phases.host.mirror_logins import apt_logins
 from mlops_infra.phases.host.node_packages import later_packages
-from mlops_infra.phases.host.pod_interfaces import pod_interfaces
 from mlops_infra.phases.host.proxy import apt_proxy
 from mlops_infra.phases.host.time_sync import time_resources
 from mlops_infra.phases.kubeadm.releases import minor_of

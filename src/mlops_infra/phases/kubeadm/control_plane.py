@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from mlops_infra.addons.ingress.wildcard import wildcard_timer
+from mlops_infra.addons.monitoring.host_exporters import master_exporter
+from mlops_infra.addons.monitoring.login import login_on_master
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Stat, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join
-from mlops_infra.phases.addons.ingress.wildcard import wildcard_timer
-from mlops_infra.phases.addons.monitoring.host_exporters import master_exporter
-from mlops_infra.phases.addons.monitoring.login import login_on_master
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.only_where import OnlyWhere

@@ -10,12 +10,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
+from mlops_infra.addons.catalogue import enabled
+from mlops_infra.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import flannel_parts, metallb_metrics
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host, Role
 from mlops_infra.model.sections.ranges import is_address
-from mlops_infra.phases.addons.catalogue import enabled
-from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
 
 __all__ = [
     "CLIENTS",

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
+from mlops_infra.addons.catalogue import enabled
+from mlops_infra.addons.ingress.traefik import traefik_images
+from mlops_infra.addons.monitoring.addon import monitoring_images
+from mlops_infra.addons.monitoring.exporters import exporter_images
+from mlops_infra.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.addons.catalogue import enabled
-from mlops_infra.phases.addons.ingress.traefik import traefik_images
-from mlops_infra.phases.addons.monitoring.exporters import exporter_images
-from mlops_infra.phases.addons.monitoring.host_exporters import is_wanted
-from mlops_infra.phases.addons.monitoring.phase import monitoring_images
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.transport.registry import ImageName, origin_of
 

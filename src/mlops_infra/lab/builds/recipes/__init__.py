@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from importlib import import_module
 
+from mlops_infra.addons.declaration import Addon
 from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.golang import GoProgram
 from mlops_infra.mirror.deb import Deb
 from mlops_infra.mirror.oci import Image
 from mlops_infra.mirror.versions import MirrorPlan, Versions
-from mlops_infra.phases.addons.addon import Addon
 
 __all__ = ["AddonRecipe", "recipe_of", "recipes"]
 

@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from mlops_infra.addons.gpu.addon import GPU
+from mlops_infra.addons.gpu.host import TOOLKIT
 from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.golang import GoProgram, Toolchain
 from mlops_infra.lab.builds.recipes import AddonRecipe
@@ -14,8 +16,6 @@ from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.mirror.oci import Image
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.versions import DRIVER_PACKAGE, Versions
-from mlops_infra.phases.addons.gpu.addon import GPU
-from mlops_infra.phases.addons.gpu.host import TOOLKIT
 
 __all__ = ["DRIVER_PACKAGE", "DRIVER_VERSIONS", "RECIPE", "driver_package"]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from mlops_infra.addons.ml.shared import RCLONE, images
 from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.conda import program_from_conda
 from mlops_infra.lab.builds.golang import GoProgram
@@ -16,7 +17,6 @@ from mlops_infra.mirror.debian import base_packages, image_packages
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.versions import Versions
-from mlops_infra.phases.addons.ml.shared import RCLONE, images
 
 __all__ = ["RECIPE", "garage_program", "rclone_program"]
 

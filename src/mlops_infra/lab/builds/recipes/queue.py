@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from mlops_infra.addons.queue.kueue import images
 from mlops_infra.lab.builds.golang import GoProgram
 from mlops_infra.lab.builds.recipes import AddonRecipe
 from mlops_infra.mirror.versions import Versions
-from mlops_infra.phases.addons.queue.kueue import images
 
 __all__ = ["RECIPE"]
 

@@ -1,0 +1,129 @@
+"""The `gpu-hosts` phase: NVIDIA's toolkit, the hold of the driver, the device plugin's settings, and metrics."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from shlex import quote
+from typing import Any
+
+from mlops_infra.addons.declaration import PackageSource
+from mlops_infra.addons.monitoring.host_exporters import TEXTFILES, is_wanted
+from mlops_infra.core import FailurePolicy, Handler, Phase, Resource, Step, StepId
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.context import AptKey, PhaseContext
+from mlops_infra.phases.host.distribution import DistributionRepository
+from mlops_infra.render import to_yaml
+from mlops_infra.resources import Directory, File, GuardedCommand, Packages, UnitState, daemon_reload, restart_unit
+
+__all__ = ["DRIVER", "RESTART_PLUGIN", "SETTINGS", "SOURCE", "TOOLKIT", "hosts_phase", "is_managed", "resource_of"]
+
+NAME = "gpu-hosts"
+TOOLKIT = "nvidia-container-toolkit-base"
+"""Without libnvidia-container and its hook, whose containers lose their GPUs at each `systemctl daemon-reload`."""
+SOURCE = PackageSource(
+    "nvidia-container-toolkit",
+    "https://nvidia.github.io/libnvidia-container/stable/deb/{arch}",
+    AptKey("https://nvidia.github.io/libnvidia-container/gpgkey", "C95B321B61E88C1809C4F759DDCAE044F796ECB0"),
+    {TOOLKIT: "nvidia_toolkit"},
+)
+DRIVER = (
+    "^((lib)?nvidia-([^c]|c[^o]|co[^n])|linux-modules-nvidia-[^.]*$|xserver-xorg-video-nvidia|"
+    "firmware-nvidia|cuda-drivers|libcuda1|libnvcuvid|lib(glx|egl|gles)-nvidia)"
+)
+"""The packages of the driver on Debian and Ubuntu, and from NVIDIA; not `nvidia-container-…`, and not Ubuntu's
+modules for one kernel, which an update of the driver removes."""
+SETTINGS = "/etc/mlops-infra/gpu"
+_PLUGIN = "crictl ps -q --label io.kubernetes.container.name=nvidia-device-plugin-ctr"
+RESTART_PLUGIN = f"{_PLUGIN} | xargs -r crictl stop --timeout 10"
+"""The kubelet starts it again. Pods keep their GPUs meanwhile."""
+_RESTART_AND_WAIT = f"""\
+[ -n "$({_PLUGIN})" ] || exit 0
+{RESTART_PLUGIN}
+for _ in $(seq 90); do sleep 1; [ -z "$({_PLUGIN})" ] || break; done
+# Until the kubelet has reported it.
+sleep 3
+"""
+_UNIT, _SCRIPT = "mlops-infra-gpu.service", "/usr/local/lib/mlops-infra/mlops-infra-gpu"
+_SERVICE = f"""\
+# Written by mlops-infra.
+[Unit]
+Description=Metrics of the graphics cards
+
+[Service]
+ExecStart={_SCRIPT} {TEXTFILES}/gpu.prom
+ExecStopPost=rm -f {TEXTFILES}/gpu.prom
+Restart=always
+RestartSec=15
+
+[Install]
+WantedBy=multi-user.target
+"""
+_KERNEL = """\
+// Written by mlops-infra: a kernel that arrives unattended may lack NVIDIA's module. `hosts patch` updates both.
+Unattended-Upgrade::Package-Blacklist { "^linux-(?!libc-dev|firmware|base)"; };
+"""
+_UNHELD = (
+    "dpkg-query -W -f '${db:Status-Abbrev} ${binary:Package}\\n' | awk '$1 == \"ii\" { print $2 }' | "
+    f"grep -E {quote(DRIVER)}"
+)
+
+
+def is_managed(host: Host) -> bool:
+    """Whether it has GPUs, and they are not left to NVIDIA's operator."""
+    return host.gpu is not None and not host.gpu.operator
+
+
+def resource_of(host: Host) -> str:
+    """What pods ask for."""
+    return "nvidia.com/gpu.shared" if host.gpu and host.gpu.share > 1 else "nvidia.com/gpu"
+
+
+def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
+    steps = tuple(
+        Step(NAME, host.name, _resources(cluster, host, context), needs=frozenset({StepId("runtime", host.name)}))
+        for host in filter(is_managed, cluster.nodes)
+    )
+    return Phase(NAME, "Hosts with GPUs", steps, FailurePolicy(1.0))
+
+
+def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Resource, ...]:
+    plugin = (Handler("restart:nvidia-device-plugin", _RESTART_AND_WAIT, order=70),)
+    found: list[Resource] = []
+    if not cluster.mirrors.apt:
+        found.append(DistributionRepository(SOURCE.name, SOURCE.url, context.apt_key(SOURCE.key), suites="/"))
+    found += [
+        Packages("nvidia-toolkit", {TOOLKIT: f"{cluster.versions.nvidia_toolkit}-*"}, hold=True, notifies=plugin),
+        # An update of the libraries alone would take the GPUs from all pods until the next boot.
+        GuardedCommand(
+            "hold-nvidia-driver",
+            f"! {_UNHELD}",
+            f"{_UNHELD} | xargs -r apt-mark hold",
+            "hold of NVIDIA's driver",
+            "not held",
+        ),
+        File(
+            f"{SETTINGS}/plugin.yaml", "# Written by mlops-infra.\n" + to_yaml(_plugin_settings(host)), notifies=plugin
+        ),
+    ]
+    if cluster.host.unattended_upgrades == "exclude":
+        found.append(File("/etc/apt/apt.conf.d/53mlops-infra-gpu", _KERNEL))
+    if is_wanted(cluster):
+        restart = restart_unit(_UNIT)
+        found += [
+            Directory(TEXTFILES, mode=0o755),
+            File(_SCRIPT, Path(__file__).with_name("metrics.sh").read_text("utf-8"), mode=0o755, notifies=(restart,)),
+            File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),
+            UnitState(_UNIT, enabled=True, active=True),
+        ]
+    return tuple(found)
+
+
+def _plugin_settings(host: Host) -> dict[str, Any]:
+    """A file on each host, so that one DaemonSet serves hosts with different shares."""
+    if not host.gpu or host.gpu.share == 1:
+        return {"version": "v1"}
+    shared = {"name": "nvidia.com/gpu", "replicas": host.gpu.share}
+    # Two shares are not twice the time, so a pod may ask for one only.
+    slicing = {"renameByDefault": True, "failRequestsGreaterThanOne": True, "resources": [shared]}
+    return {"version": "v1", "sharing": {"timeSlicing": slicing}}

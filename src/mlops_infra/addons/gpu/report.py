@@ -1,0 +1,219 @@
+"""What a host reports about its GPUs, and the checks, refusals and lines of `status` that follow from it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from mlops_infra.addons.declaration import StatusLine
+from mlops_infra.addons.gpu.host import RESTART_PLUGIN, TOOLKIT, is_managed, resource_of
+from mlops_infra.core import ApiList, Command, Facts, Package, Probe, System
+from mlops_infra.kube.node import NODES
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.checks import Fault, HostCheck
+from mlops_infra.phases.preflight.finding import PreflightFinding
+
+__all__ = ["CHECKS", "PODS", "REPORT", "driver_findings", "probes_of", "status_lines"]
+
+REPORT = Command("gpu", Path(__file__).with_name("report.sh").read_text("utf-8"), timeout=15)
+PODS = ApiList("pods", api_version="v1")
+_NEEDS_RESET = re.compile(r"NVRM: Xid \([^)]*\): (46|48|79|95|119|120|154)\b")
+_NO_NOUVEAU = "echo 'blacklist nouveau' >/etc/modprobe.d/no-nouveau.conf && update-initramfs -u"
+_HEADERS = "apt-get install -y --reinstall linux-headers-{}"
+"""DKMS builds its modules when the headers of a kernel are installed."""
+_DEBIAN = (
+    "apt-get install -y curl linux-headers-$(dpkg --print-architecture) && "
+    "curl -fO https://developer.download.nvidia.com/compute/cuda/repos/debian{release}/{arch}/cuda-keyring_1.1-1_all.deb"
+    " && dpkg -i cuda-keyring_1.1-1_all.deb && apt-get update && "
+    "apt-get install -y nvidia-driver-cuda nvidia-kernel-open-dkms"
+)
+"""From NVIDIA's repository: Debian's own driver is too old for CUDA 13."""
+_UBUNTU_TOOLS = (
+    "apt-get install -y $(dpkg -l 'nvidia-kernel-common-*' | grep -oP '^[ih]i +\\K[^ :]+' | sed s/kernel-common/utils/)"
+)
+"""nvidia-smi in the version of the installed driver."""
+_UBUNTU = f"apt-get install -y ubuntu-drivers-common && ubuntu-drivers install --gpgpu && {_UBUNTU_TOOLS}"
+_CUDA_13 = 580
+"""The oldest driver for it."""
+_FULL_TOOLKIT = Package("nvidia-container-toolkit")
+
+
+def probes_of(_: Cluster, host: Host) -> frozenset[Probe[Any]]:
+    return frozenset({REPORT, System(), Package(TOOLKIT), _FULL_TOOLKIT} if is_managed(host) else ())
+
+
+def driver_findings(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+    """Refuses a new host without a working driver. Later it is a warning: one GPU must not stop every `up`."""
+    if not is_managed(host):
+        return
+    yield from _other_toolkit(cluster, host, facts)
+    versions = {int(line.rpartition(", ")[2].partition(".")[0] or 0) for line in _values(facts, "card")}
+    if versions and min(versions) < _CUDA_13 and not facts.value(Package(TOOLKIT)):
+        brief = f"NVIDIA's driver {min(versions)} is too old for CUDA 13, which PyPI's torch uses"
+        remedy = f"install driver {_CUDA_13} or later (docs/how-to/gpu.md), or use builds of torch for CUDA 12"
+        yield PreflightFinding(host.name, "warn", brief, "", remedy)
+    if fault := _nouveau(host, facts) or _driver(host, facts):
+        steps = " && ".join(filter(None, (fault.script, "reboot" * fault.reboots)))
+        yield PreflightFinding(
+            host.name,
+            "warn" if facts.value(Package(TOOLKIT)) else "refuse",
+            fault.brief,
+            fault.cause,
+            f"as root on {host.name}: {steps}",
+        )
+
+
+def _other_toolkit(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+    full, wanted = facts.value(_FULL_TOOLKIT), cluster.versions.nvidia_toolkit
+    if full and (version := full.version.partition("-")[0]) != wanted:
+        yield PreflightFinding(
+            host.name,
+            "refuse",
+            f"{_FULL_TOOLKIT.name} {version} is installed, and apt would remove it to install {TOOLKIT} {wanted}",
+            "both packages must have the same version",
+            f'set `versions.nvidia_toolkit: "{version}"`, or on the host: apt-get remove {_FULL_TOOLKIT.name}',
+        )
+
+
+def status_lines(_: Cluster, host: Host, facts: Facts) -> Iterator[StatusLine]:
+    if not is_managed(host):
+        return
+    cards, resource = [line.split(", ") for line in _values(facts, "card")], resource_of(host)
+    usable, users = _count(host, facts, "allocatable"), dict(_users(host, facts))
+    free = None if usable is None else max(usable - sum(users.values()), 0)
+    names = [f"{card[0]} ({card[1]} MiB)" for card in cards]
+    parts = [f"{names.count(name)} x {name}" for name in dict.fromkeys(names)] or ["no GPU responds"]
+    parts += [f"driver {cards[0][-1]}"] if cards else []
+    parts += [] if usable is None else [f"{free} of {usable} {resource} free"]
+    parts += [f"held by {', '.join(users)}"] if users else []
+    parts = parts if facts.value(REPORT) else ["unknown"]
+    fields = {"host": host.name, "cards": [card[0] for card in cards], "driver": cards[0][-1] if cards else None}
+    counts = {"resource": resource, "allocatable": usable, "free": free, "pods": list(users)}
+    yield StatusLine(f"{host.name}: {', '.join(parts)}", {**fields, **counts})
+
+
+def _values(facts: Facts, word: str) -> list[str]:
+    lines = answer.stdout.splitlines() if (answer := facts.value(REPORT)) else ()
+    return [line.removeprefix(f"{word} ") for line in lines if line.startswith(f"{word} ")]
+
+
+def _count(host: Host, facts: Facts, field: str) -> int | None:
+    """Of the host's resource in the status of its Node; None without an answer of the API."""
+    nodes = (node for node in facts.value(NODES) or () if node["metadata"]["name"] == host.name)
+    return next((int(node.get("status", {}).get(field, {}).get(resource_of(host), 0)) for node in nodes), None)
+
+
+def _users(host: Host, facts: Facts) -> Iterator[tuple[str, int]]:
+    def held(container: Mapping[str, Any]) -> int:
+        return int(container.get("resources", {}).get("limits", {}).get(resource_of(host), 0))
+
+    for pod in facts.value(PODS) or ():
+        spec, meta = pod["spec"], pod["metadata"]
+        count = max([sum(map(held, spec["containers"])), *map(held, spec.get("initContainers", ()))])
+        if count and spec.get("nodeName") == host.name and pod["status"].get("phase") in ("Pending", "Running"):
+            yield f"{meta['namespace']}/{meta['name']}", count
+
+
+def _nouveau(_: Host, facts: Facts) -> Fault | None:
+    if not _values(facts, "nouveau") or not _values(facts, "error"):
+        return None
+    return Fault(
+        "nouveau holds the GPUs",
+        "/sys/module/nouveau exists",
+        "NVIDIA's driver cannot load beside it",
+        _NO_NOUVEAU,
+        reboots=True,
+    )
+
+
+def _driver(_: Host, facts: Facts) -> Fault | None:
+    error, system = " ".join(_values(facts, "error")), facts.value(System())
+    if not error:
+        return None
+    if "version mismatch" in error:
+        cause = "its packages were updated, and the earlier module is still loaded"
+        return Fault("NVIDIA's driver and its libraries have different versions", error, cause, reboots=True)
+    if "not installed" in error:
+        is_ubuntu = system is None or system.os_id == "ubuntu"
+        if _values(facts, "module"):
+            tools = _UBUNTU_TOOLS if is_ubuntu else "apt-get install -y nvidia-smi"
+            return Fault("nvidia-smi is not installed", error, "the driver's module is loaded without its tools", tools)
+        install, cause = _UBUNTU, "mlops-infra does not install it"
+        if system is not None and not is_ubuntu:
+            arch = "sbsa" if system.arch in ("arm64", "aarch64") else "x86_64"
+            install = _DEBIAN.format(release=system.os_version.partition(".")[0], arch=arch)
+        return Fault("NVIDIA's driver is not installed", error, cause, install, reboots=True)
+    cause = "its module is not loaded, secure boot refuses it, or a GPU does not respond"
+    return Fault("NVIDIA's driver does not work", error, cause, "journalctl -k -b -g 'NVRM|nvidia' -n 20")
+
+
+def _next_kernel(_: Host, facts: Facts) -> Fault | None:
+    for kernel in _values(facts, "kernel"):
+        brief = f"after the next boot there are no GPUs: Linux {kernel} has no module nvidia"
+        cause = "DKMS has not built it, or the held package with the modules is behind (`hosts patch` updates it)"
+        return Fault(brief, f"/lib/modules/{kernel}/modules.dep", cause, _HEADERS.format(kernel))
+    return None
+
+
+def _cdi(_: Host, facts: Facts) -> Fault | None:
+    if not (stale := _values(facts, "stale")):
+        return None
+    cause = "the driver was changed or loaded again after the device plugin had started"
+    return Fault("the CDI file is out of date: new pods with a GPU fail", "\n".join(stale[:4]), cause, RESTART_PLUGIN)
+
+
+def _xid(_: Host, facts: Facts) -> Fault | None:
+    lines = [line for line in _values(facts, "xid") if _NEEDS_RESET.search(line)]
+    return (
+        Fault("a GPU needs a reset", "\n".join(lines[-3:]), "the driver has reported this Xid", reboots=True)
+        if lines
+        else None
+    )
+
+
+def _plugin(host: Host, facts: Facts) -> Fault | None:
+    there, usable = _count(host, facts, "capacity"), _count(host, facts, "allocatable")
+    if there is None or (there and usable == there):
+        return None
+    evidence = f"{resource_of(host)}: capacity {there}, allocatable {usable}"
+    if usable or (there and _values(facts, "xid")):
+        cause = "it does so after an Xid, and takes that back only when it is restarted"
+        return Fault("the device plugin has marked a GPU as unhealthy", evidence, cause, RESTART_PLUGIN)
+    cause = "the device plugin does not run, or has marked all GPUs as unhealthy"
+    return Fault(
+        "Kubernetes can use no GPU",
+        evidence,
+        cause,
+        "tail -n 20 /var/log/pods/kube-system_nvidia-device-plugin*/*/*.log",
+    )
+
+
+CHECKS = (
+    HostCheck("gpu.nouveau", "Is nouveau unloaded?", "It keeps NVIDIA's driver from loading.", probes_of, _nouveau),
+    HostCheck(
+        "gpu.driver", "Does NVIDIA's driver work?",
+        "`nvidia-smi` must list the GPUs: the driver is installed and loaded, in the version of its libraries.",
+        probes_of, _driver, ("gpu.nouveau",),
+    ),
+    HostCheck(
+        "gpu.kernel", "Does the next kernel have NVIDIA's module?",
+        "Without it the node returns from its next reboot Ready, but without GPUs.", probes_of, _next_kernel,
+    ),
+    HostCheck(
+        "gpu.xid", "Are the GPUs free of errors that need a reset?",
+        "Xid errors in the kernel's log since the last boot, of the kinds that need a reset.", probes_of, _xid,
+    ),
+    HostCheck(
+        "gpu.cdi", "Is the CDI file current?",
+        "The libraries and devices that it gives to containers must exist, with the same device numbers.",
+        probes_of, _cdi, ("gpu.driver",),
+    ),
+    HostCheck(
+        "gpu.plugin", "Can Kubernetes use all GPUs?",
+        "The node's allocatable GPUs must equal its capacity, and there must be some.",
+        probes_of, _plugin, ("gpu.driver", "gpu.xid", "node.ready"),
+    ),
+)  # fmt: skip

@@ -1,0 +1,205 @@
+"""The ingress controller."""
+
+from __future__ import annotations
+
+from mlops_infra.addons.ingress.reserved import claims, reserved_hosts
+from mlops_infra.core import Absent
+from mlops_infra.doctor.check import (
+    NO_API,
+    OK,
+    Check,
+    Finding,
+    Severity,
+    Skipped,
+    Verdict,
+    api_probes,
+    first_lines,
+    kubectl,
+)
+from mlops_infra.doctor.evidence.objects import Item, name_of, of_objects
+from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, deployment_runs, if_installed
+from mlops_infra.doctor.probes import INGRESS_CONFIG, INGRESS_LB, INGRESSES, OBJECTS, ingress
+from mlops_infra.doctor.view import View
+from mlops_infra.kube.objects import Object
+from mlops_infra.model.cluster import Cluster
+
+__all__ = ["ADDRESS", "ALLOWLISTS", "NAMES", "NODEPORTS", "PROXYPROTO", "UP"]
+
+_INGRESS = "ingress-nginx/ingress-nginx-controller"
+_RANGES = tuple(f"ingress.kubernetes.io/{kind}-source-range" for kind in ("whitelist", "allowlist", "denylist"))
+
+
+@of_objects("Service")
+def _node_ports(view: View, services: tuple[Item, ...]) -> Verdict:
+    ours = next((s for s in services if name_of(s) == _INGRESS), None)
+    if view.cluster.ingress.controller == "none" or ours is None:
+        return Skipped("the ingress controller is not installed, or is not ours")
+    ports = view.cluster.lb.ingress
+    wanted = {"http": ports.http_node_port, "https": ports.https_node_port}
+    has = {str(p.get("name")): p.get("nodePort") for p in ours.get("spec", {}).get("ports") or ()}
+    differ = {name: port for name, port in wanted.items() if has.get(name) != port}
+    if not differ:
+        return OK
+    return Finding(
+        "the ingress controller's node ports differ from those that HAProxy uses: "
+        + ", ".join(f"{name} {has.get(name) or 'none'} instead of {port}" for name, port in differ.items()),
+        f"Service {_INGRESS}",
+        "the Service was created again or edited, and Kubernetes chose other ports",
+        "mlops-infra up",
+        is_root_cause=True,
+    )
+
+
+def _proxy_protocol(view: View, _: str) -> Verdict:
+    config = view.api(INGRESS_CONFIG)
+    if config is None:
+        return NO_API
+    if isinstance(config, Absent) or view.cluster.ingress.controller != "nginx" or not view.cluster.hosts.lb:
+        return Skipped("the ingress controller or the load balancer is not ours")
+    if (config.get("data") or {}).get("use-proxy-protocol") != "true":
+        return OK
+    return Finding(
+        "the ingress controller expects the PROXY protocol, which HAProxy does not send there: requests fail",
+        f"ConfigMap {_INGRESS}: use-proxy-protocol: true",
+        "it was enabled to get the clients' addresses; `lb.ingress.proxy_protocol` in cluster.yaml does that",
+        kubectl(
+            view.a_master,
+            "-n ingress-nginx patch configmap ingress-nginx-controller --type merge -p "
+            '\'{"data":{"use-proxy-protocol":"false"}}\'',
+        ),
+        is_root_cause=True,
+    )
+
+
+def _allow_lists(view: View, _: str) -> Verdict:
+    if not _hides_clients(view.cluster):
+        return OK
+    listed = view.api(INGRESSES)
+    if listed is None or isinstance(listed, Absent):
+        return NO_API
+    names = [one.full_name for one in map(Object, listed) if any(k.endswith(_RANGES) for k in one.annotations)]
+    if not names:
+        return OK
+    return Finding(
+        f"{names[0] if len(names) == 1 else f'{len(names)} Ingresses'}: allow-lists see the address of a node, not of "
+        "the client",
+        first_lines(names, 6),
+        "through HAProxy allowed clients are refused, and a list of internal networks admits everybody",
+        "`lb.ingress.proxy_protocol: true` in cluster.yaml, then mlops-infra up",
+        is_root_cause=True,
+    )
+
+
+def _hides_clients(cluster: Cluster) -> bool:
+    return bool(cluster.hosts.lb) and cluster.ingress.controller != "none" and not cluster.lb.ingress.proxy_protocol
+
+
+def _names(view: View, _: str) -> Verdict:
+    if not reserved_hosts(view.cluster):
+        return OK
+    listed = view.api(INGRESSES)
+    if listed is None or isinstance(listed, Absent):
+        return NO_API
+    found = {one: claimed for one in map(Object, listed) if (claimed := claims(view.cluster, one))}
+    if not found:
+        return OK
+    first = next(iter(found))
+    return Finding(
+        f"{f'the Ingress {first.full_name}' if len(found) == 1 else f'{len(found)} Ingresses'} can get requests for "
+        "the platform's host names, with their passwords",
+        first_lines([f"{one.full_name}: {', '.join(claimed)}" for one, claimed in found.items()], 6),
+        "the API refuses such Ingresses only while they are created or changed",
+        kubectl(view.a_master, f"-n {first.namespace} delete ingress {first.name}"),
+        is_root_cause=True,
+    )
+
+
+def _ingress(view: View) -> Verdict:
+    return deployment_runs(view, ingress(view.cluster), "the ingress controller", "mlops-infra up", replicas=2)
+
+
+def _ingress_address(view: View) -> Verdict:
+    service = view.api(INGRESS_LB)
+    if service is None:
+        return NO_API
+    if isinstance(service, Absent) or not view.cluster.metallb.pool:
+        return Skipped("the ingress controller has no Service of type LoadBalancer, or there is no pool")
+    if service.get("status", {}).get("loadBalancer", {}).get("ingress"):
+        return OK
+    return Finding(
+        "the ingress controller's Service has no address",
+        "Service ingress-nginx/ingress-nginx-controller-lb: no address",
+        "the pool is exhausted, or MetalLB's controller does not work",
+        kubectl(view.a_master, "-n ingress-nginx describe service ingress-nginx-controller-lb"),
+    )
+
+
+NODEPORTS = Check(
+    "ingress.nodeports",
+    "Does the ingress controller use the node ports of HAProxy?",
+    Severity.ERROR,
+    _node_ports,
+    "The node ports of its Service are pinned to those of `lb.ingress`.",
+    scope="cluster",
+    api=api_probes(OBJECTS),
+)
+
+
+PROXYPROTO = Check(
+    "ingress.proxyproto",
+    "Do HAProxy and the ingress controller use the same protocol?",
+    Severity.ERROR,
+    _proxy_protocol,
+    "HAProxy sends no PROXY protocol header to the plain node ports; a controller that expects one rejects requests.",
+    scope="cluster",
+    api=api_probes(INGRESS_CONFIG),
+)
+
+
+ALLOWLISTS = Check(
+    "ingress.allowlists",
+    "Do the allow-lists of Ingresses see the client's address?",
+    Severity.WARNING,
+    _allow_lists,
+    "Without the PROXY protocol, requests through HAProxy seem to come from the pod network. Reports Ingresses that "
+    "allow or deny by address.",
+    scope="cluster",
+    api=lambda cluster: frozenset({INGRESSES} if _hides_clients(cluster) else ()),
+)
+
+
+NAMES = Check(
+    "ingress.names",
+    "Do only the platform's Ingresses claim its host names?",
+    Severity.ERROR,
+    _names,
+    "An admission policy reserves the names of Grafana, MLflow and the other services below `ingress.domain`. Reports "
+    "Ingresses that claimed one before it was reserved.",
+    scope="cluster",
+    api=lambda cluster: frozenset({INGRESSES} if reserved_hosts(cluster) else ()),
+)
+
+
+UP = Check(
+    "ingress.up",
+    "Does the ingress controller run?",
+    Severity.ERROR,
+    if_installed(ingress, "the ingress controller", _ingress),
+    "It serves HTTP and HTTPS for Ingress objects. Skipped if none is installed.",
+    scope="cluster",
+    api=api_objects(ingress),
+    depends_on=(*NODE_CAUSES, "cni.flannel", "dns.cluster"),
+    claims=("^ready:.*ingress controller$",),
+)
+
+
+ADDRESS = Check(
+    "ingress.address",
+    "Does the ingress controller have its address?",
+    Severity.ERROR,
+    if_installed(ingress, "the ingress controller", _ingress_address),
+    "The address of its Service of type LoadBalancer comes from MetalLB's pool.",
+    scope="cluster",
+    api=api_objects(ingress, INGRESS_LB),
+    depends_on=("metallb.controller", "metallb.pool"),
+)

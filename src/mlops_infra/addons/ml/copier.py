@@ -1,0 +1,49 @@
+"""The pod of `ml migrate`, in which rclone copies all objects from one store to another."""
+
+from __future__ import annotations
+
+from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
+from mlops_infra.phases.addon.objects import NOBODY, Manifest, container, from_secret, labels, metadata, pod_security
+from mlops_infra.render import render
+
+__all__ = ["COPIER", "copier_pod", "copy_script"]
+
+COPIER = "copier"
+_COPY = "bytes_in old: /tmp/keys >/dev/null\nrclone sync --metadata old: new:"
+_CHECK = "rclone check --download old: new:"
+_COMPARE = f"""\
+{_CHECK} --differ /tmp/differ && exit
+rclone copy --metadata --ignore-times --files-from-raw /tmp/differ old: new:
+{_CHECK}
+"""
+"""Compares every byte. `sync` goes by size and time, so it can miss an object that was replaced."""
+
+
+def copy_script(*, compares: bool) -> str:
+    return f"{render('ml/listing.sh.j2')}{_COPY}\n{_COMPARE * compares}"
+
+
+def copier_pod(stores: Stores, source: str, target: str, *, compares: bool) -> Manifest:
+    """It has no secrets, and succeeds only if rclone does."""
+    settings = {"CONFIG": "/dev/null", "STATS": "30s", "STATS_ONE_LINE": "true", "STATS_LOG_LEVEL": "NOTICE"}
+    for remote, name in (("OLD", source), ("NEW", target)):
+        own = {"TYPE": "s3", "PROVIDER": "Other", "ENV_AUTH": "true", "REGION": REGION, "LIST_VERSION": "2"}
+        own |= {"LIST_URL_ENCODE": "true", "CHUNK_SIZE": "16Mi", "ENDPOINT": f"http://{name}.{NAMESPACE}:{S3_PORT}"}
+        settings |= {f"CONFIG_{remote}_{key}": value for key, value in own.items()}
+    # Not the whole Secret: it names the Service `s3` as the endpoint.
+    keys = [from_secret(name, "s3", name) for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")]
+    program = container(
+        "rclone", stores.image("rclone"), (copy_script(compares=compares),), command=["sh", "-ec"], ports={},
+        cpu="100m", memory="256Mi", mounts={"/tmp": "tmp"},  # noqa: S108 - in the container
+        env=[*keys, *({"name": f"RCLONE_{key}", "value": value} for key, value in settings.items())],
+    )  # fmt: skip
+    spec = {
+        "restartPolicy": "Never",
+        "terminationGracePeriodSeconds": 1,
+        "automountServiceAccountToken": False,
+        "enableServiceLinks": False,
+        "securityContext": pod_security(NOBODY),
+        "containers": [program],
+        "volumes": [{"name": "tmp", "emptyDir": {}}],
+    }
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata(COPIER, labels=labels(COPIER)), "spec": spec}

@@ -1,0 +1,76 @@
+"""For `backup drill`: loads the database of the newest ML backup, and looks for the files of its models."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from pathlib import PurePosixPath
+from urllib.parse import unquote, urlsplit
+
+from mlops_infra.addons.ml.dump import DUMP
+from mlops_infra.addons.ml.shared import NAMESPACE
+from mlops_infra.addons.ml.stores import StoreAdmin
+from mlops_infra.app.platform import Platform
+from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
+from mlops_infra.kube.objects import Object
+from mlops_infra.phases.addon.objects import NAME_LABEL
+
+__all__ = ["MlDrill", "drill_ml", "missing_models"]
+
+_FAILED = "The backup of the ML stores cannot be tried"
+
+
+@dataclass(frozen=True, slots=True)
+class MlDrill:
+    """`snapshot` is None without a backup. `runs` is None if it has no database. `models` counts the logged models and
+    versions whose files were looked for, and `missing` names those that have none."""
+
+    snapshot: Snapshot | None = None
+    is_complete: bool = False
+    runs: int | None = None
+    models: int = 0
+    missing: tuple[str, ...] = ()
+
+    @property
+    def ok(self) -> bool:
+        return self.is_complete and not self.missing
+
+
+def drill_ml(platform: Platform) -> MlDrill:
+    """A temporary PostgreSQL runs in the pod of the dump. Raises InfraError, also if the database cannot be loaded."""
+    restic, ml = Restic(platform), platform.cluster.ml
+    listed = restic.snapshots()
+    raise_failure(listed.failures, _FAILED)
+    if (snapshot := listed.newest().get(f"{NAMESPACE}/{DUMP}")) is None:
+        return MlDrill()
+    admin = StoreAdmin(platform, _FAILED, "mlops-infra doctor")
+    pod = next((one for one in map(Object, admin.items("pods", "-l", f"{NAME_LABEL}={DUMP}")) if one.is_ready), None)
+    if pod is None:
+        raise admin.error(f"the pod of {NAMESPACE}/{DUMP} is not ready")
+    root = f"/{PurePosixPath(snapshot.path).name}"
+
+    def ask(command: str, path: str, *more: str) -> list[str]:
+        lines = restic.run(pod.spec["nodeName"], command, snapshot.place, snapshot.id, f"{root}{path}", *more)
+        raise_failure(lines, _FAILED)
+        return [line.text.removeprefix(root) for line in lines if line.word == "said"]
+
+    top = ask("files", "")
+    if "/saved" not in top or not (ml.has_database and ml.tracking):
+        return MlDrill(snapshot, "/saved" in top)
+    container = pod.status["containerStatuses"][0]["containerID"].rpartition("/")[2]
+    runs, *models = ask("feed", "/database", container, "sh /etc/dump/dump.sh drill") or [""]
+    if not runs.isdigit():
+        raise admin.error("the temporary database has not answered")
+    if not ml.has_object_store:
+        return MlDrill(snapshot, is_complete=True, runs=int(runs))
+    files = (path.removeprefix("/objects/mlflow") for path in ask("files", "/objects/mlflow", "--recursive"))
+    return MlDrill(
+        snapshot, is_complete=True, runs=int(runs), models=len(models), missing=missing_models(models, files)
+    )
+
+
+def missing_models(models: Iterable[str], files: Iterable[str]) -> tuple[str, ...]:
+    """`models`: lines with the URI of a model's files, and its name. `files`: the paths in MLflow's bucket."""
+    folders = {parent for path in map(PurePosixPath, files) for parent in path.parents}
+    places = (line.partition(" ")[::2] for line in models)
+    return tuple(name for uri, name in places if PurePosixPath(unquote(urlsplit(uri).path)) not in folders)

@@ -1,0 +1,70 @@
+"""`ml restore`: replaces the database and all objects by their last copy, the content of the claim `dump`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from mlops_infra.addons.ml.dump import DUMP
+from mlops_infra.addons.ml.room import check_room, space_of
+from mlops_infra.addons.ml.shared import NAMESPACE, has_dump
+from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin, wipe
+from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
+from mlops_infra.app.platform import Platform
+from mlops_infra.app.preflight_report import refuse
+from mlops_infra.app.wait import attempts
+from mlops_infra.errors import ConfigError, InfraError
+from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
+
+__all__ = ["MlRestore", "RestoreMl"]
+
+_AGAIN = "Run the same command again."
+
+
+@dataclass(frozen=True, slots=True)
+class MlRestore:
+    """`saved`: when the copy was made."""
+
+    saved: str
+    follow_up: FollowUp
+    ml: Ml
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreMl(PlatformChange[MlRestore, Followed]):
+    question: str = "Delete the present data?"
+
+    def plan(self, platform: Platform) -> MlRestore:
+        """Raises InfraError if there is no complete copy, or if it would not fit."""
+        cluster = platform.cluster
+        if not has_dump(cluster):
+            raise ConfigError("The ML stores have no backups", remedy="They need `ml` and `backup.volumes.enabled`.")
+        remedy = f"Get it from a backup: mlops-infra backup restore-volume {NAMESPACE}/dump"
+        admin = StoreAdmin(platform, "The copy of the ML stores cannot be read", "mlops-infra doctor")
+        # `backup restore-volume` has just restarted its pod.
+        for _ in attempts(120 * cluster.timeouts.scale, 2):
+            if DUMP in admin.state().ready:
+                break
+        if not (saved := admin.tool("dump", "saved")):
+            raise InfraError("There is no complete copy of the ML stores", remedy=remedy)
+        if cluster.ml.has_object_store and (store := admin.state().store) != SEAWEEDFS:
+            # The disks of a store that is down are unknown. That does not keep it from being replaced.
+            rooms = [one.room + one.used for one in space_of(store, admin.tool("space"))]
+            check_room(int(admin.tool("dump", "size", deadline=LONGEST)), cluster.ml, rooms)
+        return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml)
+
+    def refuse(self, planned: MlRestore) -> None:
+        refuse(planned.follow_up.refusals)
+        if planned.follow_up.plan.problems:
+            hosts = ", ".join(sorted({one.host for one in planned.follow_up.plan.problems}))
+            remedy = "Repair them, or remove them: mlops-infra workers remove NAME"
+            raise InfraError(f"The stores cannot be deleted while these hosts do not respond: {hosts}", remedy=remedy)
+
+    def apply(self, platform: Platform, person: Person, planned: MlRestore) -> Followed:
+        with platform.locked(
+            [name for name in planned.follow_up.seen.facts if platform.cluster.role(name) == "master"]
+        ):
+            person.note("· deleting the stores")
+            StoreAdmin(platform, "Nothing was deleted", _AGAIN).tool("dump", "hold", planned.saved)
+            wipe(StoreAdmin(platform, "The ML stores were not deleted completely", _AGAIN))
+            return Followed(planned.follow_up.apply(platform, person))

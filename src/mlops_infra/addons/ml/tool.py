@@ -1,0 +1,63 @@
+"""The script with which masters administer the ML services, and the files of these on hosts."""
+
+from __future__ import annotations
+
+from shlex import join
+
+from mlops_infra.addons.ml.registry import node_file
+from mlops_infra.addons.ml.seaweedfs import replication
+from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump, instances_of
+from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
+from mlops_infra.phases.context import PhaseContext
+from mlops_infra.render import render
+from mlops_infra.resources import File, UnitState, daemon_reload, kubectl_prelude
+
+__all__ = ["LOGINS_SCRIPT", "LOGIN_LABEL", "hosts_phase", "tool"]
+
+LOGIN_LABEL = "mlops-infra-login"
+"""Of the Secrets with the logins of a grant; its value is the grant's id."""
+_PHASE, _UNIT = "ml-hosts", "mlops-infra-ml-logins"
+LOGINS_SCRIPT = f"/usr/local/lib/mlops-infra/{_UNIT}"
+"""On every master: it makes the logins of the services equal to the grants."""
+
+
+def tool(cluster: Cluster, *arguments: str) -> str:
+    """The script with its arguments, for a shell that has `kubectl`. templates/tool.sh.j2 lists them."""
+    ml = cluster.ml
+    return f"set -- {join(arguments)}\n" + render(
+        "ml/tool.sh.j2",
+        namespace=NAMESPACE, state=STATE.name, replicas=cluster.ml_replicas, database=ml.has_database,
+        stores={name: instances_of(cluster, name) for name in cluster.ml_stores}, dump=has_dump(cluster),
+        services=["mlflow"] * ml.tracking + ["registry"] * ml.registry,
+        seaweedfs=SEAWEEDFS in cluster.ml_stores, replication=replication(cluster), label=LOGIN_LABEL,
+        own_buckets=OWN_BUCKETS, buckets=ml.buckets, shared=",".join(ml.buckets),
+    )  # fmt: skip
+
+
+def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
+    """Nodes learn the registry. Masters get a timer that deletes expired logins."""
+    stores = Stores(cluster, context)
+    steps = tuple(
+        Step(_PHASE, host.name, resources, needs=frozenset({StepId("runtime", host.name)}))
+        for host in (cluster.nodes if cluster.ml.has_stores and cluster.pod_nodes else ())
+        if (resources := _resources(stores, host))
+    )
+    return Phase(_PHASE, "ML services on hosts", steps, FailurePolicy(1.0))
+
+
+def _resources(stores: Stores, host: Host) -> tuple[Resource, ...]:
+    cluster = stores.cluster
+    pulls = (node_file(stores),) if cluster.ml.registry else ()
+    if host not in cluster.hosts.masters:
+        return pulls
+    script, unit, reload = LOGINS_SCRIPT, f"/etc/systemd/system/{_UNIT}", (daemon_reload(),)
+    return (
+        *pulls,
+        File(script, f"#!/bin/sh\n# Written by mlops-infra.\n{kubectl_prelude()}{tool(cluster, 'logins')}", mode=0o755),
+        File(f"{unit}.service", render("ml/logins.service.j2", script=script), notifies=reload),
+        File(f"{unit}.timer", render("ml/logins.timer.j2"), notifies=reload),
+        UnitState(f"{_UNIT}.timer", enabled=True, active=True),
+    )

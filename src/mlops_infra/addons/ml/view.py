@@ -1,0 +1,115 @@
+"""The output of the `ml` commands, and of the ML part of `backup drill`."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Any
+
+from mlops_infra.addons.ml.drill import MlDrill
+from mlops_infra.addons.ml.jobs import QueuedJob, amount_text
+from mlops_infra.addons.ml.migrate import Migration, OldData, OldDataDeleted
+from mlops_infra.addons.ml.restore import MlRestore
+from mlops_infra.addons.ml.status import MlState, Service
+from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
+from mlops_infra.ui.console import Style, size_text
+from mlops_infra.ui.report import table
+
+__all__ = [
+    "deleted_text",
+    "drill_shape",
+    "drill_text",
+    "migration_text",
+    "old_data_text",
+    "restore_text",
+    "state_shape",
+    "state_text",
+]
+
+_STORES = {SEAWEEDFS: "SeaweedFS", SINGLE_GARAGE: "Garage with one copy", GARAGE: "Garage with three copies"}
+
+
+def state_text(state: MlState, style: Style) -> str:
+    services = [("SERVICE", "STATE", "WHERE"), *((one.name, _state(one), one.address) for one in state.services)]
+    parts = [table(services, style) or ["All ML services are off: see `ml` in cluster.yaml."]]
+    # The long paths matter only for data that no service uses.
+    is_idle = all(one.used is None for one in state.volumes)
+    volumes = [(v.claim, v.node, size_text(v.used), size_text(v.free), v.path * is_idle) for v in state.volumes]
+    parts.append(table([("VOLUME", "NODE", "USED", "FREE", "DIRECTORY"), *volumes], style))
+    jobs = [
+        (j.namespace, j.name, "waits" if j.reason else "runs", j.since[:16].replace("T", " "), _asks(j))
+        for j in state.jobs
+    ]
+    parts.append(table([("NAMESPACE", "JOB", "STATE", "SINCE (UTC)", "ASKS FOR"), *jobs], style))
+    parts.append([f"{job.namespace}/{job.name} waits: {job.reason}" for job in state.jobs if job.reason])
+    parts.append([] if state.is_healthy else [f"{style.warn('try:')} mlops-infra doctor"])
+    return "\n\n".join("\n".join(lines) for lines in parts if lines)
+
+
+def state_shape(state: MlState) -> dict[str, Any]:
+    """docs/reference/json.md, `ml status`."""
+    return {name: list(entries) for name, entries in asdict(state).items()}
+
+
+def restore_text(planned: MlRestore, style: Style) -> str:
+    ml = planned.ml
+    parts = ["experiments and models"] * ml.has_database + ["artifacts, images and buckets"] * ml.has_object_store
+    lines = [f"The {', and the '.join(parts)} go back to {style.strong(planned.saved)}. Later changes are lost."]
+    if own := "PostgreSQL" if ml.database and ml.tracking else "bucket" if ml.s3 else "":
+        lines.append(f"The site's own {own} stays as it is, so the two may not match afterwards.")
+    return "\n".join((*lines, "MLflow, the registry and S3 are down meanwhile. An `up` follows."))
+
+
+def drill_text(done: MlDrill, style: Style) -> str:
+    if done.snapshot is None:
+        return f"ML stores  {style.bad('have no backup yet')}: `mlops-infra backup volumes`"
+    start = f"ML stores  as of {done.snapshot.time:%Y-%m-%d %H:%M} UTC: "
+    if not done.is_complete:
+        return f"{start}{style.bad('the dump is INCOMPLETE')}: `mlops-infra backup volumes`"
+    if done.runs is None:
+        return f"{start}the dump is complete"
+    found = f"{done.models - len(done.missing)} of {done.models} models and versions have their files"
+    missing = style.bad(f"; MISSING: {', '.join(done.missing[:10])}") if done.missing else ""
+    return f"{start}the database was loaded, with {done.runs} runs; {found}{missing}"
+
+
+def drill_shape(done: MlDrill | None) -> dict[str, Any] | None:
+    """docs/reference/json.md, `backup drill`."""
+    if done is None:
+        return None
+    counts = {"runs": done.runs, "models": done.models, "missing": list(done.missing)}
+    return {"snapshot": done.snapshot and done.snapshot.id, "complete": done.is_complete, **counts}
+
+
+def migration_text(planned: Migration, style: Style) -> str:
+    if planned.source == planned.target:
+        return f"{_STORES[planned.target]} has the objects. What is left is an `up`."
+    size = f" (up to {size_text(planned.size)})" if planned.size else ""
+    keys = f"These users need a new grant for S3: {', '.join(planned.without_key)}."
+    return "\n".join(
+        (
+            f"All objects{size} move from {_STORES[planned.source]} to {style.strong(_STORES[planned.target])}.",
+            "1. An `up` starts the new store, and the objects are copied while the services run.",
+            "2. S3 is closed, so artifacts and images are unavailable, until every object is read from both stores.",
+            "3. The new store takes over. The old data stays on the nodes.",
+            keys if planned.without_key else "All grants keep working.",
+        )
+    )
+
+
+def old_data_text(planned: OldData, _: Style) -> str:
+    if planned.is_copy:
+        return f"The new store is removed, with what was copied to it: {', '.join(planned.claims)}. An `up` follows."
+    return f"These volumes have the objects as they were before the migration: {', '.join(planned.claims)}"
+
+
+def deleted_text(done: OldDataDeleted, _: Style) -> str:
+    return f"Deleted {', '.join(done.claims)}." if done.claims else "There was no volume to delete."
+
+
+def _state(service: Service) -> str:
+    return f"{service.ready} of {service.wanted} ready" if service.wanted else "not installed"
+
+
+def _asks(job: QueuedJob) -> str:
+    amounts = (f"{amount_text(name, amount)} {name}" for name, amount in job.requests.items())
+    return ", ".join((f"{job.pods} pod{'s' * (job.pods != 1)}", *amounts))

@@ -1,0 +1,106 @@
+"""What add-ons need to declare their tests for `smoke --full`, and the result of every smoke test."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any, Protocol
+
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.logging import PYTHON
+from mlops_infra.phases.addon.objects import Manifest, pod_security
+from mlops_infra.render import render
+
+__all__ = ["Output", "Result", "Smoke", "SmokeCheck", "SmokeTest", "failed", "pod_test", "python_pod"]
+
+Output = Mapping[str, Sequence[str]]
+"""Of the lines `= KIND REST` that a script has printed: every REST of a kind."""
+
+
+class Result(StrEnum):
+    OK = "ok"
+    FAILED = "failed"
+    SKIPPED = "skipped"
+
+
+@dataclass(frozen=True, slots=True)
+class SmokeCheck:
+    """One line of the report. `source`: the hosts that probed."""
+
+    id: str
+    title: str
+    result: Result
+    source: str = ""
+    details: str = ""
+    cause: str = ""
+    remedy: str = ""
+    seconds: float = 0.0
+
+    @property
+    def is_ok(self) -> bool:
+        return self.result is Result.OK
+
+
+class Smoke(Protocol):
+    """A running smoke test. Its methods raise InfraError."""
+
+    @property
+    def cluster(self) -> Cluster: ...
+
+    def run(self, script: str) -> Output:
+        """Runs bash on a master, after `smoke/addon.sh.j2`."""
+
+    def attempts(self, seconds: float) -> Iterator[float]:
+        """Yields every few seconds, for this long."""
+
+    def nodes(self) -> set[str]:
+        """The nodes that run a pod of the basic test. Waits until that is known."""
+
+    def nodes_in_log_store(self) -> set[str]:
+        """The nodes of which the log store has lines of these pods."""
+
+
+SmokeTest = Callable[[Smoke], SmokeCheck]
+
+
+def failed(id: str, title: str, details: str, cause: str, remedy: str, *, source: str = "") -> SmokeCheck:
+    return SmokeCheck(id, title, Result.FAILED, source, details[:1500], cause, remedy)
+
+
+def python_pod(name: str, program: str, container: Mapping[str, Any] | None = None, **spec: Any) -> Manifest:
+    """A pod that runs a Python program and ends. `container` and `spec` are added to its own."""
+    own = {
+        "name": "smoke",
+        "image": f"docker.io/{PYTHON}",
+        "command": ["python3", "-c", program],
+        "resources": {"requests": {"cpu": "5m", "memory": "16Mi"}, "limits": {"memory": "64Mi"}},
+        "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+    }
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {"name": name, "labels": {"app": name}},
+        "spec": {
+            "restartPolicy": "Never",
+            "automountServiceAccountToken": False,
+            "enableServiceLinks": False,
+            "terminationGracePeriodSeconds": 0,
+            "securityContext": pod_security(65532, owns_volumes=True),
+            "containers": [{**own, **(container or {})}],
+            **spec,
+        },
+    }
+
+
+def pod_test(title: str, pod: Manifest, source: str, remedy: str, smoke: Smoke) -> SmokeCheck:
+    """The pod must exit with 0. Its name is the id of the check."""
+    name = pod["metadata"]["name"]
+    said = smoke.run(render("smoke/pod.sh.j2", name=name, pod=json.dumps(pod)))
+    if "passed" in said:
+        return SmokeCheck(name, title, Result.OK, source, said["passed"][0])
+    details = "\n".join(said.get("event", ()))
+    if "Insufficient" in details:
+        return SmokeCheck(name, title, Result.SKIPPED, source, f"nothing is free for it: {details}")
+    return failed(name, title, details, "", remedy, source=source)
