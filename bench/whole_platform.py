@@ -25,10 +25,9 @@ from readings import Fault, Memory, arrivals, memory_of, memory_table, waiting_t
 from results import Part, measured, publish
 from weekly import Command, tried, wait_healthy
 
-from mlops_infra.addons.monitoring.alert_rules import with_delay
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
+from mlops_infra.addons.monitoring.alert_rules import shipped_rules, with_delay
 from mlops_infra.lab.cgroup import discover
-from mlops_infra.render import plain_templates
+from mlops_infra.phases.context import TEXTFILES
 
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
 from webhook import ADDRESS, PORT, Webhook
@@ -250,7 +249,7 @@ def alerts(lab: Lab) -> Part:
     finally:
         hook.stop()
     shipped: dict[tuple[str, str], str] = {}
-    for text in plain_templates("monitoring/rules", ".yaml").values():
+    for text in shipped_rules().values():
         shipped |= waiting_times(text)
     lines = [
         "| fault | alert | s until the webhook gets it | of it `for:` here | default `for:` |",

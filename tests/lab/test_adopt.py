@@ -17,8 +17,8 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
+from mlops_infra.addons import addons
 from mlops_infra.mirror import default_directory
-from mlops_infra.model.releases.addons import addons
 from mlops_infra.model.sections.versions import Versions
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000), pytest.mark.long]

@@ -12,7 +12,7 @@ from failure_site import fetch
 from platform_lab import wait_for
 from ruamel.yaml import YAML
 
-from mlops_infra.addons.gpu.addon import GPU
+from mlops_infra.addons.gpu.addon import ADDON as GPU
 from mlops_infra.lab.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
@@ -109,7 +109,12 @@ def test_an_xid_is_found_and_alerts_fire(lab):
     lab("lab", "fail", "gpu-xid", HOST)
     for alert in ("GpuHeldButIdle", "GpuNeedsReset", "GpuLost"):
         wait_for(lambda a=alert: series(lab, f'ALERTS{{alertname="{a}",alertstate="firing",node="{HOST}"}}'), 150, 3)
-    assert not [query for graph in GPU.boards(None)[0].graphs for query, _ in graph.lines if not series(lab, query)]
+    assert not [
+        query
+        for graph in GPU.all_dashboards()[0]["graphs"]
+        for query in graph["queries"].values()
+        if not series(lab, query)
+    ]
     assert [one["check"] for one in findings(lab)["gpu.xid"]["follows"]] == ["gpu.plugin"]
 
 

@@ -24,7 +24,7 @@ from log_store import (
 )
 from platform_lab import HOSTS, WEBSITE, PlatformLab, wait_for, website
 
-from mlops_infra.addons.logging.addon import logs_board
+from mlops_infra.addons.logging.addon import ADDON as LOGGING
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long]
 
@@ -111,9 +111,11 @@ def test_each_user_can_do_only_its_part(stored: PlatformLab) -> None:
 
 def test_alerts_on_content_fire_and_every_panel_has_data(stored: PlatformLab) -> None:
     wait_for_content_alerts(stored, "worker-3")
-    board = logs_board(with_lines=True)
-    assert not [query for graph in board.graphs for query, _ in graph.lines if not prometheus(stored, query)]
-    assert not [query for _, query in board.logs if not rows(stored, query)]
+    board = LOGGING.all_dashboards()[0]
+    assert not [
+        query for graph in board["graphs"] for query in graph["queries"].values() if not prometheus(stored, query)
+    ]
+    assert not [query for query in board["logs"].values() if not rows(stored, query)]
 
 
 def test_the_smoke_test_finds_its_lines(stored: PlatformLab) -> None:

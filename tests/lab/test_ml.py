@@ -36,7 +36,8 @@ from platform_lab import wait_for
 from ruamel.yaml import YAML
 
 from console_blocks import examples_of, matches, outputs_of
-from mlops_infra.addons.ml.addon import ML
+from mlops_infra.addons.ml.addon import ADDON as ML
+from mlops_infra.addons.monitoring.alert_rules import shipped_rules
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -82,9 +83,9 @@ def test_the_services_work_and_are_watched(lab, ada):
     assert all(one["used"] and one["free"] for one in lab.json("ml", "status")["volumes"])
     assert whole_instances(lab) == 3
     assert lab.on("worker-1", "nsenter -n -t $(pgrep -f '^/garage ') sysctl -n net.ipv4.tcp_retries2") == "6\n"
-    for query in (query for graph in ML.boards(None)[0].graphs for query, _ in graph.lines):
+    for query in (query for graph in ML.all_dashboards()[0]["graphs"] for query in graph["queries"].values()):
         wait_for(lambda q=query: series(lab, q), 120, 5)
-    for name in sorted(set(re.findall(r"garage_local\w+|mlops_infra_ml_\w+|\(garage_\)\?\w+", ML.alerts))):
+    for name in sorted(set(re.findall(r"garage_local\w+|mlops_infra_ml_\w+|\(garage_\)\?\w+", shipped_rules()["ml"]))):
         assert series(lab, f'{{__name__=~"{name}", namespace="mlops-ml"}}'), name
     assert not series(lab, 'ALERTS{alertname=~"Ml(Database|Service|Queue|Copies).*"}')
 

@@ -20,7 +20,7 @@ from mlops_infra.lab.builds.python_image import python_image
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
-from mlops_infra.phases.addon.images import images_in
+from mlops_infra.phases.addon.manifests import images_in
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 

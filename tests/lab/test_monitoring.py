@@ -18,7 +18,8 @@ from platform_lab import PlatformLab, wait_for
 from ruamel.yaml import YAML
 from webhook import ADDRESS, PORT, Webhook
 
-from mlops_infra.addons.monitoring.dashboards import DASHBOARDS
+from mlops_infra.addons.metallb.addon import ADDON as METALLB
+from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.app.smoke.full import ml_documents
 from mlops_infra.render import to_yaml
 
@@ -43,7 +44,10 @@ SETTINGS = {
     },
 }
 BOARDS = [
-    (board.name, graph.title, query) for board in DASHBOARDS for graph in board.graphs for query, _ in graph.lines
+    (board["name"], graph["title"], query)
+    for board in MONITORING.all_dashboards() + METALLB.all_dashboards()
+    for graph in board["graphs"]
+    for query in graph["queries"].values()
 ]
 SERVICE = "measured"
 """The namespace and host name of the example service."""

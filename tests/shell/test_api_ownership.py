@@ -17,8 +17,9 @@ from mlops_infra.core import Change, Facts
 from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.engine.protocol.parse import parse_answers
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import config_map, deployment, namespace, port, service
+from mlops_infra.phases.addon.objects import config_map, namespace
 from mlops_infra.resources import ApiObjects
+from sample_objects import deployment, port, service
 
 pytestmark = needs_binaries
 KUBECTL = f"kubectl --kubeconfig /etc/kubernetes/admin.conf --server {SERVER}"

@@ -9,11 +9,11 @@ from datetime import UTC, datetime, timedelta
 import pytest
 from sandbox import Sandbox, needs_root
 
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.model.sections.backup import SshDestination
 from mlops_infra.model.sections.base import FileName
 from mlops_infra.operations.packed import tar_of
 from mlops_infra.phases.backup import DIRECTORY, SCRIPT, scheduled_script, ssh_settings
+from mlops_infra.phases.context import TEXTFILES
 
 pytestmark = needs_root
 

@@ -9,9 +9,9 @@ import pytest
 from api_server import SERVER, needs_binaries, start_api_server
 from sandbox import Sandbox
 
-from mlops_infra.addons.storage.addon import volume_test
+from mlops_infra.addons.storage.checks import volume_test
 from mlops_infra.app.smoke import full
-from mlops_infra.app.smoke.addons import AddonSmoke
+from mlops_infra.app.smoke.addons import Smoke
 from mlops_infra.app.smoke.basic_checks import Deployed, parse_deployed
 from mlops_infra.core import SCALE_VARIABLE, Change, Facts, Kind
 from mlops_infra.engine.protocol.payload import BATCH_COMMAND, compile_batch, parse_batch, progress
@@ -183,5 +183,5 @@ def test_the_full_smoke_test_creates_its_objects_and_reports_while_it_waits(mast
     service = full._deploy(run, Deployed(), "m")
     assert "W waiting: 0 of 2 pods of the ML service are ready\n" in service
     assert "= event timed out after 180 s without progress" in service
-    waited = volume_test(AddonSmoke(run, "m"))
+    waited = volume_test(Smoke(run, "m"))
     assert "timed out after 90 s without progress: volume-writer has not ended" in waited.details

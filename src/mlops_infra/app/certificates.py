@@ -2,24 +2,23 @@
 
 from __future__ import annotations
 
-from base64 import b64decode
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from mlops_infra.addons.ingress.wildcard import CERTIFICATE, authority
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import Reports
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.kubeconfig import Fetched, fetch_kubeconfig
-from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, ProbesByHost, Proposal
 from mlops_infra.app.site.kubeconfig import end_of
-from mlops_infra.core import API, Absent, ApiObject, HostProblem
+from mlops_infra.core import API, ApiObject, HostProblem
 from mlops_infra.doctor.probes import CERTIFICATES, output_of, parse_certificates
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
-from mlops_infra.errors import ConfigError, ExitCode, InfraError
+from mlops_infra.errors import ExitCode
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.kubeadm.renewal import BEFORE_END, restart_phases, restart_probes
 from mlops_infra.phases.programs import renewal_phases
@@ -31,8 +30,8 @@ __all__ = [
     "CertificateState",
     "Renew",
     "Renewed",
+    "addon_certificates",
     "certificates_of",
-    "ingress_ca",
     "read_certificates",
 ]
 
@@ -71,14 +70,13 @@ class Certificate:
     host: str
     path: str
     end: datetime | None
+    given_purpose: str = ""
 
     @property
     def purpose(self) -> str:
         if self.host == WORKSTATION:
             return "administrator"
-        if self.host == CLUSTER:
-            return "names below ingress.domain" if self.path.endswith(CERTIFICATE.name) else "CA of ingress.domain"
-        return _OTHERS.get(self.path) or _RENEWED.get(self.path.removeprefix(_KUBERNETES), "")
+        return self.given_purpose or _OTHERS.get(self.path) or _RENEWED.get(self.path.removeprefix(_KUBERNETES), "")
 
     @property
     def is_renewed(self) -> bool:
@@ -116,46 +114,26 @@ def read_certificates(platform: Platform) -> CertificateState:
     """Of the nodes, the administrator's on this workstation, and those for `ingress.domain` if the API responds."""
     limit, kubeconfig = platform.request.limit, platform.context.site.kubeconfig
     nodes = [host.name for host in platform.cluster.nodes if not limit or host.name in limit]
-    secrets = () if limit else _ingress_secrets(platform.cluster)
+    secrets = {} if limit else addon_certificates(platform.cluster)
     probes: ProbesByHost = {name: frozenset({CERTIFICATES}) for name in nodes}
     seen = platform.look({**probes, API: frozenset(secrets)} if secrets else probes)
     stored = ((probe, one) for probe in secrets if (one := seen.api.value(probe)))
-    found = _by_end((*certificates_of(seen), *(_in_secret(probe, one) for probe, one in stored)))
+    found = _by_end((*certificates_of(seen), *(_in_secret(probe, one, secrets[probe]) for probe, one in stored)))
     if kubeconfig.is_file() and not limit:
         found = _by_end((*found, Certificate(WORKSTATION, str(kubeconfig), end_of(kubeconfig.read_text("utf-8")))))
     return CertificateState(datetime.now(UTC), found, len(nodes), seen.problems)
 
 
-def ingress_ca(platform: Platform) -> str:
-    """The certificate of the platform's CA, in PEM. Raises InfraError if there is none."""
-    cluster = platform.cluster
-    if cluster.ingress.domain is None or cluster.ingress.tls:
-        why = "the certificate is the site's own (`ingress.tls`)" if cluster.ingress.tls else "no domain is set"
-        raise ConfigError(
-            f"The platform has no CA: {why}", remedy="For one, set `ingress.domain` without `ingress.tls`."
-        )
-    probe = authority(cluster)
-    with platform.engine_over(host.name for host in cluster.hosts.masters) as engine:
-        answer = engine.observe({API: frozenset({probe})}).api.answer(probe)
-    if isinstance(answer, Absent):
-        raise InfraError(f"The CA for {cluster.ingress.domain} does not exist yet", remedy="mlops-infra up")
-    if not isinstance(answer, Mapping):
-        raise api_unreachable("the certificate of the CA")
-    return b64decode(answer["data"]["tls.crt"]).decode()
+def addon_certificates(cluster: Cluster) -> dict[ApiObject, str]:
+    return {key: text for one in having(Reports, cluster) for key, text in one.certificates(cluster).items()}
 
 
-def _ingress_secrets(cluster: Cluster) -> tuple[ApiObject, ...]:
-    if cluster.ingress.domain is None:
-        return ()
-    return (CERTIFICATE,) if cluster.ingress.tls else (CERTIFICATE, authority(cluster))
-
-
-def _in_secret(probe: ApiObject, secret: Mapping[str, Any]) -> Certificate:
+def _in_secret(probe: ApiObject, secret: Mapping[str, Any], purpose: str) -> Certificate:
     try:
         end = expiry_of(secret["data"]["tls.crt"])
     except (KeyError, ValueError):
         end = None
-    return Certificate(CLUSTER, f"Secret {probe.namespace}/{probe.name}", end)
+    return Certificate(CLUSTER, f"Secret {probe.namespace}/{probe.name}", end, purpose)
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,7 +34,8 @@ def results_shape(results: Iterable[StepResult]) -> list[dict[str, Any]]:
 def status_shape(status: Status) -> dict[str, Any]:
     shape = asdict(status)
     shape["versions"] = dict(status.versions)
-    return shape
+    urls = {f"{label}_url": url for label, (url, _) in shape.pop("links").items()}
+    return shape | {"grafana_url": "", "prometheus_url": "", "logs_url": ""} | urls
 
 
 def run_shape(run: PastRun, *, records: bool = False) -> dict[str, Any]:

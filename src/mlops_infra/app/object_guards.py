@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
-from mlops_infra.addons.catalogue import ADDONS, enabled
-from mlops_infra.addons.logging.store import log_loss_findings
-from mlops_infra.addons.ml.dump import DUMP_PODS
-from mlops_infra.addons.ml.shared import ROOT
+from mlops_infra.addons import addons, having
+from mlops_infra.addons.capabilities import GuardsPlans
+from mlops_infra.addons.declaration import Addon
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Change, Facts, Phase, Plan
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import ApiObjects
@@ -25,16 +23,6 @@ if TYPE_CHECKING:
 __all__ = ["deletions", "object_findings"]
 
 _WITH_DATA = ("PersistentVolumeClaim", "Namespace", "CustomResourceDefinition")
-_SWITCHES: dict[str, tuple[str, str]] = {
-    "network": ("network.cni", "none"),
-    "ingress": ("ingress.controller", "none"),
-    "metallb": ("metallb.enabled", "false"),
-    "monitoring": ("monitoring.enabled", "false"),
-    **{addon.name: addon.switch for addon in ADDONS if addon.switch},
-}
-"""The key and the value that switch a part off, by the name of its phase."""
-_ADOPTABLE = ("network", "metallb", "ingress")
-"""Parts that are installed from upstream's manifests: the objects that exist are the same program."""
 
 
 def deletions(plan: Plan) -> tuple[str, ...]:
@@ -48,42 +36,29 @@ def object_findings(
     """Refuses a plan that deletes data or takes over objects of others, unless the request or cluster.yaml says so."""
     cluster = context.cluster
     changes = {(step.id, change.resource): change for step in plan.steps for change in step.changes}
-    yield from (found for addon in enabled(cluster) for found in addon.refusals(cluster, api))
-    if ROOT in request.rotate and SEAWEEDFS in cluster.ml_stores:
-        cause = "instances of SeaweedFS with different secrets cannot talk to each other"
-        yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated yet", cause, "mlops-infra ml migrate")
-    if ROOT in request.rotate and (dump := api.value(DUMP_PODS)) and not dump.get("status", {}).get("readyReplicas"):
-        cause = "the pod `dump` is not ready, so the services would keep logins that no longer work"
-        yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated now", cause, "mlops-infra ml status")
+    own = {addon.name: tuple(addon.findings(cluster, request, plan, api)) for addon in having(GuardsPlans)}
+    yield from (one for found in own.values() for one in found)
     for step in (step for phase in phases for step in phase.steps if step.host == API):
         part, taken = step.phase.removesuffix(READY), dict[Owned, None]()
-        # The log store has a refusal and an option of its own.
-        is_settled = part == "logging" and (request.allow_log_loss or any(log_loss_findings(cluster, plan, api)))
+        addon = next((one for one in addons() if one.name == part), None)
+        option = addon.loss_option if addon else "allow_data_loss"
+        flag = f"--{option.replace('_', '-')}"
+        is_allowed = request.allow_data_loss or getattr(request, option) or (addon and addon.is_switched_off(cluster))
+        is_refused_already = any(flag in one.remedy for one in own.get(part, ()))
         for resource in step.resources:
             if isinstance(resource, ApiObjects) and (change := changes.get((step.id, resource.id))):
                 taken |= dict.fromkeys(resource.foreign(api))
                 yield from _other_class(resource, api)
-                if not (request.allow_data_loss or is_settled or _is_switched_off(cluster, part)):
-                    yield from _data_loss(cluster, part, change)
+                if not is_allowed and not is_refused_already:
+                    yield from _data_loss(cluster, flag, change)
         if taken:
-            yield _take_over(part, tuple(taken), adopt=request.adopt)
+            yield _take_over(part, addon, tuple(taken), adopt=request.adopt)
 
 
-def _is_switched_off(cluster: Cluster, part: str) -> bool:
-    """Whether cluster.yaml says so. A section that is merely absent does not."""
-    return {
-        "ingress": cluster.ingress.controller == "none",
-        "metallb": not cluster.metallb.enabled,
-        "monitoring": not cluster.monitoring.enabled,
-        **{addon.name: not addon.is_on(cluster) and addon.is_explicitly_off(cluster) for addon in ADDONS},
-    }.get(part, False)
-
-
-def _data_loss(cluster: Cluster, part: str, change: Change) -> Iterator[PreflightFinding]:
+def _data_loss(cluster: Cluster, option: str, change: Change) -> Iterator[PreflightFinding]:
     lost = [title for title in change.deletes if title.split()[0] in _WITH_DATA]
     if not lost:
         return
-    option = "--allow-log-loss" if part == "logging" else "--allow-data-loss"
     cause = "the settings and versions in cluster.yaml no longer include it"
     if not cluster.storage.claimed and all(title.startswith("PersistentVolumeClaim") for title in lost):
         cause = "`storage.class` is none"
@@ -107,12 +82,13 @@ def _other_class(resource: ApiObjects, api: Facts) -> Iterator[PreflightFinding]
             )
 
 
-def _take_over(part: str, objects: tuple[Owned, ...], *, adopt: bool) -> PreflightFinding:
+def _take_over(part: str, addon: Addon | None, objects: tuple[Owned, ...], *, adopt: bool) -> PreflightFinding:
     names = some([one.title for one in objects])
-    if adopt and part in _ADOPTABLE:
+    is_adoptable = addon and addon.is_adoptable
+    if adopt and is_adoptable:
         return PreflightFinding("", "warn", f"`{part}` takes over {names}; mlops-infra never deletes them")
-    allow = "mlops-infra up --adopt" if part in _ADOPTABLE and len(objects) > 3 else "; ".join(_annotations(objects))
-    leave = "set `{}: {}`".format(*_SWITCHES[part]) if part in _SWITCHES else "delete them"
+    allow = "mlops-infra up --adopt" if is_adoptable and len(objects) > 3 else "; ".join(_annotations(objects))
+    leave = "set `{}: {}`".format(*addon.switch) if addon and addon.switch else "delete them"
     return PreflightFinding(
         "",
         "refuse",

@@ -7,16 +7,14 @@ from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
-from mlops_infra.addons.catalogue import enabled
-from mlops_infra.addons.declaration import Addon as Declared
-from mlops_infra.addons.declaration import StatusLine
-from mlops_infra.addons.metallb.state import POOLS, SERVICES, MetallbState, state_of
+from mlops_infra.addons import addons, having
+from mlops_infra.addons.capabilities import Reports, StatusLines
 from mlops_infra.app.certificates import Certificate, certificates_of
 from mlops_infra.app.doctor.diagnose import diagnosis_shape, examine, workstation_state
 from mlops_infra.app.json_shapes import status_shape
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.status import Status
-from mlops_infra.core import API, Absent, ApiObject, Facts, Phase, Plan
+from mlops_infra.core import API, Absent, Facts, Phase, Plan
 from mlops_infra.doctor import probes
 from mlops_infra.doctor.checks.backup import newest_backup
 from mlops_infra.doctor.diagnosis import Diagnosis
@@ -28,9 +26,9 @@ from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
 from mlops_infra.phases.user_addons.resources import Broken, UserResource
 
 __all__ = [
-    "Addon",
     "HostUpdates",
     "Overview",
+    "Workload",
     "addons_of",
     "first_to_expire",
     "overview_of",
@@ -40,7 +38,7 @@ __all__ = [
 
 
 @dataclass(frozen=True, slots=True)
-class Addon:
+class Workload:
     """`ready` of `wanted` pods; both None if it is not installed, or if its state is unknown (`known` is False)."""
 
     name: str
@@ -71,13 +69,12 @@ class Overview:
     at: datetime
     status: Status
     diagnosis: Diagnosis
-    addons: tuple[Addon, ...]
-    metallb: MetallbState
+    addons: tuple[Workload, ...]
     certificate: Certificate | None = None
     backup: datetime | None = None
     backup_path: str = ""
     updates: tuple[HostUpdates, ...] = ()
-    lines: Mapping[str, tuple[StatusLine, ...]] = field(default_factory=dict)
+    lines: Mapping[str, StatusLines] = field(default_factory=dict)
     """By the name of an add-on."""
     plan: Plan | None = None
     phases: tuple[Phase, ...] = ()
@@ -87,8 +84,8 @@ def overview_of(platform: Platform) -> Overview:
     """Observes the platform once. Changes nothing."""
     cluster = platform.cluster
     updates = {h.name: updates_of(cluster, h).probes() | {kernel_probe(cluster, h)} for h in cluster.all_hosts}
-    of_addons = (probe for addon in enabled(cluster) for probe in addon.status_probes)
-    examined = examine(platform, more={API: frozenset({SERVICES, POOLS, *of_addons}), **updates})
+    of_addons = (probe for addon in having(Reports) for probe in addon.status_probes(cluster))
+    examined = examine(platform, more={API: frozenset(of_addons), **updates})
     seen, platform, cluster = examined.observation, examined.platform, examined.platform.cluster
     now = datetime.now(UTC)
     last = newest_backup(View(cluster, seen, now, local=workstation_state(platform)))
@@ -97,19 +94,14 @@ def overview_of(platform: Platform) -> Overview:
         platform.status(seen),
         examined.diagnosis,
         (*addons_of(cluster, seen.api), *_users_addons(examined.phases, seen)),
-        state_of(seen.api),
         first_to_expire(seen),
         last.at if last else None,
         last.path if last else "",
         tuple(pending_updates(cluster, seen)),
-        {addon.name: lines for addon in enabled(cluster) if (lines := _lines(addon, cluster, seen))},
+        {addon.name: lines for addon in having(Reports) if (lines := addon.status(cluster, seen))},
         examined.plan,
         examined.phases,
     )
-
-
-def _lines(addon: Declared, cluster: Cluster, seen: Observation) -> tuple[StatusLine, ...]:
-    return tuple(line for host in cluster.all_hosts for line in addon.status(cluster, host, seen.of(host.name)))
 
 
 def pending_updates(cluster: Cluster, seen: Observation) -> Iterator[HostUpdates]:
@@ -122,48 +114,33 @@ def pending_updates(cluster: Cluster, seen: Observation) -> Iterator[HostUpdates
             yield HostUpdates(host.name, None if found is None else len(found), security, boot.reasons, boot.risks)
 
 
-def addons_of(cluster: Cluster, api: Facts) -> tuple[Addon, ...]:
+def addons_of(cluster: Cluster, api: Facts) -> tuple[Workload, ...]:
     """The components in the cluster that the platform needs."""
-    versions = cluster.versions
-    parts: list[tuple[str, str, str, ApiObject]] = [
-        ("network", "CoreDNS", "", probes.COREDNS),
-        ("network", "kube-proxy", "", probes.KUBE_PROXY),
-        ("metallb", "MetalLB", versions.metallb, probes.METALLB_CONTROLLER),
-        ("metallb", "MetalLB speakers", "", probes.METALLB_SPEAKER),
-        ("ingress", "ingress", _ingress_version(cluster), probes.ingress(cluster)),
-    ]
-    if cluster.network.cni == "flannel":
-        parts.insert(0, ("network", "Flannel", versions.flannel, probes.FLANNEL))
-    for addon in enabled(cluster):
-        for name, workload in addon.workloads_of(cluster).items():
-            parts.append((addon.name, name.replace("_", "-"), getattr(versions, name), workload))
+    parts = [(addon.name, *one) for addon in addons() for one in addon.listed(cluster)]
+    parts += [("network", "CoreDNS", "", probes.COREDNS), ("network", "kube-proxy", "", probes.KUBE_PROXY)]
+    parts.sort(key=lambda one: one[0] != "network")
     return tuple(replace(_addon(name, version, api.get(probe)), part=part) for part, name, version, probe in parts)
 
 
-def _users_addons(phases: Iterable[Phase], seen: Observation) -> Iterator[Addon]:
+def _users_addons(phases: Iterable[Phase], seen: Observation) -> Iterator[Workload]:
     for one in (r for phase in phases for step in phase.steps for r in step.resources if isinstance(r, UserResource)):
         is_known = seen.api_host is not None and not isinstance(one, Broken)
         yield (
-            Addon(one.addon.name, *state, needs_pods=False)
+            Workload(one.addon.name, *state, needs_pods=False)
             if (state := one.state(seen.api))
-            else Addon(one.addon.name, known=is_known)
+            else Workload(one.addon.name, known=is_known)
         )
 
 
-def _ingress_version(cluster: Cluster) -> str:
-    versions = cluster.versions
-    return versions.traefik if cluster.ingress.controller == "traefik" else versions.ingress_nginx
-
-
-def _addon(name: str, version: str, there: object) -> Addon:
+def _addon(name: str, version: str, there: object) -> Workload:
     if isinstance(there, Absent):
-        return Addon(name)
+        return Workload(name)
     if not isinstance(there, Mapping):
-        return Addon(name, known=False)
+        return Workload(name, known=False)
     status, spec = there.get("status", {}), there.get("spec", {})
     if "desiredNumberScheduled" in status:
-        return Addon(name, version, int(status.get("numberReady", 0)), int(status["desiredNumberScheduled"]))
-    return Addon(name, version, int(status.get("readyReplicas") or 0), int(spec.get("replicas", 1)))
+        return Workload(name, version, int(status.get("numberReady", 0)), int(status["desiredNumberScheduled"]))
+    return Workload(name, version, int(status.get("readyReplicas") or 0), int(spec.get("replicas", 1)))
 
 
 def first_to_expire(seen: Observation) -> Certificate | None:
@@ -180,19 +157,12 @@ def overview_shape(overview: Overview) -> dict[str, Any]:
         "addons": [
             {"name": a.name, "version": a.version, "ready": a.ready, "wanted": a.wanted} for a in overview.addons
         ],
-        "pools": [
-            {"name": p.name, "ranges": list(p.ranges), "size": p.size, "used": p.used} for p in overview.metallb.pools
-        ],
-        "addresses": [
-            {"service": s.full_name, "addresses": list(s.addresses), "ports": list(s.ports)}
-            for s in overview.metallb.services
-        ],
         "certificate": {"host": first.host, "path": first.path, "ends": first.end.isoformat()}
         if first and first.end
         else None,
         "backup": {"bundle": overview.backup_path, "at": overview.backup.isoformat()} if overview.backup else None,
         "updates": [asdict(one) for one in overview.updates],
-        **{name: [dict(line.fields) for line in lines] for name, lines in overview.lines.items()},
+        **{key: value for lines in overview.lines.values() for key, value in lines.fields.items()},
         "findings": found["findings"],
         "advice": found["advice"],
     }

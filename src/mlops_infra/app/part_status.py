@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
-from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons import addons
 from mlops_infra.app.overview import Overview, overview_of, overview_shape
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.scope import scope
@@ -41,15 +41,13 @@ def part_status(platform: Platform, name: str, phases: frozenset[str]) -> PartSt
 
 
 def _is_on(cluster: Cluster, name: str) -> bool:
-    switches = {addon.name: addon.is_on(cluster) for addon in ADDONS}
-    return (switches | {"ingress": cluster.ingress.controller != "none", "addons": bool(cluster.addons)}).get(
-        name, True
-    )
+    return {"addons": bool(cluster.addons), **{addon.name: addon.is_on(cluster) for addon in addons()}}.get(name, True)
 
 
 def part_shape(found: PartStatus) -> dict[str, Any]:
     """As in docs/reference/json.md."""
     whole = overview_shape(found.overview)
-    own = {"hosts": ("updates",), "backup": ("backup",)}.get(found.name, found.overview.lines)
+    fields = [key for lines in found.overview.lines.values() for key in lines.fields]
+    own = {"hosts": ["updates"], "backup": ["backup"]}.get(found.name, fields)
     kept = {key: whole[key] for key in ("addons", *own, "findings")}
     return {"part": found.name, "enabled": found.is_on, "changes": found.changes, **kept}

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from mlops_infra.addons.metallb.addon import pending
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import GuardsPlans
 from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
@@ -23,7 +24,12 @@ from mlops_infra.app.site.record import Record, record_of
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.app.status import Status, status_of, status_probes
-from mlops_infra.app.user_files.harm import dashboard_findings, file_findings, judge_files, without_broken_monitoring
+from mlops_infra.app.user_files.before_apply import (
+    file_findings,
+    judge_files,
+    refused_file_findings,
+    without_broken_addons,
+)
 from mlops_infra.core import API, Emit, Event, Phase, Plan, Secret, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.errors import SelectionRefused
@@ -232,7 +238,7 @@ class Platform:
             engine.close()
             phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
-        doubts += dashboard_findings(running.context, self.request, seen.api)
+        doubts += refused_file_findings(running.context, self.request, seen.api)
         downloads: tuple[PreflightFinding, ...] = ()
         while not plan.is_empty:
             from mlops_infra.app.downloads.check import check_plan  # a run without changes does not pay for the import
@@ -340,7 +346,7 @@ class Platform:
     def _install_phases(self, seed: str | None) -> tuple[Phase, ...]:
         inputs = phase_context(self.context, seed, self.generated, with_addons=self.request.has_addons)
         phases = without_runtime(install_phases(self.cluster, inputs), self.context.held)
-        return without_broken_monitoring(phases, self.context) if self.request.restores else phases
+        return without_broken_addons(phases, self.context) if self.request.restores else phases
 
     def _phases(
         self, seed: str | None, before: Observation | None = None, restarts: Plan | None = None
@@ -391,7 +397,8 @@ class Platform:
 
     def _warnings(self) -> tuple[str, ...]:
         """What is true whatever the hosts answer: versions past their end, and what is pending."""
-        return (*notes_of(self.context.warnings, in_lab=self.context.site.lab), *pending(self.cluster))
+        pending = (note for addon in having(GuardsPlans) for note in addon.pending(self.cluster))
+        return (*notes_of(self.context.warnings, in_lab=self.context.site.lab), *pending)
 
 
 @contextmanager

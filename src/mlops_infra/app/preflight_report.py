@@ -7,10 +7,8 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.logging.store import log_loss_findings
-from mlops_infra.addons.metallb.address_guard import address_findings
-from mlops_infra.addons.metallb.state import ASSIGNMENTS
-from mlops_infra.addons.ml.object_store import STORE_PROBES
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import GuardsPlans
 from mlops_infra.app.object_guards import object_findings
 from mlops_infra.app.scope import selected_phases
 from mlops_infra.app.site.guards import downgrade_findings
@@ -25,7 +23,7 @@ from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
-from mlops_infra.phases.running_versions import lost_metrics, version_probes
+from mlops_infra.phases.running_versions import version_probes
 from mlops_infra.phases.user_addons.resources import BROKEN
 
 if TYPE_CHECKING:
@@ -44,7 +42,7 @@ def preflight_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
         asked[host.name] |= RECORD_PROBES
         for operation in ("kubeadm-init", "kubeadm-join"):
             asked[host.name] |= evidence_probes(host.name, operation)
-    return {**asked, API: version_probes() | ASSIGNMENTS | (STORE_PROBES if cluster.ml.has_stores else set())}
+    return {**asked, API: version_probes().union(*(addon.plan_probes(cluster) for addon in having(GuardsPlans)))}
 
 
 def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]) -> Proposal:
@@ -60,9 +58,6 @@ def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]
         *proposal.findings,
         *downgrade_findings(cluster, request, phases, plan, seen),
         *_broken_addons(plan),
-        *lost_metrics(cluster, seen.api),
-        *address_findings(cluster, plan, seen.api, allow_readdress=request.allow_readdress),
-        *(() if request.allow_log_loss else log_loss_findings(cluster, plan, seen.api)),
         *object_findings(context, request, phases, plan, seen.api),
         *repository_findings(cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
     )

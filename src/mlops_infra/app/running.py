@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from mlops_infra.addons.ml.object_store import as_observed
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import KeepsData
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kept import with_earlier_readings
 from mlops_infra.app.site.record import record_of
@@ -62,14 +63,12 @@ def as_running(
 
 
 def _with_running_store(context: SiteContext, seen: Observation) -> SiteContext:
-    """The platform with the object store that it has. Hosts that have no cluster have none."""
-    if not context.cluster.ml.has_stores:
-        return context
-    record = record_of(context.cluster, seen.facts)
-    is_new = not record.members and not record.silent
-    return replace(
-        context, cluster=as_observed(context.cluster.with_ml_store("") if is_new else context.cluster, seen.api)
-    )
+    """The platform with the stores that it has. Hosts that have no cluster have none."""
+    for addon in having(KeepsData, context.cluster):
+        record = record_of(context.cluster, seen.facts)
+        is_new = not record.members and not record.silent
+        context = replace(context, cluster=addon.as_running(context.cluster, seen.api, is_new=is_new))
+    return context
 
 
 def _not_upgraded(context: SiteContext, api: Facts) -> frozenset[str] | None:

@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from mlops_infra.addons.ingress.names import web_url
+from mlops_infra.addons import addons, having
+from mlops_infra.addons.capabilities import HasWebPages
 from mlops_infra.app.site.generated import STATS_PASSWORD
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
@@ -91,10 +92,8 @@ class Status:
     kubeconfig: str | None = None
     stats_user: str = ""
     stats_password_in: str = ""
-    grafana_url: str = ""
-    """The URL below `ingress.domain`, or at a node port, or empty if monitoring is off."""
-    prometheus_url: str = ""
-    logs_url: str = ""
+    links: Mapping[str, tuple[str, str]] = field(default_factory=dict)
+    """The web pages of add-ons, as `HasWebPages.links` has them."""
     problems: tuple[HostProblem, ...] = ()
     notes: tuple[str, ...] = field(default=())
 
@@ -111,17 +110,13 @@ def status_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
 def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tuple[str, ...] = ()) -> Status:
     """The state from an observation. Also checks whether the kubeconfig file exists."""
     by_name = None if observation.api.value(kube.NODES) is None else kube.nodes_in(observation.api)
-    versions, monitoring = cluster.versions, cluster.monitoring
+    network = (name for addon in addons() if addon.is_pod_network for name in addon.workloads_of(cluster))
     away = maintained(cluster, observation.facts, observation.api)
     return Status(
         cluster=cluster.name,
         endpoint=f"{cluster.endpoint_name}:{cluster.endpoint_port}",
         endpoint_address=cluster.endpoint_address,
-        versions={
-            "kubernetes": versions.kubernetes,
-            "containerd": versions.containerd,
-            **({"flannel": versions.flannel} if cluster.network.cni == "flannel" else {}),
-        },
+        versions={name: getattr(cluster.versions, name) for name in ("kubernetes", "containerd", *network)},
         nodes=tuple(_node(host.name, cluster.role(host.name), host.node_address, by_name) for host in cluster.nodes),
         lb=tuple(_balancer(cluster, h.name, h.node_address, observation.of(h.name)) for h in cluster.hosts.lb),
         etcd=tuple(Member(m.name, _is_member(observation.of(m.name))) for m in cluster.hosts.masters),
@@ -129,17 +124,10 @@ def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tup
         kubeconfig=str(site.kubeconfig) if site.kubeconfig.is_file() else None,
         stats_user=cluster.lb.stats.user if cluster.hosts.lb else "",
         stats_password_in=_password_source(cluster, site, observation) if cluster.hosts.lb else "",
-        grafana_url=_page(cluster, "grafana", monitoring.grafana.node_port) if monitoring.enabled else "",
-        prometheus_url=_page(cluster, "prometheus", monitoring.prometheus.node_port) if monitoring.enabled else "",
-        logs_url=_logs_page(cluster),
+        links={label: link for one in having(HasWebPages, cluster) for label, link in one.links(cluster).items()},
         problems=tuple(p for p in observation.problems if not (p.unreachable and p.host in away)),
         notes=(*notes, *_firewall_note(cluster)),
     )
-
-
-def _logs_page(cluster: Cluster) -> str:
-    path = "" if cluster.logging.is_elk else "/select/vmui/"
-    return _page(cluster, "logs", cluster.logging.node_port) + path if cluster.logging.enabled else ""
 
 
 def orphans_of(cluster: Cluster, api: Facts) -> dict[str, kube.Node]:
@@ -192,11 +180,6 @@ def _is_member(facts: Facts) -> bool | None:
     if isinstance(answer, StatFact):
         return True
     return False if isinstance(answer, Absent) else None
-
-
-def _page(cluster: Cluster, name: str, node_port: int) -> str:
-    first = (cluster.pod_nodes or cluster.hosts.masters)[0]
-    return web_url(cluster, name) or f"http://{first.node_address}:{node_port}"
 
 
 def _password_source(cluster: Cluster, site: Site, seen: Observation) -> str:

@@ -8,6 +8,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra import __version__
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import KeepsData
 from mlops_infra.app.change import Person, change
 from mlops_infra.app.kubeconfig import fetch_after
 from mlops_infra.app.nodes.rollout import apply_with_restarts
@@ -135,8 +137,9 @@ def _recorded(planned: Proposal) -> Iterator[None]:
     if platform.request.preview:
         raise AssertionError("a preview has stand-ins for secrets")
     site, text, generated = platform.context.site, config_copy(platform.context), platform.generated
-    if platform.cluster.ml.has_object_store:
-        keep(site, site.object_store, f"{platform.cluster.ml_store}\n")
+    for addon in having(KeepsData, platform.cluster):
+        for path, note in addon.notes(platform.cluster, site).items():
+            keep(site, path, note)
     if planned.plan.is_empty:
         generated.store(site, new=False)
         if text == record.config:

@@ -46,7 +46,7 @@ def kubeconfig(
     terminal = flow.terminal_of(options, {Grant: silent, Granted: as_text(granted_text)})
     with open_platform(Request(options.config, options.lab), terminal.ask_secret) as platform:
         done = change(platform, terminal, kind)
-    if problem := done.logins and done.logins.problem:
+    if problem := next((one.problem for one in done.logins if one.problem), None):
         terminal.show(problem)
     terminal.out.answer(granted_shape(done))
     return ExitCode.CHANGES if problem else ExitCode.DONE

@@ -41,9 +41,8 @@ def drill(
     if not (context.cluster.backup.saves_volumes or volume):
         out.answer(drill_shape(done))
         return done.exit_code
-    from mlops_infra.addons.ml import view as ml
-    from mlops_infra.addons.ml.drill import drill_ml
-    from mlops_infra.addons.ml.shared import has_dump
+    from mlops_infra.addons import having
+    from mlops_infra.addons.capabilities import KeepsData
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.volumes.drill import drill_volume
     from mlops_infra.ui import volumes
@@ -51,9 +50,11 @@ def drill(
     with open_platform(flow.request_of(options_of(ctx)), out.ask_secret) as platform:
         tried = drill_volume(platform, volume)
         out.text(volumes.drill_text(tried, out.style))
-        stores = drill_ml(platform) if has_dump(platform.cluster) else None
-    is_ok = done.ok and not (tried and tried.different) and (stores is None or stores.ok)
-    if stores:
-        out.text(ml.drill_text(stores, out.style))
-    out.answer({**drill_shape(done), "ok": is_ok, "volume": volumes.drill_shape(tried), "ml": ml.drill_shape(stores)})
+        is_ok, fields = done.ok and not (tried and tried.different), {}
+        for addon in having(KeepsData):
+            works, text, fields[addon.name] = addon.drill(platform, out.style)
+            is_ok = is_ok and works
+            if text:
+                out.text(text)
+    out.answer({**drill_shape(done), "ok": is_ok, "volume": volumes.drill_shape(tried), **fields})
     return ExitCode.DONE if is_ok else ExitCode.CHANGES

@@ -15,6 +15,6 @@ def ca(ctx: typer.Context) -> None:
 
     It signs the wildcard certificate for ingress.domain, and cannot sign other names.
     """
-    from mlops_infra.app.certificates import ingress_ca
+    from mlops_infra.addons.ingress.authority import ingress_ca
 
     flow.show(options_of(ctx), ingress_ca, lambda text, _: text.rstrip(), lambda text: {"certificate": text})

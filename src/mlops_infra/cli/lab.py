@@ -185,12 +185,14 @@ def run(
 
     Example:  mlops-infra lab run --name shop -- curl -k https://shop.ml.example.com
     """
+    from mlops_infra.addons import having
+    from mlops_infra.addons.capabilities import HasWebPages
     from mlops_infra.lab.clients import local_command
     from mlops_infra.lab.status import current
     from mlops_infra.model.load import load_cluster
 
     cluster = load_cluster(current(_named(options_of(ctx))).config, strict=False).cluster
-    own = ("grafana", "prometheus", "alertmanager", "logs", "mlflow", "registry", "s3")
+    own = (name for addon in having(HasWebPages, cluster) for name in addon.subdomains(cluster))
     below = [f"{name}.{cluster.ingress.domain}" for name in (*own, *names) if cluster.ingress.domain]
     _become(local_command(command, (cluster.endpoint_name, *below), cluster.endpoint_address))
 

@@ -33,8 +33,9 @@ def status(ctx: typer.Context) -> int:
 @app.command(epilog="Example:  mlops-infra monitoring password")
 def password(ctx: typer.Context) -> int:
     """Print the logins of Grafana, and of Prometheus and Alertmanager."""
+    from mlops_infra.addons.monitoring.login import LOGIN_PASSWORD
     from mlops_infra.addons.monitoring.state import grafana_password
-    from mlops_infra.app.site.generated import LOGIN_PASSWORD, existing_secret
+    from mlops_infra.app.site.generated import existing_secret
 
     with flow.connected(options_of(ctx)) as (out, context, transport):
         user, secret = context.cluster.monitoring.grafana.user, grafana_password(context, transport)

@@ -28,7 +28,6 @@ __all__ = ["DEFAULT_CONFIG", "AllHosts", "Options", "adopt", "common_parameters"
 
 DEFAULT_CONFIG = Path("cluster.yaml")
 _META = "mlops_infra.options"
-PANEL = "Common options"
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,8 @@ class Part:
     phases: frozenset[str]
     shows: tuple[str, ...] = ()
     roles: tuple[str, ...] = ()
+    status_of: str = ""
+    """The group whose `status` shows it, if that has another name."""
 
 
 _INGRESS = frozenset({"ingress", "lb", "client-address", "masters"})
@@ -41,7 +43,7 @@ PARTS = {
     "logging": Part(_MONITORING | {"logging", "journals"}),
     "gpu": Part(_MONITORING | {"gpu", "gpu-hosts"}, ("nodes",)),
     "ml": Part(_MONITORING | {"ml", "ml-hosts", "queue", "access", "volumes"}),
-    "queue": Part(_MONITORING | {"queue", "access"}),
+    "queue": Part(_MONITORING | {"queue", "access"}, status_of="ml"),
     "addons": Part(frozenset({"addons"}), ("nodes",)),
     "access": Part(frozenset({"access"}), ("nodes",)),
     "security": Part(frozenset({"access", "firewall", "firewall-kept", "record"}), ("nodes",)),

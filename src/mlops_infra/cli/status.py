@@ -63,8 +63,8 @@ def _of_part(ctx: typer.Context, name: str) -> int:
     from mlops_infra.app.part_status import part_shape, part_status
     from mlops_infra.ui.status_screen import part_text
 
-    phases = part_named(name).phases
-    group = "ml" if name == "queue" else name  # `ml status` shows the Jobs
+    part = part_named(name)
+    phases, group = part.phases, part.status_of or name
     if group in COMMANDS and (own := load(COMMANDS[group]).commands.get("status")):
         return int(ctx.invoke(own.callback))
     if options_of(ctx).limit:

@@ -4,14 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from mlops_infra.addons.flannel import checks as cni
-from mlops_infra.addons.ingress import checks as ingress
-from mlops_infra.addons.metallb import checks as metallb
-from mlops_infra.addons.monitoring import checks as monitoring
+from mlops_infra.addons import addons
 from mlops_infra.core import Change
 from mlops_infra.doctor.check import Check
 from mlops_infra.doctor.checks import (
-    addons,
     api,
     backup,
     capacity,
@@ -39,8 +35,19 @@ from mlops_infra.doctor.checks import (
     svc,
     version,
 )
+from mlops_infra.doctor.checks.addons import OWN
 
 __all__ = ["CHECKS"]
+
+_OF_ADDONS = [addon.checks.CHECKS for addon in addons()]
+
+
+def _with_addons(*checks: Check) -> tuple[Check, ...]:
+    """These checks, each followed by those that add-ons list under its id."""
+    found: list[Check] = []
+    for check in checks:
+        found += (check, *_with_addons(*(one for own in _OF_ADDONS for one in own.get(check.id, ()))))
+    return tuple(found)
 
 
 def _is_claimed(change: Change) -> bool:
@@ -50,7 +57,7 @@ def _is_claimed(change: Change) -> bool:
 _REACH: tuple[Check, ...] = (host.SSH, host.HOSTKEY, host.LOGIN, host.SUDO)
 _BUILT: tuple[Check, ...] = (platform.BUILT, host.BUILT)
 
-_OWN: tuple[Check, ...] = (
+_OWN = _with_addons(
     host.DISK,
     host.INODES,
     host.TIME,
@@ -115,40 +122,16 @@ _OWN: tuple[Check, ...] = (
     cri.VERSION,
     kubelet.CSR,
     dns.LOOP,
-    cni.FLANNEL,
     svc.KUBEPROXY,
     dns.CLUSTER,
-    metallb.CONTROLLER,
-    metallb.SPEAKER,
-    metallb.WEBHOOK,
-    metallb.POOL,
-    ingress.UP,
-    ingress.ADDRESS,
-    cni.PODCIDR,
-    cni.LEFTOVER,
     net.MTU,
     net.ROUTES,
     net.VXLAN,
     dns.SERVICE,
     api.ENDPOINTS,
     dns.ANSWER,
-    ingress.NODEPORTS,
-    ingress.PROXYPROTO,
-    ingress.ALLOWLISTS,
-    ingress.NAMES,
-    metallb.WAITING,
     lb.INGRESS,
-    *addons.EARLY,
-    monitoring.PROMETHEUS,
-    monitoring.ALERTMANAGER,
-    monitoring.GRAFANA,
-    monitoring.SECOND,
-    monitoring.STANDBY,
-    monitoring.FAILOVER,
-    monitoring.TARGETS,
-    monitoring.WATCHDOG,
-    *addons.LATE,
-    addons.OWN,
+    OWN,
     extensions.BROKEN,
     storage.CLAIMS,
     pods.IMAGE,
@@ -194,11 +177,6 @@ CHECKS: tuple[Check, ...] = (
     pods.EVICTED,
     storage.RELEASED,
     capacity.SPARE,
-    rbac.ADMINS,
-    monitoring.RECEIVERS,
-    monitoring.REPLICAS,
-    monitoring.LOG_PLUGIN,
-    exposure.MONITORING,
-    api.DEPRECATED,
+    *_with_addons(rbac.ADMINS),
     host.REBOOT,
 )

@@ -129,6 +129,8 @@ class Check:
     depends_on: tuple[str, ...] = ()
     claims: tuple[str, ...] = ()
     advice: bool = False
+    alerts: tuple[str, ...] = ()
+    """The alerts that it reads."""
     needs_host: bool = True
     """Skip the check if the host does not respond; False for the checks of the connection itself."""
 

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 from shlex import quote
 
-from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons import addons
 from mlops_infra.doctor import scripts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -18,8 +18,7 @@ from mlops_infra.model.sections.hosts import Host
 __all__ = ["api_script", "host_script", "sections"]
 
 _LINES, _WIDTH = 600, 2000
-_CORE = ("kube-system", "kube-flannel", "metallb-system", "ingress-nginx", "monitoring")
-_SPACES = " ".join(dict.fromkeys((*_CORE, *(addon.namespace for addon in ADDONS))))
+_SPACES = " ".join(dict.fromkeys(("kube-system", *(addon.namespace for addon in addons()))))
 """Namespaces of the platform, whose pods' logs are collected. Users' pods are left out."""
 
 _PRELUDE = r"""

@@ -5,29 +5,14 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Iterator
 from shlex import quote
-from urllib.parse import quote_plus
 
-from mlops_infra.addons.catalogue import enabled
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
-from mlops_infra.addons.monitoring.login import HEADER_FILE
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import Reports
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.units import seconds_of
-from mlops_infra.phases.addon.checks import AlertCheck
 from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
 
 __all__ = ["PROGRAM", "dns_address", "from_masters", "from_nodes"]
 
-DOWN_TARGETS = "up == 0 and max_over_time(up[10m]) == 0 and up offset 10m and time() - timestamp(up) < {}"
-"""PromQL: targets that were down for ten minutes, and were scraped within the last `{}` seconds. Neither new ones count
-nor those that are no longer configured: Prometheus keeps those that vanished during its restart for five minutes."""
-DEPRECATED_CALLS = "count by (group, version, resource, removed_release) (apiserver_requested_deprecated_apis > 0)"
-
-NO_WATCHDOG = (
-    '(absent_over_time(ALERTS{alertname="Watchdog",alertstate="firing"}[10m]) or '
-    "sum(max_over_time(alertmanager_alerts[10m])) == 0) and on () "
-    'time() - max(process_start_time_seconds{job="prometheus"}) > 600'
-)
-"""PromQL: for ten minutes the alert Watchdog, which always fires, did not, or Alertmanager received no alert."""
 
 PROGRAM = r"""
 # get:NAME:ADDRESS:PORT:PATH sends an HTTP request; own: does so at the address that this host uses towards ADDRESS.
@@ -157,19 +142,7 @@ def _nodes(cluster: Cluster) -> Iterator[str]:
 def _masters(cluster: Cluster) -> Iterator[str]:
     common = set(node_connections(cluster, "worker"))
     yield from (f"way:{a}:{p}" for a, p in node_connections(cluster, "master") if (a, p) not in common)
-    if is_wanted(cluster):
-        address = cluster.hosts.masters[0].node_address
-        asked = f"{address}:{cluster.monitoring.prometheus.node_port}"
-        if is_ipv4(address):
-            yield f"login:{HEADER_FILE}"
-            # Node ports listen on every node's address, so each master queries its own.
-            down = DOWN_TARGETS.format(2 * seconds_of(cluster.monitoring.prometheus.scrape_interval))
-            queries = {"targets": down, "deprecated": DEPRECATED_CALLS, "watchdog": NO_WATCHDOG}
-            checks = (one for addon in enabled(cluster) for one in addon.checks if isinstance(one, AlertCheck))
-            if alerts := "|".join(name for one in checks for name in one.alerts):
-                queries["alerts"] = f'ALERTS{{alertname=~"{alerts}"}}'
-            for name, query in queries.items():
-                yield f"own:{name}:{asked}:/api/v1/query?query={quote_plus(query)}"
+    yield from (word for addon in having(Reports, cluster) for word in addon.doctor_queries(cluster))
 
 
 def dns_address(cluster: Cluster) -> str:

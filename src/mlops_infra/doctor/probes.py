@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
+from mlops_infra.addons import addons
 from mlops_infra.core import (
     ApiList,
     ApiObject,
@@ -43,28 +44,21 @@ __all__ = [
     "CSRS",
     "DNS_ENDPOINTS",
     "ENDPOINT_SLICES",
-    "FLANNEL",
     "HAPROXY",
+    "HAPROXY_CONFIG",
     "INGRESSES",
-    "INGRESS_CONFIG",
-    "INGRESS_LB",
     "KEEPALIVED",
     "KUBELET",
     "KUBELET_CONF",
-    "KUBELET_CONFIG",
     "KUBE_PROXY",
     "LEASES",
     "MACHINE",
     "MANIFEST",
-    "METALLB_CONTROLLER",
-    "METALLB_ENDPOINTS",
-    "METALLB_POOL",
-    "METALLB_SPEAKER",
-    "METALLB_WEBHOOK",
     "NAMESPACES",
     "NODES",
     "NO_EXTERNAL_IPS",
     "OBJECTS",
+    "POD_NETWORK",
     "SWAPS",
     "SYSTEM",
     "WEBHOOKS",
@@ -81,6 +75,7 @@ __all__ = [
     "parse_backends",
     "parse_certificates",
     "parse_containers",
+    "parse_json",
 ]
 
 SYSTEM = System()
@@ -90,7 +85,6 @@ KUBELET = Unit("kubelet.service")
 HAPROXY = Unit("haproxy.service")
 KEEPALIVED = Unit("keepalived.service")
 KUBELET_CONF = Stat("/etc/kubernetes/kubelet.conf")
-KUBELET_CONFIG = Stat("/var/lib/kubelet/config.yaml")
 HAPROXY_CONFIG = Stat("/etc/haproxy/haproxy.cfg")
 MANIFEST = ReadText("/var/lib/mlops-infra/manifest.json")
 """Exists on every host that `up` has changed."""
@@ -121,26 +115,17 @@ LEASES = tuple(
 NO_EXTERNAL_IPS = ApiObject(
     "admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicyBinding", "deny-service-external-ips"
 )
-INGRESS_CONFIG = ApiObject("v1", "ConfigMap", "ingress-nginx-controller", "ingress-nginx")
-FLANNEL = WORKLOADS["flannel"]
+POD_NETWORK = next(one for addon in addons() if addon.is_pod_network for one in addon.workloads.values())
 KUBE_PROXY = ApiObject("apps/v1", "DaemonSet", "kube-proxy", "kube-system")
 COREFILE = ApiObject("v1", "ConfigMap", "coredns", "kube-system")
 DNS_ENDPOINTS = ApiObject("v1", "Endpoints", "kube-dns", "kube-system")
 API_ENDPOINTS = ApiObject("v1", "Endpoints", "kubernetes", "default")
 COREDNS = ApiObject("apps/v1", "Deployment", "coredns", "kube-system")
-METALLB_CONTROLLER = WORKLOADS["metallb"]
-METALLB_SPEAKER = ApiObject("apps/v1", "DaemonSet", "speaker", "metallb-system")
-METALLB_ENDPOINTS = ApiObject("v1", "Endpoints", "metallb-webhook-service", "metallb-system")
-METALLB_WEBHOOK = ApiObject(
-    "admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "metallb-webhook-configuration"
-)
-METALLB_POOL = ApiObject("metallb.io/v1beta1", "IPAddressPool", "default-pool", "metallb-system")
-INGRESS_LB = ApiObject("v1", "Service", "ingress-nginx-controller-lb", "ingress-nginx")
 
 
 def ingress(cluster: Cluster) -> ApiObject:
     """The Deployment of the ingress controller that cluster.yaml selects."""
-    return WORKLOADS["traefik" if cluster.ingress.controller == "traefik" else "ingress_nginx"]
+    return WORKLOADS[cluster.ingress.component]
 
 
 def kubelet(cluster: Cluster) -> Command:

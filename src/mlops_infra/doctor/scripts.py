@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.core import bracketed
 from mlops_infra.doctor.parallel_probe import PROGRAM, from_masters, from_nodes
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
+from mlops_infra.phases.context import TEXTFILES
 
 __all__ = ["CONTAINERS", "balancer", "certificates", "control_plane", "conversions", "kubelet", "machine"]
 

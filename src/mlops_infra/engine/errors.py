@@ -15,7 +15,6 @@ __all__ = [
     "ActionFailed",
     "InDoubt",
     "LockBusy",
-    "LockLost",
     "LockedOut",
     "NoMajority",
     "OperationUnclear",
@@ -48,10 +47,6 @@ class OperationUnclear(InfraError):
 
 class LockBusy(InfraError):
     """Another run is changing this platform."""
-
-
-class LockLost(InfraError):
-    """The run has lost the majority of its locks, and starts no further steps."""
 
 
 class LockedOut(InfraError):

@@ -28,7 +28,7 @@ from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS, MirrorPlan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value
-from mlops_infra.model.releases.addons import addons
+from mlops_infra.model.releases.addons import components
 from mlops_infra.model.site import Site
 from mlops_infra.phases.host.phase import MODULES
 
@@ -127,7 +127,7 @@ def upgraded_to(overlay: Path) -> dict[str, str]:
     if not overlay.exists():
         return {}
     named = (YAML(typ="safe", pure=True).load(overlay) or {}).get("versions", {})
-    supported = {(name, addon.supported) for name, addon in addons().items()}
+    supported = {(name, addon.supported) for name, addon in components().items()}
     return {name: version for name, version in named.items() if name == "kubernetes" or (name, version) in supported}
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.addons.catalogue import enabled
+from mlops_infra.addons import addons
 from mlops_infra.lab.builds.prebuilt import prebuilt
 from mlops_infra.lab.twin import Twin
 from mlops_infra.model.cluster import Cluster
@@ -62,7 +62,7 @@ def make_overlay(
     older = {name: has for name, has in prebuilt(cluster.versions).items() if has != getattr(cluster.versions, name)}
     if not cluster.ml.has_object_store:
         older.pop("garage", None)
-    of_addons = (image.partition("/")[0] for addon in enabled(cluster) for image in addon.images_of(cluster))
+    of_addons = (image.partition("/")[0] for addon in addons(cluster) for image in addon.images(cluster))
     is_containerd_1 = cluster.versions.containerd.startswith("1.")
     overlay: dict[str, Any] = {
         "ssh": {

@@ -12,7 +12,8 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from mlops_infra.addons.monitoring.grafana import PINNED_PLUGIN_FROM
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.errors import InfraError
 from mlops_infra.mirror.cache import sha256_file
 from mlops_infra.mirror.debian import closure
@@ -24,9 +25,8 @@ from mlops_infra.mirror.progress import MirrorError, Say
 from mlops_infra.mirror.upstream_apt import SignedRepository, pick
 from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.mirror.versions import PLATFORM_PACKAGES, MirrorPlan
-from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
-from mlops_infra.render.catalogue import HELM, LOG_PLUGIN, Artifact, artifact, fetch, version_key
+from mlops_infra.render.catalogue import HELM, Artifact, fetch
 
 __all__ = ["docker_repository", "fill_from_upstream", "kubernetes_repository"]
 
@@ -78,16 +78,7 @@ class _Upstream:
 
     def write_files(self) -> None:
         components, versions = self.plan.components, self.plan.versions
-        manifests = {"flannel": "flannel", "metallb": "metallb", "ingress_nginx": "ingress"}
-        items = [artifact(name, getattr(versions, name)) for name, part in manifests.items() if part in components]
-        if {"monitoring", "victorialogs"} <= components and not is_older(versions.grafana, PINNED_PLUGIN_FROM):
-            items.append(LOG_PLUGIN)
-        items += (
-            item
-            for addon in self.plan.addons
-            for item in addon.manifests
-            if item.version == getattr(versions, version_key(item.name))
-        )
+        items = [item for addon in self.plan.addons for item in addon.mirror_files(versions, components)]
         items += HELM.values() if "helm" in components else ()
         for item in items:
             content = self._pinned(item)
@@ -119,7 +110,7 @@ class _Upstream:
             debs += self._packages(kubernetes_repository(versions.kubernetes), wanted, "pkgs.k8s.io")
         if "containerd" in self.plan.components:
             debs += self._packages(docker_repository(codename), {"containerd.io": versions.containerd}, "Docker")
-        for source in (addon.packages for addon in self.plan.addons if addon.packages):
+        for source in (one.repository for one in having(RunsOnHosts) if one.repository and one in self.plan.addons):
             theirs = SignedRepository(source.url.format(arch="amd64"), source.key.source, source.key.fingerprint or "")
             named = {package: getattr(versions, name) for package, name in source.packages.items()}
             debs += self._packages(theirs, named, source.name)

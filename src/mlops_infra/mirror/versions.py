@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import asdict, dataclass, fields, make_dataclass, replace
 from typing import Any
 
-from mlops_infra.addons.catalogue import ADDONS, PACKAGES
+from mlops_infra.addons import addons
+from mlops_infra.addons.capabilities import addon_packages
 from mlops_infra.addons.declaration import Addon
 from mlops_infra.mirror.debian import CODENAMES
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.addons import supported_addons
-from mlops_infra.model.releases.data import etcd_image, flannel_parts, parse_version
+from mlops_infra.model.releases.addons import addon_images, components, supported_addons
+from mlops_infra.model.releases.data import etcd_image, parse_version
 from mlops_infra.model.sections.versions import following, tested_with
 
 __all__ = [
@@ -27,23 +28,23 @@ __all__ = [
 
 DEFAULT_COMPONENTS = ("kubernetes", "containerd", "etcd", "coredns", "flannel", "cni", "metallb", "ingress")
 OPTIONAL_COMPONENTS: tuple[str, ...] = ("examples", "storage", "metrics", "monitoring")
-ASKED_COMPONENTS: tuple[str, ...] = (
-    "traefik",
-    "helm",
-    *(part for addon in ADDONS for part in addon.images if part not in OPTIONAL_COMPONENTS),
-)
+_PARTS = (part for addon in addons() for part in addon.release["images"])
+ASKED_COMPONENTS = ("helm", *(part for part in _PARTS if part not in (*DEFAULT_COMPONENTS, *OPTIONAL_COMPONENTS)))
 """Components that the mirror of the lab contains only if cluster.yaml uses them: their build takes long."""
 
 DRIVER_PACKAGE = "nvidia-driver-stand-in"
 PLATFORM_PACKAGES = (
-    "kubelet", "kubeadm", "kubectl", "cri-tools", "kubernetes-cni", "containerd.io", *PACKAGES, DRIVER_PACKAGE,
+    "kubelet", "kubeadm", "kubectl", "cri-tools", "kubernetes-cni", "containerd.io", *addon_packages(), DRIVER_PACKAGE,
 )  # fmt: skip
 """A mirror keeps all versions of these packages: an upgrade needs the current and the next version, and a build for one
 platform must not remove those of another."""
 
 
-@dataclass(frozen=True, slots=True)
-class Versions:
+_OfAddons: Any = make_dataclass("_OfAddons", [(k, str, one.default) for k, one in components().items()], frozen=True)
+
+
+@dataclass(frozen=True)
+class Versions(_OfAddons):  # type: ignore[misc]
     """Versions of all components. The defaults are the same as in cluster.yaml; etcd, CoreDNS and pause are those in
     the output of `kubeadm config images list`."""
 
@@ -55,40 +56,11 @@ class Versions:
     pause: str = "3.10"
     cri_tools: str = "1.31.1"
     cni: str = "1.5.1"
-    flannel: str = "0.26.7"
-    metallb: str = "0.14.8"
     python: str = "3.13-slim"
     ingress_nginx: str = "1.11.1"
     """The only version that can be built from source, used by the lab. Other mirrors use the version in
     cluster.yaml."""
-    traefik: str = "3.7.13"
-    local_path: str = "0.0.30"
     busybox: str = "1.36.1"
-    metrics_server: str = "0.7.2"
-    kube_state_metrics: str = "2.13.0"
-    prometheus: str = "2.53.3"
-    """The version in Debian 13, like the next two."""
-    alertmanager: str = "0.28.1"
-    node_exporter: str = "1.9.0"
-    grafana: str = "11.2.0"
-    victorialogs: str = "1.52.0"
-    opensearch: str = "3.9.0"
-    elasticsearch: str = "8.19.14"
-    fluentd: str = "1.18"
-    nvidia_device_plugin: str = "0.20.2"
-    nvidia_toolkit: str = "1.20.2"
-    mlflow: str = "3.18.0"
-    cloudnative_pg: str = "1.30.2"
-    postgresql: str = "17.12"
-    garage: str = "2.5.0"
-    seaweedfs: str = "4.18"
-    distribution: str = "3.1.2"
-    kueue: str = "0.17.8"
-
-    @property
-    def flannel_cni(self) -> str:
-        """The version of the image with Flannel's CNI plugin."""
-        return flannel_parts(self.flannel).cni_plugin
 
     @property
     def etcd_reference(self) -> str:
@@ -107,31 +79,12 @@ class Versions:
             named.append(self.etcd_reference)
         if "coredns" in components:
             named.append(f"{k8s}/coredns/coredns:v{self.coredns}")
-        if "flannel" in components:
-            named.append(f"ghcr.io/flannel-io/flannel:v{self.flannel}")
-            named.append(f"ghcr.io/flannel-io/flannel-cni-plugin:v{self.flannel_cni}")
-        if "metallb" in components:
-            named += [f"quay.io/metallb/{part}:v{self.metallb}" for part in ("controller", "speaker")]
-        if "ingress" in components:
-            named.append(f"{k8s}/ingress-nginx/controller:v{self.ingress_nginx}")
-        if "traefik" in components:
-            named.append(f"docker.io/library/traefik:v{self.traefik}")
         if "examples" in components:
             named.append(f"docker.io/library/python:{self.python}")
-        return tuple(dict.fromkeys((*named, *self._addon_images(components))))
-
-    def _addon_images(self, components: frozenset[str]) -> tuple[str, ...]:
-        named: list[str] = []
-        if "monitoring" in components:
-            named.append(f"registry.k8s.io/kube-state-metrics/kube-state-metrics:v{self.kube_state_metrics}")
-            named.append(f"quay.io/prometheus/prometheus:v{self.prometheus}")
-            named.append(f"quay.io/prometheus/alertmanager:v{self.alertmanager}")
-            named.append(f"quay.io/prometheus/node-exporter:v{self.node_exporter}")
-            named.append(f"docker.io/grafana/grafana:{self.grafana}")
-        named += (
-            i for one in ADDONS for part, images in one.images.items() if part in components for i in images(self)
-        )
-        return tuple(named)
+        for addon in addons():
+            for part in filter(components.__contains__, addon.release["images"]):
+                named += addon_images(addon.folder.name, self, [part]).values()
+        return tuple(dict.fromkeys(named))
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,13 +109,8 @@ class MirrorPlan:
         versions = replace(Versions(), **{name: version for name, version in wanted.items() if version})
         # With what a migration of its object store needs.
         migrating = cluster.with_ml_store(cluster.ml_store, target=cluster.new_ml_store)
-        addons = {
-            "monitoring": cluster.monitoring.enabled,
-            **{part: True for addon in ADDONS for part in addon.parts(migrating)},
-            "helm": any(addon.chart for addon in cluster.addons),
-            "traefik": cluster.ingress.controller == "traefik",
-        }
-        return cls(versions).with_components("examples", *(name for name, is_on in addons.items() if is_on))
+        parts = [part for addon in addons() for part in addon.parts(migrating)]
+        return cls(versions).with_components("examples", *parts, *("helm" for one in cluster.addons if one.chart))
 
     def with_components(self, *names: str) -> MirrorPlan:
         return MirrorPlan(self.versions, self.components | frozenset(names), self.codenames)
@@ -196,7 +144,7 @@ class MirrorPlan:
 
     @property
     def addons(self) -> tuple[Addon, ...]:
-        return tuple(addon for addon in ADDONS if self.components & addon.images.keys())
+        return tuple(addon for addon in addons() if self.components & addon.release["images"].keys())
 
     @property
     def has_packages(self) -> bool:

@@ -123,6 +123,11 @@ class Cluster(Section):
         return self.security.encrypt_secrets and not is_own and not self.is_adopted
 
     @property
+    def has_monitoring(self) -> bool:
+        """Whether monitoring is enabled and there are nodes for its pods."""
+        return self.monitoring.enabled and bool(self.pod_nodes)
+
+    @property
     def has_monitoring_login(self) -> bool:
         """Whether Prometheus and Alertmanager ask for a login."""
         chosen = self.monitoring.login.enabled

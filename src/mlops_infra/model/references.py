@@ -10,11 +10,13 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, get_args
 
-from mlops_infra.model.limits import MONITORING_FILES
+from mlops_infra.errors import ConfigError
+from mlops_infra.model.limits import MONITORING_FILES, SECRET_BYTES
+from mlops_infra.model.loading.files import Unreadable, read_text
 from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.sections.base import LOGIN, FileName, Section, Several, VariableName
 
-__all__ = ["Reference", "reference_type", "referenced_path", "references_in"]
+__all__ = ["Reference", "reference_type", "referenced_path", "referenced_text", "references_in"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,3 +92,12 @@ def reference_type(annotation: Any) -> Any:
     if annotation in (FileName, VariableName):
         return annotation
     return next((kind for part in get_args(annotation) if (kind := reference_type(part)) is not None), None)
+
+
+def referenced_text(base: Path, name: FileName, key: str) -> str:
+    """The text of the file that this key of cluster.yaml names. Raises ConfigError."""
+    path = referenced_path(base, name)
+    try:
+        return read_text(path, SECRET_BYTES)
+    except Unreadable as error:
+        raise ConfigError(f"{path} {error}", remedy=f"Correct `{key}` in cluster.yaml, or create the file.") from error

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from mlops_infra.addons.catalogue import ADDONS, enabled
+from mlops_infra.addons import addons
 from mlops_infra.core import API, Facts, Phase, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -53,16 +53,5 @@ def not_yet_managed(cluster: Cluster) -> Iterator[PreflightFinding]:
 
 def managed_components(cluster: Cluster) -> frozenset[str]:
     """The components in `versions` that `up` installs. What else runs in the cluster belongs to somebody else."""
-    wanted = {
-        "kubernetes": True,
-        "containerd": not cluster.is_adopted,
-        "flannel": cluster.network.cni == "flannel",
-        "metallb": cluster.metallb.enabled,
-        "ingress_nginx": cluster.ingress.controller == "nginx",
-        "traefik": cluster.ingress.controller == "traefik",
-        **{name: False for addon in ADDONS for name in addon.workloads},
-        **{name: True for addon in enabled(cluster) for name in addon.versions(cluster)},
-    }
-    return frozenset(
-        name for name in type(cluster.versions).model_fields if wanted.get(name, cluster.monitoring.enabled)
-    )
+    own = (name for addon in addons() for name in addon.components(addon.parts(cluster)))
+    return frozenset({"kubernetes", *["containerd"] * (not cluster.is_adopted), *own})

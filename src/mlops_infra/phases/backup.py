@@ -6,14 +6,13 @@ import re
 from shlex import quote
 from urllib.parse import quote as url_quote
 
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.core import FailurePolicy, Handler, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.backup import CopyDestination, S3Destination, SshDestination
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.copy_commands import COMMIT, LIST, PUT, REMOVE
 from mlops_infra.operations.etcd_snapshot import snapshot_script
-from mlops_infra.phases.context import BackupInputs, PhaseContext
+from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload
 

@@ -8,7 +8,11 @@ from dataclasses import dataclass, field
 from mlops_infra.core import Secret
 from mlops_infra.phases.user_addons.inputs import Prepared
 
-__all__ = ["AptKey", "BackupInputs", "LoggingInputs", "MonitoringInputs", "PhaseContext"]
+__all__ = ["TEXTFILES", "AptKey", "BackupInputs", "LoggingInputs", "MonitoringInputs", "PhaseContext"]
+
+TEXTFILES = "/var/lib/prometheus/node-exporter"
+"""node-exporter exports the metrics in *.prom files here: expiry of certificates, time of the last backup. It is the
+default directory of Debian's package, and not below /var/lib/mlops-infra, which only root can read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,8 +97,8 @@ class PhaseContext:
     addons: tuple[Prepared, ...] | None = None
     """The user's own. None: they are left as they are."""
     secrets: Mapping[str, Secret] = field(default_factory=dict)
-    """Those of `Addon.secrets`."""
+    """All secrets of the platform, by name."""
     texts: Mapping[str, str] = field(default_factory=dict)
-    """The contents of `Addon.files`."""
+    """The contents of files that add-ons need, by their keys in cluster.yaml."""
     cached: Callable[[bytes, Callable[[], bytes]], bytes] = lambda _, make: make()
     """The result of a slow function, by a key that names all that it depends on. Not for secrets."""

@@ -12,11 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 
-from mlops_infra.addons.catalogue import ADDONS
-from mlops_infra.addons.flannel.addon import network_phase
-from mlops_infra.addons.ingress.addon import ingress_phase
-from mlops_infra.addons.metallb.addon import metallb_phase
-from mlops_infra.addons.monitoring.addon import monitoring_phase
+from mlops_infra.addons import addons, having
+from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.core import Phase, Resource, Step
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -56,19 +53,15 @@ INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     masters_phase,  # files of ours on masters
     control_plane_phase,  # kubeadm init, then one master at a time
     settings_phase,  # what kubeadm gives to nodes that join later
-    network_phase,  # Flannel, as soon as the first master is ready
+    *(addon.phase for addon in addons() if addon.is_pod_network),  # as soon as the first master is ready
     certificates_phase,  # all names of cluster.yaml in those of the API servers
     workers_phase,  # in parallel, as soon as the first master is ready
     nodes_phase,  # labels and taints that the file names
     access_phase,  # roles of viewers and operators
     ready_phase,  # waits until the nodes are Ready
-    *(addon.phase for addon in ADDONS if addon.is_early),
-    ingress_phase,  # the controller for Ingress objects
-    metallb_phase,  # addresses for Services of type LoadBalancer
-    monitoring_phase,  # Prometheus, Alertmanager, Grafana
-    *(addon.phase for addon in ADDONS if not addon.is_early),
+    *(addon.phase for addon in addons() if not addon.is_pod_network),
     client_address_phase,  # the PROXY protocol, when the controller accepts it
-    *(addon.hosts for addon in ADDONS if addon.hosts),
+    *(phase for addon in having(RunsOnHosts) for phase in addon.host_phases()),
     encryption_phase,  # of Secrets, when all masters can read them
     backup_phase,  # backups by a timer, without the workstation
     restic_phase,

@@ -3,42 +3,28 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
-from mlops_infra.addons.catalogue import ADDONS, MANIFESTS
-from mlops_infra.core import ApiObject, Facts, Package, Probe
+from mlops_infra.addons import addons
+from mlops_infra.core import Facts, Package, Probe
 from mlops_infra.kube.node import NODES, nodes_in
-from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import parse_version
-from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, cluster_version
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.render.catalogue import version_key
 
 __all__ = [
     "CONTAINERD",
     "WORKLOADS",
     "installed_containerd",
-    "lost_metrics",
     "pending_upgrade",
     "running_versions",
     "version_probes",
     "withdrawn_containerd",
 ]
 
-WORKLOADS: Mapping[str, ApiObject] = {
-    "flannel": ApiObject("apps/v1", "DaemonSet", "kube-flannel-ds", "kube-flannel"),
-    "metallb": ApiObject("apps/v1", "Deployment", "controller", "metallb-system"),
-    "ingress_nginx": ApiObject("apps/v1", "Deployment", "ingress-nginx-controller", "ingress-nginx"),
-    "traefik": ApiObject("apps/v1", "Deployment", "traefik", "ingress-nginx"),
-    "prometheus": ApiObject("apps/v1", "Deployment", "prometheus", "monitoring"),
-    "alertmanager": ApiObject("apps/v1", "Deployment", "alertmanager", "monitoring"),
-    "node_exporter": ApiObject("apps/v1", "DaemonSet", "node-exporter", "monitoring"),
-    "kube_state_metrics": ApiObject("apps/v1", "Deployment", "kube-state-metrics", "monitoring"),
-    "grafana": ApiObject("apps/v1", "Deployment", "grafana", "monitoring"),
-    **{name: workload for addon in ADDONS for name, workload in addon.workloads.items()},
-}
+WORKLOADS = {name: workload for addon in addons() for name, workload in addon.workloads.items()}
 """By the names in `versions`: the workload whose first container has that version as its image's tag."""
 CONTAINERD = Package("containerd.io")
 _VERSION = re.compile(r"[:/]v?(\d+\.\d+\.\d+)(?:@|$)")
@@ -59,7 +45,7 @@ def running_versions(api: Facts) -> dict[str, str]:
     newest = max(runtimes, key=lambda version: parse_version(version) or (), default="")
     found = {"kubernetes": cluster_version(api), "containerd": newest}
     for name, workload in WORKLOADS.items():
-        pinned = {item.version for item in MANIFESTS if version_key(item.name) == name}
+        pinned = components()[name].files
         version = _tag(api.value(workload) or {})
         found[name] = version if not pinned or version in pinned else ""
     return {name: version for name, version in found.items() if version}
@@ -79,19 +65,6 @@ def pending_upgrade(name: str, declared: str, running: str) -> PreflightFinding:
         "",
         f"mlops-infra upgrade apply {name.replace('_', '-')}",
     )
-
-
-def lost_metrics(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
-    """Refuses a Prometheus that cannot read what the running one has stored, by its migration guide."""
-    running, wanted = _tag(api.value(WORKLOADS["prometheus"]) or {}), cluster.versions.prometheus
-    if cluster.monitoring.enabled and running and not is_older(running, "3") and is_older(wanted, "2.55"):
-        yield PreflightFinding(
-            "",
-            "refuse",
-            f"Prometheus {running} runs, and {wanted} cannot read its metrics",
-            "releases before 2.55 do not know the data format of Prometheus 3",
-            f'set `versions.prometheus: "{running}"` in cluster.yaml',
-        )
 
 
 def withdrawn_containerd(version: str) -> PreflightFinding:

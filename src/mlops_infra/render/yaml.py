@@ -7,7 +7,9 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-__all__ = ["parse_documents", "to_yaml"]
+from mlops_infra.cache import COMPILED
+
+__all__ = ["constant_as_json", "parse_documents", "to_yaml"]
 
 _PLAIN = re.compile(r"[A-Za-z/][A-Za-z0-9_./-]*(:[A-Za-z0-9_./-]+)*")
 _RESERVED = {"true", "false", "yes", "no", "on", "off", "y", "n", "null", "nan", "inf"}
@@ -29,6 +31,13 @@ def parse_documents(text: str) -> list[dict[str, Any]]:
     from ruamel.yaml import YAML  # takes 40 ms, and most commands do not need it
 
     return [document for document in YAML(typ="safe").load_all(text) if document]
+
+
+def constant_as_json(text: str) -> str:
+    """The documents of one of the program's own YAML texts, as a JSON list. Parsing is slow, so they are cached."""
+    if text not in COMPILED:
+        COMPILED[text] = json.dumps(parse_documents(text)).encode()
+    return COMPILED[text].decode()
 
 
 def _lines(value: Any) -> Iterator[str]:

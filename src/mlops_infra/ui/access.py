@@ -70,9 +70,9 @@ def granted_text(done: Granted, style: Style) -> str:
         f"{style.strong(one.name)} is {article} {one.role} until {_at(one.expires)} UTC{where}.",
         f"kubeconfig {done.path}",
     ]
-    if done.logins:
-        lines.append(f"logins     {done.logins.path}   (in bash or zsh: . FILE)")
-        lines += [f"with       {path}" for path in done.logins.others]
+    for logins in done.logins:
+        lines.append(f"logins     {logins.path}   (in bash or zsh: . FILE)")
+        lines += [f"with       {path}" for path in logins.others]
     if done.shorter:
         lines.append(f"{style.note('note:')} the cluster does not sign certificates for a longer time")
     lines += [
@@ -90,7 +90,7 @@ def granted_text(done: Granted, style: Style) -> str:
 
 
 def granted_shape(done: Granted) -> dict[str, Any]:
-    logins = {"logins": str(done.logins.path)} if done.logins else {}
+    logins = {"logins": str(done.logins[0].path)} if done.logins else {}
     return {
         **_shape(done.grant),
         "kubeconfig": str(done.path),

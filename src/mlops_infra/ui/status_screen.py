@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime
 
-from mlops_infra.app.overview import Addon, HostUpdates, Overview
+from mlops_infra.app.overview import HostUpdates, Overview, Workload
 from mlops_infra.app.part_status import PartStatus
 from mlops_infra.doctor.check import Severity
 from mlops_infra.ui.console import Style, count_of, one_line
@@ -23,8 +23,9 @@ def screen_text(overview: Overview, style: Style) -> str:
     parts = replace(overview.status, problems=(), notes=())
     lines = [status_text(parts, style, ("nodes", "lb", "etcd")), ""]
     lines += [f"add-ons    {', '.join(_addon(a, style) for a in overview.addons)}"]
-    lines += [f"{'' if n else name:11}{one.text}" for name, its in overview.lines.items() for n, one in enumerate(its)]
-    lines += _addresses(overview, style)
+    for own in overview.lines.values():
+        lines += [f"{'' if number else own.label:11}{line}" for number, line in enumerate(own.lines)]
+        lines += ["", *table(own.table, style), ""] if own.table else []
     lines += [f"expiry     {_certificate(overview, style)}", f"backup     {_backup(overview, style)}"]
     lines += [f"{'' if n else 'updates':11}{line}" for n, line in enumerate(_updates(overview.updates, style))]
     lines += [status_text(parts, style, ("access",))]
@@ -35,7 +36,8 @@ def screen_text(overview: Overview, style: Style) -> str:
 def part_text(found: PartStatus, style: Style) -> str:
     """One part: its workloads, its pending changes, and the findings of the platform."""
     overview, plan = found.overview, f"`mlops-infra plan --only {found.name}`"
-    lines = [_addon(one, style) for one in overview.addons] + [one.text for one in overview.lines.get(found.name, ())]
+    lines = [_addon(one, style) for one in overview.addons]
+    lines += [line for own in overview.lines.values() for line in own.lines]
     lines += _updates(overview.updates, style) if found.name == "hosts" else []
     lines += [f"last backup: {_backup(overview, style)}"] if found.name == "backup" else []
     lines += [] if found.is_on else [f"cluster.yaml does not enable {found.name}."]
@@ -54,7 +56,7 @@ def watched_text(overview: Overview, style: Style, interval: float) -> str:
     return f"{style.dim(head)}\n{screen_text(overview, style)}"
 
 
-def _addon(addon: Addon, style: Style) -> str:
+def _addon(addon: Workload, style: Style) -> str:
     if not addon.known:
         return f"{addon.name} unknown"
     if addon.wanted is None:
@@ -64,19 +66,6 @@ def _addon(addon: Addon, style: Style) -> str:
         return name
     text = f"{name} {addon.ready}/{addon.wanted}"
     return text if addon.ready == addon.wanted and addon.wanted else style.bad(text)
-
-
-def _addresses(overview: Overview, style: Style) -> list[str]:
-    pools = [f"{p.name} {', '.join(p.ranges)} ({p.used} of {p.size} used)" for p in overview.metallb.pools]
-    lines = [f"pools      {'; '.join(pools)}"] if pools else []
-    if overview.metallb.services:
-        rows = [("SERVICE", "ADDRESS", "PORTS")]
-        rows += [
-            (s.full_name, ", ".join(s.addresses) or "pending", ", ".join(map(str, s.ports)))
-            for s in overview.metallb.services
-        ]
-        lines += ["", *table(rows, style), ""]
-    return lines
 
 
 def _certificate(overview: Overview, style: Style) -> str:

@@ -10,25 +10,28 @@ import bcrypt
 import pytest
 
 from ml_cluster import DATABASE, S3, cluster
-from mlops_infra.addons.ml.addon import ML
+from mlops_infra.addons.ml import guards
+from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.addons.ml.database import CLUSTER, database_objects
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, object_store_objects, servers_of
 from mlops_infra.addons.ml.registry import node_file, password_hash
 from mlops_infra.addons.ml.shared import ROOT, STATE, Stores
-from mlops_infra.addons.queue.addon import QUEUE
+from mlops_infra.addons.queue.addon import ADDON as QUEUE
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.core import ABSENT, Facts, Secret
 from mlops_infra.lab.builds.golang import Toolchain
-from mlops_infra.lab.builds.recipes import recipe_of
+from mlops_infra.lab.builds.source import MODULES
 from mlops_infra.model.checks.ml import check_ml
+from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.model.site import Site
-from mlops_infra.phases.addon.images import images_in
+from mlops_infra.phases.addon.manifests import images_in
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.volumes import volume_script
-from mlops_infra.render.catalogue import IMAGES, fetch
+from mlops_infra.render.catalogue import fetch, version_key
 from mlops_infra.render.parsed import cached
 from mlops_infra.resources import ApiObjects
+from pinned import ARTIFACTS, all_images
 
 
 def resources(made, addon=ML, manifest=None):
@@ -109,7 +112,7 @@ def test_services_are_deleted_before_their_stores_and_operators():
 
 def test_the_stores_do_not_shrink_and_keep_their_storage_class():
     def refusals(made):
-        return {one.remedy for one in ML.refusals(made.with_ml_store("garage"), api) if one.severity == "refuse"}
+        return {one.remedy for one in guards.refusals(made.with_ml_store("garage"), api) if one.severity == "refuse"}
 
     servers = {"spec": {"replicas": 3, "volumeClaimTemplates": [{"spec": {"storageClassName": "local-path"}}]}}
     api = Facts({CLUSTER: {"spec": {"instances": 3}}, servers_of("garage"): servers})
@@ -141,7 +144,7 @@ def test_up_keeps_the_object_store_that_has_the_data(noted, claims, running, war
     found = objects(made)
     assert [name for kind, name in found if kind == "StatefulSet"] == running
     assert list(found["Service", "s3"]["spec"]["selector"].values()) == running[:1]
-    said = [(one.severity, warning in one.brief, one.remedy) for one in ML.refusals(made, Facts())]
+    said = [(one.severity, warning in one.brief, one.remedy) for one in guards.refusals(made, Facts())]
     assert said == [("warn", True, "mlops-infra ml migrate")] * bool(warning)
     assert as_observed(made, Facts()) == made, "an API that does not answer changes nothing"
 
@@ -193,13 +196,13 @@ def test_the_pinned_manifests_give_the_declared_images_and_keep_the_data(addon, 
     go, made = Toolchain(Path(shutil.which("go")), ""), cluster()
 
     def manifest(name):
-        (item,) = (one for one in addon.manifests if one.name == name)
-        source = go.module(recipe_of(addon).module, f"v{item.version}", tmp_path)
+        (item,) = (one for one in ARTIFACTS if one.name == name)
+        source = go.module(MODULES[version_key(name)], f"v{item.version}", tmp_path)
         return fetch(replace(item, url=(source / item.url.partition(f"/v{item.version}/")[2]).as_uri()), None, tmp_path)
 
     found = objects(made, addon, manifest)
     used = {image for one in found.values() for image in images_in(one)}
-    assert used == set(addon.images_of(made)) <= {image.reference for image in IMAGES}
+    assert used == set(addon.images(made)) <= set(all_images())
     with_data = [
         one
         for (kind, _), one in found.items()
@@ -212,7 +215,9 @@ def test_the_pinned_manifests_give_the_declared_images_and_keep_the_data(addon, 
 def test_the_image_of_postgresql_is_among_those_that_nodes_pull_ahead():
     made = cluster()
     stores = Stores(made, PhaseContext(Secret(""), None, None, secrets={ROOT: Secret("root")}))
-    assert [image for one in database_objects(stores) for image in images_in(one)] == [stores.image("postgres")]
+    assert [image for one in database_objects(stores) for image in images_in(one)] == [
+        addon_images("ml", stores.cluster.versions)["postgres"]
+    ]
 
 
 @pytest.mark.parametrize(("port", "name"), [(443, "registry.ml.example.org"), (8443, "registry.ml.example.org:8443")])

@@ -15,9 +15,10 @@ import pytest
 
 from ml_cluster import cluster
 from mlops_infra.addons.ml import drill, migrate, restore, stores
+from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.addons.ml.shared import ROOT
 from mlops_infra.addons.ml.streaming import STREAMING_SCRIPT
-from mlops_infra.app.user_addons import data
+from mlops_infra.app import addon_data
 from mlops_infra.core import Plan, Secret
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.phases.context import PhaseContext
@@ -251,7 +252,7 @@ def test_ml_restore_deletes_nothing_for_a_dump_that_would_not_fit(platform_of, g
 )
 def test_a_restore_discards_only_what_is_empty_whichever_query_fails(platform_of, empty, deleted):
     def work(platform):
-        for error in data.recover(platform, [f"mlops-ml/{name} on w0" for name in empty])[1]:
+        for error in addon_data.recover(platform, [f"mlops-ml/{name} on w0" for name in empty])[1]:
             raise error
 
     before = Namespace.of("garage")
@@ -268,7 +269,7 @@ def test_a_restore_discards_only_what_is_empty_whichever_query_fails(platform_of
 @pytest.mark.parametrize("empty", [{"data-garage-0", "data-garage-1"}, claims_of("garage"), {"postgres-9"}])
 def test_a_restore_deletes_nothing_if_the_other_instances_may_lack_data(platform_of, empty):
     namespace = Namespace.of("garage")
-    left, (error,) = data.recover(platform_of(namespace), [f"mlops-ml/{name} on w0" for name in empty])
+    left, (error,) = addon_data.recover(platform_of(namespace), [f"mlops-ml/{name} on w0" for name in empty])
     assert len(left) == len(empty) and "ml restore" in error.remedy
     assert namespace.claims == Namespace.of("garage").claims
 
@@ -278,18 +279,18 @@ def test_an_answer_that_is_no_list_is_not_an_empty_one(platform_of, monkeypatch,
     platform = platform_of(Namespace.of("garage"))
     monkeypatch.setattr(stores, "at_api", lambda *_, **__: said)
     with pytest.raises(InfraError) as raised:
-        data.spare(platform, "w0")
+        ML.spare(platform, "w0")
     assert "is no list" in raised.value.details
 
 
 @pytest.mark.parametrize("store", ["objects", "garage"])
 def test_a_node_is_spared_only_if_every_query_says_so(platform_of, store):
-    tried = attempts(platform_of, Namespace.of(store), lambda platform: data.spare(platform, "w0"))
+    tried = attempts(platform_of, Namespace.of(store), lambda platform: ML.spare(platform, "w0"))
     assert [namespace.failing for namespace, has_succeeded in tried if has_succeeded] == [0]
     alone = Namespace.of(store)
     alone.streams = ()
     with pytest.raises(InfraError, match="w0 still has data"):
-        data.spare(platform_of(alone), "w0")
+        ML.spare(platform_of(alone), "w0")
 
 
 @pytest.mark.parametrize(
@@ -333,5 +334,5 @@ def test_a_restore_waits_for_an_api_server_that_is_busy(platform_of, monkeypatch
 
     monkeypatch.setattr(stores, "at_api", every_other)
     monkeypatch.setattr("time.sleep", lambda _: None)
-    assert data.recover(platform, empty) == ((), ())
+    assert addon_data.recover(platform, empty) == ((), ())
     assert namespace.claims == {"dump"} and namespace.noted["restore"] == "yes"

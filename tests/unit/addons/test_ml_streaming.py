@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from mlops_infra.addons.ml.checks import CHECKS
+from mlops_infra.addons.ml.checks import _database
 from mlops_infra.addons.ml.database import CLUSTER
 from mlops_infra.addons.ml.streaming import STREAMING, STREAMING_SCRIPT, parse_streaming
 from mlops_infra.core import CommandFact, Facts, Unknown
@@ -74,5 +74,5 @@ def test_doctor_does_not_trust_ready_pods(said, brief):
     }
     cluster = Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, "ml": {"tracking": True}})
     facts = Facts({CLUSTER: {"status": {"readyInstances": 3}}, STREAMING: CommandFact(0, ask(said))})
-    fault = next(one for one in CHECKS if one.id == "ml.database").judge(cluster, facts)
+    fault = _database(cluster, facts)
     assert (fault and fault.brief) == brief

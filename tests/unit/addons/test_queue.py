@@ -8,9 +8,9 @@ import pytest
 import sidecar
 from kube import RequestError
 
-from mlops_infra.addons.ml.jobs import QUEUES, jobs_in
 from mlops_infra.addons.ml.status import MlState
 from mlops_infra.addons.ml.view import state_text
+from mlops_infra.addons.queue.jobs import QUEUES, jobs_in
 from mlops_infra.addons.queue.kueue import QUEUED_PODS, QUOTA, WORKLOADS, _other_resources
 from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.core import ABSENT, Facts, Unknown

@@ -17,13 +17,14 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
+from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.app.access.grant import Granted, revoke
 from mlops_infra.app.access.kubeconfig import GrantAccess
 from mlops_infra.app.access.listing import (
     CLUSTER_WIDE,
     IN_NAMESPACES,
     LOGINS,
-    ML_NAMESPACE,
+    NAMESPACES,
     PROBES,
     bindings,
     parse_span,
@@ -385,14 +386,14 @@ def test_a_grant_of_which_only_the_logins_are_left_is_listed(tmp_path):
     found = granted(tmp_path)
     whole = found[0]["metadata"]["labels"]["mlops-infra-access"]
     secrets = (login(whole), login("0000000a"), login("0000000b", "apps"))
-    register = register_of(looked(tmp_path, *found, ml={LOGINS: secrets}), NOW)
+    register = register_of(looked(tmp_path, *found, ml={LOGINS[ML]: secrets}), NOW)
     listed = [(one["user"], one["partly_revoked"]) for one in register_shape(register)["grants"]]
     assert listed == [(f"ada:{whole}", False), ("ada@example.org:0000000a", True)]
     assert select_grants(register, ["ada@example.org"]) == register.grants[1:]
     assert "mlops-infra access revoke 0000000a" in register_text(register, Style())
 
 
-@pytest.mark.parametrize("probe", [LOGINS, ML_NAMESPACE])
+@pytest.mark.parametrize("probe", [LOGINS[ML], NAMESPACES[ML]])
 def test_logins_that_cannot_be_read_do_not_count_as_none(tmp_path, probe):
     with pytest.raises(InfraError):
         register_of(looked(tmp_path, ml={probe: UNKNOWN}), NOW)
@@ -402,13 +403,13 @@ def test_revoking_can_be_repeated_until_the_logins_are_gone(tmp_path, monkeypatc
     """cluster.yaml has no `ml`: the cluster decides."""
     masters, found, problems = Masters(), granted(tmp_path), [InfraError("MLflow is down"), None]
     platform = SimpleNamespace(context=context_of(tmp_path), transport=masters.transport())
-    ml = {ML_NAMESPACE: {"metadata": {"name": "mlops-ml"}}}
+    ml = {NAMESPACES[ML]: {"metadata": {"name": "mlops-ml"}}}
 
     def register(_=None):
         return register_of(looked(tmp_path, *found, ml=ml), NOW)
 
     monkeypatch.setattr("mlops_infra.app.access.revoke.read_register", register)
-    monkeypatch.setattr("mlops_infra.app.access.revoke.remove_logins", lambda *_: problems.pop(0))
+    monkeypatch.setattr("mlops_infra.addons.ml.logins.remove_logins", lambda *_: problems.pop(0))
     kind = Revoke(("ada",))
     assert "run this again" in revoked_text(kind.apply(platform, None, kind.plan(platform)), Style())
     found = documents(masters.scripts[-1][1])

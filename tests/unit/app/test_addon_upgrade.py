@@ -2,12 +2,13 @@
 
 import pytest
 
+from mlops_infra.addons.monitoring.upgrade import lost_metrics
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.upgrade.addons import write_addon_versions
 from mlops_infra.app.upgrade.apply import Upgrade
 from mlops_infra.core import Facts
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
-from mlops_infra.phases.running_versions import WORKLOADS, lost_metrics
+from mlops_infra.phases.running_versions import WORKLOADS
 
 CONFIG = "name: c\nssh: {user: ops}\nhosts: {masters: [{name: m1, address: 10.0.0.11}]}\n"
 OLD = {"grafana": "11.2.0", "prometheus": "2.53.3", "metrics_server": "0.7.2"}

@@ -163,14 +163,16 @@ def test_where_nothing_would_change_there_is_no_question() -> None:
 
 def modules(*packages: str) -> Iterator[tuple[str, str]]:
     """Name and text of each module."""
-    for path in (path for package in packages for path in (SOURCE / package).rglob("*.py")):
+    for path in (
+        path for package in packages for path in (SOURCE / package).rglob("*.py") if "templates" not in path.parts
+    ):
         yield ".".join(("mlops_infra", *path.relative_to(SOURCE).with_suffix("").parts)), path.read_text()
 
 
 def kinds() -> set[str]:
     """All classes of the source with the steps of a change."""
     found = set()
-    for name, _ in modules("app"):
+    for name, _ in modules("addons", "app"):
         for one in vars(importlib.import_module(name)).values():
             is_kind = isinstance(one, type) and one.__module__ == name and all(hasattr(one, step) for step in STEPS)
             found |= {f"{name}.{one.__name__}"} if is_kind else set()
@@ -202,12 +204,16 @@ def test_nobody_else_asks_for_a_yes_or_applies_a_plan() -> None:
 
 def test_whoever_runs_scripts_on_hosts_is_a_kind_of_change_or_changes_no_platform() -> None:
     """A new module belongs to RUN_SCRIPTS if the platform is the same afterwards, else its functions to WRITERS."""
-    run = {module for module, text in modules("app", "cli") if re.search(r"\.exchange\(|\.hold\(|\bat_api\(", text)}
+    run = {
+        module
+        for module, text in modules("addons", "app", "cli")
+        if re.search(r"\.exchange\(|\.hold\(|\bat_api\(", text)
+    }
     theirs = {function.rpartition(".")[0] for function in WRITERS}
     assert run == theirs | set(RUN_SCRIPTS)
     callers = {
         module
-        for module, text in modules("app", "cli")
+        for module, text in modules("addons", "app", "cli")
         for node in ast.walk(ast.parse(text))
         if isinstance(node, ast.ImportFrom)
         and {f"{node.module}.{name.name}" for name in node.names} & (WRITERS | theirs)

@@ -8,7 +8,7 @@ from mlops_infra.app.running import as_running
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.record import _CONFIG
 from mlops_infra.app.up import Converge
-from mlops_infra.app.user_files.harm import dashboard_findings, without_broken_monitoring
+from mlops_infra.app.user_files.before_apply import refused_file_findings, without_broken_addons
 from mlops_infra.core import ApiObject, Facts, Phase, Step
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import NODES
@@ -56,16 +56,16 @@ def test_a_dashboard_that_grafana_has_already_is_a_warning(tmp_path):
     (tmp_path / "d.json").write_text(text := '{"title": "New", "elements": {}}')
     context = context_of(tmp_path, SINGLE + "monitoring: {dashboards: [d.json]}")
     with pytest.raises(ConfigProblems):
-        dashboard_findings(context, Request(tmp_path), Facts())
+        refused_file_findings(context, Request(tmp_path), Facts())
     api = Facts({ApiObject("v1", "ConfigMap", "grafana-dashboards", "monitoring"): {"data": {"own-d.json": text}}})
-    assert [one.severity for one in dashboard_findings(context, Request(tmp_path), api)] == ["warn"]
+    assert [one.severity for one in refused_file_findings(context, Request(tmp_path), api)] == ["warn"]
 
 
 def test_a_restore_leaves_monitoring_alone_rather_than_remove_the_rules_of_a_broken_file(tmp_path):
     phases = tuple(Phase(name, "", (Step(name, "m", (File("/a", ""),)),)) for name in ("lb", "monitoring"))
-    assert without_broken_monitoring(phases, context_of(tmp_path, SINGLE)) == phases
+    assert without_broken_addons(phases, context_of(tmp_path, SINGLE)) == phases
     broken = context_of(tmp_path, SINGLE + "monitoring: {rules: [missing.yaml]}")
-    assert [len(one.steps[0].resources) for one in without_broken_monitoring(phases, broken)] == [1, 0]
+    assert [len(one.steps[0].resources) for one in without_broken_addons(phases, broken)] == [1, 0]
 
 
 def running(context, node, host=None, configuration=""):

@@ -14,12 +14,13 @@ from mlops_infra.app.object_guards import deletions, object_findings
 from mlops_infra.app.platform import Request
 from mlops_infra.core import ABSENT, API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import deployment, namespace
+from mlops_infra.phases.addon.objects import namespace
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_inventory import Inventory, Owned
 from mlops_infra.resources.api_ownership import ADOPTED
+from sample_objects import deployment
 
 MASTER = {"name": "m", "address": "10.0.0.1", "taints": [{"key": "node-role.kubernetes.io/control-plane"}]}
 HOSTS = {"masters": [MASTER], "workers": [{"name": "w", "address": "10.0.0.2"}]}
@@ -151,7 +152,7 @@ def test_adopt_takes_over_what_was_installed_from_upstreams_manifests(part: str)
 @pytest.mark.parametrize("ready", [0, 1])
 def test_the_ml_logins_are_not_rotated_while_the_dump_is_down(ready: int) -> None:
     request = Request(Path("cluster.yaml"), rotate=frozenset({"ml-stores"}))
-    context: Any = SimpleNamespace(cluster=site())
+    context: Any = SimpleNamespace(cluster=site(ml={"tracking": True}))
     found = object_findings(
         context, request, (), Plan("site", ()), Facts({DUMP_PODS: {"status": {"readyReplicas": ready}}})
     )

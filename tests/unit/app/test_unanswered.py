@@ -13,12 +13,12 @@ from types import SimpleNamespace
 import pytest
 from world import CONFIG, Person, Wire, World
 
+from mlops_infra.addons.ml.addon import MlServices
 from mlops_infra.app.access.listing import Grant, bindings
 from mlops_infra.app.backup import run_restore
 from mlops_infra.app.backup.bundle import KEYS
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.data_loss import DataLoss
-from mlops_infra.app.nodes import departure
 from mlops_infra.app.nodes.leaving import Allowed
 from mlops_infra.app.nodes.remove import RemoveNode
 from mlops_infra.app.platform import Request, open_platform
@@ -64,8 +64,8 @@ class Site(World):
             self.disks[node, path_of(claim)] = "data"
         monkeypatch.setattr(_FakeSession, "exchange", lambda *given, **more: Site.exchange(self, *given, **more))
         monkeypatch.setattr(Wire, "observe", lambda *given: Site.observe(self, *given))
-        monkeypatch.setattr(departure, "spare", self.spare)
-        monkeypatch.setattr(departure, "discard", self.discard)
+        monkeypatch.setattr(MlServices, "spare", self.spare)
+        monkeypatch.setattr(MlServices, "discard", self.discard)
 
     def bind(self, claim, node):
         self.delete(claim)

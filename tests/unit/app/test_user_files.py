@@ -6,7 +6,8 @@ import subprocess
 
 import pytest
 
-from mlops_infra.addons.monitoring.addon import monitoring_objects, monitoring_phase
+from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
+from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.app.backup.site_files import site_files
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.phase_inputs import phase_context
@@ -119,7 +120,7 @@ def test_bundles_have_the_files_of_folders_and_patterns(site):
 
 def test_up_waits_until_prometheus_lists_each_group(site):
     context = open_site(site.write("{rules: [r.yml]}", {"r.yml": rules('"a<b"')}).config)
-    wait = monitoring_phase(context.cluster, phase_context(context)).steps[0].resources[-1]
+    wait = MONITORING.phase(context.cluster, phase_context(context)).steps[0].resources[-1]
     (probe,) = wait.probes()
     listed = '"name":"a\\u003cb","file":"/etc/prometheus/rules/own-r.yml.yaml"\n'
     assert wait.diff(Facts({probe: CommandFact(0, listed)})) is None

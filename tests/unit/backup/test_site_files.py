@@ -17,7 +17,7 @@ from mlops_infra.app.backup.recover_site import recover_site
 from mlops_infra.app.backup.restore import plan_restore
 from mlops_infra.app.backup.site_files import check_named, site_archive, site_files
 from mlops_infra.app.site.context import SiteContext, open_site
-from mlops_infra.app.site.generated import Inventor, generated_for
+from mlops_infra.app.site.generated import SecretGenerator, generated_for
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
@@ -82,7 +82,7 @@ def scheduled_archive(context: SiteContext) -> bytes:
 def test_a_site_is_recovered_from_bundles_of_workstation_and_master(
     full: SiteContext, tmp_path: Path, way: str
 ) -> None:
-    generated_for(full, None, Inventor()).store(full.site, new=True)
+    generated_for(full, None, SecretGenerator()).store(full.site, new=True)
     passwords = {p.name: p.read_text() for p in full.site.secrets.iterdir()}
     assert passwords.keys() == {"lb-stats", "grafana-admin"}
     full.site.known_hosts.write_text(f"10.0.0.1 {HOST_KEY}\n")

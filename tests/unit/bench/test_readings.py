@@ -78,7 +78,7 @@ class TestArrivals:
 
 def test_the_delay_of_all_alerts_is_known() -> None:
     found: dict[tuple[str, str], str] = {}
-    for path in (ROOT / "src/mlops_infra/addons/monitoring/templates/rules").glob("*.yaml"):
+    for path in (ROOT / "src/mlops_infra/addons/monitoring/alerts").glob("*.yaml"):
         found |= waiting_times(path.read_text())
     assert found["NodeFilesystemAlmostOutOfSpace", "critical"] == "5m"
     assert found["NodeFilesystemAlmostOutOfSpace", "warning"] == "10m"

@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.addons.metallb.state import MetallbState
 from mlops_infra.app import overview as picture_module
 from mlops_infra.app import platform as platform_module
 from mlops_infra.app.doctor import diagnose as use
@@ -230,7 +229,7 @@ def test_status_tells_silent_hosts_by_its_code_and_leaves_findings_to_the_doctor
 ) -> None:
     status = Status("c", "api.c.internal:6443", "10.0.0.20", {}, (), (), ())
     diagnosis = Diagnosis((SICK,), hosts=2, unreachable=unreachable)
-    made = Overview(datetime.now(UTC), status, diagnosis, (), MetallbState(known=False, speakers={}))
+    made = Overview(datetime.now(UTC), status, diagnosis, ())
     monkeypatch.setattr(picture_module, "overview_of", lambda platform: made)
     assert cli.run(["status"]) == code
     assert "error m2: containerd is stopped" in capsys.readouterr().out

@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.addons.flannel import addon as network
 from mlops_infra.app import platform as platform_module
 from mlops_infra.app import up as up_module
 from mlops_infra.app.platform import Proposal, Request
@@ -302,8 +301,9 @@ def test_a_parts_status_in_json_has_the_documented_shape(
     ],
 )
 def test_a_groups_apply_means_its_phases(there: FakePlatform, line: list[str], phases: set[str] | None) -> None:
-    names = {p.NAME for p in (certificates, control_plane, hosts, lb, network, runtime, workers)} | {
-        control_plane.MASTERS
+    names = {p.NAME for p in (certificates, control_plane, hosts, lb, runtime, workers)} | {
+        "network",
+        control_plane.MASTERS,
     }
     assert (phases or set()) <= names
     assert cli.run([*line, "--yes", "--limit", "m1", "-c", "x.yaml"]) == 0

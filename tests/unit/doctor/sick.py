@@ -15,6 +15,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding
 
+from mlops_infra.addons.ingress.checks import INGRESS_CONFIG, INGRESS_LB
+from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
+from mlops_infra.addons.metallb.checks import METALLB_ENDPOINTS, METALLB_POOL, METALLB_WEBHOOK
 from mlops_infra.core import (
     ABSENT,
     API,
@@ -237,7 +240,7 @@ class Platform:
         names = [h.name for h in self.cluster.nodes]
         self.api = {
             p.NODES: tuple(node(name) for name in names),
-            p.FLANNEL: daemon(),
+            p.POD_NETWORK: daemon(),
             p.KUBE_PROXY: daemon(),
             p.COREDNS: deployment(),
             DNS_ENDPOINTS: {"subsets": [{"addresses": [{"ip": "10.244.0.2"}]}]},
@@ -248,18 +251,18 @@ class Platform:
                 {"metadata": {"name": name, "labels": {"kubernetes.io/metadata.name": name}}}
                 for name in ("default", "kube-system", "shop")
             ),
-            p.INGRESS_CONFIG: {"data": {}},
+            INGRESS_CONFIG: {"data": {}},
             p.INGRESSES: (),
             **dict.fromkeys(p.LEASES, lease()),
-            p.METALLB_CONTROLLER: deployment(1, 1),
-            p.METALLB_SPEAKER: daemon(),
-            p.METALLB_ENDPOINTS: {"subsets": [{"addresses": [{"ip": "10.1.1.1"}]}]},
-            p.METALLB_WEBHOOK: {},
-            p.METALLB_POOL: {},
+            METALLB_CONTROLLER: deployment(1, 1),
+            METALLB_SPEAKER: daemon(),
+            METALLB_ENDPOINTS: {"subsets": [{"addresses": [{"ip": "10.1.1.1"}]}]},
+            METALLB_WEBHOOK: {},
+            METALLB_POOL: {},
             p.NO_EXTERNAL_IPS: ABSENT,
             p.COREFILE: {"data": {"Corefile": ".:53 {\n    forward . /etc/resolv.conf {\n    }\n    loop\n}\n"}},
             p.ingress(self.cluster): deployment(),
-            p.INGRESS_LB: {"status": {"loadBalancer": {"ingress": [{"ip": "10.0.0.100"}]}}},
+            INGRESS_LB: {"status": {"loadBalancer": {"ingress": [{"ip": "10.0.0.100"}]}}},
         }
 
     def _healthy(self, name: str, number: int) -> dict[Probe[Any], Any]:

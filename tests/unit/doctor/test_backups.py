@@ -8,10 +8,10 @@ from pathlib import Path
 
 from sick import NOW, Platform, cluster_of
 
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.doctor import scripts
 from mlops_infra.doctor.checks.backup import newest_backup
 from mlops_infra.doctor.view import KnownBackup, Local
+from mlops_infra.phases.context import TEXTFILES
 
 SUCCESS, FAILURE = "last_success_timestamp_seconds", "last_failure_timestamp_seconds"
 

@@ -15,9 +15,11 @@ from test_failures import with_allow_list, with_claimed_name, with_volume, with_
 from test_more_checks import ADVISED, MORE, POOL, has, watched
 from test_obstacles import dead_webhook, two_budgets
 
-from mlops_infra.addons import catalogue
+from mlops_infra.addons import addons
 from mlops_infra.addons.gpu.report import REPORT
-from mlops_infra.addons.logging.addon import WAITING
+from mlops_infra.addons.ingress.checks import INGRESS_LB
+from mlops_infra.addons.logging.checks import WAITING
+from mlops_infra.addons.metallb.checks import METALLB_POOL
 from mlops_infra.core import ABSENT, API, ApiObject, CommandFact, Facts
 from mlops_infra.doctor import checks
 from mlops_infra.doctor import probes as p
@@ -147,9 +149,9 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "pdb.overlap": [on_healthy(two_budgets)],
     "api.none": [on_healthy(no_api_server)],
     "node.pressure": [on_healthy(pressed)],
-    "metallb.pool": [with_pool(lambda s: s.api.update({p.METALLB_POOL: ABSENT}))],
+    "metallb.pool": [with_pool(lambda s: s.api.update({METALLB_POOL: ABSENT}))],
     "metallb.waiting": [with_pool(lambda s: has(s, service("b")))],
-    "ingress.address": [with_pool(lambda s: s.api.update({p.INGRESS_LB: {"status": {}}}))],
+    "ingress.address": [with_pool(lambda s: s.api.update({INGRESS_LB: {"status": {}}}))],
     "lb.vip": [two_balancers],
     "cluster.config": [on_healthy(other_version)],
     "backup.none": [on_healthy(local())],
@@ -342,7 +344,9 @@ def test_a_member_without_a_revision_is_not_compared(sick: Platform) -> None:
 def test_the_id_of_a_check_names_its_file(check: Check) -> None:
     """`etcd.quorum` is defined in doctor/checks/etcd.py, or in a module of the package doctor/checks/etcd, or by its
     add-on."""
-    declared = any(one.id == check.id for addon in catalogue.ADDONS for one in addon.checks)
-    folder = Path((catalogue if declared else checks).__file__).parent
+    if owners := [one for one in addons() for own in one.checks.CHECKS.values() if check.id in (c.id for c in own)]:
+        assert len(owners) == 1
+        return
+    folder = Path(checks.__file__).parent
     files = [f for f in folder.rglob("*.py") if re.search(rf'[cC]heck\(\s*"{re.escape(check.id)}"', f.read_text())]
     assert [f.relative_to(folder).parts[0].removesuffix(".py") for f in files] == [check.area]

@@ -31,6 +31,9 @@ from sick import (
     status_line,
 )
 
+from mlops_infra.addons.ingress.checks import INGRESS_LB
+from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
+from mlops_infra.addons.metallb.checks import METALLB_ENDPOINTS, METALLB_POOL, METALLB_WEBHOOK
 from mlops_infra.addons.ml.database import CLUSTER
 from mlops_infra.addons.ml.keeper import KEEPER
 from mlops_infra.addons.ml.object_store import STORE_PROBES, servers_of
@@ -272,19 +275,20 @@ CASES: list[Case] = [
     ("node.ready", "w1", forgotten, "kubelet"),
     ("node.cordoned", "w1", lambda s: listed(s, node("w1", unschedulable=True)), "uncordon w1"),
     ("node.orphan", "", lambda s: listed(s, node("old")), "workers remove old"),
-    ("cni.flannel", "", lambda s: s.api.update({p.FLANNEL: ABSENT}), "mlops-infra network apply"),
+    ("cni.flannel", "", lambda s: s.api.update({p.POD_NETWORK: ABSENT}), "mlops-infra network apply"),
     ("cni.flannel", "", lambda s: s.drift(API, "api:Flannel"), "mlops-infra network apply"),
-    ("cni.flannel", "", lambda s: s.api.update({p.FLANNEL: daemon(4)}), "rollout restart daemonset/kube-flannel-ds"),
+    ("cni.flannel", "",
+        lambda s: s.api.update({p.POD_NETWORK: daemon(4)}), "rollout restart daemonset/kube-flannel-ds"),
     ("svc.kubeproxy", "", lambda s: s.api.update({p.KUBE_PROXY: ABSENT}), "phase addon kube-proxy"),
     ("svc.kubeproxy", "", lambda s: s.of_kubelet("w1", "proxyz", "refused"), "rollout restart daemonset/kube-proxy"),
     ("dns.cluster", "", lambda s: s.api.update({p.COREDNS: deployment(0, 0)}), "scale deployment/coredns --replicas=2"),
     ("dns.cluster", "", lambda s: s.api.update({p.COREDNS: deployment(0)}), "rollout restart deployment/coredns"),
     ("dns.loop", "", lambda s: forwards(s, "127.0.0.1"), '"s#forward \\. 127\\.0\\.0\\.1#forward . /etc/'),
-    ("metallb.controller", "", lambda s: s.api.update({p.METALLB_CONTROLLER: ABSENT}), "mlops-infra up"),
-    ("metallb.speaker", "", lambda s: s.api.update({p.METALLB_SPEAKER: ABSENT}), "mlops-infra up"),
-    ("metallb.webhook", "", lambda s: s.api.update({p.METALLB_ENDPOINTS: {}}), "rollout restart deployment/controller"),
-    ("metallb.webhook", "", lambda s: s.api.update({p.METALLB_ENDPOINTS: ABSENT}), "mlops-infra up"),
-    ("metallb.webhook", "", lambda s: s.api.update({p.METALLB_WEBHOOK: ABSENT}), "mlops-infra up"),
+    ("metallb.controller", "", lambda s: s.api.update({METALLB_CONTROLLER: ABSENT}), "mlops-infra up"),
+    ("metallb.speaker", "", lambda s: s.api.update({METALLB_SPEAKER: ABSENT}), "mlops-infra up"),
+    ("metallb.webhook", "", lambda s: s.api.update({METALLB_ENDPOINTS: {}}), "rollout restart deployment/controller"),
+    ("metallb.webhook", "", lambda s: s.api.update({METALLB_ENDPOINTS: ABSENT}), "mlops-infra up"),
+    ("metallb.webhook", "", lambda s: s.api.update({METALLB_WEBHOOK: ABSENT}), "mlops-infra up"),
     ("ingress.up", "", lambda s: s.api.update({p.ingress(s.cluster): deployment(0)}), "rollout restart"),
     ("cert.expiry", "m2", lambda s: ended(s, "m2", APISERVER), "mlops-infra certs renew"),
     ("kubelet.cert", "w1", lambda s: ended(s, "w1", KUBELET_PEM), "mlops-infra certs renew"),
@@ -405,7 +409,7 @@ class TestThoseThatNeedMoreWords:
         assert {f.check for f in sick.only.follows} == {"dns.cluster", "pods.crash"}
 
     def test_changes_to_metallbs_webhook_are_listed_below_its_finding(self, sick: Platform) -> None:
-        sick.api[p.METALLB_WEBHOOK] = ABSENT
+        sick.api[METALLB_WEBHOOK] = ABSENT
         sick.drift(API, "api:MetalLB")
         assert sick.only.check == "metallb.webhook"
         assert "not registered" in sick.only.finding.brief
@@ -480,17 +484,17 @@ class TestThoseThatNeedMoreWords:
         assert sick.only.check == "node.pressure"
 
     def test_pools_and_addresses_are_only_checked_with_a_pool_in_the_file(self, sick: Platform) -> None:
-        sick.api[p.METALLB_POOL] = ABSENT
-        sick.api[p.INGRESS_LB] = {"status": {}}
+        sick.api[METALLB_POOL] = ABSENT
+        sick.api[INGRESS_LB] = {"status": {}}
         assert sick.findings == ()
         with_pool = Platform(cluster=cluster_of(metallb={"pool": ["10.0.0.100-10.0.0.110"]}))
-        with_pool.api[p.METALLB_POOL] = ABSENT
-        with_pool.api[p.INGRESS_LB] = {"status": {}}
+        with_pool.api[METALLB_POOL] = ABSENT
+        with_pool.api[INGRESS_LB] = {"status": {}}
         assert with_pool.only.check == "metallb.pool"
         assert [f.check for f in with_pool.only.follows] == ["ingress.address"]
 
     def test_addons_that_are_not_installed_are_skipped(self, sick: Platform) -> None:
-        for probe in (p.METALLB_CONTROLLER, p.METALLB_SPEAKER, p.ingress(sick.cluster)):
+        for probe in (METALLB_CONTROLLER, METALLB_SPEAKER, p.ingress(sick.cluster)):
             sick.api[probe] = ABSENT
         assert sick.findings == ()
         reasons = {s.check: s.reason for s in sick.diagnosis().skipped}

@@ -22,6 +22,8 @@ from sick import (
     node,
 )
 
+from mlops_infra.addons.ingress.checks import INGRESS_CONFIG
+from mlops_infra.addons.metallb.addon import METALLB_SPEAKER
 from mlops_infra.app.doctor.diagnose import chosen_checks, diagnosis_shape, explained, probes_of
 from mlops_infra.core import API, UNKNOWN, CommandFact, Phase, Step
 from mlops_infra.doctor import probes as p
@@ -55,7 +57,7 @@ def dead_containerd(sick: Platform, host: str) -> None:
         0, sick.facts["lb1"][p.BACKENDS].stdout.replace(f"api,{host},UP", f"api,{host},DOWN")
     )
     sick.api[p.NODES] = tuple(node(n, "Unknown" if n == host else "True") for n in ("m1", "m2", "m3", "w1", "w2"))
-    sick.api[p.FLANNEL] = sick.api[p.KUBE_PROXY] = daemon(4)
+    sick.api[p.POD_NETWORK] = sick.api[p.KUBE_PROXY] = daemon(4)
 
 
 def shown(sick: Platform) -> list[str]:
@@ -94,7 +96,7 @@ class TestFolding:
     def test_findings_about_the_node_and_pods_of_a_lost_worker_are_consequences(self, sick: Platform) -> None:
         sick.lose("w1")
         sick.api[p.NODES] = tuple(node(n, "Unknown" if n == "w1" else "True") for n in ("m1", "m2", "m3", "w1", "w2"))
-        sick.api[p.FLANNEL] = sick.api[p.KUBE_PROXY] = sick.api[p.METALLB_SPEAKER] = daemon(4)
+        sick.api[p.POD_NETWORK] = sick.api[p.KUBE_PROXY] = sick.api[METALLB_SPEAKER] = daemon(4)
         assert (sick.only.check, sick.only.host) == ("host.ssh", "w1")
         assert {f.check for f in sick.only.follows} == {
             "node.ready",
@@ -108,7 +110,7 @@ class TestFolding:
         sick.lose("w1")
         nodes = tuple(node(n) for n in ("m1", "m2", "m3", "w1", "w2"))
         nodes[0]["metadata"]["labels"] = {"node.kubernetes.io/exclude-from-external-load-balancers": ""}
-        sick.api.update({p.NODES: nodes, p.METALLB_SPEAKER: daemon(3, 4)})
+        sick.api.update({p.NODES: nodes, METALLB_SPEAKER: daemon(3, 4)})
         (speaker,) = [f for root in sick.findings for f in (root, *root.follows) if f.check == "metallb.speaker"]
         assert {"m1", "w1"} & set(speaker.finding.hosts) == {"w1"}
 
@@ -118,7 +120,7 @@ class TestFolding:
         assert sick.reported == [("ingress.up", "")]
 
     def test_drift_of_a_deleted_addon_is_a_consequence(self, sick: Platform) -> None:
-        sick.api[p.METALLB_SPEAKER] = ABSENT
+        sick.api[METALLB_SPEAKER] = ABSENT
         sick.drift(API, "api:MetalLB")
         assert sick.only.check == "metallb.speaker"
         assert [f.check for f in sick.only.follows] == ["plan.drift"]
@@ -126,12 +128,12 @@ class TestFolding:
     @pytest.mark.parametrize(
         ("check", "made_by_hand"),
         [
-            ("metallb.speaker", lambda s: s.api.update({p.METALLB_SPEAKER: ABSENT})),
+            ("metallb.speaker", lambda s: s.api.update({METALLB_SPEAKER: ABSENT})),
             ("dns.cluster", lambda s: s.api.update({p.COREDNS: deployment(0, 0)})),
             ("ingress.nodeports", lambda s: s.api.update({p.OBJECTS: (ingress_service(http=31999),)})),
             (
                 "ingress.proxyproto",
-                lambda s: s.api.update({p.INGRESS_CONFIG: {"data": {"use-proxy-protocol": "true"}}}),
+                lambda s: s.api.update({INGRESS_CONFIG: {"data": {"use-proxy-protocol": "true"}}}),
             ),
             ("node.orphan", lambda s: s.api.update({p.NODES: (*s.api[p.NODES], node("old"))})),
         ],
@@ -162,7 +164,7 @@ class TestFolding:
         assert [f.check for f in sick.only.follows] == ["cp.controllers"]
 
     def test_a_wrong_proxy_protocol_setting_is_one_finding(self, sick: Platform) -> None:
-        sick.api[p.INGRESS_CONFIG] = {"data": {"use-proxy-protocol": "true"}}
+        sick.api[INGRESS_CONFIG] = {"data": {"use-proxy-protocol": "true"}}
         rows = sick.facts["lb1"][p.BACKENDS].stdout.replace(",UP,L4OK", ",DOWN,SOCKERR")
         sick.facts["lb1"][p.BACKENDS] = CommandFact(0, rows)
         assert sick.only.check == "ingress.proxyproto"

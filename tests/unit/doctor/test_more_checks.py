@@ -28,6 +28,7 @@ from sick import (
 )
 from test_checks import Case, listed, on, system, versions
 
+from mlops_infra.addons.ingress.checks import INGRESS_CONFIG
 from mlops_infra.core import ABSENT
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
@@ -149,7 +150,7 @@ MORE: list[Case] = [
     (
         "ingress.proxyproto",
         "",
-        lambda s: s.api.update({p.INGRESS_CONFIG: {"data": {"use-proxy-protocol": "true"}}}),
+        lambda s: s.api.update({INGRESS_CONFIG: {"data": {"use-proxy-protocol": "true"}}}),
         "patch configmap",
     ),
     ("storage.claims", "", lambda s: has(s, claim(), claiming()), "-n shop describe pvc data"),

@@ -10,7 +10,8 @@ from types import SimpleNamespace
 import pytest
 from sick import ABSENT, NOW, STOPPED, Platform
 
-from mlops_infra.addons.metallb.state import POOLS, SERVICES, state_of
+from mlops_infra.addons.metallb.addon import ADDON as METALLB
+from mlops_infra.addons.metallb.state import POOLS, SERVICES
 from mlops_infra.app.overview import Overview, addons_of, first_to_expire, overview_shape, pending_updates
 from mlops_infra.app.part_status import part_shape, part_status
 from mlops_infra.app.scope import Request
@@ -40,11 +41,11 @@ def overview(sick: Platform, tmp_path: Path, *, backup: bool = True) -> Overview
         status_of(sick.cluster, view.observation, Site(tmp_path / "cluster.yaml")),
         sick.diagnosis(),
         addons_of(sick.cluster, view.observation.api),
-        state_of(view.observation.api),
         first_to_expire(view.observation),
         NOW - timedelta(hours=5) if backup else None,
         "bundle.tar.age" if backup else "",
         tuple(pending_updates(sick.cluster, view.observation)),
+        lines={"metallb": METALLB.status(sick.cluster, view.observation)},
     )
 
 

@@ -15,8 +15,9 @@ from pathlib import Path
 import pytest
 from sick import cluster_of
 
+from mlops_infra.addons.monitoring.evidence import DOWN_TARGETS
 from mlops_infra.doctor import scripts
-from mlops_infra.doctor.parallel_probe import DOWN_TARGETS, PROGRAM, from_masters, from_nodes
+from mlops_infra.doctor.parallel_probe import PROGRAM, from_masters, from_nodes
 
 CLUSTER = cluster_of(monitoring={"enabled": True})
 

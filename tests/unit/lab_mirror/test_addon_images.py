@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from mlops_infra.addons.logging.shared import images_of
-from mlops_infra.addons.metrics.addon import METRICS
-from mlops_infra.addons.monitoring.addon import monitoring_images
-from mlops_infra.addons.storage.addon import STORAGE
+from mlops_infra.addons.metrics.addon import ADDON as METRICS
+from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
+from mlops_infra.addons.storage.addon import ADDON as STORAGE
 from mlops_infra.lab.builds import addon_images
 from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.golang import Toolchain
@@ -43,7 +43,7 @@ def test_a_mirror_has_the_images_of_the_phases() -> None:
     bare = cluster(**off, monitoring={"enabled": False})
     added = set(MirrorPlan.of(whole).images) - set(MirrorPlan.of(bare).images)
     assert added | {images_of(whole)["sidecar"]} == {  # every mirror has Python
-        *STORAGE.images_of(whole), *METRICS.images_of(whole), *monitoring_images(whole), *images_of(whole).values()
+        *STORAGE.images(whole), *METRICS.images(whole), *MONITORING.images(whole), *images_of(whole).values()
     }  # fmt: skip
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.addons.ingress.traefik import traefik_images
+from mlops_infra.addons.ingress.addon import ADDON as INGRESS
 from mlops_infra.lab.builds.golang import Toolchain
 from mlops_infra.lab.builds.traefik import build_traefik
 from mlops_infra.mirror.cache import Cache
@@ -79,9 +79,9 @@ def test_the_mirror_has_traefik_only_if_selected() -> None:
         return Cluster.model_validate(parts)
 
     chosen = MirrorPlan.of(cluster("traefik"))
-    assert set(chosen.images) - set(MirrorPlan.of(cluster("nginx")).images) == set(traefik_images(cluster("traefik")))
+    assert set(chosen.images) - set(MirrorPlan.of(cluster("nginx")).images) == set(INGRESS.images(cluster("traefik")))
     # A lab's mirror takes all that may be switched on later, but not this.
     assert not set(ASKED_COMPONENTS) & set(OPTIONAL_COMPONENTS)
     lab = MirrorPlan.of(cluster("nginx")).with_components(*OPTIONAL_COMPONENTS)
     assert "traefik" not in lab.components
-    assert set(traefik_images(cluster("traefik"))) <= set(MirrorPlan().with_components("traefik").images)
+    assert set(INGRESS.images(cluster("traefik"))) <= set(MirrorPlan().with_components("traefik").images)

@@ -7,11 +7,13 @@ from importlib.resources import files
 from mlops_infra.app.site.new_config import Answers, NewHost, compose
 from mlops_infra.model.checks.versions import check_versions
 from mlops_infra.model.load import load_text
-from mlops_infra.model.releases.addons import addons
+from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.sections import versions
 
 EVIDENCE = tomllib.loads((files("mlops_infra.model.releases") / "release_evidence.toml").read_text())
+for name, one in components().items():
+    EVIDENCE[name] = {version: {kind} for kind in ("named", "seen") for version in getattr(one, kind)}
 
 
 def new_cluster(tmp_path, **more):
@@ -26,7 +28,7 @@ def test_every_default_has_evidence():
 
 
 def test_what_only_new_files_get_was_seen():
-    new = {name: addon.supported for name, addon in addons().items()}
+    new = {name: addon.supported for name, addon in components().items() if addon.supported}
     new |= {"kubernetes": releases().newest_platform}
     new |= {"containerd": versions.tested_with(releases().newest_platform)["containerd"]}
     assert [name for name, version in new.items() if "seen" not in EVIDENCE[name].get(version, {})] == []

@@ -12,13 +12,16 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.addons.monitoring.dashboards import DASHBOARDS
+from mlops_infra.addons.metallb.addon import ADDON as METALLB
+from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 
 SERVICE = Path(__file__).resolve().parents[3] / "examples/ml-service/app/service.py"
 POD = 'job="pods",namespace="shop",app="ml-service",pod="p"'
 SAMPLE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
-(APPLICATIONS,) = (board for board in DASHBOARDS if board.name == "applications")
-QUERIES = {graph.title: graph.lines[0][0] for graph in APPLICATIONS.graphs}
+(APPLICATIONS,) = (
+    board for board in MONITORING.all_dashboards() + METALLB.all_dashboards() if board["name"] == "applications"
+)
+QUERIES = {graph["title"]: next(iter(graph["queries"].values())) for graph in APPLICATIONS["graphs"]}
 FROM_THE_SERVICE = ("Throughput", "Errors", "95 % answered within")
 
 

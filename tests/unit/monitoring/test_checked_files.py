@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.addons.monitoring.addon import monitoring_phase
+from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.addons.monitoring.alertmanager import alertmanager_config
 from mlops_infra.addons.monitoring.loaded_rules import LoadedRules
 from mlops_infra.addons.monitoring.prometheus import prometheus_config
@@ -42,7 +42,7 @@ def home(tmp_path: Path) -> Path:
 
 def check_of(cluster: Cluster, context: PhaseContext, rules: dict[str, str]) -> Shell | None:
     given = replace(context, monitoring=MonitoringInputs(rules=rules))
-    (step,) = monitoring_phase(cluster, given).steps
+    (step,) = MONITORING.phase(cluster, given).steps
     change = step.resources[0].diff(Facts())
     assert change is not None
     found = [a for a in change.actions if isinstance(a, Shell) and "check the files" in a.title]

@@ -12,9 +12,9 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
-from mlops_infra.addons.monitoring.addon import monitoring_objects
+from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN
+from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.core import Secret
-from mlops_infra.render.catalogue import LOG_PLUGIN
 
 NEW = {"versions": {"grafana": "12.4.15"}, "logging": {"store": "victorialogs"}}
 

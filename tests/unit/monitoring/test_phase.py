@@ -14,15 +14,16 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.addons.monitoring.addon import monitoring_objects, monitoring_phase
+from mlops_infra.addons.metallb.addon import ADDON as METALLB
+from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.addons.monitoring.alertmanager import alertmanager_config
-from mlops_infra.addons.monitoring.dashboards import DASHBOARDS
 from mlops_infra.addons.monitoring.grafana import provisioning
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES, balancer_exporter, master_exporter
+from mlops_infra.addons.monitoring.host_exporters import balancer_exporter, master_exporter
+from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.addons.monitoring.prometheus import prometheus_config
 from mlops_infra.core import API, Facts, Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.context import MonitoringInputs, PhaseContext
+from mlops_infra.phases.context import TEXTFILES, MonitoringInputs, PhaseContext
 from mlops_infra.render import parse_documents
 
 Make = Callable[..., Cluster]
@@ -119,7 +120,7 @@ def test_grafanas_password_is_only_in_a_secret(cluster: Cluster, context: PhaseC
     rest = json.dumps([o for (kind, _), o in objects.items() if kind != "Secret"])
     assert "s3cret-word" not in rest
     assert kept["admin-password"] not in rest
-    for step in monitoring_phase(cluster, context).steps:
+    for step in MONITORING.phase(cluster, context).steps:
         for change in filter(None, (r.diff(Facts()) for r in step.resources)):
             assert "s3cret-word" not in f"{change.diff} {change!r}"
 
@@ -163,7 +164,7 @@ def test_one_worker_has_one_alertmanager_without_a_mesh(make: Make, context: Pha
 
 
 def test_disabled_monitoring_is_only_removed(make: Make, context: PhaseContext) -> None:
-    (step,) = monitoring_phase(make(monitoring={"enabled": False}), context).steps
+    (step,) = MONITORING.phase(make(monitoring={"enabled": False}), context).steps
     assert step.host == API
     assert [r.diff(Facts()) for r in step.resources] == [None]
 
@@ -305,7 +306,7 @@ def test_dashboards_use_the_provisioned_data_source(cluster: Cluster, context: P
     objects = by_name(cluster, context)
     (sources,) = parse_documents(provisioning(cluster)["datasources.yaml"])
     files = objects["ConfigMap", "grafana-dashboards"]["data"]
-    assert set(files) == {f"{board.name}.json" for board in DASHBOARDS}
+    assert set(files) == {f"{board['name']}.json" for board in MONITORING.all_dashboards() + METALLB.all_dashboards()}
     for text in files.values():
         board = json.loads(text)
         assert board["panels"]

@@ -11,10 +11,9 @@ from typing import Any
 import pytest
 from alert_cases import CASES, RECORDED, Case
 
-from mlops_infra.addons.gpu.addon import GPU
-from mlops_infra.addons.logging.addon import logs_board
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import IsMonitored
 from mlops_infra.addons.monitoring.alert_rules import alert_rules, shipped_rules, with_delay
-from mlops_infra.addons.monitoring.dashboards import DASHBOARDS
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.render import parse_documents
 
@@ -230,7 +229,14 @@ def test_alerts_of_missing_parts_are_left_out(cluster: Cluster) -> None:
         }
     )
     left_out = set(alert_rules(cluster, {})) - set(alert_rules(bare, {}))
-    assert left_out == {"etcd.yaml", "exposed.yaml", "haproxy.yaml", "ingress.yaml", "metallb.yaml"}
+    assert left_out == {
+        "etcd.yaml",
+        "exposed.yaml",
+        "haproxy.yaml",
+        "ingress.yaml",
+        "ingress-certificate.yaml",
+        "metallb.yaml",
+    }
 
 
 def test_ingress_alerts_are_those_of_the_chosen_controller(cluster: Cluster) -> None:
@@ -251,8 +257,8 @@ def test_the_maximum_age_of_backups_is_a_time_series(cluster: Cluster) -> None:
 
 @pytest.mark.tools
 def test_prometheus_accepts_every_query_of_every_dashboard(tmp_path: Path) -> None:
-    boards = (*DASHBOARDS, logs_board(with_lines=False), *GPU.boards(None))
-    queries = [query for board in boards for graph in board.graphs for query, _ in graph.lines]
+    boards = [board for addon in having(IsMonitored) for board in addon.all_dashboards()]
+    queries = [query for board in boards for graph in board["graphs"] for query in graph["queries"].values()]
     assert len(queries) > 60
     rules = [{"record": f"board:query:{index}".replace("-", "_"), "expr": q} for index, q in enumerate(queries)]
     file = tmp_path / "boards.yaml"

@@ -12,7 +12,7 @@ from dataclasses import replace
 import bcrypt
 import pytest
 
-from mlops_infra.addons.monitoring.addon import monitoring_objects
+from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.addons.monitoring.spread_dns import SpreadDns
 from mlops_infra.core import Facts, Secret
 from mlops_infra.render import plain_templates

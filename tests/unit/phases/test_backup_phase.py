@@ -10,7 +10,7 @@ import pytest
 
 from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.generated import Inventor, generated_for
+from mlops_infra.app.site.generated import SecretGenerator, generated_for
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.errors import ConfigError
 from mlops_infra.phases.backup import backup_phase
@@ -39,7 +39,7 @@ def resources(tmp_path: Path, text: str = FILE) -> dict[str, Any]:
     (tmp_path / "id").write_text("-----BEGIN OPENSSH PRIVATE KEY-----\nx\n-----END OPENSSH PRIVATE KEY-----")
     (tmp_path / "s3").write_text('a"secret\n')
     context = open_site(tmp_path / "cluster.yaml")
-    generated_for(context, None, Inventor()).store(context.site, new=True)
+    generated_for(context, None, SecretGenerator()).store(context.site, new=True)
     phase = backup_phase(context.cluster, phase_context(context))
     assert [s.host for s in phase.steps] == ["m1", "m2", "m3"]
     return {r.id: r for r in phase.steps[0].resources}

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons import addons
 from mlops_infra.addons.ingress import traefik
-from mlops_infra.addons.ingress.addon import ingress_phase
+from mlops_infra.addons.ingress.addon import ADDON as INGRESS
 from mlops_infra.addons.ingress.reserved import policy_objects, reserved_hosts
-from mlops_infra.addons.logging.addon import LOGGING
-from mlops_infra.addons.ml.addon import ML
-from mlops_infra.addons.monitoring.addon import monitoring_phase
+from mlops_infra.addons.logging.addon import ADDON as LOGGING
+from mlops_infra.addons.ml.addon import ADDON as ML
+from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.core import ABSENT, Facts, Secret
 from mlops_infra.model.checks.cluster import check_access
 from mlops_infra.phases.running_versions import WORKLOADS
@@ -37,7 +37,7 @@ def applied(*phases):
 def test_the_names_that_the_platform_serves_are_reserved(make, context, parts):
     cluster = make(ingress=DOMAIN, **parts)
     context = replace(context, secrets={name: Secret(name) for name in ML.secrets(cluster)})
-    phases = (phase(cluster, context) for phase in (monitoring_phase, LOGGING.phase, ML.phase))
+    phases = (phase(cluster, context) for phase in (MONITORING.phase, LOGGING.phase, ML.phase))
     ingresses = [one for group in applied(*phases) for one in group.manifests if one["kind"] == "Ingress"]
     assert sorted(rule["host"] for one in ingresses for rule in one["spec"]["rules"]) == sorted(reserved_hosts(cluster))
     for one in ingresses:
@@ -56,7 +56,7 @@ def test_traefik_reads_none_of_its_own_kinds(make):
 
 
 def test_operators_get_no_namespace_of_an_add_on(make):
-    names = sorted({addon.namespace for addon in ADDONS} | {one.namespace for one in WORKLOADS.values()})
+    names = sorted({addon.namespace for addon in addons()} | {one.namespace for one in WORKLOADS.values()})
     cluster = make(access={"operator_namespaces": [*names, "mlops-ml-team"]})
     found = {names[one.keys[-1]]: one.later for one in check_access(cluster)}
     assert list(found) == names
@@ -72,7 +72,7 @@ def test_traefik_gives_layers_and_artifacts_more_time(make, ml, seconds):
 
 def test_nginx_gets_the_settings_for_the_stores_and_keeps_those_of_the_site(make, context):
     manifest = context.manifest("ingress_nginx").replace(b'{allow-snippet-annotations: "false"}', b"null")
-    phase = ingress_phase(make(ingress=DOMAIN, ml={"registry": True}), replace(context, manifest=lambda _: manifest))
+    phase = INGRESS.phase(make(ingress=DOMAIN, ml={"registry": True}), replace(context, manifest=lambda _: manifest))
     (declared,) = (one for one in applied(phase) if one.inventory == "ingress")
     (settings,) = (one for one in declared.manifests if one["kind"] == "ConfigMap")
     found = dict.fromkeys(declared.probes(), ABSENT) | {probe_of(one): one for one in declared.manifests}

@@ -14,9 +14,9 @@ from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.programs import install_phases
-from mlops_infra.render.catalogue import IMAGES
 from mlops_infra.resources import ApiObjects
 
 METRICS = "registry.k8s.io/metrics-server/metrics-server:v0.7.2"
@@ -50,7 +50,7 @@ def digests(tmp_path: Path, mirrors: dict[str, Any] | None = None) -> dict[str, 
 
 def test_the_catalogues_digests_are_for_registries_without_a_mirror(tmp_path: Path) -> None:
     """A mirror that was built from source has other content under the same tags."""
-    assert digests(tmp_path) == {image.reference: image.digest for image in IMAGES if image.digest}
+    assert digests(tmp_path) == pinned_digests()
     assert digests(tmp_path, {"registries": {"registry.k8s.io": "http://10.0.0.5:5000/v2/registry.k8s.io"}}) == {}
 
 

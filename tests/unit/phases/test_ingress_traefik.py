@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.addons.ingress.addon import ingress_phase
+from mlops_infra.addons.ingress.addon import ADDON as INGRESS
 from mlops_infra.addons.ingress.certificate import WebhookCertificate
 from mlops_infra.addons.ingress.entry_points import CONTROLLER_LABELS, entry_objects
 from mlops_infra.addons.ingress.nginx import objects as nginx_objects
-from mlops_infra.addons.ingress.traefik import objects, traefik_images
+from mlops_infra.addons.ingress.traefik import objects
 from mlops_infra.core import ABSENT, ApiObject, Change, Facts, Resource, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
@@ -38,7 +38,7 @@ def pods_of(made: Made) -> dict[str, Any]:
 
 
 def resources(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
-    return ingress_phase(cluster, context).steps[0].resources
+    return INGRESS.phase(cluster, context).steps[0].resources
 
 
 def api_objects(cluster: Cluster, context: PhaseContext) -> tuple[ApiObjects, ...]:
@@ -114,9 +114,9 @@ class TestWhatIsMade:
 
     def test_an_image_of_ones_own_is_of_one_controller(self, make: Callable[..., Cluster]) -> None:
         own = make(ingress={"controller": "traefik", "image": "own/nginx:1"})
-        assert traefik_images(own) == ("docker.io/library/traefik:v3.7.13",)
+        assert INGRESS.images(own) == ("docker.io/library/traefik:v3.7.13",)
         own = make(ingress={"controller": "traefik", "traefik_image": "own/traefik@sha256:00"})
-        assert traefik_images(own) == ("own/traefik@sha256:00",)
+        assert INGRESS.images(own) == ("own/traefik@sha256:00",)
 
     def test_there_is_no_webhook(self, chosen: Cluster, context: PhaseContext) -> None:
         made = [o for r in api_objects(chosen, context) for o in r.manifests]

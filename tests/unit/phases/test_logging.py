@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.addons.logging.addon import LOGGING
+from mlops_infra.addons.logging.addon import ADDON as LOGGING
 from mlops_infra.addons.logging.journals import LOGIN, UNIT, addresses_of, journals_phase
 from mlops_infra.addons.logging.store import log_loss_findings, logging_objects
-from mlops_infra.addons.monitoring.addon import monitoring_objects
+from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.core import API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.checks.addons import check_addons
 from mlops_infra.model.cluster import Cluster

@@ -12,10 +12,11 @@ from typing import Any
 import pytest
 from sick import certificate
 
-from mlops_infra.addons.ingress.addon import ingress_phase
+from mlops_infra.addons.ingress.addon import ADDON as INGRESS
 from mlops_infra.addons.ingress.certificate import WebhookCertificate
 from mlops_infra.addons.ingress.nginx import objects
-from mlops_infra.addons.metallb.addon import metallb_phase, patched, pending, pools
+from mlops_infra.addons.metallb.addon import ADDON as METALLB
+from mlops_infra.addons.metallb.objects import patched, pools
 from mlops_infra.core import ABSENT, API, ApiObject, Facts, Shell, StepId, Unknown
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
@@ -69,12 +70,15 @@ def test_a_pool_can_be_reserved_for_the_services_that_request_it(make: Callable[
         "addresses": ["10.0.0.200/30"], "autoAssign": False, "avoidBuggyIPs": True
     }  # fmt: skip
     assert of(made, "IPAddressPool", "older")["spec"]["autoAssign"], "a list keeps its meaning"
-    assert pending(cluster) == ()
-    assert "no address pool for Services that request none" in pending(make(metallb={"pools": {"public": reserved}}))[0]
+    assert METALLB.pending(cluster) == ()
+    assert (
+        "no address pool for Services that request none"
+        in METALLB.pending(make(metallb={"pools": {"public": reserved}}))[0]
+    )
 
 
 def test_without_a_pool_metallb_is_installed(make: Callable[..., Cluster], context: PhaseContext) -> None:
-    (step,) = metallb_phase(make(), context).steps
+    (step,) = METALLB.phase(make(), context).steps
     install, none, ready = step.resources
     assert isinstance(install, ApiObjects) and install.manifests and install.inventory == "metallb"
     assert isinstance(ready, ApiReady) and [w["kind"] for w in ready.workloads] == ["Deployment", "DaemonSet"]
@@ -82,11 +86,11 @@ def test_without_a_pool_metallb_is_installed(make: Callable[..., Cluster], conte
 
 
 def test_a_missing_pool_is_pending_with_the_command_that_sets_it(make: Callable[..., Cluster]) -> None:
-    (said,) = pending(make())
+    (said,) = METALLB.pending(make())
     assert "the ingress controller's" in said and "mlops-infra metallb set-pool" in said
-    assert "the ingress controller's" not in pending(make(ingress={"controller": "none"}))[0]
-    assert pending(make(metallb=POOL)) == ()
-    assert pending(make(metallb={"enabled": False})) == ()
+    assert "the ingress controller's" not in METALLB.pending(make(ingress={"controller": "none"}))[0]
+    assert METALLB.pending(make(metallb=POOL)) == ()
+    assert METALLB.pending(make(metallb={"enabled": False})) == ()
 
 
 def test_the_webhook_does_not_judge_requests_of_mlops_infra(context: PhaseContext) -> None:
@@ -100,7 +104,7 @@ def test_the_webhook_does_not_judge_requests_of_mlops_infra(context: PhaseContex
 def test_metallb_may_ask_who_reads_protected_metrics(
     make: Callable[..., Cluster], context: PhaseContext, version: str, asking: set[str]
 ) -> None:
-    (step,) = metallb_phase(make(versions={"metallb": version}), context).steps
+    (step,) = METALLB.phase(make(versions={"metallb": version}), context).steps
     made = next(r for r in step.resources if isinstance(r, ApiObjects))
     bound = [o for o in made.manifests if o.get("roleRef", {}).get("name") == "system:auth-delegator"]
     assert {(who["namespace"], who["name"]) for o in bound for who in o["subjects"]} == {
@@ -114,7 +118,7 @@ def test_metallb_ignores_changes_of_pools_until_all_are_written(
     """In between, a range that moves to another pool is in none, and its Services would lose their addresses."""
 
     def declared(**metallb: Any) -> ApiObjects:
-        (step,) = metallb_phase(make(metallb=metallb), context).steps
+        (step,) = METALLB.phase(make(metallb=metallb), context).steps
         return next(r for r in step.resources if r.id == "api:MetalLB's pools" and isinstance(r, ApiObjects))
 
     before = declared(pool=["10.0.0.100-10.0.0.110"])
@@ -146,13 +150,13 @@ def test_metallb_ignores_changes_of_pools_until_all_are_written(
 def test_a_disabled_add_on_has_no_objects_but_keeps_its_inventory(
     make: Callable[..., Cluster], context: PhaseContext, parts: dict[str, Any]
 ) -> None:
-    phase = metallb_phase if "metallb" in parts else ingress_phase
+    phase = METALLB.phase if "metallb" in parts else INGRESS.phase
     (step,) = phase(make(**parts), context).steps
     assert all(isinstance(r, ApiObjects) and not r.manifests and r.inventory for r in step.resources)
 
 
 def test_both_wait_for_the_network_and_for_no_successful_join(cluster: Cluster, context: PhaseContext) -> None:
-    for phase in (metallb_phase(cluster, context), ingress_phase(cluster, context)):
+    for phase in (METALLB.phase(cluster, context), INGRESS.phase(cluster, context)):
         (step,) = phase.steps
         assert step.host == API and StepId("network", API) in step.needs
         assert StepId("workers", "worker-1") in step.after and StepId("workers", "worker-1") not in step.needs
@@ -180,7 +184,7 @@ def test_the_master_creates_the_certificate_instead_of_upstreams_jobs(cluster: C
     made = objects(context.manifest("ingress_nginx"), cluster)
     assert not [o for o in made if o["kind"] in {"Job", "ServiceAccount", "ClusterRole"}]
     assert of(made, "ValidatingWebhookConfiguration", "ingress-nginx-admission")
-    (step,) = ingress_phase(cluster, context).steps
+    (step,) = INGRESS.phase(cluster, context).steps
     made_here = next(r for r in step.resources if isinstance(r, WebhookCertificate))
     assert "openssl" in made_here.script
     assert "DNS:ingress-nginx-controller-admission.ingress-nginx.svc" in made_here.script
@@ -251,7 +255,7 @@ def test_the_image_is_pinned_by_digest_unless_the_site_has_its_own(
 
 def test_every_script_of_add_ons_is_valid_sh(make: Callable[..., Cluster], context: PhaseContext) -> None:
     cluster = make(metallb=POOL)
-    changes = [r.diff(Facts()) for p in (metallb_phase, ingress_phase) for r in p(cluster, context).steps[0].resources]
+    changes = [r.diff(Facts()) for p in (METALLB.phase, INGRESS.phase) for r in p(cluster, context).steps[0].resources]
     scripts = [a.script for c in changes if c is not None for a in c.actions if isinstance(a, Shell)]
     assert len(scripts) >= 10
     for script in scripts:
@@ -262,7 +266,7 @@ def test_every_script_of_add_ons_is_valid_sh(make: Callable[..., Cluster], conte
 
 def test_an_unknown_manifest_is_refused_with_a_message(cluster: Cluster, context: PhaseContext) -> None:
     other = replace(context, manifest=lambda name: b"kind: Namespace\napiVersion: v1\nmetadata: {name: x}\n")
-    for phase, what in ((metallb_phase, "MetalLB"), (ingress_phase, "ingress-nginx")):
+    for phase, what in ((METALLB.phase, "MetalLB"), (INGRESS.phase, "ingress-nginx")):
         with pytest.raises(InfraError, match=f"the manifest of {what} is not supported"):
             phase(cluster, other)
 

@@ -4,7 +4,8 @@ import json
 
 import pytest
 
-from mlops_infra.addons.flannel.addon import backend_findings, network_phase
+from mlops_infra.addons.flannel.addon import ADDON as FLANNEL
+from mlops_infra.addons.flannel.addon import backend_findings
 from mlops_infra.core import ApiObject, Facts
 from mlops_infra.phases.preflight.ports import udp_targets
 from mlops_infra.resources.api_objects import probe_of
@@ -17,7 +18,7 @@ BACKENDS = {
 
 
 def flannel(make, context, backend):
-    return network_phase(make(network={"backend": backend}), context).steps[0].resources[0]
+    return FLANNEL.phase(make(network={"backend": backend}), context).steps[0].resources[0]
 
 
 @pytest.mark.parametrize("backend", BACKENDS)

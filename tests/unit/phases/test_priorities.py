@@ -3,11 +3,11 @@
 import pytest
 
 from mlops_infra.core import API, Facts, Phase, Step
-from mlops_infra.phases.addon.objects import daemon_set
 from mlops_infra.phases.passes.priorities import with_priorities
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_objects import probe_of
+from sample_objects import daemon_set
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons import addons
 from mlops_infra.app.platform import Request, scope
 from mlops_infra.cli.parts import PARTS
 from mlops_infra.core import ABSENT, API, Facts, Stat, StatFact, Step, StepId
@@ -54,7 +54,7 @@ def test_the_page_of_phases_has_them_all_in_order(make: Callable[..., Cluster], 
 def test_every_addon_is_a_part_and_parts_name_phases_that_exist(cluster, context):
     names = {"addons", *(phase(cluster, context).name for phase in INSTALL)}
     assert {name for part in PARTS.values() for name in part.phases} <= names
-    assert {addon.name for addon in ADDONS} <= PARTS.keys()
+    assert {addon.name for addon in addons()} <= PARTS.keys()
 
 
 def test_masters_join_one_after_the_other(cluster: Cluster, context: PhaseContext) -> None:

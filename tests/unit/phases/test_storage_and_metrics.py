@@ -7,8 +7,9 @@ from collections.abc import Callable
 from typing import Any
 
 from mlops_infra.addons.metrics.addon import metrics_objects, metrics_phase
-from mlops_infra.addons.monitoring.addon import monitoring_phase
-from mlops_infra.addons.storage.addon import STORAGE, storage_objects
+from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
+from mlops_infra.addons.storage.addon import ADDON as STORAGE
+from mlops_infra.addons.storage.addon import storage_objects
 from mlops_infra.core import API, Facts, Kind, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
@@ -90,8 +91,8 @@ def test_the_provisioner_is_removed_after_the_claims(make: Make, context: PhaseC
 def test_claims_are_created_after_the_provisioner(make: Make, context: PhaseContext) -> None:
     """In the other order Prometheus waited four minutes for its volume and failed."""
     storage = StepId("storage", API)
-    (ours,) = monitoring_phase(make(storage={"class": "local-path"}), context).steps
-    (other,) = monitoring_phase(make(storage={"class": "ceph"}), context).steps
-    (gone,) = monitoring_phase(make(storage={"class": "local-path"}, monitoring={"enabled": False}), context).steps
+    (ours,) = MONITORING.phase(make(storage={"class": "local-path"}), context).steps
+    (other,) = MONITORING.phase(make(storage={"class": "ceph"}), context).steps
+    (gone,) = MONITORING.phase(make(storage={"class": "local-path"}, monitoring={"enabled": False}), context).steps
     assert storage in ours.needs
     assert storage not in other.needs | gone.needs

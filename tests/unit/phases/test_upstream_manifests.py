@@ -11,18 +11,19 @@ from typing import Any
 import pytest
 
 from mlops_infra.addons.flannel import manifest as flannel
-from mlops_infra.addons.metallb import addon as metallb
+from mlops_infra.addons.metallb import objects as metallb
 from mlops_infra.core import Facts
 from mlops_infra.lab.builds import components
 from mlops_infra.lab.builds.golang import MACHINE_GO, Toolchain
-from mlops_infra.lab.builds.source import MODULE_FILES
+from mlops_infra.lab.builds.source import MODULES
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.data import metallb_metrics
+from mlops_infra.model.releases.addons import traits
 from mlops_infra.phases.preflight.ports import guarded_ports, needed_ports
 from mlops_infra.phases.running_versions import WORKLOADS, running_versions
-from mlops_infra.render.catalogue import ARTIFACTS, Artifact
+from mlops_infra.render.catalogue import Artifact
+from pinned import ARTIFACTS
 
 pytestmark = pytest.mark.tools
 
@@ -44,7 +45,7 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> Callable[[Artifact], b
     scratch = tmp_path_factory.mktemp("modules")
 
     def read(item: Artifact) -> bytes:
-        module, path = MODULE_FILES[item.name]
+        module, path = MODULES[item.name], item.url.split("/", 6)[-1]
         try:
             content = (Toolchain(Path(go), "").module(module, f"v{item.version}", scratch) / path).read_bytes()
         except MirrorError as error:
@@ -77,8 +78,8 @@ def test_metallb(item: Artifact, released: Callable[[Artifact], bytes], make: Ca
     speaker = find(made, "DaemonSet", "speaker")["spec"]["template"]
     assert speaker["metadata"]["labels"] == {"app": "metallb", "component": "speaker"}
     assert "exclude-from-external-load-balancers" in str(speaker["spec"]["affinity"])
-    metrics = metallb_metrics(item.version)
-    assert {"name": metrics.port_name, "containerPort": metrics.port} in speaker["spec"]["containers"][0]["ports"]
+    metrics = traits("metallb", item.version)
+    assert {"name": metrics["port_name"], "containerPort": metrics["port"]} in speaker["spec"]["containers"][0]["ports"]
     assert find(made, "Service", "metallb-webhook-service")
     # Every field of the pools is known to this version.
     for declared in metallb.pools(make(metallb={"pool": ["10.0.0.100-10.0.0.110"]})):

@@ -13,12 +13,14 @@ from pathlib import Path
 
 import pytest
 
+from mlops_infra.addons import addons
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.mirror.versions import MirrorPlan
+from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.model.releases.data import releases
-from mlops_infra.model.sections.logging import LOG_PARTS
-from mlops_infra.render.catalogue import ARTIFACTS, IMAGES, Artifact, ArtifactError, artifact, fetch
+from mlops_infra.render.catalogue import Artifact, ArtifactError, artifact, fetch, version_key
+from pinned import ARTIFACTS, all_images
 
 CONTENT = b"kind: ConfigMap\n"
 
@@ -58,12 +60,12 @@ def test_every_pinned_artifact_names_its_version_and_lies_below_it_on_a_mirror()
         # The ingress controller's manifest serves a whole minor; its patches are images.
         named = item.version if item.name != "ingress_nginx" else item.version.rpartition(".")[0]
         assert f"v{named}" in item.url
-        assert item.mirror_path.startswith(f"{item.name.replace(chr(95), chr(45))}/v{named}")
+        assert item.mirror_path.replace("-", "_").startswith(f"{version_key(item.name)}/v{named}")
 
 
 def test_a_version_that_is_not_pinned_is_a_mistake_in_the_file_and_the_pinned_ones_are_named() -> None:
     with pytest.raises(ConfigError) as caught:
-        artifact("flannel", "9.9.9")
+        artifact("flannel", "9.9.9", ARTIFACTS)
     assert "0.26.7" in caught.value.cause
 
 
@@ -128,13 +130,9 @@ def test_a_mirror_without_the_file_answers_with_its_code(site: str, tmp_path: Pa
 
 
 @pytest.mark.parametrize("kubernetes", ["1.31.4", *(f"{minor}.0" for minor in releases().together)])
-def test_every_image_of_an_add_on_is_in_the_catalogue_and_every_digest_has_a_source(kubernetes: str) -> None:
-    """Add a new add-on's images to IMAGES, with a digest only where a public source names it."""
-    addons = ("flannel", "metallb", "ingress", "traefik", "storage", "metrics", "monitoring", *LOG_PARTS)
-    plan = MirrorPlan(components=frozenset(addons)).with_kubernetes(kubernetes)
-    assert {*plan.images, *plan.with_supported_addons().images} <= {image.reference for image in IMAGES}
-    assert all(artifact(name, getattr(plan.versions, name)) for name in ("flannel", "metallb"))
-    for image in IMAGES:
-        assert (image.digest is None) == (not image.source)
-        assert image.digest is None or re.fullmatch(r"sha256:[0-9a-f]{64}", image.digest)
-        assert image.source.startswith("https://") or not image.source
+def test_every_image_of_an_add_on_has_evidence_and_every_manifest_is_pinned(kubernetes: str) -> None:
+    parts = frozenset(part for addon in addons() for part in addon.release["images"])
+    plan = MirrorPlan(components=parts).with_kubernetes(kubernetes)
+    assert {*plan.images, *plan.with_supported_addons().images, *pinned_digests()} <= set(all_images())
+    assert {"flannel", "metallb"} < {one.name for addon in addons() for one in addon.mirror_files(plan.versions, parts)}
+    assert all(re.fullmatch(r"sha256:[0-9a-f]{64}", digest) for digest in pinned_digests().values())

@@ -11,12 +11,14 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
-from mlops_infra.addons.logging.addon import logs_test
-from mlops_infra.addons.metrics.addon import top_test
-from mlops_infra.addons.storage.addon import volume_test
+from mlops_infra.addons.logging.checks import logs_test
+from mlops_infra.addons.metrics.checks import top_test
+from mlops_infra.addons.monitoring.smoke import check_alerts, check_scraped, check_targets
+from mlops_infra.addons.storage.checks import volume_test
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.smoke import basic as smoke_module
 from mlops_infra.app.smoke import full as full_module
@@ -26,12 +28,9 @@ from mlops_infra.app.smoke.from_workstation import families_at, prediction_at, r
 from mlops_infra.app.smoke.full import ml_documents
 from mlops_infra.app.smoke.full_checks import (
     FAMILIES,
-    check_alerts,
     check_metrics,
     check_predictions,
-    check_scraped,
     check_service_starts,
-    check_targets,
     parse_golden,
     parse_output,
 )
@@ -127,9 +126,9 @@ def check_logs(nodes, found, problem=""):
         return found
 
     cluster = SimpleNamespace(logging=SimpleNamespace(enabled=found is not None))
-    return logs_test(
-        SimpleNamespace(cluster=cluster, nodes=lambda: nodes, nodes_in_log_store=in_store, attempts=lambda _: range(2))
-    )
+    pods = SimpleNamespace(result=lambda: nodes)
+    with patch("mlops_infra.addons.logging.checks.nodes_in_store", lambda _: in_store()):
+        return logs_test(SimpleNamespace(cluster=cluster, pods=pods, attempts=lambda _: range(2)))
 
 
 def test_the_check_of_top_needs_the_usage_of_all_nodes():

@@ -8,11 +8,11 @@ from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skippe
 from mlops_infra.doctor.evidence.needs import network_needs, workload_needs
 from mlops_infra.doctor.evidence.nodes import node_lines
 from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, daemonset_runs
-from mlops_infra.doctor.probes import FLANNEL as FLANNEL_DAEMONSET
 from mlops_infra.doctor.probes import NODES as LISTED
+from mlops_infra.doctor.probes import POD_NETWORK
 from mlops_infra.doctor.view import View
 
-__all__ = ["FLANNEL", "LEFTOVER", "PODCIDR"]
+__all__ = ["CHECKS"]
 
 
 def _pod_network(view: View, host: str) -> tuple[bool, str]:
@@ -28,7 +28,7 @@ def _pod_cidr(view: View, host: str) -> Verdict:
     known, network = _pod_network(view, host)
     if not known:
         return Skipped("the API is not reachable, or has no such node")
-    if network or view.cluster.network.cni != "flannel":
+    if network or not view.cluster.network.is_ours:
         return OK
     return Finding(
         "the node has no pod CIDR",
@@ -58,12 +58,10 @@ def _leftover(view: View, host: str) -> Verdict:
 
 
 def _flannel(view: View, _: str) -> Verdict:
-    if view.cluster.network.cni != "flannel":
+    if not view.cluster.network.is_ours:
         return Skipped("cluster.yaml uses another CNI")
     remedy = "mlops-infra network apply"
-    return daemonset_runs(
-        view, FLANNEL_DAEMONSET, "Flannel", container="kube-flannel", remedy=remedy, drift="^api:Flannel$"
-    )
+    return daemonset_runs(view, POD_NETWORK, "Flannel", container="kube-flannel", remedy=remedy, drift="^api:Flannel$")
 
 
 PODCIDR = Check(
@@ -101,8 +99,10 @@ FLANNEL = Check(
     "cannot reach other nodes.",
     scope="cluster",
     needs=workload_needs,
-    api=api_objects(FLANNEL_DAEMONSET),
+    api=api_objects(POD_NETWORK),
     plan=True,
     depends_on=NODE_CAUSES,
     claims=("^(api|ready):Flannel$",),
 )
+
+CHECKS = {"dns.loop": (FLANNEL,), "ingress.address": (PODCIDR, LEFTOVER)}

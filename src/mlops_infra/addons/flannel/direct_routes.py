@@ -36,7 +36,7 @@ WantedBy=multi-user.target
 def direct_routes(cluster: Cluster) -> tuple[Resource, ...]:
     """Nothing for the other backends: the tunnel's interface is unmanaged, and host-gw restores its own routes."""
     network = cluster.network
-    if network.cni != "flannel" or network.backend != "vxlan-direct":
+    if not network.is_ours or network.backend != "vxlan-direct":
         return ()
     restart, script = restart_unit(_UNIT), render("flannel/direct-routes.sh.j2", pod_cidr=network.pod_cidr)
     return (

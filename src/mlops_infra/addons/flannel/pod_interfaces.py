@@ -37,7 +37,7 @@ unmanaged-devices+={";".join(f"interface-name:{name}" for name in _NAMES)}
 
 def pod_interfaces(cluster: Cluster) -> tuple[Resource, ...]:
     """For nodes. Interfaces of other CNIs than Flannel have other names."""
-    if cluster.network.cni != "flannel":
+    if not cluster.network.is_ours:
         return ()
     files = {
         "systemd-networkd.service": File("/etc/systemd/network/00-mlops-infra-pods.network", _UNMANAGED),

@@ -6,17 +6,26 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
-from mlops_infra.addons.declaration import PackageSource
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES, is_wanted
+from mlops_infra.addons.capabilities import PackageSource
 from mlops_infra.core import FailurePolicy, Handler, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.context import AptKey, PhaseContext
+from mlops_infra.phases.context import TEXTFILES, AptKey, PhaseContext
 from mlops_infra.phases.host.distribution import DistributionRepository
 from mlops_infra.render import to_yaml
 from mlops_infra.resources import Directory, File, GuardedCommand, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["DRIVER", "RESTART_PLUGIN", "SETTINGS", "SOURCE", "TOOLKIT", "hosts_phase", "is_managed", "resource_of"]
+__all__ = [
+    "DRIVER",
+    "RESTART_PLUGIN",
+    "SETTINGS",
+    "SOURCE",
+    "TOOLKIT",
+    "gpu_hosts",
+    "hosts_phase",
+    "is_managed",
+    "resource_of",
+]
 
 NAME = "gpu-hosts"
 TOOLKIT = "nvidia-container-toolkit-base"
@@ -108,7 +117,7 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
     ]
     if cluster.host.unattended_upgrades == "exclude":
         found.append(File("/etc/apt/apt.conf.d/53mlops-infra-gpu", _KERNEL))
-    if is_wanted(cluster):
+    if cluster.has_monitoring:
         restart = restart_unit(_UNIT)
         found += [
             Directory(TEXTFILES, mode=0o755),
@@ -127,3 +136,7 @@ def _plugin_settings(host: Host) -> dict[str, Any]:
     # Two shares are not twice the time, so a pod may ask for one only.
     slicing = {"renameByDefault": True, "failRequestsGreaterThanOne": True, "resources": [shared]}
     return {"version": "v1", "sharing": {"timeSlicing": slicing}}
+
+
+def gpu_hosts(cluster: Cluster) -> tuple[Host, ...]:
+    return tuple(filter(is_managed, cluster.nodes))

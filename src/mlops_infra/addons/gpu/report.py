@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.addons.declaration import StatusLine
 from mlops_infra.addons.gpu.host import RESTART_PLUGIN, TOOLKIT, is_managed, resource_of
 from mlops_infra.core import ApiList, Command, Facts, Package, Probe, System
 from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.phases.addon.checks import Fault, HostCheck
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["CHECKS", "PODS", "REPORT", "driver_findings", "probes_of", "status_lines"]
+__all__ = ["PODS", "REPORT", "Fault", "driver_findings", "probes_of", "status_line"]
 
 REPORT = Command("gpu", Path(__file__).with_name("report.sh").read_text("utf-8"), timeout=15)
 PODS = ApiList("pods", api_version="v1")
@@ -41,6 +40,17 @@ _CUDA_13 = 580
 _FULL_TOOLKIT = Package("nvidia-container-toolkit")
 
 
+@dataclass(frozen=True, slots=True)
+class Fault:
+    """What is wrong on a host. `script` fixes or shows it, as root there; `reboots`: a reboot follows."""
+
+    brief: str
+    evidence: str
+    cause: str
+    script: str = ""
+    reboots: bool = False
+
+
 def probes_of(_: Cluster, host: Host) -> frozenset[Probe[Any]]:
     return frozenset({REPORT, System(), Package(TOOLKIT), _FULL_TOOLKIT} if is_managed(host) else ())
 
@@ -55,7 +65,7 @@ def driver_findings(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Pref
         brief = f"NVIDIA's driver {min(versions)} is too old for CUDA 13, which PyPI's torch uses"
         remedy = f"install driver {_CUDA_13} or later (docs/how-to/gpu.md), or use builds of torch for CUDA 12"
         yield PreflightFinding(host.name, "warn", brief, "", remedy)
-    if fault := _nouveau(host, facts) or _driver(host, facts):
+    if fault := nouveau_fault(host, facts) or driver_fault(host, facts):
         steps = " && ".join(filter(None, (fault.script, "reboot" * fault.reboots)))
         yield PreflightFinding(
             host.name,
@@ -78,9 +88,8 @@ def _other_toolkit(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Prefl
         )
 
 
-def status_lines(_: Cluster, host: Host, facts: Facts) -> Iterator[StatusLine]:
-    if not is_managed(host):
-        return
+def status_line(host: Host, facts: Facts) -> tuple[str, dict[str, Any]]:
+    """The line of a host in `status`, and its fields for JSON."""
     cards, resource = [line.split(", ") for line in _values(facts, "card")], resource_of(host)
     usable, users = _count(host, facts, "allocatable"), dict(_users(host, facts))
     free = None if usable is None else max(usable - sum(users.values()), 0)
@@ -92,7 +101,7 @@ def status_lines(_: Cluster, host: Host, facts: Facts) -> Iterator[StatusLine]:
     parts = parts if facts.value(REPORT) else ["unknown"]
     fields = {"host": host.name, "cards": [card[0] for card in cards], "driver": cards[0][-1] if cards else None}
     counts = {"resource": resource, "allocatable": usable, "free": free, "pods": list(users)}
-    yield StatusLine(f"{host.name}: {', '.join(parts)}", {**fields, **counts})
+    return (f"{host.name}: {', '.join(parts)}", {**fields, **counts})
 
 
 def _values(facts: Facts, word: str) -> list[str]:
@@ -117,7 +126,7 @@ def _users(host: Host, facts: Facts) -> Iterator[tuple[str, int]]:
             yield f"{meta['namespace']}/{meta['name']}", count
 
 
-def _nouveau(_: Host, facts: Facts) -> Fault | None:
+def nouveau_fault(_: Host, facts: Facts) -> Fault | None:
     if not _values(facts, "nouveau") or not _values(facts, "error"):
         return None
     return Fault(
@@ -129,7 +138,7 @@ def _nouveau(_: Host, facts: Facts) -> Fault | None:
     )
 
 
-def _driver(_: Host, facts: Facts) -> Fault | None:
+def driver_fault(_: Host, facts: Facts) -> Fault | None:
     error, system = " ".join(_values(facts, "error")), facts.value(System())
     if not error:
         return None
@@ -150,7 +159,7 @@ def _driver(_: Host, facts: Facts) -> Fault | None:
     return Fault("NVIDIA's driver does not work", error, cause, "journalctl -k -b -g 'NVRM|nvidia' -n 20")
 
 
-def _next_kernel(_: Host, facts: Facts) -> Fault | None:
+def next_kernel_fault(_: Host, facts: Facts) -> Fault | None:
     for kernel in _values(facts, "kernel"):
         brief = f"after the next boot there are no GPUs: Linux {kernel} has no module nvidia"
         cause = "DKMS has not built it, or the held package with the modules is behind (`hosts patch` updates it)"
@@ -158,14 +167,14 @@ def _next_kernel(_: Host, facts: Facts) -> Fault | None:
     return None
 
 
-def _cdi(_: Host, facts: Facts) -> Fault | None:
+def cdi_fault(_: Host, facts: Facts) -> Fault | None:
     if not (stale := _values(facts, "stale")):
         return None
     cause = "the driver was changed or loaded again after the device plugin had started"
     return Fault("the CDI file is out of date: new pods with a GPU fail", "\n".join(stale[:4]), cause, RESTART_PLUGIN)
 
 
-def _xid(_: Host, facts: Facts) -> Fault | None:
+def xid_fault(_: Host, facts: Facts) -> Fault | None:
     lines = [line for line in _values(facts, "xid") if _NEEDS_RESET.search(line)]
     return (
         Fault("a GPU needs a reset", "\n".join(lines[-3:]), "the driver has reported this Xid", reboots=True)
@@ -174,7 +183,7 @@ def _xid(_: Host, facts: Facts) -> Fault | None:
     )
 
 
-def _plugin(host: Host, facts: Facts) -> Fault | None:
+def plugin_fault(host: Host, facts: Facts) -> Fault | None:
     there, usable = _count(host, facts, "capacity"), _count(host, facts, "allocatable")
     if there is None or (there and usable == there):
         return None
@@ -189,31 +198,3 @@ def _plugin(host: Host, facts: Facts) -> Fault | None:
         cause,
         "tail -n 20 /var/log/pods/kube-system_nvidia-device-plugin*/*/*.log",
     )
-
-
-CHECKS = (
-    HostCheck("gpu.nouveau", "Is nouveau unloaded?", "It keeps NVIDIA's driver from loading.", probes_of, _nouveau),
-    HostCheck(
-        "gpu.driver", "Does NVIDIA's driver work?",
-        "`nvidia-smi` must list the GPUs: the driver is installed and loaded, in the version of its libraries.",
-        probes_of, _driver, ("gpu.nouveau",),
-    ),
-    HostCheck(
-        "gpu.kernel", "Does the next kernel have NVIDIA's module?",
-        "Without it the node returns from its next reboot Ready, but without GPUs.", probes_of, _next_kernel,
-    ),
-    HostCheck(
-        "gpu.xid", "Are the GPUs free of errors that need a reset?",
-        "Xid errors in the kernel's log since the last boot, of the kinds that need a reset.", probes_of, _xid,
-    ),
-    HostCheck(
-        "gpu.cdi", "Is the CDI file current?",
-        "The libraries and devices that it gives to containers must exist, with the same device numbers.",
-        probes_of, _cdi, ("gpu.driver",),
-    ),
-    HostCheck(
-        "gpu.plugin", "Can Kubernetes use all GPUs?",
-        "The node's allocatable GPUs must equal its capacity, and there must be some.",
-        probes_of, _plugin, ("gpu.driver", "gpu.xid", "node.ready"),
-    ),
-)  # fmt: skip

@@ -7,39 +7,32 @@ deleted only when the other one is ready.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
+from mlops_infra.addons.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.addons.ingress import nginx as ingress_nginx
 from mlops_infra.addons.ingress import traefik as ingress_traefik
 from mlops_infra.addons.ingress.certificate import certificate, no_certificate
-from mlops_infra.addons.ingress.client_address import proxy_service
-from mlops_infra.addons.ingress.entry_points import entry_objects, node_ports
+from mlops_infra.addons.ingress.entry_points import CONTROLLER_LABELS, NAMESPACE, NODE_PORTS, entry_objects
 from mlops_infra.addons.ingress.reserved import policy_objects
 from mlops_infra.addons.ingress.traefik import TRAEFIK
-from mlops_infra.addons.ingress.wildcard import wildcard_resources
-from mlops_infra.core import Phase, Resource
+from mlops_infra.addons.ingress.wildcard import CERTIFICATE, authority, wildcard_resources, wildcard_timer
+from mlops_infra.core import ApiObject, Resource
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.shared import addon_phase, addon_resources
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.service import Deployment
+from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects, ApiReady
 from mlops_infra.resources.api_leaves import differences, undeclared_entries
 
-__all__ = ["ingress_phase"]
+__all__ = ["ADDON"]
 
 NAME = "ingress"
-_PARTING = "{} serves by then, at the same node ports and addresses"
-
-
-def ingress_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """With `controller: none`, an installed controller is deleted."""
-    chosen = cluster.ingress.controller if cluster.pod_nodes else "none"
-    made = {"nginx": _nginx, "traefik": _traefik}[chosen](cluster, context) if chosen != "none" else _none()
-    reserved = ApiObjects("Reserved host names", policy_objects(cluster), inventory="host-names")
-    # The node ports come first: other Services could get them at random.
-    made = (made[0], reserved, *made[1:])
-    return addon_phase(cluster, context, name=NAME, title="Ingress controller", resources=made)
+_DELETION_NOTE = "{} serves by then, at the same node ports and addresses"
 
 
 def _nginx(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
@@ -55,7 +48,7 @@ def _nginx(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
         *wildcard,
         ready,
         *named,
-        ApiObjects("Traefik", (), inventory=TRAEFIK, parting=_PARTING.format("ingress-nginx")),
+        ApiObjects("Traefik", (), inventory=TRAEFIK, parting=_DELETION_NOTE.format("ingress-nginx")),
     )
 
 
@@ -71,16 +64,18 @@ def _traefik(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     If Traefik does not become ready, the run stops before that, and ingress-nginx continues to serve.
     """
     made, (wildcard, named) = ingress_traefik.objects(cluster), wildcard_resources(cluster, context.tls)
+    shared = entry_objects(cluster)
+    first = tuple(one for one in shared if one["kind"] == "Namespace" or one["spec"].get("type") == "NodePort")
     return (
-        ApiObjects("Node ports of the ingress controller", (*node_ports(cluster), *proxy_service(cluster))),
+        ApiObjects("Node ports of the ingress controller", first),
         *wildcard,
         ApiObjects("Traefik", made, inventory=TRAEFIK),
         ApiReady("Traefik ingress controller", tuple(o for o in made if o["kind"] == "Deployment")),
         ApiObjects(
             "Entrance of the ingress controller",
-            (*entry_objects(cluster), *proxy_service(cluster)),
+            shared,
             inventory=NAME,
-            parting=_PARTING.format("Traefik"),
+            parting=_DELETION_NOTE.format("Traefik"),
         ),
         no_certificate(),
         *named,
@@ -90,3 +85,63 @@ def _traefik(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
 def _none() -> tuple[Resource, ...]:
     parts = {"Wildcard certificate": "wildcard", "Traefik": TRAEFIK, "Ingress controller": NAME}
     return tuple(ApiObjects(title, (), inventory=inventory) for title, inventory in parts.items())
+
+
+class Ingress(RunsOnHosts, HasInputs, IsMonitored, Reports):
+    def parts(self, cluster: Cluster) -> tuple[str, ...]:
+        return {"nginx": ("ingress",), "traefik": ("traefik",)}.get(cluster.ingress.controller, ())
+
+    def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+        chosen = _traefik if cluster.ingress.controller == TRAEFIK else _nginx
+        # The node ports come first: other Services could get them at random.
+        ports, *others = chosen(cluster, context) if self.is_installed(cluster) else _none()
+        return ports, ApiObjects("Reserved host names", policy_objects(cluster), inventory="host-names"), *others
+
+    def images(self, cluster: Cluster, host: Host | None = None) -> tuple[str, ...]:
+        own = cluster.ingress.traefik_image if cluster.ingress.controller == TRAEFIK else None
+        return tuple(own or image for image in super().images(cluster, host))
+
+    def listed(self, cluster: Cluster) -> Iterable[tuple[str, str, ApiObject]]:
+        name = cluster.ingress.component
+        yield NAME, getattr(cluster.versions, name), self.workloads[name]
+
+    def host_resources(self, phase: str, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+        return wildcard_timer(cluster) if phase == "masters" else ()
+
+    def moved_before_drains(self, cluster: Cluster) -> Iterable[Deployment]:
+        selector = ",".join(f"{key}={value}" for key, value in CONTROLLER_LABELS.items())
+        own = self.workloads_of(cluster).values() if len(cluster.pod_nodes) > 1 else ()
+        return (Deployment(NAMESPACE, one.name, selector) for one in own)
+
+    def with_inputs(self, cluster: Cluster, context: PhaseContext, base: Path) -> PhaseContext:
+        from mlops_infra.app.user_files.tls import site_certificate
+
+        return replace(context, tls=site_certificate(cluster, base))
+
+    def alerts(self, cluster: Cluster) -> Iterable[str]:
+        yield "ingress-traefik" if cluster.ingress.controller == TRAEFIK else NAME
+        yield from ["ingress-certificate"] * bool(cluster.ingress.domain)
+
+    def certificates(self, cluster: Cluster) -> Mapping[ApiObject, str]:
+        own = {} if cluster.ingress.tls else {authority(cluster): "CA of ingress.domain"}
+        return {CERTIFICATE: "names below ingress.domain", **own} if cluster.ingress.domain else {}
+
+    def self_checked(self, cluster: Cluster) -> Iterable[str]:
+        yield from [f"{NAMESPACE}/{ingress_nginx.WEBHOOK_SERVICE}"] * (cluster.ingress.controller == "nginx")
+        # The budget of a single pod allows no eviction, but a drain moves that pod first.
+        yield from [f"{NAMESPACE}/{NODE_PORTS}"] * (cluster.ingress.replicas == 1)
+
+
+ADDON = Ingress(
+    name=NAME,
+    title="Ingress controller",
+    namespace=NAMESPACE,
+    workloads={
+        "ingress_nginx": ApiObject("apps/v1", "Deployment", ingress_nginx.CONTROLLER, NAMESPACE),
+        TRAEFIK: ApiObject("apps/v1", "Deployment", TRAEFIK, NAMESPACE),
+    },
+    switch=("ingress.controller", "none"),
+    logs={NAME: f"{NAMESPACE}_*/*"},
+    is_adoptable=True,
+    serves_workloads=True,
+)

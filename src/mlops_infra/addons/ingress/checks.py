@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mlops_infra.addons.ingress.reserved import claims, reserved_hosts
-from mlops_infra.core import Absent
+from mlops_infra.core import Absent, ApiObject
 from mlops_infra.doctor.check import (
     NO_API,
     OK,
@@ -18,13 +18,15 @@ from mlops_infra.doctor.check import (
 )
 from mlops_infra.doctor.evidence.objects import Item, name_of, of_objects
 from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, deployment_runs, if_installed
-from mlops_infra.doctor.probes import INGRESS_CONFIG, INGRESS_LB, INGRESSES, OBJECTS, ingress
+from mlops_infra.doctor.probes import INGRESSES, OBJECTS, ingress
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
 
-__all__ = ["ADDRESS", "ALLOWLISTS", "NAMES", "NODEPORTS", "PROXYPROTO", "UP"]
+__all__ = ["CHECKS", "INGRESS_LB"]
 
+INGRESS_CONFIG = ApiObject("v1", "ConfigMap", "ingress-nginx-controller", "ingress-nginx")
+INGRESS_LB = ApiObject("v1", "Service", "ingress-nginx-controller-lb", "ingress-nginx")
 _INGRESS = "ingress-nginx/ingress-nginx-controller"
 _RANGES = tuple(f"ingress.kubernetes.io/{kind}-source-range" for kind in ("whitelist", "allowlist", "denylist"))
 
@@ -203,3 +205,5 @@ ADDRESS = Check(
     api=api_objects(ingress, INGRESS_LB),
     depends_on=("metallb.controller", "metallb.pool"),
 )
+
+CHECKS = {"metallb.pool": (UP, ADDRESS), "dns.answer": (NODEPORTS, PROXYPROTO, ALLOWLISTS, NAMES)}

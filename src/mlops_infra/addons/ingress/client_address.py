@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-from mlops_infra.addons.ingress.entry_points import CONTROLLER_LABELS, NAMESPACE
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ranges import is_address
-from mlops_infra.phases.addon.objects import metadata, port
 
-__all__ = ["PORTS", "nginx_settings", "proxy_service", "trusted"]
+__all__ = ["PORTS", "nginx_settings", "trusted"]
 
 PORTS = {"http": 8081, "https": 8444}
 """In the pods of either controller."""
@@ -20,17 +16,6 @@ def trusted(cluster: Cluster) -> list[str]:
     """The addresses of the load balancers."""
     own = [address for host in cluster.hosts.lb for address in (host.node_address, host.address)]
     return list(dict.fromkeys(filter(is_address, (*own, cluster.lb.vip.address if cluster.lb.vip else ""))))
-
-
-def proxy_service(cluster: Cluster) -> tuple[dict[str, Any], ...]:
-    """The node ports for HAProxy. With the policy `Cluster` the controller would not see who connects."""
-    ports = [
-        port(name, PORTS[name], nodePort=number, targetPort=PORTS[name])
-        for name, number in cluster.lb.ingress.proxy_node_ports.items()
-    ]
-    spec = {"type": "NodePort", "externalTrafficPolicy": "Local", "selector": dict(CONTROLLER_LABELS), "ports": ports}
-    made = metadata("ingress-nginx-controller-proxied", NAMESPACE, labels=dict(CONTROLLER_LABELS))
-    return ({"apiVersion": "v1", "kind": "Service", "metadata": made, "spec": spec},) if ports else ()
 
 
 def nginx_settings(cluster: Cluster) -> dict[str, str]:

@@ -7,27 +7,26 @@ from typing import Any
 from mlops_infra.addons.ingress.entry_points import CLASS, NAMESPACE
 from mlops_infra.core import Shell
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import metadata
+from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.render import render
 from mlops_infra.resources import kubectl_prelude
 
-__all__ = ["TRANSFER_SECONDS", "until_ingresses_are_accepted", "web_name", "web_url"]
+__all__ = ["TRANSFER_SECONDS", "ingress_for", "node_url", "until_ingresses_are_accepted", "web_url"]
 
 TRANSFER_SECONDS = 3600
 """The time for one layer or artifact, which is one request: 4 GiB at 10 Mbit/s."""
-_STREAMING = {
-    "body-size": "0", "request-buffering": "off", "buffering": "off", "buffer-size": "256k",
-    "read-timeout": str(TRANSFER_SECONDS), "send-timeout": str(TRANSFER_SECONDS), "connect-timeout": "2",
-}  # fmt: skip
 
 
 def web_url(cluster: Cluster, name: str) -> str:
-    """Empty without a domain, and for a page without a login: the load balancer may be open to everybody."""
-    is_open = name in ("prometheus", "alertmanager") and not cluster.has_monitoring_login
-    return f"https://{name}.{cluster.ingress.domain}" if cluster.ingress.domain and not is_open else ""
+    """The URL of a name below the domain; empty without a domain."""
+    return f"https://{name}.{cluster.ingress.domain}" if cluster.ingress.domain else ""
 
 
-def web_name(
+def node_url(cluster: Cluster, node_port: int) -> str:
+    return f"http://{(cluster.pod_nodes or cluster.hosts.masters)[0].node_address}:{node_port}"
+
+
+def ingress_for(
     cluster: Cluster, name: str, inside: str, service: str, *, streams: bool = False
 ) -> tuple[dict[str, Any], ...]:
     """The Ingress of `web_url`, for the port `web` of a Service. Both controllers redirect HTTP to HTTPS.
@@ -36,13 +35,16 @@ def web_name(
     """
     if not (host := web_url(cluster, name).removeprefix("https://")):
         return ()
-    path = {"path": "/", "pathType": "Prefix", "backend": {"service": {"name": service, "port": {"name": "web"}}}}
-    # The default of 1 MiB refuses large dashboards.
-    settings = _STREAMING if streams else {"body-size": "32m"}
-    size = {f"nginx.ingress.kubernetes.io/proxy-{key}": value for key, value in settings.items()}
-    spec = {"ingressClassName": CLASS, "tls": [{"hosts": [host]}], "rules": [{"host": host, "http": {"paths": [path]}}]}
-    made = metadata(name, inside, annotations=size)
-    return ({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": made, "spec": spec},)
+    return manifests(
+        "ingress/web-page",
+        cluster,
+        name=name,
+        inside=inside,
+        service=service,
+        host=host,
+        streams=streams,
+        seconds=TRANSFER_SECONDS,
+    )
 
 
 def until_ingresses_are_accepted(cluster: Cluster) -> tuple[Shell, ...]:

@@ -5,22 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from mlops_infra.addons.ingress.client_address import nginx_settings, proxy_service
+from mlops_infra.addons.ingress.client_address import nginx_settings
 from mlops_infra.addons.ingress.entry_points import (
+    ANY_CONTROLLER,
+    CONTROLLER_LABELS,
     NODE_PORTS,
-    disruption_budget,
-    load_balancer_service,
-    probe_often,
-    select_any_controller,
-    spread_over_nodes,
+    entry_objects,
+    keep_available,
 )
 from mlops_infra.addons.ingress.names import TRANSFER_SECONDS
 from mlops_infra.addons.ingress.wildcard import CERTIFICATE
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.shared import evict_early, find_object, unknown_manifest
+from mlops_infra.model.releases.addons import addon_images, pinned_digests
+from mlops_infra.phases.addon.manifests import find_object, unknown_manifest
 from mlops_infra.render import parse_documents
-from mlops_infra.render.catalogue import IMAGES
 
 __all__ = ["CONTROLLER", "SECRET", "WEBHOOK", "WEBHOOK_SERVICE", "objects", "shares_settings"]
 
@@ -28,13 +26,6 @@ CONTROLLER = "ingress-nginx-controller"
 SECRET = WEBHOOK = "ingress-nginx-admission"  # noqa: S105 - names of objects
 WEBHOOK_SERVICE = "ingress-nginx-controller-admission"
 _WHAT = "ingress-nginx"
-_IMAGE = "registry.k8s.io/ingress-nginx/controller"
-_DIGESTS = {
-    image.reference.removeprefix(f"{_IMAGE}:v"): image.digest
-    for image in IMAGES
-    if image.reference.startswith(f"{_IMAGE}:v")
-}
-"""By version."""
 _METRICS_PORT = 10254
 _ACCESS_LOG = {
     "log-format-escape-json": "true",
@@ -71,7 +62,8 @@ def objects(manifest: bytes, cluster: Cluster) -> tuple[dict[str, Any], ...]:
         find_object(documents, "ValidatingWebhookConfiguration", WEBHOOK, what=_WHAT)
     except (KeyError, IndexError, StopIteration) as error:
         raise unknown_manifest(_WHAT, f"{error} is missing") from error
-    return (*documents, load_balancer_service(), disruption_budget(), *proxy_service(cluster))
+    has = {(one["kind"], one["metadata"]["name"]) for one in documents}
+    return (*documents, *(one for one in entry_objects(cluster) if (one["kind"], one["metadata"]["name"]) not in has))
 
 
 def shares_settings(made: Iterable[Mapping[str, Any]]) -> bool:
@@ -90,27 +82,23 @@ def _patch_service(service: dict[str, Any], cluster: Cluster) -> None:
     pinned = {"http": cluster.lb.ingress.http_node_port, "https": cluster.lb.ingress.https_node_port}
     for port in service["spec"]["ports"]:
         port["nodePort"] = pinned[port["name"]]
-    select_any_controller(service)
+    service["spec"]["selector"] = dict(CONTROLLER_LABELS)
+    service["metadata"].setdefault("labels", {}).update(ANY_CONTROLLER)
 
 
 def _patch_deployment(deployment: dict[str, Any], cluster: Cluster) -> None:
-    spec, version = deployment["spec"], cluster.versions.ingress_nginx
-    pod = spec["template"]["spec"]
-    container = next(c for c in pod["containers"] if c["name"] == "controller")
-    digest = _DIGESTS.get(version)
-    if digest is None and not cluster.ingress.image:
-        raise unknown_manifest(_WHAT, f"no image is pinned for {version}; pinned: {', '.join(_DIGESTS)}")
-    container["image"] = cluster.ingress.image or f"{_IMAGE}:v{version}@{digest}"
+    container = next(c for c in deployment["spec"]["template"]["spec"]["containers"] if c["name"] == "controller")
+    image = addon_images("ingress", cluster.versions)["nginx"]
+    if image not in pinned_digests() and not cluster.ingress.image:
+        raise unknown_manifest(_WHAT, f"no image is pinned for {cluster.versions.ingress_nginx}")
+    container["image"] = cluster.ingress.image or f"{image}@{pinned_digests()[image]}"
     # By default the controller waits 10 s after nginx has exited, while the pod refuses all connections.
     container["args"] += [f"--shutdown-grace-period={_GRACE}", "--post-shutdown-grace-period=0"]
     if cluster.ingress.domain:
         container["args"].append(f"--default-ssl-certificate={CERTIFICATE.namespace}/{CERTIFICATE.name}")
-    probe_often(container)
-    if is_wanted(cluster):
+    if cluster.has_monitoring:
         _enable_metrics(container)
-    evict_early(pod)
-    spec["replicas"] = cluster.ingress.replicas
-    spread_over_nodes(pod)
+    keep_available(cluster, deployment)
 
 
 def _enable_metrics(container: dict[str, Any]) -> None:

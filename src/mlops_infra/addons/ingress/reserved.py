@@ -7,22 +7,18 @@ judges a new one. Traefik reads only Ingresses here, none of its own kinds.
 
 from __future__ import annotations
 
-import json
 import re
 
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import HasWebPages
 from mlops_infra.addons.ingress.entry_points import NAMESPACE
-from mlops_infra.addons.ingress.names import web_url
-from mlops_infra.addons.logging.shared import NAMESPACE as LOGGING
-from mlops_infra.addons.ml.shared import NAMESPACE as ML
-from mlops_infra.addons.monitoring.login import NAMESPACE as MONITORING
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import Manifest, metadata
+from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.objects import Manifest
 
 __all__ = ["claims", "policy_objects", "reserved_hosts"]
 
-_POLICY = "mlops-infra-host-names"
-_OWNERS = (NAMESPACE, MONITORING, LOGGING, ML)
 _ALIAS, _CANARY = "nginx.ingress.kubernetes.io/server-alias", "nginx.ingress.kubernetes.io/canary"
 _ALIAS_WORD = r"[a-z0-9*.-]*[a-z0-9*]"
 """A name in a list of aliases, without a final dot. The API does not validate annotations, and nginx also splits this
@@ -31,14 +27,12 @@ one at spaces."""
 
 def reserved_hosts(cluster: Cluster) -> list[str]:
     """The host names that the platform serves. That of a part which is off is free for the site's own program."""
-    is_on = {
-        **dict.fromkeys(("grafana", "prometheus", "alertmanager"), cluster.monitoring.enabled),
-        "logs": cluster.logging.enabled,
-        "mlflow": cluster.ml.tracking,
-        "registry": cluster.ml.registry,
-        "s3": cluster.ml.has_object_store,
-    }
-    return [url.removeprefix("https://") for name in is_on if is_on[name] and (url := web_url(cluster, name))]
+    names = (name for addon in having(HasWebPages, cluster) for name in addon.subdomains(cluster))
+    return [f"{name}.{cluster.ingress.domain}" for name in names if cluster.ingress.domain]
+
+
+def _owners() -> list[str]:
+    return [NAMESPACE, *(addon.namespace for addon in having(HasWebPages))]
 
 
 def _matching(cluster: Cluster) -> list[str]:
@@ -53,7 +47,7 @@ def _prefers_longer_rules(cluster: Cluster) -> bool:
 
 def claims(cluster: Cluster, ingress: Object) -> list[str]:
     """What the policy would refuse in this Ingress."""
-    if ingress.namespace in _OWNERS or not reserved_hosts(cluster):
+    if ingress.namespace in _owners() or not reserved_hosts(cluster):
         return []
     rules = ingress.spec.get("rules") or ()
     routed = [rule.get("host") for rule in rules] + re.findall(_ALIAS_WORD, ingress.annotations.get(_ALIAS, "").lower())
@@ -71,47 +65,6 @@ def policy_objects(cluster: Cluster) -> tuple[Manifest, ...]:
     """The policy and its binding; nothing if the platform serves no name."""
     if not (hosts := reserved_hosts(cluster)):
         return ()
-    group, listed = "admissionregistration.k8s.io/v1", ", ".join(hosts)
-    variables = {
-        "rules": "object.spec.?rules.orValue([])",
-        "annotations": "object.metadata.?annotations.orValue({})",
-        "aliases": f"variables.annotations[?'{_ALIAS}'].orValue('').lowerAscii().findAll('{_ALIAS_WORD}')",
-        "matching": json.dumps(_matching(cluster)),
-    }
-    refusals = {
-        "variables.rules.exists(r, r.?host.orValue('') in variables.matching)"
-        " || variables.aliases.exists(a, a in variables.matching)"
-        f" || object.spec.?tls.orValue([]).exists(t, t.?hosts.orValue([]).exists(h, h in {json.dumps(hosts)}))": (
-            f"{listed} are reserved for the platform: use another host name or alias, and no wildcard that matches them"
-        )
-    }
-    if _prefers_longer_rules(cluster):
-        refusals[
-            "variables.rules.exists(r, r.?host.orValue('') == '' && has(r.http) && "
-            f"r.http.paths.exists(p, '{_CANARY}' in variables.annotations || p.?path.orValue('/') != '/'))"
-        ] = f"this rule needs a host: without one Traefik would also give it requests for {listed}"
-    ingresses = {"apiGroups": ["networking.k8s.io"], "apiVersions": ["v1"], "resources": ["ingresses"]}
-    others = {"key": "kubernetes.io/metadata.name", "operator": "NotIn", "values": list(_OWNERS)}
-    # An Ingress from before the policy can still lose its finalizers, which its deletion may wait for.
-    changes = (
-        "oldObject == null || object.spec != oldObject.spec"
-        " || object.metadata.?annotations.orValue({}) != oldObject.metadata.?annotations.orValue({})"
-    )
-    policy = {
-        "failurePolicy": "Fail",
-        "matchConstraints": {
-            "namespaceSelector": {"matchExpressions": [others]},
-            "resourceRules": [ingresses | {"operations": ["CREATE", "UPDATE"]}],
-        },
-        "matchConditions": [{"name": "changes-routes", "expression": changes}],
-        "variables": [{"name": name, "expression": expression} for name, expression in variables.items()],
-        "validations": [
-            {"expression": f"!({refused})", "message": message, "reason": "Forbidden"}
-            for refused, message in refusals.items()
-        ],
-    }
-    binding = {"policyName": _POLICY, "validationActions": ["Deny"]}
-    return tuple(
-        {"apiVersion": group, "kind": kind, "metadata": metadata(_POLICY), "spec": spec}
-        for kind, spec in (("ValidatingAdmissionPolicy", policy), ("ValidatingAdmissionPolicyBinding", binding))
-    )
+    names = {"hosts": hosts, "matching": _matching(cluster), "owners": _owners()}
+    words = {"alias": _ALIAS, "alias_word": _ALIAS_WORD, "canary": _CANARY}
+    return manifests("ingress/reserved", cluster, prefers_longer_rules=_prefers_longer_rules(cluster), **names, **words)

@@ -11,12 +11,13 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from mlops_infra.addons.ingress.entry_points import CLASS, NAMESPACE
+from mlops_infra.addons.ingress.entry_points import NAMESPACE
 from mlops_infra.addons.ingress.names import until_ingresses_are_accepted
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.core import ApiObject, Change, Facts, Kind, Probe, Resource, Shell
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import metadata, port, secret, service
+from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.objects import secret
+from mlops_infra.phases.context import TEXTFILES
 from mlops_infra.phases.x509 import expiry_of, names_of
 from mlops_infra.render import render
 from mlops_infra.resources import ApiObjects, File, UnitState, daemon_reload, kubectl_prelude
@@ -86,20 +87,8 @@ def wildcard_resources(cluster: Cluster, own: Mapping[str, str]) -> tuple[tuple[
     domain = cluster.ingress.domain
     if domain is None:
         return (ApiObjects("Wildcard certificate", (), inventory="wildcard"),), ()
-    # Traefik serves the certificates that any Ingress names for all of them, and reads them again when they change.
-    backend = {"service": {"name": _UNIT, "port": {"name": "http"}}}
-    path = {"path": "/", "pathType": "Exact", "backend": backend}
-    spec = {
-        "ingressClassName": CLASS,
-        "tls": [{"hosts": [f"*.{domain}"], "secretName": CERTIFICATE.name}],
-        "rules": [{"host": "certificate.invalid", "http": {"paths": [path]}}],
-    }
-    ingress = {"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata(_UNIT, NAMESPACE)}
-    nothing = service(_UNIT, NAMESPACE, _UNIT, (port("http", 80),), type="ClusterIP")
-    named = ApiObjects(
-        "Wildcard certificate", (nothing, ingress | {"spec": spec}), inventory="wildcard",
-        before=until_ingresses_are_accepted(cluster),
-    )  # fmt: skip
+    objects, before = manifests("ingress/wildcard", cluster), until_ingresses_are_accepted(cluster)
+    named = ApiObjects("Wildcard certificate", objects, inventory="wildcard", before=before)
     if not own:
         return (Issued(domain, authority(cluster), wildcard_script(cluster)),), (named,)
     stored = secret(CERTIFICATE.name, NAMESPACE, own) | {"type": "kubernetes.io/tls"}

@@ -6,18 +6,17 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-from mlops_infra.addons.ingress.names import until_ingresses_are_accepted, web_name
+from mlops_infra.addons.ingress.names import ingress_for, until_ingresses_are_accepted
 from mlops_infra.addons.logging import elk, victorialogs
 from mlops_infra.addons.logging.shared import (
+    FREE_SHARE,
     NAMES,
     NAMESPACE,
-    PORT,
     READER,
     SIDECAR_PORT,
     STORE_PORT,
     USED_SHARE,
     WRITER,
-    WRITERS,
     images_of,
     store_name,
 )
@@ -25,28 +24,7 @@ from mlops_infra.core import Facts, Plan, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of, size_of
 from mlops_infra.phases.access import FOR_VIEWERS
-from mlops_infra.phases.addon.objects import (
-    NOBODY,
-    account,
-    cluster_role,
-    cluster_role_binding,
-    config_map,
-    container,
-    deployment,
-    digest,
-    namespace,
-    pod_security,
-    port,
-    rule,
-    secret,
-    service,
-)
-from mlops_infra.phases.addon.shared import (
-    data_volume,
-    evict_early,
-    restricted_service,
-    volume_claim,
-)
+from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.render import plain_templates
@@ -57,10 +35,6 @@ __all__ = ["NAME", "TITLE", "before_store", "log_loss_findings", "logging_object
 
 NAME = "logging"
 TITLE = "Central logs"
-_STORE = "log-store"
-_READERS, _EVENTS = "mlops-infra-log-readers", "mlops-infra-log-events"
-_VMAUTH_PORT = 8426
-"""For its own pages, such as /health and /flags, which need no password."""
 # Others may have a Service `elasticsearch` here: only one in the inventory is changed.
 _FREE_PORT = """\
 listed=$(kubectl -n kube-system get configmap mlops-infra-{inventory} -o 'jsonpath={{.data.objects}}')
@@ -91,24 +65,21 @@ def log_loss_findings(cluster: Cluster, plan: Plan, api: Facts) -> Iterator[Pref
 
 def logging_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, Any], ...]:
     settings, given, name = cluster.logging, context.logging, store_name(cluster)
-    users, files = _users(cluster, given), _sidecar_files(cluster)
+    size = size_of(settings.volume)
+    values = {
+        "users": _users(cluster, given),
+        "files": _sidecar_files(cluster),
+        "images": images_of(cluster),
+        "most_bytes": int(size * USED_SHARE),
+        "free_bytes": int(size * FREE_SHARE),
+        "heap": size_of(settings.memory) // 2**21,
+        "no_text": victorialogs.NO_TEXT,
+        "for_viewers": FOR_VIEWERS,
+    }
     return (
-        namespace(NAMESPACE, privileged=True),
-        secret(_STORE, NAMESPACE, {"users.json": users}),
-        secret(WRITERS, NAMESPACE, {"password": given.writer.reveal()}),
-        secret(_READERS, NAMESPACE, {"password": given.reader.reveal()}),
-        cluster_role(_READERS, (rule("core", "secrets", "get") | {"resourceNames": [_READERS]},), labels=FOR_VIEWERS),
-        account(_STORE, NAMESPACE),
-        cluster_role(_EVENTS, (rule("core", "events", "list watch"),)),
-        cluster_role_binding(_EVENTS, _EVENTS, NAMESPACE, _STORE),
-        config_map(_STORE, NAMESPACE, files),
-        *volume_claim(cluster, name, NAMESPACE, settings.volume),
-        # With the random passwords in it, the digest does not help to guess a weak one.
-        _store(cluster, digest(users, *files.values())),
-        service(name, NAMESPACE, name, (port("web", PORT, nodePort=settings.node_port),), type="NodePort"),
-        restricted_service(cluster, f"{name}-lb", name, PORT, inside=NAMESPACE, allow_from=settings.allow_from),
+        *manifests("logging/store", cluster, name=name, settings=settings, given=given, **values),
         *(elk.collector_objects(cluster, given) if settings.is_elk else victorialogs.collector_objects(cluster)),
-        *web_name(cluster, "logs", NAMESPACE, name),
+        *ingress_for(cluster, "logs", NAMESPACE, name),
     )
 
 
@@ -117,43 +88,6 @@ def _free_port(cluster: Cluster) -> Shell:
     others = " ".join(name for name in NAMES.values() if name != store_name(cluster))
     script = _FREE_PORT.format(others=others, inventory=NAME, namespace=NAMESPACE)
     return Shell("free the node port of an earlier log store", kubectl_prelude() + script, 60)
-
-
-def _store(cluster: Cluster, mark: str) -> dict[str, Any]:
-    settings, images, name = cluster.logging, images_of(cluster), store_name(cluster)
-    store, *page = (elk if settings.is_elk else victorialogs).store_containers(cluster)
-    # The kubelet cannot reach the pod's loopback: the sidecar asks the store for it.
-    probe = {"httpGet": {"path": "/health", "port": SIDECAR_PORT}, "timeoutSeconds": 5}
-    store["startupProbe"] = probe | {"periodSeconds": 2, "failureThreshold": 900}
-    store["livenessProbe"] = probe | {"periodSeconds": 15, "failureThreshold": 10}
-    store["readinessProbe"] = probe | {"periodSeconds": 5}
-    flags = (f"-httpListenAddr=:{PORT}", f"-httpInternalListenAddr=:{_VMAUTH_PORT}", "-enableTCP6")
-    vmauth = container(
-        "vmauth", images["vmauth"], ("-auth.config=/etc/vmauth/users.json", *flags), cpu="10m", memory="16Mi",
-        ports={"web": PORT, "health": _VMAUTH_PORT}, mounts={"/etc/vmauth": "users"},
-        ready=("/health", "health"), alive=("/health", "health"),
-    )  # fmt: skip
-    sidecar = container(
-        "sidecar", images["sidecar"], ("/etc/sidecar/sidecar.py", "/etc/sidecar/settings.json"), command=["python3"],
-        ports={"metrics": SIDECAR_PORT}, cpu="10m", memory="24Mi", mounts={"/etc/sidecar": "sidecar"},
-    )  # fmt: skip
-    pod: dict[str, Any] = {
-        "serviceAccountName": _STORE,
-        # The official images would take variables such as OPENSEARCH_PORT for their settings.
-        "enableServiceLinks": False,
-        "securityContext": elk.SECURITY if settings.is_elk else pod_security(NOBODY, owns_volumes=True),
-        # Time to write what is still in memory.
-        "terminationGracePeriodSeconds": 120,
-        "containers": [store, *page, vmauth, sidecar],
-        "volumes": [
-            data_volume(cluster, name, settings.volume),
-            {"name": "users", "secret": {"secretName": _STORE}},
-            {"name": "sidecar", "configMap": {"name": _STORE}},
-        ],
-    }
-    evict_early(pod)
-    # A Deployment, because the pod of a StatefulSet stays bound to a dead node. Two pods cannot use the volume at once.
-    return deployment(name, NAMESPACE, pod, notes={"mlops-infra/config": mark}, strategy={"type": "Recreate"})
 
 
 def _sidecar_files(cluster: Cluster) -> dict[str, str]:

@@ -12,10 +12,11 @@ from typing import NoReturn
 
 from mlops_infra.addons.logging.journals import addresses_of
 from mlops_infra.addons.logging.queries import LogQuery, lines_of, request_of
+from mlops_infra.addons.logging.shared import LOG_PASSWORD
 from mlops_infra.app.logs.from_hosts import Line, LogResult, read_logs
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.generated import LOG_PASSWORD, existing_secret
+from mlops_infra.app.site.generated import existing_secret
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError, InfraError, UnreachableError
 from mlops_infra.model.cluster import Cluster

@@ -6,24 +6,18 @@ import json
 from typing import Any
 
 from mlops_infra.addons.logging.shared import (
-    FREE_SHARE,
     PORT,
     READER,
     STORE_PORT,
-    USED_SHARE,
     WRITER,
-    WRITERS,
     Routes,
-    collectors,
     images_of,
     store_host,
-    store_name,
 )
 from mlops_infra.model.cluster import AUDIT_LOG, Cluster
-from mlops_infra.model.sections.units import size_of
-from mlops_infra.phases.addon.objects import container
+from mlops_infra.phases.addon.manifests import manifests
 
-__all__ = ["NO_TEXT", "ROUTES", "collector_objects", "store_containers"]
+__all__ = ["NO_TEXT", "ROUTES", "collector_objects"]
 
 ROUTES: Routes = {
     "admin": {".*": STORE_PORT},
@@ -36,24 +30,6 @@ _LOGIN = "/etc/log-store"
 _SENDER = {"host": "$(NODE)", "kubernetes.collector_ip": "$(POD_IP)"}
 """Fields of every line. By the address the sidecar tells lines that were sent again after a power cut."""
 _STATIC_PODS = ("etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler")
-
-
-def store_containers(cluster: Cluster) -> list[dict[str, Any]]:
-    """With the volume `data`."""
-    size = size_of(cluster.logging.volume)
-    flags = (
-        f"-httpListenAddr=127.0.0.1:{STORE_PORT}",
-        "-storageDataPath=/victoria-logs-data",
-        f"-retentionPeriod={cluster.logging.retention}",
-        f"-retention.maxDiskSpaceUsageBytes={int(size * USED_SHARE)}",
-        f"-storage.minFreeDiskSpaceBytes={int(size * FREE_SHARE)}",
-        # The default is 60% of the node's memory.
-        "-memory.allowedBytes=256MiB",
-        f"-defaultMsgValue={NO_TEXT}",
-        "-delete.enable",
-    )
-    image, mounts = images_of(cluster)["store"], {"/victoria-logs-data": "data"}
-    return [container(store_name(cluster), image, flags, ports={}, cpu="50m", memory="128Mi", mounts=mounts)]
 
 
 def collector_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
@@ -75,12 +51,7 @@ def collector_objects(cluster: Cluster) -> tuple[dict[str, Any], ...]:
         f"-defaultMsgValue={NO_TEXT}",
         *_collected(cluster),
     )
-    program = container(
-        "vlagent", images_of(cluster)["collector"], flags, ports={"metrics": 9429}, cpu="20m", memory="32Mi",
-        ready=("/health", "metrics"), alive=("/health", "metrics"),
-    )  # fmt: skip
-    program["env"] = [{"name": "POD_IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}]
-    return collectors(program, {_LOGIN: {"name": "login", "secret": {"secretName": WRITERS}}})
+    return manifests("logging/collector", cluster, name="vlagent", images=images_of(cluster), flags=flags)
 
 
 def _collected(cluster: Cluster) -> tuple[str, ...]:

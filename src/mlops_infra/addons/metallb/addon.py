@@ -1,150 +1,98 @@
-"""The `metallb` phase: MetalLB in L2 mode, its pools, and one advertisement for all of them."""
+"""The add-on `metallb`: addresses for Services of type LoadBalancer."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
 
-from mlops_infra.core import Phase, Resource
+from mlops_infra.addons.capabilities import GuardsPlans, HostPort, IsMonitored, Reports, StatusLines, UsesPorts
+from mlops_infra.addons.metallb.address_guard import address_findings
+from mlops_infra.addons.metallb.objects import NAMESPACE, metallb_resources
+from mlops_infra.addons.metallb.state import ASSIGNMENTS, POOLS, SERVICES, state_of
+from mlops_infra.core import ApiObject, Facts, Plan, Probe, Resource
+from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.data import metallb_metrics
-from mlops_infra.phases.addon.objects import cluster_role_binding
-from mlops_infra.phases.addon.shared import addon_phase, addon_resources, evict_early, find_object, unknown_manifest
+from mlops_infra.model.releases.addons import traits
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.phases.nodes import EXCLUDED
-from mlops_infra.render import parse_documents
-from mlops_infra.resources import ApiObjects
-from mlops_infra.resources.api_apply import FIELD_MANAGER
+from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["ADVERTISEMENT", "NAMESPACE", "POOLS", "POOLS_INVENTORY", "metallb_phase", "patched", "pending", "pools"]
+if TYPE_CHECKING:
+    from mlops_infra.app.scope import Request
 
-NAME = "metallb"
-NAMESPACE = "metallb-system"
-ADVERTISEMENT = "default-l2-adv"
-POOLS = "MetalLB's pools"
-"""The name of the resource with the pools and their advertisement."""
-POOLS_INVENTORY = "metallb-pools"
-_API = "metallb.io/v1beta1"
-_PAUSE = {
-    "apiVersion": _API,
-    "kind": "IPAddressPool",
-    "metadata": {"name": "mlops-infra-changes-pools", "namespace": NAMESPACE},
-    "spec": {"addresses": ["192.0.2.0/32", "192.0.2.0/32"]},
-}
-"""A pool that overlaps itself: while it exists MetalLB's configuration is invalid, and MetalLB keeps the one it has.
-docs/decisions/0016-metallb-pauses-while-pools-change.md"""
-_NOT_OURS = {
-    "name": "not-mlops-infra",
-    "expression": f'!has(request.options.fieldManager) || request.options.fieldManager != "{FIELD_MANAGER}"',
-}
-_ANNOUNCING = {
-    "nodeAffinity": {
-        "requiredDuringSchedulingIgnoredDuringExecution": {
-            "nodeSelectorTerms": [{"matchExpressions": [{"key": EXCLUDED, "operator": "DoesNotExist"}]}]
+__all__ = ["ADDON", "METALLB_CONTROLLER", "METALLB_SPEAKER"]
+
+METALLB_CONTROLLER = ApiObject("apps/v1", "Deployment", "controller", NAMESPACE)
+METALLB_SPEAKER = ApiObject("apps/v1", "DaemonSet", "speaker", NAMESPACE)
+
+
+class Metallb(UsesPorts, GuardsPlans, IsMonitored, Reports):
+    def parts(self, cluster: Cluster) -> tuple[str, ...]:
+        return ("metallb",) * cluster.metallb.enabled
+
+    def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+        return metallb_resources(cluster, context)
+
+    def images(self, cluster: Cluster, host: Host | None = None) -> tuple[str, ...]:
+        return super().images(cluster)
+
+    def listed(self, cluster: Cluster) -> Iterable[tuple[str, str, ApiObject]]:
+        return ("MetalLB", cluster.versions.metallb, METALLB_CONTROLLER), ("MetalLB speakers", "", METALLB_SPEAKER)
+
+    def ports(self, cluster: Cluster, role: str) -> Iterable[HostPort]:
+        metrics = HostPort("scraped", traits("metallb", cluster.versions.metallb)["port"])
+        return () if role == "lb" else (metrics, HostPort("peers", 7946, "MetalLB's speakers"))
+
+    def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
+        return ASSIGNMENTS
+
+    def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
+        return address_findings(cluster, plan, api, allow_readdress=request.allow_readdress)
+
+    def pending(self, cluster: Cluster) -> tuple[str, ...]:
+        """One sentence about a missing address pool, which the user has to choose. Empty where there is one.
+
+        A pool that Services have to request is none for the others.
+        """
+        there = [pool for _, pool in cluster.metallb.by_name()]
+        if not cluster.metallb.enabled or not cluster.pod_nodes or any(pool.auto_assign for pool in there):
+            return ()
+        also = ", the ingress controller's included" if cluster.ingress.controller != "none" else ""
+        who = " for Services that request none, so they" if there else ", so Services of type LoadBalancer"
+        return (
+            f"pending: MetalLB has no address pool{who} get no address{also}: set one with "
+            "`mlops-infra metallb set-pool RANGE`",
+        )
+
+    def dashboards(self, cluster: Cluster) -> list[dict[str, Any]]:
+        # Running platforms have it even without MetalLB.
+        return self.all_dashboards()
+
+    def status_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
+        return SERVICES, POOLS
+
+    def status(self, cluster: Cluster, seen: Observation) -> StatusLines:
+        state = state_of(seen.api)
+        pools, services = state.pools, state.services
+        line = "; ".join(f"{p.name} {', '.join(p.ranges)} ({p.used} of {p.size} used)" for p in pools)
+        rows = [(s.full_name, ", ".join(s.addresses) or "pending", ", ".join(map(str, s.ports))) for s in services]
+        fields = {
+            "pools": [{"name": p.name, "ranges": list(p.ranges), "size": p.size, "used": p.used} for p in pools],
+            "addresses": [{"service": s.full_name, "addresses": [*s.addresses], "ports": [*s.ports]} for s in services],
         }
-    }
-}
-"""Speakers run only where they may announce addresses. On a master that has just joined, a speaker often connected to
-the API before kube-proxy had its rules, and waited 30 s for a timeout."""
-_SYNC = (
-    f"kubectl -n {NAMESPACE} annotate pods -l app=metallb,component=controller --overwrite "
-    '"mlops-infra/synced=$(date +%s)" >/dev/null 2>&1 || :'
+        return StatusLines("pools", [line] if line else [], fields, rows and [("SERVICE", "ADDRESS", "PORTS"), *rows])
+
+    def self_checked(self, cluster: Cluster) -> Iterable[str]:
+        return [f"{NAMESPACE}/metallb-webhook-service"] * self.is_on(cluster)
+
+
+ADDON = Metallb(
+    name="metallb",
+    title="MetalLB",
+    namespace=NAMESPACE,
+    workloads={"metallb": METALLB_CONTROLLER},
+    switch=("metallb.enabled", "false"),
+    logs={"metallb": f"{NAMESPACE}_*/*"},
+    is_adoptable=True,
+    serves_workloads=True,
 )
-"""A new controller writes its certificate to a Secret, and is ready when the kubelet has mounted it. That takes up to
-90 s, and the liveness probe ends the controller after 40. When a pod changes, the kubelet updates its volumes at once
-(https://kubernetes.io/docs/tasks/configure-pod-container/configure-pod-configmap/)."""
-
-
-def metallb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """When disabled, an installed MetalLB is deleted."""
-    resources: tuple[Resource, ...]
-    if cluster.metallb.enabled and cluster.pod_nodes:
-        wanted = (*patched(context.manifest("metallb")), *_reviewers(cluster))
-        objects, *ready = addon_resources("MetalLB", wanted, inventory="metallb", meanwhile=_SYNC)
-        resources = (objects, _pool_objects(pools(cluster)), *ready)
-    else:
-        # Pools first: MetalLB's other objects include their custom resource definitions.
-        resources = (_pool_objects(()), *addon_resources("MetalLB", (), inventory="metallb"))
-    return addon_phase(cluster, context, name=NAME, title="MetalLB", resources=resources)
-
-
-def patched(manifest: bytes) -> tuple[dict[str, Any], ...]:
-    """MetalLB's upstream manifest without the webhook's CA certificate, and with a webhook that skips our own requests.
-
-    The controller writes its own certificate there, and each `up` would replace it. The webhook judges each object on
-    its own, so it would refuse to move a range to another pool.
-    """
-    documents = parse_documents(manifest.decode())
-    try:
-        peers = find_object(documents, "CustomResourceDefinition", "bgppeers.metallb.io", what="MetalLB")
-        peers["spec"]["conversion"]["webhook"]["clientConfig"].pop("caBundle", None)
-        webhooks = find_object(
-            documents, "ValidatingWebhookConfiguration", f"{NAME}-webhook-configuration", what="MetalLB"
-        )
-        for hook in webhooks["webhooks"]:
-            hook["clientConfig"].pop("caBundle", None)
-            hook["matchConditions"] = [_NOT_OURS]
-        evict_early(find_object(documents, "Deployment", "controller", what="MetalLB")["spec"]["template"]["spec"])
-        speaker = find_object(documents, "DaemonSet", "speaker", what="MetalLB")
-        speaker["spec"]["template"]["spec"]["affinity"] = _ANNOUNCING
-    except KeyError as error:
-        raise unknown_manifest("MetalLB", f"{error} is missing") from error
-    for document in documents:
-        document["metadata"].pop("creationTimestamp", None)
-    return tuple(documents)
-
-
-def _reviewers(cluster: Cluster) -> Iterator[dict[str, Any]]:
-    """Rights with which MetalLB asks the API server who may read its metrics. Its manifest has them only together with
-    resources of the Prometheus operator."""
-    if metallb_metrics(cluster.versions.metallb).is_protected:
-        for who in ("controller", "speaker"):
-            yield cluster_role_binding(f"mlops-infra-metallb-{who}", "system:auth-delegator", NAMESPACE, who)
-
-
-def pools(cluster: Cluster) -> tuple[dict[str, Any], ...]:
-    """The pools of cluster.yaml as objects, and one advertisement for all of them."""
-    made: list[dict[str, Any]] = [
-        {
-            "apiVersion": _API,
-            "kind": "IPAddressPool",
-            "metadata": {"name": name, "namespace": NAMESPACE},
-            "spec": {
-                "addresses": list(pool.addresses),
-                "autoAssign": pool.auto_assign,
-                "avoidBuggyIPs": pool.avoid_buggy_ips,
-            },
-        }
-        for name, pool in cluster.metallb.by_name()
-    ]
-    if made:
-        names = [pool["metadata"]["name"] for pool in made]
-        made.append(
-            {
-                "apiVersion": _API,
-                "kind": "L2Advertisement",
-                "metadata": {"name": ADVERTISEMENT, "namespace": NAMESPACE},
-                "spec": {"ipAddressPools": names},
-            }
-        )
-    return tuple(made)
-
-
-def pending(cluster: Cluster) -> tuple[str, ...]:
-    """One sentence about a missing address pool, which the user has to choose. Empty where there is one.
-
-    A pool that Services have to request is none for the others.
-    """
-    there = [pool for _, pool in cluster.metallb.by_name()]
-    if not cluster.metallb.enabled or not cluster.pod_nodes or any(pool.auto_assign for pool in there):
-        return ()
-    also = ", the ingress controller's included" if cluster.ingress.controller != "none" else ""
-    who = " for Services that request none, so they" if there else ", so Services of type LoadBalancer"
-    return (
-        f"pending: MetalLB has no address pool{who} get no address{also}: set one with "
-        "`mlops-infra metallb set-pool RANGE`",
-    )
-
-
-def _pool_objects(objects: tuple[dict[str, Any], ...]) -> ApiObjects:
-    return ApiObjects(POOLS, objects, inventory=POOLS_INVENTORY, pause=_PAUSE)

@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from mlops_infra.addons.metallb.addon import NAMESPACE, POOLS
+from mlops_infra.addons.metallb.objects import NAMESPACE, POOLS
 from mlops_infra.addons.metallb.state import BalancedService, MetallbState, ranges_of, state_of
 from mlops_infra.core import Facts, Plan
 from mlops_infra.model.cluster import Cluster

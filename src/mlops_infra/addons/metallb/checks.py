@@ -6,7 +6,9 @@ from datetime import timedelta
 from ipaddress import ip_address
 from shlex import quote
 
-from mlops_infra.core import Absent
+from mlops_infra.addons.ingress.checks import INGRESS_LB
+from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
+from mlops_infra.core import Absent, ApiObject
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, kubectl
 from mlops_infra.doctor.evidence.needs import workload_needs
 from mlops_infra.doctor.evidence.objects import age, name_of
@@ -17,23 +19,19 @@ from mlops_infra.doctor.evidence.workloads import (
     deployment_runs,
     if_installed,
 )
-from mlops_infra.doctor.probes import (
-    INGRESS_LB,
-    METALLB_CONTROLLER,
-    METALLB_ENDPOINTS,
-    METALLB_POOL,
-    METALLB_SPEAKER,
-    METALLB_WEBHOOK,
-    NODES,
-    OBJECTS,
-)
+from mlops_infra.doctor.probes import NODES, OBJECTS
 from mlops_infra.doctor.view import View
 from mlops_infra.model.sections.pool_ranges import count
 from mlops_infra.model.sections.ranges import Range
 from mlops_infra.phases.nodes import EXCLUDED
 
-__all__ = ["CONTROLLER", "POOL", "SPEAKER", "WAITING", "WEBHOOK"]
+__all__ = ["CHECKS"]
 
+METALLB_ENDPOINTS = ApiObject("v1", "Endpoints", "metallb-webhook-service", "metallb-system")
+METALLB_WEBHOOK = ApiObject(
+    "admissionregistration.k8s.io/v1", "ValidatingWebhookConfiguration", "metallb-webhook-configuration"
+)
+METALLB_POOL = ApiObject("metallb.io/v1beta1", "IPAddressPool", "default-pool", "metallb-system")
 _WAITS = timedelta(minutes=2)
 
 
@@ -192,3 +190,5 @@ POOL = Check(
     api=api_objects(METALLB_POOL, METALLB_CONTROLLER),
     depends_on=("metallb.controller",),
 )
+
+CHECKS = {"dns.cluster": (CONTROLLER, SPEAKER, WEBHOOK, POOL), "dns.answer": (WAITING,)}

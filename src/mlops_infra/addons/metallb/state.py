@@ -7,14 +7,24 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.addons.metallb.addon import POOLS_INVENTORY
+from mlops_infra.addons.metallb.objects import POOLS_INVENTORY
 from mlops_infra.core import API, ApiList, ApiObject, Facts, Probe
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.sections.pool_ranges import count
 from mlops_infra.model.sections.ranges import Range
 from mlops_infra.resources.api_inventory import Inventory
 
-__all__ = ["ASSIGNMENTS", "BalancedService", "MetallbState", "PoolState", "metallb_probes", "ranges_of", "state_of"]
+__all__ = [
+    "ASSIGNMENTS",
+    "POOLS",
+    "SERVICES",
+    "BalancedService",
+    "MetallbState",
+    "PoolState",
+    "metallb_probes",
+    "ranges_of",
+    "state_of",
+]
 
 SERVICES = ApiList("services", api_version="v1", fields="spec.type=LoadBalancer")
 POOLS = ApiList("ipaddresspools", api_version="metallb.io/v1beta1")

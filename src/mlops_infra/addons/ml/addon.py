@@ -2,115 +2,175 @@
 
 from __future__ import annotations
 
-from functools import partial
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.declaration import Addon, AddonData
-from mlops_infra.addons.ml.checks import CHECKS, refusals, smoke_tests
-from mlops_infra.addons.ml.database import MANIFESTS, OPERATOR, operator_objects
-from mlops_infra.addons.ml.dump import DUMP
-from mlops_infra.addons.ml.object_store import servers_of
-from mlops_infra.addons.ml.registry import REGISTRY
-from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, images, secret_sources
-from mlops_infra.addons.ml.stages import stages
-from mlops_infra.addons.ml.tool import hosts_phase
-from mlops_infra.addons.ml.tracking import MLFLOW
-from mlops_infra.addons.monitoring.dashboard_json import Board, Graph
-from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.base import FileName
-from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE, STORE_NAMES
-from mlops_infra.phases.addon.objects import Manifest, namespace
-from mlops_infra.phases.addon.shared import kept
-from mlops_infra.phases.context import PhaseContext
-
-__all__ = ["ML"]
-
-_VERSIONS = {
-    "postgres": ("cloudnative_pg", "postgresql"),
-    "garage": ("garage",),
-    "seaweedfs": ("seaweedfs",),
-    "mlflow": ("mlflow",),
-    "registry": ("distribution",),
-    "ml-keeper": (),
-    "ml-backup": (),
-}
-"""By part."""
-_HERE = f'namespace="{NAMESPACE}"'
-_BOARD = Board(
-    "ml",
-    "ML services",
-    (
-        Graph(
-            "Ready pods", "short", ((f'sum by (pod) (kube_pod_status_ready{{{_HERE}, condition="true"}})', "{{pod}}"),)
-        ),
-        Graph(
-            "Memory",
-            "bytes",
-            ((f'sum by (pod) (container_memory_working_set_bytes{{{_HERE}, container!=""}})', "{{pod}}"),),
-        ),
-        Graph("Database", "bytes", (('max(cnpg_pg_database_size_bytes{datname="ml"})', "size"),)),
-        Graph("Replicas of the database", "short", (("max(cnpg_pg_replication_streaming_replicas)", "streaming"),)),
-        Graph("Objects by bucket", "bytes", (("max by (bucket) (mlops_infra_ml_store_bytes)", "{{bucket}}"),)),
-        Graph("Free for objects", "bytes", (('max by (node) (garage_local_disk_avail{volume="data"})', "{{node}}"),)),
-        Graph("S3 requests", "reqps", (('sum(rate({__name__=~"(garage_)?api_s3_request_counter.*"}[5m]))', "all"),)),
-    ),
+from mlops_infra.addons.capabilities import (
+    AddonData,
+    GrantsLogins,
+    GuardsPlans,
+    HasInputs,
+    HasWebPages,
+    IsMonitored,
+    KeepsData,
+    LoginStore,
+    Reports,
+    RunsOnHosts,
 )
+from mlops_infra.addons.ml.database import OPERATOR
+from mlops_infra.addons.ml.dump import DUMP
+from mlops_infra.addons.ml.guards import refusals
+from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
+from mlops_infra.addons.ml.registry import REGISTRY
+from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, secret_sources
+from mlops_infra.addons.ml.stages import stages
+from mlops_infra.addons.ml.tool import LOGIN_LABEL, hosts_phase
+from mlops_infra.addons.ml.tracking import MLFLOW
+from mlops_infra.core import ApiObject, Facts, Phase, Plan, Probe, Resource
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.references import referenced_text
+from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE, STORE_NAMES
+from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.model.site import Site
+from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.preflight.finding import PreflightFinding
+
+if TYPE_CHECKING:
+    from mlops_infra.app.platform import Platform
+    from mlops_infra.app.scope import Request
+    from mlops_infra.app.site.context import SiteContext
+    from mlops_infra.ui.console import Style
+
+__all__ = ["ADDON"]
+
+_API_SECONDS = 180
+"""After a restore all pods start at once, and an API server that was ready can miss its check."""
 
 
-def _parts(cluster: Cluster) -> tuple[str, ...]:
-    ml, stores = cluster.ml, set(cluster.ml_stores)
-    wanted = {
-        "postgres": ml.has_database,
-        "garage": bool(stores - {SEAWEEDFS}),
-        "seaweedfs": SEAWEEDFS in stores,
-        "mlflow": ml.tracking,
-        "registry": ml.registry,
-        "ml-keeper": ml.has_stores,
-        # It has rclone, with which a migration copies.
-        "ml-backup": has_dump(cluster) or len(stores) > 1,
-    }
-    return tuple(part for part, is_on in wanted.items() if is_on)
+class MlServices(RunsOnHosts, HasInputs, GuardsPlans, KeepsData, GrantsLogins, HasWebPages, IsMonitored, Reports):
+    lasting_secrets = (ROOT,)
+    login_label = LOGIN_LABEL
+
+    def parts(self, cluster: Cluster) -> tuple[str, ...]:
+        ml, stores = cluster.ml, set(cluster.ml_stores)
+        wanted = {
+            "postgres": ml.has_database,
+            "garage": bool(stores - {SEAWEEDFS}),
+            "seaweedfs": SEAWEEDFS in stores,
+            "mlflow": ml.tracking,
+            "registry": ml.registry,
+            "ml-keeper": ml.has_stores,
+            # It has rclone, with which a migration copies.
+            "ml-backup": has_dump(cluster) or len(stores) > 1,
+        }
+        return tuple(part for part, is_on in wanted.items() if is_on)
+
+    def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+        return stages(cluster, context)
+
+    def workloads_of(self, cluster: Cluster) -> dict[str, ApiObject]:
+        own = super().workloads_of(cluster)
+        return own | {"garage": servers_of(SINGLE_GARAGE)} if own and SINGLE_GARAGE in cluster.ml_stores else own
+
+    def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
+        yield hosts_phase
+
+    def secrets(self, cluster: Cluster) -> Mapping[str, SecretSource]:
+        return secret_sources(cluster)
+
+    def with_inputs(self, cluster: Cluster, context: PhaseContext, base: Path) -> PhaseContext:
+        own = {"ml.database.ca_file": cluster.ml.database, "ml.s3.ca_file": cluster.ml.s3}
+        texts = {key: referenced_text(base, one.ca_file, key) for key, one in own.items() if one and one.ca_file}
+        return replace(context, texts={**context.texts, **texts})
+
+    def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
+        return STORE_PROBES if self.is_on(cluster) else ()
+
+    def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
+        return refusals(cluster, api, request.rotate) if self.is_on(cluster) else ()
+
+    def findings_from(self, node: str, site: SiteContext, forward: Callable[..., Any]) -> Iterable[PreflightFinding]:
+        if site.cluster.ml.database or site.cluster.ml.s3:
+            from mlops_infra.addons.ml.site_stores import login_findings
+            from mlops_infra.app.site.phase_inputs import phase_context
+
+            yield from login_findings(Stores(site.cluster, phase_context(site)), node, forward)
+
+    def data(self, cluster: Cluster) -> AddonData:
+        dump, database = f"{NAMESPACE}/{DUMP}", f"{NAMESPACE}/postgres-*"
+        objects = {name: f"{NAMESPACE}/data-{name}-[0-9]" for name in STORE_NAMES}
+        # Nothing fills the new claim of a store that is switched off.
+        running = [database] * cluster.ml.has_database
+        running += [objects[GARAGE], objects[SEAWEEDFS]] * cluster.ml.has_object_store
+        copies = (dump, *running) if cluster.ml_replicas > 1 else ()
+        return AddonData(saved=(dump,) * has_dump(cluster), left_out=(database, *objects.values()), copies=copies)
+
+    def as_running(self, cluster: Cluster, api: Facts, *, is_new: bool) -> Cluster:
+        return as_observed(cluster.with_ml_store("") if is_new else cluster, api)
+
+    def notes(self, cluster: Cluster, site: Site) -> Mapping[Path, str]:
+        return {site.object_store: f"{cluster.ml_store}\n"} if cluster.ml.has_object_store else {}
+
+    def as_noted(self, cluster: Cluster, site: Site) -> Cluster:
+        if not cluster.ml.has_object_store:
+            return cluster
+        with suppress(OSError, ValueError):
+            name = site.object_store.read_text("utf-8").strip()
+            return cluster.with_ml_store(name if name in STORE_NAMES else "")
+        # The releases that left no note had only SeaweedFS.
+        return cluster.with_ml_store(SEAWEEDFS if (site.secrets / ROOT).exists() and site.runs.exists() else "")
+
+    def kept_settings(self, before: Cluster, after: Cluster) -> Mapping[str, Any]:
+        # Below three nodes the default is one instance, but the stores cannot shrink: the third waits for a new node.
+        would_shrink = after.ml.has_own_stores and after.ml_replicas != before.ml_replicas
+        return {"replicas": before.ml_replicas} if would_shrink else {}
+
+    def spare(self, platform: Platform, node: str) -> None:
+        from mlops_infra.addons.ml.stores import StoreAdmin, spare
+
+        spare(StoreAdmin(platform, f"{node} still has data", "mlops-infra doctor"), node)
+
+    def discard(self, platform: Platform, claims: Sequence[str]) -> None:
+        from mlops_infra.addons.ml.stores import StoreAdmin, discard
+
+        admin = StoreAdmin(platform, f"The claims {', '.join(claims)} were not deleted", "Run the same command again.")
+        discard(admin, [claim.partition("/")[2] for claim in claims])
+
+    def recover(self, platform: Platform, empty: Sequence[str]) -> None:
+        from mlops_infra.addons.ml.stores import StoreAdmin, recover
+
+        remedy = "To replace them by their last backup: mlops-infra ml restore"
+        admin = StoreAdmin(platform, "The ML stores stay empty", remedy, _API_SECONDS * platform.cluster.timeouts.scale)
+        recover(admin, [claim.partition("/")[2] for claim in empty])
+
+    def drill(self, platform: Platform, style: Style) -> tuple[bool, str, Mapping[str, Any] | None]:
+        from mlops_infra.addons.ml import drill, view
+
+        done = drill.drill_ml(platform) if has_dump(platform.cluster) else None
+        return (done.ok, view.drill_text(done, style), view.drill_shape(done)) if done else (True, "", None)
+
+    @property
+    def logins(self) -> LoginStore:
+        from mlops_infra.addons.ml import logins
+
+        return logins
+
+    def subdomains(self, cluster: Cluster) -> Iterable[str]:
+        is_on = {"mlflow": cluster.ml.tracking, "registry": cluster.ml.registry, "s3": cluster.ml.has_object_store}
+        return filter(is_on.get, is_on)
+
+    def self_checked(self, cluster: Cluster) -> Iterable[str]:
+        # CloudNativePG moves the primary away from a cordoned node. Earlier releases have the operator's own budget.
+        return f"{NAMESPACE}/postgres-one-primary", f"{NAMESPACE}/postgres-primary"
 
 
-def _images(part: str, versions: Any) -> tuple[str, ...]:
-    return tuple(images(versions)[part].values())
-
-
-def _objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ...]:
-    operator = operator_objects(Stores(cluster, context)) if cluster.ml.has_database else ()
-    return (kept(namespace(NAMESPACE, privileged=GARAGE in cluster.ml_stores)), *operator)
-
-
-def _files(cluster: Cluster) -> dict[str, FileName]:
-    own = {"database": cluster.ml.database, "s3": cluster.ml.s3}
-    return {f"ml.{name}.ca_file": store.ca_file for name, store in own.items() if store and store.ca_file}
-
-
-def _data(cluster: Cluster) -> AddonData:
-    dump, database = f"{NAMESPACE}/{DUMP}", f"{NAMESPACE}/postgres-*"
-    objects = {name: f"{NAMESPACE}/data-{name}-[0-9]" for name in STORE_NAMES}
-    # Nothing fills the new claim of a store that is switched off.
-    running = [database] * cluster.ml.has_database + [objects[GARAGE], objects[SEAWEEDFS]] * cluster.ml.has_object_store
-    copies = (dump, *running) if cluster.ml_replicas > 1 else ()
-    return AddonData(saved=(dump,) * has_dump(cluster), left_out=(database, *objects.values()), copies=copies)
-
-
-ML = Addon(
+_PODS = ("postgres", "garage", "objects", "mlflow", "registry", "keeper")
+ADDON = MlServices(
     name="ml",
     title="ML services",
-    objects_title="ML namespace and operator",
-    parts=_parts,
-    objects=_objects,
-    resources=stages,
-    refusals=refusals,
-    secrets=secret_sources,
-    lasting_secrets=(ROOT,),
-    files=_files,
-    data=_data,
-    manifests=MANIFESTS,
-    images={part: partial(_images, part) for part in _VERSIONS},
-    has_volume=True,
     namespace=NAMESPACE,
     workloads={
         "cloudnative_pg": OPERATOR,
@@ -119,18 +179,6 @@ ML = Addon(
         "mlflow": MLFLOW,
         "distribution": REGISTRY,
     },
-    other_workloads=lambda cluster: {"garage": servers_of(SINGLE_GARAGE)} if SINGLE_GARAGE in cluster.ml_stores else {},
-    versions=lambda cluster: tuple(name for part in _parts(cluster) for name in _VERSIONS[part]),
-    hosts=hosts_phase,
-    alerts=Path(__file__).with_name("alerts.yaml").read_text("utf-8"),
-    boards=lambda _: (_BOARD,),
-    logs={
-        "cloudnative-pg": f"{OPERATOR.namespace}_*/*",
-        **{
-            name: f"{NAMESPACE}_{name}-*/*"
-            for name in ("postgres", "garage", "objects", "mlflow", "registry", "keeper")
-        },
-    },
-    checks=CHECKS,
-    smoke=smoke_tests,
+    logs={"cloudnative-pg": f"{OPERATOR.namespace}_*/*", **{name: f"{NAMESPACE}_{name}-*/*" for name in _PODS}},
+    has_volumes=True,
 )

@@ -1,11 +1,12 @@
-"""The checks, refusals and smoke tests of the ML services."""
+"""The checks and smoke tests of the ML services."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from mlops_infra.addons.ml.addon import ADDON
 from mlops_infra.addons.ml.database import CLUSTER
 from mlops_infra.addons.ml.keeper import KEEPER
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
@@ -13,15 +14,21 @@ from mlops_infra.addons.ml.registry import registry_address
 from mlops_infra.addons.ml.shared import NAMESPACE, S3_PORT, instances_of
 from mlops_infra.addons.ml.stages import own_stores, ready_instances
 from mlops_infra.addons.ml.streaming import STREAMING, streaming_in
+from mlops_infra.addons.monitoring.evidence import alert_check
+from mlops_infra.addons.smoke import Result, SmokeCheck, SmokeTest, failed, pod_test, python_pod
 from mlops_infra.core import ApiObject, Facts, Probe, Unknown
+from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict
+from mlops_infra.doctor.evidence.addons import LAST, runs_check
+from mlops_infra.doctor.view import View
 from mlops_infra.model.checks.ml import outdated_store
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.checks import AlertCheck, ApiCheck, Fault, RunsCheck
-from mlops_infra.phases.addon.smoke import Result, Smoke, SmokeCheck, SmokeTest, failed, pod_test, python_pod
-from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.render import render
 
-__all__ = ["CHECKS", "refusals", "smoke_tests"]
+if TYPE_CHECKING:
+    from mlops_infra.app.smoke.addons import Smoke
+
+__all__ = ["CHECKS", "smoke_tests"]
 
 _DOCTOR = "mlops-infra doctor --only ml"
 _MIGRATE = "mlops-infra ml migrate"
@@ -38,56 +45,41 @@ print(len(URLS), "services")
 """
 
 
-def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
-    """Fewer instances would lose data, and the class of a StatefulSet's volumes cannot be changed."""
-    for store in own_stores(cluster):
-        spec = (api.value(store) or {}).get("spec") or {}
-        if (has := spec.get("instances") or spec.get("replicas") or 0) > cluster.ml_replicas:
-            brief, cause = f"{store.name} has {has} instances, and would get one", "the others hold data too"
-            yield PreflightFinding("", "refuse", brief, cause, "set `ml.replicas: 3` in cluster.yaml")
-        for claim in spec.get("volumeClaimTemplates", ()):
-            if (kind := claim["spec"].get("storageClassName")) != cluster.storage.claimed:
-                brief = f"the volumes of the object store have the class {kind}"
-                yield PreflightFinding("", "refuse", brief, "it cannot be changed", f"set `storage.class: {kind}`")
-    if fault := outdated_store(cluster):
-        yield PreflightFinding("", "warn", fault, "", _MIGRATE)
-
-
 def _probes(store: ApiObject, cluster: Cluster) -> frozenset[Probe[Any]]:
     return frozenset({store} & set(own_stores(cluster)))
 
 
-def _instances(store: ApiObject, what: str, cluster: Cluster, api: Facts) -> Fault | None:
+def _instances(store: ApiObject, what: str, cluster: Cluster, api: Facts) -> Finding | None:
     ready, wanted = ready_instances(store, api), instances_of(cluster, store.name)
     if (found := api.value(store)) is None:
-        return Fault(f"{what} is not installed", "", "", "mlops-infra ml apply")
+        return Finding(f"{what} is not installed", "", "", "mlops-infra ml apply")
     if ready >= wanted:
         return None
     status = found.get("status") or {}
     effect = "one more failure stops writes" if ready * 2 > wanted else "it takes no writes"
     cause = "there are fewer nodes for pods than instances" if len(cluster.pod_nodes) < wanted else ""
     evidence = ": ".join(filter(None, (status.get("phase"), status.get("phaseReason"))))
-    return Fault(f"{what} has {ready} of {wanted} instances: {effect}", evidence, cause, "mlops-infra ml status")
+    return Finding(f"{what} has {ready} of {wanted} instances: {effect}", evidence, cause, "mlops-infra ml status")
 
 
-def _database(cluster: Cluster, facts: Facts) -> Fault | None:
+def _database(cluster: Cluster, facts: Facts) -> Finding | None:
     if fault := _instances(CLUSTER, "PostgreSQL", cluster, facts):
         return fault
     if isinstance(found := streaming_in(facts), Unknown):
-        return Fault("it is unknown which instances of PostgreSQL work", found.reason, "", "mlops-infra ml status")
+        return Finding("it is unknown which instances of PostgreSQL work", found.reason, "", "mlops-infra ml status")
     if not (behind := sorted(found.nodes.keys() - set(found.instances))):
         return None
     effect = "one more failure stops writes" if found.replicas else "MLflow cannot write"
     brief = f"PostgreSQL does not stream to {' and '.join(f'{name} on {found.nodes[name]}' for name in behind)}"
     evidence = f"pg_stat_replication of the primary {found.primary}"
-    return Fault(f"{brief}: {effect}", evidence, "", f"mlops-infra logs {NAMESPACE}/{behind[0]} -n 20")
+    return Finding(f"{brief}: {effect}", evidence, "", f"mlops-infra logs {NAMESPACE}/{behind[0]} -n 20")
 
 
-def _keeper(_: Cluster, api: Facts) -> Fault | None:
+def _keeper(_: Cluster, api: Facts) -> Finding | None:
     if api.value(KEEPER) is None:
-        return Fault("the keeper is not installed", "", "", "mlops-infra ml apply")
+        return Finding("the keeper is not installed", "", "", "mlops-infra ml apply")
     return (
-        None if ready_instances(KEEPER, api) else Fault("the keeper is down", "", "", "mlops-infra logs keeper -n 20")
+        None if ready_instances(KEEPER, api) else Finding("the keeper is down", "", "", "mlops-infra logs keeper -n 20")
     )
 
 
@@ -95,52 +87,86 @@ def _store_probes(cluster: Cluster) -> frozenset[Probe[Any]]:
     return STORE_PROBES if cluster.ml.has_object_store else frozenset()
 
 
-def _objects(cluster: Cluster, api: Facts) -> Fault | None:
+def _objects(cluster: Cluster, api: Facts) -> Finding | None:
     return _instances(servers_of(as_observed(cluster, api).ml_store), "the object store", cluster, api)
 
 
-def _store(cluster: Cluster, api: Facts) -> Fault | None:
+def _store(cluster: Cluster, api: Facts) -> Finding | None:
     fault = outdated_store(as_observed(cluster, api))
-    return Fault(fault, "", "", _MIGRATE) if fault else None
+    return Finding(fault, "", "", _MIGRATE) if fault else None
 
 
-CHECKS = (
-    RunsCheck(
-        "ml.operator", "Does the operator of PostgreSQL run?", "Without it no replica takes over from a dead primary.",
-        "cloudnative_pg",
+def _check(
+    id_: str,
+    title: str,
+    text: str,
+    asked: Callable[[Cluster], frozenset[Probe[Any]]],
+    find: Callable[[Cluster, Facts], Finding | None],
+    *causes: str,
+) -> Check:
+    """A check of objects of the API. With the database among them, each master is also asked who streams."""
+
+    def probes(cluster: Cluster) -> frozenset[Probe[Any]]:
+        return asked(cluster) if ADDON.is_installed(cluster) else frozenset()
+
+    def needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+        return frozenset({STREAMING} if host in cluster.hosts.masters and CLUSTER in probes(cluster) else ())
+
+    def judge(view: View, _: str) -> Verdict:
+        facts = view.observation.api
+        if any(isinstance(facts.answer(probe), Unknown) for probe in probes(view.cluster)):
+            return NO_API
+        if said := [one for host in view.observation.facts.values() if (one := host.value(STREAMING))]:
+            facts = facts.merged({STREAMING: max(said, key=lambda one: len(one.stdout))})
+        return (find(view.cluster, facts) if probes(view.cluster) else None) or OK
+
+    causes = ("node.ready", "cri.up", "kubelet.up", "cni.flannel", "api.lb", *causes)
+    return Check(id_, title, Severity.WARNING, judge, text, scope="cluster", api=probes, needs=needs, depends_on=causes)
+
+
+_CHECKS = (
+    runs_check(
+        ADDON, "ml.operator", "Does the operator of PostgreSQL run?",
+        "Without it no replica takes over from a dead primary.", "cloudnative_pg",
     ),
-    ApiCheck(
+    _check(
         "ml.keeper", "Does the keeper of the ML services run?",
         "It connects the object store's instances, enforces its limits, updates logins and speeds up failovers.",
         lambda cluster: frozenset({KEEPER} if cluster.ml.has_stores else ()), _keeper,
     ),
-    ApiCheck(
+    _check(
         "ml.database", "Are all instances of PostgreSQL ready, and do the replicas stream?",
-        "Of three, two are needed for writes.", partial(_probes, CLUSTER), _database, ("ml.operator", "host.disk"),
-        on_masters=STREAMING,
+        "Of three, two are needed for writes.", partial(_probes, CLUSTER), _database, "ml.operator", "host.disk",
     ),
-    ApiCheck(
+    _check(
         "ml.objects", "Are all instances of the object store ready?", "Of three, two are needed for writes.",
-        _store_probes, _objects, ("ml.keeper", "ml.database"),
+        _store_probes, _objects, "ml.keeper", "ml.database",
     ),
-    ApiCheck(
+    _check(
         "ml.store", "Is the object store the one that a new platform gets?",
         "`up` never replaces a store that has data. `ml migrate` moves SeaweedFS, or a single Garage, to a new one.",
         _store_probes, _store,
     ),
-    AlertCheck(
-        "ml.copies", "Has every object all its copies, and is there space for more?",
+    alert_check(
+        ADDON, "ml.copies", "Has every object all its copies, and is there space for more?",
         "Garage refuses uploads beyond `ml.volume`, and when a disk has only a fifth free.",
         {
             "MlCopiesMissing": ("objects lack a copy", "an instance is down, or cannot store its blocks"),
             "MlObjectStoreFilling": ("the object store runs out of space", "less than 30% of its disk is free"),
             "MlObjectStoreNearLimit": ("the objects near their limit, as seen", "they take 80% of `ml.volume`"),
         },
-        ("ml.objects", "host.disk"), "mlops-infra ml status",
+        "ml.objects", "host.disk", remedy="mlops-infra ml status",
     ),
-    RunsCheck("ml.tracking", "Does MLflow run?", "Models that are served already go on without it.", "mlflow"),
-    RunsCheck("ml.registry", "Does the registry run?", "Pods need it unless their node has the image.", "distribution"),
+    runs_check(
+        ADDON, "ml.tracking", "Does MLflow run?", "Models that are served already go on without it.",
+        "mlflow",
+    ),
+    runs_check(
+        ADDON, "ml.registry", "Does the registry run?", "Pods need it unless their node has the image.",
+        "distribution",
+    ),
 )  # fmt: skip
+CHECKS = {LAST: _CHECKS}
 
 
 def _script_test(id_: str, title: str, script: str, smoke: Smoke) -> SmokeCheck:

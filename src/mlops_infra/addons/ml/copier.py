@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
-from mlops_infra.phases.addon.objects import NOBODY, Manifest, container, from_secret, labels, metadata, pod_security
+from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.render import render
 
 __all__ = ["COPIER", "copier_pod", "copy_script"]
@@ -30,20 +31,4 @@ def copier_pod(stores: Stores, source: str, target: str, *, compares: bool) -> M
         own = {"TYPE": "s3", "PROVIDER": "Other", "ENV_AUTH": "true", "REGION": REGION, "LIST_VERSION": "2"}
         own |= {"LIST_URL_ENCODE": "true", "CHUNK_SIZE": "16Mi", "ENDPOINT": f"http://{name}.{NAMESPACE}:{S3_PORT}"}
         settings |= {f"CONFIG_{remote}_{key}": value for key, value in own.items()}
-    # Not the whole Secret: it names the Service `s3` as the endpoint.
-    keys = [from_secret(name, "s3", name) for name in ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")]
-    program = container(
-        "rclone", stores.image("rclone"), (copy_script(compares=compares),), command=["sh", "-ec"], ports={},
-        cpu="100m", memory="256Mi", mounts={"/tmp": "tmp"},  # noqa: S108 - in the container
-        env=[*keys, *({"name": f"RCLONE_{key}", "value": value} for key, value in settings.items())],
-    )  # fmt: skip
-    spec = {
-        "restartPolicy": "Never",
-        "terminationGracePeriodSeconds": 1,
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
-        "securityContext": pod_security(NOBODY),
-        "containers": [program],
-        "volumes": [{"name": "tmp", "emptyDir": {}}],
-    }
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata(COPIER, labels=labels(COPIER)), "spec": spec}
+    return manifests("ml/copier", stores.cluster, script=copy_script(compares=compares), settings=settings)[0]

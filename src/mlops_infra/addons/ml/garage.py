@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores, instances_of
-from mlops_infra.phases.addon.objects import Manifest, config_map, container, secret
+from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.objects import Manifest, config_map, secret
 from mlops_infra.phases.host.toml import to_toml
 
 __all__ = ["garage_objects", "peers_digest"]
@@ -19,43 +20,9 @@ def peers_digest(stores: Stores) -> str:
 def garage_objects(stores: Stores, name: str) -> tuple[Manifest, ...]:
     files = {"garage.toml": to_toml(_settings(instances_of(stores.cluster, name)))}
     secrets = {"GARAGE_RPC_SECRET": stores.derived("garage", "rpc"), "GARAGE_ADMIN_TOKEN": stores.garage_token}
-    server = container(
-        "garage", stores.image("garage"), ("--config=/etc/garage/garage.toml", "server"), command=["/garage"],
-        ports={"s3": S3_PORT, "admin": _ADMIN_PORT}, cpu="50m", memory="128Mi",
-        mounts={"/data": "data", "/etc/garage": "settings"}, ready=("/health", "admin"),
-        # At the level `info` it logs every request, with the signatures of presigned URLs.
-        env=[{"name": "RUST_LOG", "value": "warn"}], envFrom=[{"secretRef": {"name": name}}],
-        # It serves until it has left the Service.
-        lifecycle={"preStop": {"sleep": {"seconds": 5}}},
-    )  # fmt: skip
-    server["readinessProbe"]["periodSeconds"] = 2
-    pod = {
-        "automountServiceAccountToken": False,
-        "enableServiceLinks": False,
-        "containers": [server],
-        "volumes": [{"name": "settings", "configMap": {"name": name}}],
-    }
-    if instances_of(stores.cluster, name) > 1:
-        pod["initContainers"] = [_tcp_timeout(stores)]
-    notes = {
-        "mlops-infra/config": stores.derived("config", files)[:16],
-        "mlops-infra/peers": peers_digest(stores),
-        "prometheus.io/scrape": "true",
-        "prometheus.io/port": str(_ADMIN_PORT),
-    }
-    return config_map(name, NAMESPACE, files), secret(name, NAMESPACE, secrets), stores.servers(name, pod, notes)
-
-
-def _tcp_timeout(stores: Stores) -> Manifest:
-    """A container that makes the pod's kernel close the connection to a dead instance after 25 s.
-
-    Garage itself does that after 70 to 85 s, and every read that asks this instance waits meanwhile. A kubelet sets
-    this sysctl for a pod only if its configuration allows it, so the container is privileged.
-    """
-    return container(
-        "tcp-timeout", stores.image("python"), ("-c", "echo 6 >/proc/sys/net/ipv4/tcp_retries2"), command=["sh"],
-        ports={}, cpu="10m", memory="16Mi", securityContext={"privileged": True, "runAsUser": 0, "runAsNonRoot": False},
-    )  # fmt: skip
+    mark, copies = stores.derived("config", files)[:16], instances_of(stores.cluster, name)
+    (pod,) = manifests("ml/garage-pod", stores.cluster, name=name, mark=mark, peers=peers_digest(stores), copies=copies)
+    return config_map(name, NAMESPACE, files), secret(name, NAMESPACE, secrets), *stores.servers(name, pod)
 
 
 def _settings(copies: int) -> Manifest:

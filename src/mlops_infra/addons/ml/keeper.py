@@ -9,75 +9,27 @@ from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores, instances_of
 from mlops_infra.core import ApiObject
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
+from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import (
-    NOBODY,
     Manifest,
-    account,
-    cluster_role,
-    config_map,
-    container,
-    deployment,
-    metadata,
-    pod_security,
-    role_binding,
-    rule,
-    secret,
 )
-from mlops_infra.phases.addon.shared import on_masters
+from mlops_infra.phases.addon.placement import on_masters
 from mlops_infra.render import plain_templates
 
 __all__ = ["KEEPER", "keeper_objects"]
 
 KEEPER = ApiObject("apps/v1", "Deployment", "keeper", NAMESPACE)
 _PORT = 9100
-_RULES = (
-    rule("core", "pods", "list patch delete"),
-    rule("core", "secrets", "get list create patch delete"),
-    rule("core", "pods/status", "patch"),
-    rule("postgresql.cnpg.io", "clusters", "get"),
-    rule("batch", "jobs", "list delete"),
-    rule("core", "persistentvolumeclaims", "get delete") | {"resourceNames": [f"postgres-{n}" for n in (1, 2, 3)]},
-)  # fmt: skip
-_LEASES = "kube-node-lease"
 
 
 def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
-    name = KEEPER.name
     files = {f"{module}.py": text for module, text in plain_templates("ml/keeper", ".py").items()}
     files["settings.json"] = json.dumps(_settings(stores), indent=1)
-    program = container(
-        name, stores.image("python"), ("/etc/keeper/main.py",), ports={"metrics": _PORT}, cpu="10m", memory="48Mi",
-        mounts={"/etc/keeper": "program"}, command=["python3"], envFrom=[{"secretRef": {"name": name}}],
-    )  # fmt: skip
-    pod = {
-        "serviceAccountName": name,
-        "enableServiceLinks": False,
-        "securityContext": pod_security(NOBODY),
-        "containers": [program],
-        "volumes": [{"name": "program", "configMap": {"name": name}}],
-    }
     secrets = _secrets(stores)
-    notes = {"mlops-infra/config": stores.derived("config", files, secrets)[:16], "prometheus.io/scrape": "true"}
-    made = deployment(name, NAMESPACE, pod, notes=notes)
-    on_masters(stores.cluster, made)
-    made["spec"]["replicas"] = 1
-    return (
-        account(name, NAMESPACE),
-        cluster_role(name, _RULES) | {"kind": "Role", "metadata": metadata(name, NAMESPACE)},
-        role_binding(name, "Role", name, NAMESPACE, name),
-        *_read_leases(name),
-        config_map(name, NAMESPACE, files),
-        secret(name, NAMESPACE, secrets),
-        made,
-    )
-
-
-def _read_leases(who: str) -> tuple[Manifest, ...]:
-    """The right to see the kubelets' heartbeats."""
-    name = f"{NAMESPACE}-{who}"
-    role = cluster_role(name, (rule("coordination.k8s.io", "leases", "list"),)) | {"kind": "Role"}
-    binding = role_binding(name, "Role", name, NAMESPACE, who)
-    return tuple(one | {"metadata": metadata(name, _LEASES)} for one in (role, binding))
+    mark = stores.derived("config", files, secrets)[:16]
+    *others, workload = manifests("ml/keeper", stores.cluster, files=files, secrets=secrets, mark=mark, port=_PORT)
+    on_masters(stores.cluster, workload, replicas=1)
+    return *others, workload
 
 
 def _settings(stores: Stores) -> Manifest:

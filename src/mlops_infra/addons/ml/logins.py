@@ -5,17 +5,19 @@ from __future__ import annotations
 import base64
 import json
 import secrets
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
 from pathlib import Path
 from shlex import quote
+from typing import Any, NamedTuple
 
+from mlops_infra.addons.capabilities import Logins
+from mlops_infra.addons.ingress.authority import ingress_ca
 from mlops_infra.addons.ml.registry import password_hash
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, STATE, public_host
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, LOGINS_SCRIPT
 from mlops_infra.app.access.listing import Grant
-from mlops_infra.app.certificates import ingress_ca
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.kubeconfig import store
@@ -23,7 +25,7 @@ from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.objects import secret
 
-__all__ = ["Logins", "add_logins", "files_of", "keys_of_seaweedfs", "remove_logins"]
+__all__ = ["add_logins", "files_of", "grant_of", "keys_of_seaweedfs", "remove_logins"]
 
 _UPDATE = f"""\
 running=$(kubectl -n {NAMESPACE} get deployment mlflow registry --ignore-not-found -o name) || exit
@@ -37,16 +39,35 @@ _AWS_SETTINGS = "[default]\ns3 =\n  signature_version = s3v4\n"
 _RETRIED = "The masters try again every five minutes. To see what is wrong: mlops-infra doctor --only ml"
 
 
-@dataclass(frozen=True, slots=True)
-class Logins:
-    """`path`: the file with the variables. `problem`: why the services do not know them yet.
+class Login(NamedTuple):
+    """The logins of one grant. Its Secret has these fields in this order, which the keeper reads too."""
 
-    `others`: the files to which the variables refer, besides the kubeconfig.
-    """
+    id: str
+    expires: str
+    role: str
+    user: str
+    password: str
+    password_hash: str
+    access_key: str
+    secret_key: str
 
-    path: Path
-    problem: InfraError | None = None
-    others: tuple[Path, ...] = ()
+    @classmethod
+    def of(cls, stored: Mapping[str, Any]) -> Login:
+        return cls(*base64.b64decode(stored["data"]["login"]).decode().split())
+
+    @property
+    def person(self) -> str:
+        return self.user.removesuffix(f"+{self.id}")
+
+
+def grant_of(stored: Mapping[str, Any]) -> Grant | None:
+    """The grant that a Secret belongs to. None if it has our label but not our content."""
+    try:
+        login, issued = Login.of(stored), datetime.fromisoformat(stored["metadata"]["creationTimestamp"])
+        expires = datetime.fromtimestamp(int(login.expires), UTC)
+    except (KeyError, ValueError, TypeError):
+        return None
+    return Grant(login.id, login.person, login.role, expires, issued, is_partly_revoked=True)
 
 
 def files_of(cluster: Cluster, kubeconfig: Path) -> tuple[Path, ...]:
@@ -66,8 +87,9 @@ def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
     """Raises InfraError if they cannot be stored."""
     cluster, user = platform.cluster, f"{grant.name}+{grant.id}"
     password, key, secret_key = secrets.token_hex(24), f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
-    words = (grant.id, int(grant.expires.timestamp()), grant.role, user, password, password_hash(password), key)
-    stored = secret(f"login-{grant.id}", NAMESPACE, {"login": " ".join(map(str, (*words, secret_key)))})
+    expires = str(int(grant.expires.timestamp()))
+    login = Login(grant.id, expires, grant.role, user, password, password_hash(password), key, secret_key)
+    stored = secret(f"login-{grant.id}", NAMESPACE, {"login": " ".join(login)})
     stored["metadata"]["labels"] = {LOGIN_LABEL: grant.id}
     failure = InfraError(
         f"{grant.name} has a kubeconfig, but no logins for the ML services",
@@ -118,12 +140,8 @@ def remove_logins(platform: Platform, grants: Iterable[Grant]) -> InfraError | N
 
 def keys_of_seaweedfs(admin: StoreAdmin) -> tuple[str, ...]:
     """The users whose S3 keys were made by a release that had only SeaweedFS. Raises InfraError."""
-    logins = (
-        base64.b64decode(one["data"]["login"]).decode().split() for one in admin.items("secrets", "-l", LOGIN_LABEL)
-    )
-    return tuple(
-        sorted({user.rpartition("+")[0] for _, _, _, user, _, _, key, _ in logins if not key.startswith("GK")})
-    )
+    logins = map(Login.of, admin.items("secrets", "-l", LOGIN_LABEL))
+    return tuple(sorted({one.person for one in logins if not one.access_key.startswith("GK")}))
 
 
 def _update(platform: Platform, before: str, brief: str) -> InfraError | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from mlops_infra.addons.ingress.names import web_name
+from mlops_infra.addons.ingress.names import ingress_for
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.garage import garage_objects
 from mlops_infra.addons.ml.seaweedfs import seaweedfs_objects
@@ -14,7 +14,7 @@ from mlops_infra.core import Absent, ApiObject, Facts, Probe
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import SEAWEEDFS, STORE_NAMES
-from mlops_infra.phases.addon.objects import Manifest, budget, port, service
+from mlops_infra.phases.addon.objects import Manifest, web_service
 
 __all__ = [
     "STORE_PROBES",
@@ -69,10 +69,8 @@ def _size(found: Mapping[str, Any]) -> str:
 
 def object_store_objects(stores: Stores) -> Iterator[Manifest]:
     """During a migration there are two stores."""
-    cluster, ports = stores.cluster, (port("web", S3_PORT) | {"targetPort": S3_PORT},)
+    cluster = stores.cluster
     for name in cluster.ml_stores:
         yield from seaweedfs_objects(stores) if name == SEAWEEDFS else garage_objects(stores, name)
-        yield service(name, NAMESPACE, name, ports, clusterIP="None", publishNotReadyAddresses=True)
-        yield budget(name, NAMESPACE)
-    yield service("s3", NAMESPACE, cluster.ml_store, ports)
-    yield from web_name(cluster, "s3", NAMESPACE, "s3", streams=True)
+    yield web_service("s3", NAMESPACE, cluster.ml_store, S3_PORT, target=S3_PORT)
+    yield from ingress_for(cluster, "s3", NAMESPACE, "s3", streams=True)

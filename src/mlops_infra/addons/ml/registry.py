@@ -6,23 +6,11 @@ import base64
 import json
 from ipaddress import ip_network
 
-from mlops_infra.addons.ingress.names import web_name
 from mlops_infra.addons.ml.shared import NAMESPACE, Stores, public_host
 from mlops_infra.core import ApiObject, bracketed
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import (
-    NOBODY,
-    Manifest,
-    budget,
-    container,
-    deployment,
-    labels,
-    pod_security,
-    port,
-    secret,
-    service,
-)
-from mlops_infra.phases.addon.shared import spread
+from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.objects import Manifest, secret
 from mlops_infra.phases.host.toml import to_toml
 from mlops_infra.resources import File
 
@@ -70,30 +58,9 @@ def node_file(stores: Stores) -> File:
 
 
 def registry_objects(stores: Stores) -> tuple[Manifest, ...]:
-    cluster, name, files = stores.cluster, REGISTRY.name, {"config.yml": json.dumps(_settings(stores))}
-    server = container(
-        name, stores.image("registry"), ("serve", "/etc/distribution/config.yml"), ports={"web": _PORT}, cpu="10m",
-        memory="64Mi", mounts={"/etc/distribution": "settings", "/etc/logins": "logins"}, ready=("/", "web"),
-        env=[{"name": "OTEL_TRACES_EXPORTER", "value": "none"}],
-        lifecycle={"preStop": {"exec": {"command": ["sleep", "5"]}}},
-    )  # fmt: skip
-    volumes = {"settings": name, "logins": "registry-logins"}
-    pod = {
-        # After a drain other pods need it to start.
-        "priorityClassName": "system-cluster-critical",
-        "securityContext": pod_security(NOBODY),
-        "containers": [server],
-        "volumes": [{"name": volume, "secret": {"secretName": source}} for volume, source in volumes.items()],
-    }
-    notes = stores.connect(pod, "s3-images", settings=files)
-    spread(pod, labels(name))
-    return (
-        secret(name, NAMESPACE, files),
-        service(name, NAMESPACE, name, (port("web", _PORT),), clusterIP=_ip(cluster)),
-        deployment(name, NAMESPACE, pod, replicas=min(2, cluster.ml_replicas), notes=notes),
-        budget(name, NAMESPACE),
-        *web_name(cluster, name, NAMESPACE, name, streams=True),
-    )
+    files = {"config.yml": json.dumps(_settings(stores))}
+    objects = manifests("ml/registry", stores.cluster, files=files, address=_ip(stores.cluster))
+    return stores.served(REGISTRY.name, objects, "s3-images", settings=files)
 
 
 def _settings(stores: Stores) -> Manifest:

@@ -8,20 +8,16 @@ from __future__ import annotations
 import json
 from datetime import UTC, datetime
 
-from mlops_infra.addons.ml.shared import NAMESPACE, S3_PORT, Stores
+from mlops_infra.addons.ml.shared import NAMESPACE, Stores
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
-from mlops_infra.phases.addon.objects import Manifest, container, secret
+from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.objects import Manifest, secret
 from mlops_infra.phases.host.toml import to_toml
 
 __all__ = ["replication", "seaweedfs_objects"]
 
 _SETTINGS = "/etc/seaweedfs"
-_METRICS = 9327
-_TABLE = (
-    "CREATE TABLE IF NOT EXISTS filemeta (dirhash BIGINT, name VARCHAR(65535), directory VARCHAR(65535), meta bytea, "
-    "PRIMARY KEY (dirhash, name))"
-)
 _SYNCHRONOUS = """\
 import array, fcntl, os
 GET_FLAGS, SET_FLAGS, SYNC = 0x80086601, 0x40086602, 8
@@ -36,8 +32,6 @@ except OSError as error:
 """
 """As `chattr +S`, which new files inherit on ext4 and XFS. SeaweedFS 4.18 applies `fs.configure -fsync` neither to
 writes through S3 nor to second copies (weed/s3api, weed/topology/store_replicate.go)."""
-_FIRST_WRITE = "echo fs.mkdir /started | timeout 20 weed shell -filer=localhost:8888 >/dev/null 2>&1"
-"""Until its first write a filer of 4.18 asks the database 400 times a second, with half a core (SeaweedFS 9035)."""
 
 
 def replication(cluster: Cluster) -> str:
@@ -46,62 +40,13 @@ def replication(cluster: Cluster) -> str:
 
 
 def seaweedfs_objects(stores: Stores) -> tuple[Manifest, ...]:
-    files, pod = _files(stores), _pod(stores)
-    notes = stores.connect(pod, "database", settings=files) | {"prometheus.io/scrape": "true"}
-    return secret(SEAWEEDFS, NAMESPACE, files), stores.servers(SEAWEEDFS, pod, notes)
-
-
-def _programs(stores: Stores) -> list[Manifest]:
-    """Not `weed server`, which is all three: in 4.18 it sends calls for other servers to itself (SeaweedFS 9254)."""
-    cluster = stores.cluster
+    cluster, files = stores.cluster, _files(stores)
     domain = f"{SEAWEEDFS}.{NAMESPACE}.svc.{cluster.network.dns_domain}"
     peers = ",".join(f"{SEAWEEDFS}-{number}.{domain}:9333" for number in range(cluster.ml_replicas))
-    # With HTTP the master would give the tokens for all data to anybody.
-    options = {
-        "filer": (f"-master={peers}", "-disableHttp", "-s3", f"-s3.config={_SETTINGS}/s3.json", "-s3.port.iceberg=0"),
-        "volume": (f"-master={peers}", "-dir=/data/store", "-max=0", "-preStopSeconds=3"),
-        "master": (
-            f"-peers={peers if cluster.ml_replicas > 1 else 'none'}", "-mdir=/data/store", "-disableHttp",
-            f"-defaultReplication={replication(cluster)}", "-volumeSizeLimitMB=1024", "-electionTimeout=3s",
-            "-telemetry=false",
-        ),
-    }  # fmt: skip
-    made = []
-    for metrics, (name, own) in enumerate(options.items(), _METRICS):
-        words = ("-logtostderr=true", name, f"-ip=$(POD).{domain}", "-ip.bind=0.0.0.0", f"-metricsPort={metrics}", *own)
-        # Prometheus scrapes every port that is named here.
-        program = container(
-            name, stores.image("seaweedfs"), words, ports={f"{name}-metrics": metrics}, cpu="20m", memory="96Mi",
-            mounts={"/data": "data", _SETTINGS: "settings", "/tmp": "tmp"},  # noqa: S108 - in the container
-            command=["weed"], env=[{"name": "POD", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}}],
-        )  # fmt: skip
-        if number := {"filer": S3_PORT, "volume": 8080}.get(name):
-            asked = {"path": "/healthz", "port": number}
-            program["readinessProbe"] = {"httpGet": asked, "periodSeconds": 3, "failureThreshold": 10}
-        if name == "filer":
-            # Not a hook, which would keep the master of this pod from starting. A failed write does not hold it up.
-            once = f"wget -qO /dev/null http://127.0.0.1:{S3_PORT}/healthz && {{ {_FIRST_WRITE} || :; }}"
-            patience = {"periodSeconds": 2, "timeoutSeconds": 30, "failureThreshold": 1800}
-            program["startupProbe"] = {"exec": {"command": ["sh", "-c", once]}, **patience}
-        made.append(program)
-    return made
-
-
-def _pod(stores: Stores) -> Manifest:
-    table = container(
-        "table", stores.image("postgres"), (f"until psql -qc '{_TABLE}'; do sleep 2; done",), ports={}, cpu="10m",
-        memory="16Mi", command=["sh", "-c"], env=[{"name": "PGCONNECT_TIMEOUT", "value": "3"}],
-    )  # fmt: skip
-    folder = container(
-        "folder", stores.image("python"), (_SYNCHRONOUS,), ports={}, cpu="10m", memory="16Mi",
-        mounts={"/data": "data"}, command=["python3", "-c"],
-    )  # fmt: skip
-    return {
-        "dnsConfig": {"options": [{"name": "ndots", "value": "2"}]},
-        "initContainers": [folder, table],
-        "containers": _programs(stores),
-        "volumes": [{"name": "settings", "secret": {"secretName": SEAWEEDFS}}, {"name": "tmp", "emptyDir": {}}],
-    }
+    values = {"domain": domain, "peers": peers, "replication": replication(cluster), "synchronous": _SYNCHRONOUS}
+    (pod,) = manifests("ml/seaweedfs-pod", cluster, **values)
+    stores.connect(pod, "database", settings=files)
+    return secret(SEAWEEDFS, NAMESPACE, files), *stores.servers(SEAWEEDFS, pod)
 
 
 def _files(stores: Stores) -> dict[str, str]:

@@ -1,17 +1,19 @@
-"""What the ML services share: names, images, and how they reach the database and the object store."""
+"""What the ML services share: names, and how they reach the database and the object store."""
 
 from __future__ import annotations
 
 import hmac
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Any
 
+from mlops_infra.addons.ingress.names import ingress_for
 from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.logging import PYTHON
 from mlops_infra.model.sections.ml import GARAGE, OWN_BUCKETS, SINGLE_GARAGE
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.phases.addon.objects import Manifest, labels, pod_security, secret, stateful_set
+from mlops_infra.phases.addon.manifests import find_object, manifests
+from mlops_infra.phases.addon.objects import Manifest, labels, secret
+from mlops_infra.phases.addon.placement import spread
 from mlops_infra.phases.context import PhaseContext
 
 __all__ = [
@@ -19,14 +21,12 @@ __all__ = [
     "CERTIFICATES",
     "DATABASE",
     "NAMESPACE",
-    "RCLONE",
     "REGION",
     "ROOT",
     "S3_PORT",
     "STATE",
     "Stores",
     "has_dump",
-    "images",
     "instances_of",
     "public_host",
     "secret_sources",
@@ -42,25 +42,6 @@ ROOT, ADMIN = "ml-stores", "mlflow-admin"
 """The secret from which those between the services are derived, and the password of MLflow's administrator."""
 CERTIFICATES = "/etc/site-ca"
 """Where pods have the CAs of the site's own stores."""
-RCLONE = "1.73.3"
-
-
-def images(versions: Any) -> dict[str, dict[str, str]]:
-    """By part, then by purpose. `versions`: an object with the attributes of `versions`."""
-    client = {"postgres": f"ghcr.io/cloudnative-pg/postgresql:{versions.postgresql}-minimal-trixie"}
-    return {
-        "postgres": {"operator": f"ghcr.io/cloudnative-pg/cloudnative-pg:{versions.cloudnative_pg}", **client},
-        "garage": {"garage": f"docker.io/dxflrs/garage:v{versions.garage}"},
-        "seaweedfs": {
-            "seaweedfs": f"docker.io/chrislusf/seaweedfs:{versions.seaweedfs}",
-            "python": f"docker.io/{PYTHON}",
-            **client,
-        },
-        "mlflow": {"mlflow": f"ghcr.io/mlflow/mlflow:v{versions.mlflow}-full"},
-        "registry": {"registry": f"ghcr.io/distribution/distribution:{versions.distribution}"},
-        "ml-keeper": {"python": f"docker.io/{PYTHON}"},
-        "ml-backup": {"rclone": f"docker.io/rclone/rclone:{RCLONE}", **client},
-    }
 
 
 def has_dump(cluster: Cluster) -> bool:
@@ -95,9 +76,6 @@ class Stores:
 
     cluster: Cluster
     context: PhaseContext
-
-    def image(self, purpose: str) -> str:
-        return next(part[purpose] for part in images(self.cluster.versions).values() if purpose in part)
 
     def derived(self, *purpose: object) -> str:
         """64 hex digits that reveal nothing about ROOT or `purpose`: a secret, or a digest of secrets."""
@@ -146,11 +124,12 @@ class Stores:
         made = {**self._variables, "site-ca": self._certificates}
         return tuple(secret(name, NAMESPACE, content) for name, content in made.items() if content)
 
-    def connect(self, pod: Manifest, *stores: str, settings: object = "") -> dict[str, str]:
-        """Gives all containers of the pod the variables of these Secrets: `database`, `s3` or `s3-BUCKET`.
+    def connect(self, template: Manifest, *stores: str, settings: object = "") -> None:
+        """Gives all containers of a pod template the variables of these Secrets: `database`, `s3` or `s3-BUCKET`.
 
-        Returns the annotation that replaces the pod when they change, or the `settings` in its own Secret.
+        An annotation replaces the pod when they change, or the `settings` in its own Secret.
         """
+        pod, meta = template["spec"], template["metadata"]
         pod |= {"automountServiceAccountToken": False, "enableServiceLinks": False}
         if self._certificates:
             pod["volumes"].append({"name": "site-ca", "secret": {"secretName": "site-ca"}})
@@ -159,26 +138,24 @@ class Stores:
             if self._certificates:
                 one.setdefault("volumeMounts", []).append({"name": "site-ca", "mountPath": CERTIFICATES})
         used = [self._variables[name] for name in stores]
-        return {"mlops-infra/config": self.derived("config", used, self._certificates, settings)[:16]}
+        mark = self.derived("config", used, self._certificates, settings)[:16]
+        meta["annotations"] = {"mlops-infra/config": mark, **meta.get("annotations", {})}
+
+    def served(self, name: str, objects: Sequence[Manifest], *stores: str, settings: object) -> tuple[Manifest, ...]:
+        """The objects of a service with its Ingress. Its pods are spread over the nodes and connected to the stores."""
+        template = find_object(objects, "Deployment", name, what=name)["spec"]["template"]
+        self.connect(template, *stores, settings=settings)
+        spread(template["spec"], labels(name))
+        return *objects, *ingress_for(self.cluster, name, NAMESPACE, name, streams=True)
 
     def claim_size(self, name: str) -> str:
         """The size for the claims of a store or of the dump. The API would refuse another one than they have."""
         return dict(self.cluster.ml.running.sizes).get(name, self.cluster.ml.volume)
 
-    def servers(self, name: str, pod: Manifest, notes: dict[str, str]) -> Manifest:
-        """The StatefulSet of an object store: each instance is on a node of its own, with the claim `data`."""
-        apart = {"labelSelector": {"matchLabels": labels(name)}, "topologyKey": "kubernetes.io/hostname"}
-        pod |= {
-            "priorityClassName": "system-cluster-critical",
-            "securityContext": pod_security(1000, owns_volumes=True) | {"fsGroupChangePolicy": "OnRootMismatch"},
-            "affinity": {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [apart]}},
-        }
-        size = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": self.claim_size(name)}}}
-        claim = {"metadata": {"name": "data"}, "spec": size | {"storageClassName": self.cluster.storage.claimed}}
-        return stateful_set(
-            name, NAMESPACE, pod, replicas=instances_of(self.cluster, name), notes=notes, serviceName=name,
-            volumeClaimTemplates=[claim], minReadySeconds=5,
-        )  # fmt: skip
+    def servers(self, name: str, pod: Manifest) -> tuple[Manifest, ...]:
+        """The StatefulSet of an object store with this pod template, its Service and its disruption budget."""
+        size, replicas = self.claim_size(name), instances_of(self.cluster, name)
+        return manifests("ml/object-store", self.cluster, name=name, pod=pod, size=size, replicas=replicas)
 
     @property
     def _variables(self) -> dict[str, dict[str, str]]:

@@ -3,29 +3,30 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from mlops_infra.addons.ingress.names import until_ingresses_are_accepted
-from mlops_infra.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects
+from mlops_infra.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects, operator_objects
 from mlops_infra.addons.ml.dump import dump_objects
 from mlops_infra.addons.ml.keeper import keeper_objects
 from mlops_infra.addons.ml.object_store import object_store_objects, servers_of
 from mlops_infra.addons.ml.registry import node_login, registry_objects
-from mlops_infra.addons.ml.shared import STATE, Stores, has_dump
+from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump
 from mlops_infra.addons.ml.tool import tool
 from mlops_infra.addons.ml.tracking import tracking_objects
 from mlops_infra.core import ApiObject, Change, Facts, Kind, Probe, Resource, Shell
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import Manifest
+from mlops_infra.model.sections.ml import GARAGE
+from mlops_infra.phases.addon.objects import Manifest, namespace, never_deleted
 from mlops_infra.phases.addon.shared import addon_resources, until_accepted
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects, kubectl_prelude
-from mlops_infra.resources.api_ready import WAIT_FUNCTIONS, ApiReady, wait_action
+from mlops_infra.resources.api_ready import WAIT_FUNCTIONS, wait_action
 
 __all__ = ["own_stores", "ready_instances", "stages"]
 
-_PARTING = "the data stays; `mlops-infra ml status` shows where"
+_DELETION_NOTE = "the data stays; `mlops-infra ml status` shows where"
 _LONGEST = 86400
 """Seconds for loading a backup."""
 
@@ -40,7 +41,7 @@ def ready_instances(store: ApiObject, facts: Facts) -> int:
 
 
 @dataclass(frozen=True, slots=True)
-class _Done:
+class _ToolRun:
     """The command `name` of the tool has run for the settings with this digest. It runs again, as a wait, while one of
     the `stores` has no ready instance."""
 
@@ -67,28 +68,30 @@ class _Done:
         return Change(self.id, self.title, Kind.RUN, reason, (replace(action, deadline=_LONGEST),), is_wait=is_done)
 
 
-def stages(cluster: Cluster, context: PhaseContext, first: tuple[Resource, ...]) -> tuple[Resource, ...]:
-    """`first`: the namespace and the operator. What is switched off is deleted in the opposite order."""
-    objects, *waits = first
-    waits = [replace(one, meanwhile=MOUNT_CERTIFICATE) if isinstance(one, ApiReady) else one for one in waits]
-    first = (Operator(**{one.name: getattr(objects, one.name) for one in fields(ApiObjects)}), *waits)
+def stages(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+    """All resources at the API. What is switched off is deleted in the opposite order."""
     stores, is_on = Stores(cluster, context), cluster.ml.has_stores and bool(cluster.pod_nodes)
+    base = [never_deleted(namespace(NAMESPACE, privileged=GARAGE in cluster.ml_stores))] if is_on else []
+    base += operator_objects(stores) if is_on and cluster.ml.has_database else []
+    title = "ML namespace and operator"
+    _, *waits = addon_resources(title, base, inventory="ml", meanwhile=MOUNT_CERTIFICATE)
+    first = (Operator(title, tuple(base), inventory="ml"), *waits)
     stored, served = (tuple(_stored(stores)), tuple(_served(stores))) if is_on else ((), ())
     before: tuple[Shell, ...] = until_ingresses_are_accepted(cluster)
     services = addon_resources("ML services", served, inventory="ml-services", before=before)
     before += tuple(until_accepted(one) for one in stored if one["kind"] == CLUSTER.kind)
     if is_on and cluster.ml.has_object_store:
         before += (Shell("note the object store", kubectl_prelude() + tool(cluster, "claim", cluster.ml_store), 120),)
-    data = ApiObjects("ML stores", stored, inventory="ml-stores", before=before, parting=_PARTING)
+    data = ApiObjects("ML stores", stored, inventory="ml-stores", before=before, parting=_DELETION_NOTE)
     if not is_on:
         return (*services, data, *first)
     digest = stores.derived("done", stored, served, cluster.ml.buckets)[:16]
     return (
         *first,
         data,
-        _Done("stores", "ML stores are set up", digest, cluster, own_stores(cluster)),
+        _ToolRun("stores", "ML stores are set up", digest, cluster, own_stores(cluster)),
         *services,
-        _Done("services", "logins of the ML services", digest, cluster),
+        _ToolRun("services", "logins of the ML services", digest, cluster),
     )
 
 

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from mlops_infra.addons.ml.database import CLUSTER
-from mlops_infra.addons.ml.jobs import JOB_PROBES, QueuedJob, jobs_in
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.addons.ml.registry import REGISTRY
 from mlops_infra.addons.ml.room import parse_space
@@ -17,6 +16,7 @@ from mlops_infra.addons.ml.stages import ready_instances
 from mlops_infra.addons.ml.streaming import STREAMING, Streaming, streaming_in
 from mlops_infra.addons.ml.tool import tool
 from mlops_infra.addons.ml.tracking import MLFLOW
+from mlops_infra.addons.queue.jobs import JOB_PROBES, QueuedJob, jobs_in
 from mlops_infra.addons.queue.kueue import KUEUE
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.no_api import api_unreachable

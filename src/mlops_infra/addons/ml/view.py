@@ -6,10 +6,10 @@ from dataclasses import asdict
 from typing import Any
 
 from mlops_infra.addons.ml.drill import MlDrill
-from mlops_infra.addons.ml.jobs import QueuedJob, amount_text
 from mlops_infra.addons.ml.migrate import Migration, OldData, OldDataDeleted
 from mlops_infra.addons.ml.restore import MlRestore
 from mlops_infra.addons.ml.status import MlState, Service
+from mlops_infra.addons.queue.jobs import QueuedJob, amount_text
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
 from mlops_infra.ui.console import Style, size_text
 from mlops_infra.ui.report import table

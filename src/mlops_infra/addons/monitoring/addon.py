@@ -1,122 +1,166 @@
-"""The `monitoring` phase: Prometheus, Alertmanager, Grafana, and the exporters in the cluster.
-
-Exporters on load balancers and masters are part of the phases `lb` and `masters`.
-"""
+"""The add-on `monitoring`: Prometheus, Alertmanager, Grafana and the exporters."""
 
 from __future__ import annotations
 
-import hashlib
-import hmac
-from typing import Any
-from urllib.parse import urlsplit
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.ingress.names import until_ingresses_are_accepted, web_name
-from mlops_infra.addons.monitoring.alertmanager import (
-    alertmanager_config,
-    alertmanager_image,
-    alertmanager_objects,
+from mlops_infra.addons.capabilities import (
+    GuardsPlans,
+    HasInputs,
+    HasWebPages,
+    HostPort,
+    IsMonitored,
+    OnHost,
+    Reports,
+    RunsOnHosts,
+    UserFiles,
+    UsesPorts,
 )
-from mlops_infra.addons.monitoring.exporters import (
-    exporter_images,
-    kube_state_metrics_objects,
-    node_exporter_objects,
-)
-from mlops_infra.addons.monitoring.grafana import grafana_image, grafana_objects
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
-from mlops_infra.addons.monitoring.loaded_rules import LoadedRules
-from mlops_infra.addons.monitoring.login import login_secret
-from mlops_infra.addons.monitoring.prometheus import (
+from mlops_infra.addons.ingress.names import node_url, web_url
+from mlops_infra.addons.monitoring.alertmanager import secret_name
+from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN, PINNED_PLUGIN_FROM
+from mlops_infra.addons.monitoring.host_exporters import balancer_exporter, master_exporter, no_balancer_exporter
+from mlops_infra.addons.monitoring.login import (
+    GRAFANA_PASSWORD,
+    LOGIN_PASSWORD,
     NAMESPACE,
-    prometheus_config,
-    prometheus_image,
-    prometheus_objects,
+    login_on_master,
+    protected_url,
 )
-from mlops_infra.addons.monitoring.scrape import scrape_files
-from mlops_infra.addons.monitoring.spread_dns import SpreadDns
-from mlops_infra.addons.monitoring.standby import IMAGE as FAILOVER_IMAGE
-from mlops_infra.addons.monitoring.standby import failover_objects
-from mlops_infra.core import API, Phase, Shell, StepId
+from mlops_infra.addons.monitoring.objects import monitoring_resources
+from mlops_infra.addons.monitoring.scrape import scrape_secret
+from mlops_infra.core import ApiObject, Facts, Plan, Resource, Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import namespace
-from mlops_infra.phases.addon.shared import addon_phase, addon_resources
-from mlops_infra.phases.context import PhaseContext
-from mlops_infra.render import render
-from mlops_infra.resources import kubectl_prelude
+from mlops_infra.model.references import references_in
+from mlops_infra.model.releases.addons import PYTHON, addon_images
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.phases.context import MonitoringInputs, PhaseContext
+from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.preflight.ports import metrics_ports
+from mlops_infra.render.catalogue import Artifact
 
-__all__ = ["monitoring_images", "monitoring_objects", "monitoring_phase"]
+if TYPE_CHECKING:
+    from mlops_infra.app.scope import Request
+    from mlops_infra.app.site.context import SiteContext
 
-NAME = "monitoring"
-_TITLE = "Monitoring"
-_READY = (
-    "{{range .items}}{{$pod := .metadata}}{{range .status.conditions}}"
-    '{{if and (eq .type "Ready") (eq .status "True") (not $pod.deletionTimestamp)}}pod/{{$pod.name}}{{"\\n"}}{{end}}'
-    "{{end}}{{end}}"
+__all__ = ["ADDON"]
+
+
+def monitoring_sources(cluster: Cluster) -> dict[str, SecretSource]:
+    """The secrets of receivers and scrape jobs."""
+    settings = cluster.monitoring
+    found = {secret_name(one, name): source for one in settings.receivers for name, source in one.channels.items()}
+    found |= {scrape_secret(job, key): getattr(job, key) for job in settings.scrape for key in ("password", "token")}
+    return {name: source for name, source in found.items() if source is not None}
+
+
+class Monitoring(RunsOnHosts, UsesPorts, HasInputs, GuardsPlans, HasWebPages, IsMonitored, Reports):
+    on_reset = (no_balancer_exporter(),)
+    recorded_secrets = (GRAFANA_PASSWORD,)
+
+    def parts(self, cluster: Cluster) -> tuple[str, ...]:
+        return ("monitoring",) * cluster.monitoring.enabled
+
+    def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+        return monitoring_resources(cluster, context)
+
+    def images(self, cluster: Cluster, host: Host | None = None) -> tuple[str, ...]:
+        own = super().images(cluster, host)
+        exporter = addon_images(self.name, cluster.versions)["node_exporter"]
+        return own + (PYTHON,) * cluster.has_monitoring_standby if own else (exporter,)
+
+    def mirror_files(self, versions: Any, parts: Collection[str]) -> Iterator[Artifact]:
+        if "victorialogs" in parts and not is_older(versions.grafana, PINNED_PLUGIN_FROM):
+            yield LOG_PLUGIN
+
+    def listed(self, cluster: Cluster) -> Iterable[tuple[str, str, ApiObject]]:
+        return ()  # `status monitoring` has them
+
+    def on_host(self, cluster: Cluster, host: Host) -> OnHost:
+        packages = ("prometheus-node-exporter",) * (host in cluster.hosts.lb)
+        own = OnHost(packages=packages, disk={"metrics": cluster.monitoring.prometheus.volume})
+        return own if self.is_installed(cluster) else OnHost()
+
+    def host_resources(self, phase: str, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+        if phase == "masters":
+            return *master_exporter(cluster), *login_on_master(cluster, context.monitoring.login)
+        return balancer_exporter(cluster) if phase == "lb" else ()
+
+    def ports(self, cluster: Cluster, role: str) -> Iterable[HostPort]:
+        yield HostPort("scraped", 9100, must_be_free=True)
+
+    def scraped_ports(self, cluster: Cluster, role: str) -> Iterable[int]:
+        return metrics_ports(cluster, role)
+
+    def secrets(self, cluster: Cluster) -> Mapping[str, SecretSource]:
+        login = {LOGIN_PASSWORD: cluster.monitoring.login.password} if cluster.has_monitoring_login else {}
+        return {GRAFANA_PASSWORD: cluster.monitoring.grafana.password, **monitoring_sources(cluster), **login}
+
+    def with_inputs(self, cluster: Cluster, context: PhaseContext, base: Path) -> PhaseContext:
+        from mlops_infra.addons.monitoring.user_files import monitoring_files  # slow to import
+
+        # Files with errors are left out: `Platform.plan` refuses to apply that.
+        files, secrets = monitoring_files(cluster, base), context.secrets
+        named = {name: secrets[name] for name in monitoring_sources(cluster)} | files.secrets
+        login = secrets.get(LOGIN_PASSWORD, Secret(""))
+        own = MonitoringInputs(secrets[GRAFANA_PASSWORD], named, files.rules, files.dashboards, files.groups, login)
+        return replace(context, monitoring=own)
+
+    def user_files(self, cluster: Cluster, base: Path) -> UserFiles:
+        if not any(references_in(cluster.monitoring)):
+            return UserFiles()
+        from mlops_infra.addons.monitoring.user_files import monitoring_files  # as above
+
+        return monitoring_files(cluster, base)
+
+    def applied_files(self, api: Facts) -> Collection[str]:
+        found = api.value(ApiObject("v1", "ConfigMap", "grafana-dashboards", NAMESPACE)) or {}
+        return list((found.get("data") or {}).values())
+
+    def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
+        from mlops_infra.addons.monitoring.upgrade import lost_metrics
+
+        return lost_metrics(cluster, api)
+
+    def upgrade_findings(self, site: SiteContext, parts: Mapping[str, tuple[str, str]]) -> Iterable[PreflightFinding]:
+        from mlops_infra.addons.monitoring.upgrade import prometheus_findings
+
+        return prometheus_findings(site, parts)
+
+    def subdomains(self, cluster: Cluster) -> Iterable[str]:
+        return ("grafana", "prometheus", "alertmanager") if cluster.has_monitoring_login else ("grafana",)
+
+    def links(self, cluster: Cluster) -> Mapping[str, tuple[str, str]]:
+        grafana = web_url(cluster, "grafana") or node_url(cluster, cluster.monitoring.grafana.node_port)
+        prometheus = protected_url(cluster, "prometheus") or node_url(cluster, cluster.monitoring.prometheus.node_port)
+        return {"grafana": (grafana, "mlops-infra monitoring password"), "prometheus": (prometheus, "")}
+
+    def alerts(self, cluster: Cluster) -> Iterable[str]:
+        return ()  # `alert_rules` chooses among its own
+
+    def doctor_queries(self, cluster: Cluster) -> Iterable[str]:
+        from mlops_infra.addons.monitoring.evidence import queries
+
+        return queries(cluster)
+
+
+ADDON = Monitoring(
+    name="monitoring",
+    title="Monitoring",
+    namespace=NAMESPACE,
+    workloads={
+        "prometheus": ApiObject("apps/v1", "Deployment", "prometheus", NAMESPACE),
+        "alertmanager": ApiObject("apps/v1", "Deployment", "alertmanager", NAMESPACE),
+        "node_exporter": ApiObject("apps/v1", "DaemonSet", "node-exporter", NAMESPACE),
+        "kube_state_metrics": ApiObject("apps/v1", "Deployment", "kube-state-metrics", NAMESPACE),
+        "grafana": ApiObject("apps/v1", "Deployment", "grafana", NAMESPACE),
+    },
+    switch=("monitoring.enabled", "false"),
+    has_volumes=True,
+    unsaved_claims=("monitoring/prometheus", "monitoring/prometheus-2"),
 )
-
-
-def monitoring_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """When disabled, installed monitoring is deleted."""
-    objects = monitoring_objects(cluster, context) if is_wanted(cluster) else ()
-    before = (*_checked(cluster, context), *until_ingresses_are_accepted(cluster)) if objects else ()
-    resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
-    if objects and any(context.monitoring.groups.values()):
-        resources += (LoadedRules(context.monitoring.groups),)
-    if cluster.has_monitoring_standby and not cluster.is_adopted:
-        resources += (SpreadDns(),)
-    # Prometheus becomes ready only with its volume.
-    needs = frozenset({StepId("storage", API)}) if objects and cluster.storage.is_ours else frozenset()
-    return addon_phase(cluster, context, name=NAME, title=_TITLE, resources=resources, needs=needs)
-
-
-def monitoring_images(cluster: Cluster) -> tuple[str, ...]:
-    programs = (prometheus_image(cluster), alertmanager_image(cluster), grafana_image(cluster))
-    return (*programs, *exporter_images(cluster), *([FAILOVER_IMAGE] if cluster.has_monitoring_standby else []))
-
-
-def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, Any], ...]:
-    given, has_login = context.monitoring, cluster.has_monitoring_login
-    # Only Grafana needs a restart for a new login: the others read it from files.
-    grafana = f"{cluster.monitoring.grafana.user}:{given.grafana_password.reveal()}{given.login.reveal()}"
-    return (
-        namespace(NAMESPACE, privileged=True),
-        *([login_secret(cluster, given.login, context.stats_password)] if has_login else []),
-        *node_exporter_objects(cluster),
-        *kube_state_metrics_objects(cluster),
-        *alertmanager_objects(
-            cluster, given.secrets, mark=_mark(context, alertmanager_config(cluster, given.secrets))
-        ),
-        # After Alertmanager: an alert that does not reach it is sent again only after a minute.
-        *prometheus_objects(cluster, given.rules, scrape_files(cluster, given.secrets)),
-        *grafana_objects(
-            cluster,
-            given.grafana_password,
-            given.dashboards,
-            mark=_mark(context, grafana),
-            reader=context.logging.reader,
-            mirror_login=context.mirror_logins.get(urlsplit(cluster.mirrors.files or "").netloc),
-        ),
-        *(failover_objects(cluster) if cluster.has_monitoring_standby else ()),
-        *web_name(cluster, "grafana", NAMESPACE, "grafana"),
-        *web_name(cluster, "prometheus", NAMESPACE, "prometheus-server"),
-        *web_name(cluster, "alertmanager", NAMESPACE, "alertmanager"),
-    )  # fmt: skip
-
-
-def _checked(cluster: Cluster, context: PhaseContext) -> tuple[Shell, ...]:
-    """Checks configuration and the user's rules before they are applied: a mistake would stop a running program."""
-    given = context.monitoring
-    listed = [("rules", name, text) for name, text in given.rules.items()]
-    listed.append(("prometheus", "prometheus.yml", prometheus_config(cluster)))
-    listed.append(("alertmanager", "alertmanager.yml", alertmanager_config(cluster, given.secrets)))
-    script = kubectl_prelude() + render(
-        "monitoring/check-files.sh.j2", namespace=NAMESPACE, image=prometheus_image(cluster), ready=_READY
-    )
-    files = b"".join(f"{len(text.encode())} {kind} {name}\n".encode() + text.encode() for kind, name, text in listed)
-    return (Shell("check the files of Prometheus and Alertmanager", script, 60, files),)
-
-
-def _mark(context: PhaseContext, secret: str) -> str:
-    """An annotation that changes with the secret. It is an HMAC keyed by another secret: all who can read pods can read
-    it, and could otherwise guess a weak password."""
-    key = context.stats_password.reveal().encode()
-    return hmac.new(key, secret.encode(), hashlib.sha256).hexdigest()[:16]

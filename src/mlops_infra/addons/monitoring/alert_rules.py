@@ -4,33 +4,32 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from itertools import zip_longest
 
-from mlops_infra.addons.catalogue import ADDONS, enabled
+from mlops_infra.addons import addons, having
+from mlops_infra.addons.capabilities import IsMonitored
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
-from mlops_infra.render import plain_templates
 
 __all__ = ["alert_rules", "shipped_rules", "with_delay"]
 
 _FOR = re.compile(r"^(\s+for: )(\S+)$", re.MULTILINE)
-_ALWAYS = ("nodes", "workloads", "control-plane", "platform")
 
 
 def shipped_rules() -> dict[str, str]:
     """All our rule files, by name."""
-    return plain_templates("monitoring/rules", ".yaml") | {one.name: one.alerts for one in ADDONS if one.alerts}
+    return {path.stem: path.read_text("utf-8") for addon in addons() for path in addon.folder.glob("alerts/*.yaml")}
 
 
 def alert_rules(cluster: Cluster, own: Mapping[str, str]) -> dict[str, str]:
     """Texts by file name. `own`: the user's files, which are not changed."""
     shipped = shipped_rules()
-    wanted = [*_ALWAYS]
+    wanted = ["nodes", "workloads", "control-plane", "platform"]
     wanted += ["etcd", "exposed"] if cluster.security.expose_metrics else []
     wanted += ["haproxy"] if cluster.hosts.lb else []
-    wanted += {"nginx": ["ingress"], "traefik": ["ingress-traefik"], "none": []}[cluster.ingress.controller]
-    wanted += ["metallb"] if cluster.metallb.enabled else []
-    wanted += [addon.name for addon in enabled(cluster) if addon.alerts]
-    wanted += ["ingress-certificate"] if cluster.ingress.domain else []
+    # The first file of each add-on, then the second: running platforms have this order in the digest of their pods.
+    rounds = zip_longest(*(addon.alerts(cluster) for addon in having(IsMonitored, cluster)))
+    wanted += [name for names in rounds for name in names if name]
     wanted += ["volume-backups"] if cluster.backup.saves_volumes else []
     delay = cluster.monitoring.alert_delay
     files = {f"{name}.yaml": with_delay(shipped[name], delay) for name in wanted}

@@ -2,39 +2,27 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+
+from mlops_infra.addons.monitoring.addon import ADDON
 from mlops_infra.addons.monitoring.evidence import OFF, SILENT, answer
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.addons.smoke import SmokeTest
+from mlops_infra.core import ApiObject
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, api_probes, first_lines, kubectl
-from mlops_infra.doctor.evidence.addons import addon_check, deployment
+from mlops_infra.doctor.evidence.addons import LAST, deployment_check, runs_check
 from mlops_infra.doctor.evidence.objects import objects_finding, pods_of, volume_nodes
 from mlops_infra.doctor.probes import OBJECTS, kubelet_of_masters
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
 
-__all__ = [
-    "ALERTMANAGER",
-    "FAILOVER",
-    "GRAFANA",
-    "LOG_PLUGIN",
-    "PROMETHEUS",
-    "RECEIVERS",
-    "REPLICAS",
-    "SECOND",
-    "STANDBY",
-    "TARGETS",
-    "WATCHDOG",
-]
+__all__ = ["CHECKS", "smoke_tests"]
 
 _SHOWN = 8
 
 
-def _monitoring(cluster: Cluster) -> bool:
-    return is_wanted(cluster)
-
-
 def _targets(view: View, _: str) -> Verdict:
-    if not is_wanted(view.cluster):
+    if not view.cluster.has_monitoring:
         return OFF
     down = answer(view, "targets")
     if down is None:
@@ -51,7 +39,7 @@ def _targets(view: View, _: str) -> Verdict:
 
 
 def _watchdog(view: View, _: str) -> Verdict:
-    if not is_wanted(view.cluster):
+    if not view.cluster.has_monitoring:
         return OFF
     missing = answer(view, "watchdog")
     if missing is None:
@@ -70,7 +58,7 @@ def _watchdog(view: View, _: str) -> Verdict:
 
 
 def _receivers(view: View, _: str) -> Verdict:
-    if not is_wanted(view.cluster) or view.cluster.monitoring.receivers:
+    if not view.cluster.has_monitoring or view.cluster.monitoring.receivers:
         return OK
     return Finding(
         "alerts are not delivered: there is no receiver",
@@ -98,13 +86,9 @@ def _log_plugin(view: View, _: str) -> Verdict:
     )
 
 
-def _has_standby(cluster: Cluster) -> bool:
-    return cluster.has_monitoring_standby
-
-
 def _replicas(view: View, _: str) -> Verdict:
     cluster = view.cluster
-    if not is_wanted(cluster) or len(cluster.pod_nodes) < 2:
+    if not cluster.has_monitoring or len(cluster.pod_nodes) < 2:
         return OK
     if not cluster.has_monitoring_standby:
         return Finding(
@@ -128,34 +112,73 @@ def _replicas(view: View, _: str) -> Verdict:
     return tuple(found) or OK
 
 
-PROMETHEUS = addon_check(
-    "monitoring.prometheus",
-    "Does Prometheus run?",
-    "It collects metrics and evaluates alerts: while it is down there are no alerts.",
-    deployment("prometheus", "monitoring"),
-    _monitoring,
+def _deprecated(view: View, _: str) -> Verdict:
+    if not view.cluster.has_monitoring:
+        return OFF
+    calls = answer(view, "deprecated")
+    if calls is None:
+        return SILENT
+    removed = sorted(
+        f"{one.get('resource', '?')}.{one.get('version', '')}.{one.get('group', '')}".rstrip(".")
+        + f" (removed in {one['removed_release']})"
+        for one in calls
+        if one.get("removed_release")
+    )
+    if not removed:
+        return OK
+    return Finding(
+        f"clients use APIs that a later Kubernetes removes: {', '.join(removed[:4])}",
+        "\n".join(removed),
+        "an old program or manifest; it will fail after the upgrade",
+        "find the client (the API server's audit log, or managedFields of the objects) and update it",
+    )
+
+
+def _open(view: View, _: str) -> Verdict:
+    if not view.cluster.has_monitoring or view.cluster.security.firewall or view.cluster.has_monitoring_login:
+        return OK
+    port = view.cluster.monitoring.prometheus.node_port
+    return Finding(
+        f"all metrics are readable without a login at Prometheus' node port {port} on every node",
+        "",
+        "node ports accept every client; Prometheus has no login, Grafana has one",
+        "`monitoring.login.enabled: true` or `security.firewall: true` in cluster.yaml, then mlops-infra up",
+    )
+
+
+def _standby(name: str, title: str, explanation: str, workload: str) -> Check:
+    probe = ApiObject("apps/v1", "Deployment", workload, ADDON.namespace)
+    off = "`monitoring.replicas` is 1, or only one node runs ordinary pods"
+    return deployment_check(
+        f"monitoring.{name}", title, explanation, lambda one: [probe] * one.has_monitoring_standby, off=off
+    )
+
+
+def _runs(name: str, explanation: str) -> Check:
+    return runs_check(ADDON, f"monitoring.{name}", f"Does {name.title()} run?", explanation, name)
+
+
+_WORKLOADS = (
+    _runs("prometheus", "It collects metrics and evaluates alerts: while it is down there are no alerts."),
+    _runs("alertmanager", "It sends the notifications of alerts."),
+    _runs("grafana", "It shows the dashboards; nothing else depends on it."),
+    _standby(
+        "second", "Does the second Prometheus run?", "It sends alerts while the first one is down.", "prometheus-2"
+    ),
+    _standby(
+        "standby",
+        "Does the standby Grafana run?",
+        "It shows the provisioned dashboards while the first one is down.",
+        "grafana-2",
+    ),
+    _standby(
+        "failover",
+        "Does the proxy in front of Prometheus and Grafana run?",
+        "It leads to the first of each, or else to the second. Alerts do not depend on it.",
+        "failover",
+    ),
 )
-
-
-ALERTMANAGER = addon_check(
-    "monitoring.alertmanager",
-    "Does Alertmanager run?",
-    "It sends the notifications of alerts.",
-    deployment("alertmanager", "monitoring"),
-    _monitoring,
-)
-
-
-GRAFANA = addon_check(
-    "monitoring.grafana",
-    "Does Grafana run?",
-    "It shows the dashboards; nothing else depends on it.",
-    deployment("grafana", "monitoring"),
-    _monitoring,
-)
-
-
-LOG_PLUGIN = Check(
+PLUGIN = Check(
     "monitoring.plugin",
     "Has Grafana got its plugin for logs?",
     Severity.WARNING,
@@ -164,38 +187,6 @@ LOG_PLUGIN = Check(
     scope="cluster",
     api=api_probes(OBJECTS),
     advice=True,
-)
-
-
-_ONE = "`monitoring.replicas` is 1, or only one node runs ordinary pods"
-
-SECOND = addon_check(
-    "monitoring.second",
-    "Does the second Prometheus run?",
-    "It sends alerts while the first one is down.",
-    deployment("prometheus-2", "monitoring"),
-    _has_standby,
-    off=_ONE,
-)
-
-
-STANDBY = addon_check(
-    "monitoring.standby",
-    "Does the standby Grafana run?",
-    "It shows the provisioned dashboards while the first one is down.",
-    deployment("grafana-2", "monitoring"),
-    _has_standby,
-    off=_ONE,
-)
-
-
-FAILOVER = addon_check(
-    "monitoring.failover",
-    "Does the proxy in front of Prometheus and Grafana run?",
-    "It leads to the first of each, or else to the second. Alerts do not depend on it.",
-    deployment("failover", "monitoring"),
-    _has_standby,
-    off=_ONE,
 )
 
 
@@ -246,3 +237,31 @@ RECEIVERS = Check(
     scope="cluster",
     advice=True,
 )
+DEPRECATED = Check(
+    "api.deprecated",
+    "Do clients use APIs that will be removed?",
+    Severity.WARNING,
+    _deprecated,
+    "Read before an upgrade: the API servers count these requests, and Prometheus stores the counts. Without "
+    "monitoring the check is skipped, because the API servers return them only with megabytes of other metrics; "
+    "`upgrade plan` reads those.",
+    scope="cluster",
+    needs=kubelet_of_masters,
+    advice=True,
+)
+EXPOSED = Check(
+    "exposure.monitoring",
+    "Who can read Prometheus?",
+    Severity.WARNING,
+    _open,
+    "Without `monitoring.login`, Prometheus' node port is open to everyone who can reach a node.",
+    scope="cluster",
+    advice=True,
+)
+CHECKS = {LAST: (*_WORKLOADS, TARGETS, WATCHDOG), "rbac.admins": (RECEIVERS, REPLICAS, PLUGIN, EXPOSED, DEPRECATED)}
+
+
+def smoke_tests(_: Cluster) -> Iterator[SmokeTest]:
+    from mlops_infra.addons.monitoring.smoke import metrics_test
+
+    yield metrics_test

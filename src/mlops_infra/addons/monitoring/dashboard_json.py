@@ -1,39 +1,17 @@
-"""Short definitions of dashboards, and their conversion to Grafana's JSON."""
+"""Converts the dashboards.yaml of add-ons to Grafana's JSON."""
 
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
 from typing import Any
 
-__all__ = ["LOG_SOURCE", "Board", "Graph", "board_json"]
+__all__ = ["LOG_SOURCE", "Board", "board_json"]
 
 LOG_SOURCE = {"type": "victoriametrics-logs-datasource", "uid": "logs"}
 _WIDTH, _HEIGHT, _COLUMNS = 8, 7, 3
-
-
-@dataclass(frozen=True, slots=True)
-class Graph:
-    """A panel. `lines` are pairs of a query and its legend; `unit` is one of Grafana's (`percentunit`, `bytes`, `s` …).
-
-    `number`: the latest value is shown large instead of a line over time.
-    """
-
-    title: str
-    unit: str
-    lines: tuple[tuple[str, str], ...]
-    number: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Board:
-    """A dashboard. `name` is used for its file and its URL."""
-
-    name: str
-    title: str
-    graphs: tuple[Graph, ...]
-    logs: tuple[tuple[str, str], ...] = ()
-    """Lists of log lines below the graphs: pairs of a title and a LogsQL query."""
+Board = dict[str, Any]
+"""A dashboard: its `name`, `title` and `graphs`, and optionally `logs`, with LogsQL queries by title. A graph has a
+`title`, a `unit` of Grafana's, and `queries` by legend; with `number` it shows the latest value instead of a line."""
 
 
 def board_json(board: Board) -> str:
@@ -42,9 +20,10 @@ def board_json(board: Board) -> str:
 
 
 def _board(board: Board) -> dict[str, Any]:
+    logs: dict[str, str] = board.get("logs", {})
     return {
-        "uid": f"mlops-infra-{board.name}",
-        "title": board.title,
+        "uid": f"mlops-infra-{board['name']}",
+        "title": board["title"],
         "tags": ["mlops-infra"],
         "schemaVersion": 39,
         "editable": False,
@@ -52,32 +31,32 @@ def _board(board: Board) -> dict[str, Any]:
         "refresh": "30s",
         "time": {"from": "now-3h", "to": "now"},
         "panels": [
-            *(_panel(graph, index) for index, graph in enumerate(board.graphs)),
-            *(_log_panel(title, query, index) for index, (title, query) in enumerate(board.logs, len(board.graphs))),
+            *(_panel(graph, index) for index, graph in enumerate(board["graphs"])),
+            *(_log_panel(*one, index) for index, one in enumerate(logs.items(), len(board["graphs"]))),
         ],
     }
 
 
-def _panel(graph: Graph, index: int) -> dict[str, Any]:
+def _panel(graph: dict[str, Any], index: int) -> dict[str, Any]:
     source = {"type": "prometheus", "uid": "prometheus"}
     at = {"x": index % _COLUMNS * _WIDTH, "y": index // _COLUMNS * _HEIGHT, "w": _WIDTH, "h": _HEIGHT}
     return {
         "id": index + 1,
-        "type": "stat" if graph.number else "timeseries",
-        "title": graph.title,
+        "type": "stat" if graph.get("number", False) else "timeseries",
+        "title": graph["title"],
         "datasource": source,
         "gridPos": at,
-        "fieldConfig": {"defaults": {"unit": graph.unit, "min": 0}, "overrides": []},
+        "fieldConfig": {"defaults": {"unit": graph["unit"], "min": 0}, "overrides": []},
         "targets": [
             {
                 "refId": chr(ord("A") + number),
                 "datasource": source,
                 "expr": query,
                 "legendFormat": legend,
-                "instant": graph.number,
-                "range": not graph.number,
+                "instant": graph.get("number", False),
+                "range": not graph.get("number", False),
             }
-            for number, (query, legend) in enumerate(graph.lines)
+            for number, (legend, query) in enumerate(graph["queries"].items())
         ],
     }
 

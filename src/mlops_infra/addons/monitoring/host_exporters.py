@@ -4,28 +4,21 @@ from __future__ import annotations
 
 from mlops_infra.core import Handler, Resource
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.context import TEXTFILES
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["TEXTFILES", "balancer_exporter", "is_wanted", "master_exporter", "no_balancer_exporter"]
+__all__ = ["balancer_exporter", "master_exporter", "no_balancer_exporter"]
 
-TEXTFILES = "/var/lib/prometheus/node-exporter"
-"""node-exporter exports the metrics in *.prom files here: expiry of certificates, time of the last backup. It is the
-default directory of Debian's package, and not below /var/lib/mlops-infra, which only root can read."""
 _UNIT = "prometheus-node-exporter.service"
 _DROP_IN = f"/etc/systemd/system/{_UNIT}.d/mlops-infra.conf"
 _CERTIFICATES = "mlops-infra-certificates"
 _CERTIFICATES_SCRIPT = f"/usr/local/lib/mlops-infra/{_CERTIFICATES}"
 
 
-def is_wanted(cluster: Cluster) -> bool:
-    """Whether monitoring is enabled and there are nodes for its pods."""
-    return cluster.monitoring.enabled and bool(cluster.pod_nodes)
-
-
 def balancer_exporter(cluster: Cluster) -> tuple[Resource, ...]:
     """node-exporter on a load balancer, from the distribution's package. It is stopped when monitoring is disabled."""
-    if not is_wanted(cluster):
+    if not cluster.has_monitoring:
         return (no_balancer_exporter(),)
     text = "# Written by mlops-infra.\n[Service]\nRestart=always\nRestartSec=5\n"
     return (
@@ -44,7 +37,7 @@ def no_balancer_exporter() -> Resource:
 def master_exporter(cluster: Cluster) -> tuple[Resource, ...]:
     """An hourly timer on a master that writes the expiry of certificates. Removed when monitoring is disabled."""
     service, timer = (f"/etc/systemd/system/{_CERTIFICATES}.{kind}" for kind in ("service", "timer"))
-    if not is_wanted(cluster):
+    if not cluster.has_monitoring:
         return (
             Missing(timer, notifies=(daemon_reload(),)),
             Missing(service, notifies=(daemon_reload(),)),

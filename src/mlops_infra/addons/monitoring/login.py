@@ -8,25 +8,29 @@ import json
 from base64 import b64encode
 from typing import Any
 
+from mlops_infra.addons.ingress.names import web_url
 from mlops_infra.core import Resource, Secret
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import secret
+from mlops_infra.phases.addon.objects import Manifest, secret
 from mlops_infra.render import render
 from mlops_infra.resources import File, kubectl_prelude
 
 __all__ = [
+    "GRAFANA_PASSWORD",
     "HEADER_FILE",
+    "LOGIN_PASSWORD",
     "NAMESPACE",
     "PASSWORD_FILE",
-    "SECRET",
     "asking_prelude",
     "login_on_master",
     "login_secret",
-    "require_login",
+    "protected_url",
+    "with_login",
 ]
 
 NAMESPACE = "monitoring"
-SECRET = "monitoring-login"  # noqa: S105 - the name of an object
+LOGIN_PASSWORD, GRAFANA_PASSWORD = "monitoring-login", "grafana-admin"
+"""The names of two secrets, and of their objects."""
 HEADER_FILE = "/etc/mlops-infra/monitoring-login"
 """On masters: the HTTP header with the login."""
 _MOUNT = "/etc/monitoring-login"
@@ -52,15 +56,27 @@ def login_secret(cluster: Cluster, password: Secret, key: Secret) -> dict[str, A
     hashed = bcrypt.hashpw(text[:72], b"$2b$06$" + salt).decode()
     config = json.dumps({"basic_auth_users": {cluster.monitoring.login.user: hashed}})
     files = {"web.yaml": config, "password": password.reveal(), "header": _header(cluster, password)}
-    return secret(SECRET, NAMESPACE, files)
+    return secret(LOGIN_PASSWORD, NAMESPACE, files)
 
 
-def require_login(pod: dict[str, Any]) -> None:
-    """Makes the pod of Prometheus or Alertmanager ask for the login."""
+def protected_url(cluster: Cluster, name: str) -> str:
+    """The URL of Prometheus or Alertmanager. They have none without a login: the load balancer may be open to all."""
+    return web_url(cluster, name) if cluster.has_monitoring_login else ""
+
+
+def with_login(cluster: Cluster, objects: tuple[Manifest, ...]) -> tuple[Manifest, ...]:
+    """The objects of Prometheus or Alertmanager, whose pods ask for the login if the platform has one."""
+    for one in objects:
+        if one["kind"] == "Deployment" and cluster.has_monitoring_login:
+            _require_login(one["spec"]["template"]["spec"])
+    return objects
+
+
+def _require_login(pod: dict[str, Any]) -> None:
     (program,) = pod["containers"]
     program["args"].append(f"--web.config.file={_MOUNT}/web.yaml")
     program["volumeMounts"].append({"name": "login", "mountPath": _MOUNT})
-    pod["volumes"].append({"name": "login", "secret": {"secretName": SECRET}})
+    pod["volumes"].append({"name": "login", "secret": {"secretName": LOGIN_PASSWORD}})
     for probe in (value for name, value in program.items() if name.endswith("Probe")):
         path, port = probe.pop("httpGet")["path"], program["ports"][0]["containerPort"]
         probe["exec"] = {"command": ["/bin/sh", "-c", _PROBE.format(header=f"{_MOUNT}/header", path=path, port=port)]}

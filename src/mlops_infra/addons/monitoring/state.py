@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.addons.ingress.names import web_url
+from mlops_infra.addons.monitoring.login import GRAFANA_PASSWORD
 from mlops_infra.addons.monitoring.prometheus import NAMESPACE
 from mlops_infra.addons.monitoring.queries import (
     TARGETS_PATH,
@@ -20,7 +21,7 @@ from mlops_infra.addons.monitoring.queries import (
 from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.generated import GRAFANA_PASSWORD, existing_secret
+from mlops_infra.app.site.generated import existing_secret
 from mlops_infra.core import API, ApiList, Facts, Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.cluster import Cluster

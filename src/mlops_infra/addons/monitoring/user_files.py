@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from mlops_infra.addons.capabilities import UserFiles
 from mlops_infra.addons.monitoring.alertmanager import INTEGRATIONS, secret_name
 from mlops_infra.addons.monitoring.grafana import shipped_boards
 from mlops_infra.addons.monitoring.scrape import scrape_secret
@@ -31,7 +32,7 @@ __all__ = ["MonitoringFiles", "monitoring_files", "own_settings"]
 
 
 @dataclass(slots=True)
-class MonitoringFiles:
+class MonitoringFiles(UserFiles):
     """What could be read, by names that a ConfigMap accepts; what has errors is left out.
 
     `groups`: the names of the groups in each of `rules`. `refused`: by their text, dashboards that Grafana cannot show.
@@ -41,8 +42,6 @@ class MonitoringFiles:
     groups: dict[str, tuple[str, ...]] = field(default_factory=dict)
     dashboards: dict[str, str] = field(default_factory=dict)
     secrets: dict[str, Secret] = field(default_factory=dict)
-    findings: list[ConfigFinding] = field(default_factory=list)
-    refused: dict[str, ConfigFinding] = field(default_factory=dict)
 
     def report(self, keys: Keys, problems: Iterable[Problem], *, warning: bool = False) -> None:
         self.findings += (ConfigFinding(keys, p.message, p.hint, warning, mark=p.mark) for p in problems)
@@ -170,7 +169,7 @@ def _rules(found: MonitoringFiles, cluster: Cluster, texts: Iterable[_Text]) -> 
 
 
 def _dashboards(found: MonitoringFiles, cluster: Cluster, texts: Iterable[_Text]) -> None:
-    ours = [(one.name, one.title) for one in shipped_boards(cluster)]
+    ours = [(one["name"], one["title"]) for one in shipped_boards(cluster)]
     taken = {
         key: "a built-in dashboard" for n, title in ours for key in (("uid", f"mlops-infra-{n}"), ("title", title))
     }

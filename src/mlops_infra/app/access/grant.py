@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from mlops_infra.addons.ml.logins import Logins
+from mlops_infra.addons.capabilities import Logins
 from mlops_infra.app.access.listing import LABEL, Grant, Role, bindings, valid_name
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
@@ -49,7 +49,7 @@ class Granted:
     open: tuple[str, ...] = ()
     """Namespaces without an enforced Pod Security level: the operator can start a pod there that is root on its
     node."""
-    logins: Logins | None = None
+    logins: tuple[Logins, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,8 @@ from dataclasses import dataclass, replace
 from datetime import timedelta
 from pathlib import Path
 
-from mlops_infra.addons.ml.logins import add_logins, files_of
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import GrantsLogins
 from mlops_infra.app.access.grant import Granted, grant, new_grant
 from mlops_infra.app.access.listing import Grant, Role
 from mlops_infra.app.change import Person, PlatformChange
@@ -31,8 +32,9 @@ class GrantAccess(PlatformChange[Grant, Granted]):
     question: str = ""
 
     def plan(self, platform: Platform) -> Grant:
-        for path in files_of(platform.cluster, self.out) if self.out else ():
-            _refuse_existing(path)
+        for addon in having(GrantsLogins, platform.cluster):
+            for path in addon.logins.files_of(platform.cluster, self.out) if self.out else ():
+                _refuse_existing(path)
         # A file of an earlier release still loads with such a namespace.
         for wrong in check_access(platform.cluster) if self.role == "operator" else ():
             raise InfraError(wrong.message, remedy="Remove it from `access.operator_namespaces` in cluster.yaml.")
@@ -46,11 +48,8 @@ class GrantAccess(PlatformChange[Grant, Granted]):
     def apply(self, platform: Platform, person: Person, planned: Grant) -> Granted:
         del person
         done = grant(platform.context, platform.transport, planned, out=self.out)
-        return (
-            replace(done, logins=add_logins(platform, done.grant, done.path))
-            if platform.cluster.ml.has_stores
-            else done
-        )
+        stores = (addon.logins for addon in having(GrantsLogins, platform.cluster))
+        return replace(done, logins=tuple(one.add_logins(platform, done.grant, done.path) for one in stores))
 
 
 def _refuse_existing(path: Path) -> None:

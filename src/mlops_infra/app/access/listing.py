@@ -8,15 +8,14 @@ hold their logins for the ML services.
 
 from __future__ import annotations
 
-import base64
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
-from mlops_infra.addons.ml.shared import NAMESPACE
-from mlops_infra.addons.ml.tool import LOGIN_LABEL
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import GrantsLogins
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.core import API, Absent, ApiList, ApiObject, Probe
@@ -41,10 +40,13 @@ LABEL = "mlops-infra-access"
 """The label of our bindings, with the id of the grant, and their annotation with its details."""
 CLUSTER_WIDE = ApiList("clusterrolebindings", LABEL)
 IN_NAMESPACES = ApiList("rolebindings", LABEL)
-LOGINS = ApiList("secrets", LOGIN_LABEL, "v1", f"metadata.namespace={NAMESPACE}")
-ML_NAMESPACE = ApiObject("v1", "Namespace", NAMESPACE)
-_OF_ML: tuple[Probe[Any], ...] = (LOGINS, ML_NAMESPACE)
-PROBES = frozenset({CLUSTER_WIDE, IN_NAMESPACES, *_OF_ML})
+LOGINS = {
+    one: ApiList("secrets", one.login_label, "v1", f"metadata.namespace={one.namespace}")
+    for one in having(GrantsLogins)
+}
+NAMESPACES = {one: ApiObject("v1", "Namespace", one.namespace) for one in LOGINS}
+_OF_ADDONS: tuple[Probe[Any], ...] = (*LOGINS.values(), *NAMESPACES.values())
+PROBES = frozenset({CLUSTER_WIDE, IN_NAMESPACES, *_OF_ADDONS})
 SHORTEST, LONGEST = timedelta(seconds=600), timedelta(days=365)
 """The signer accepts no shorter time (`expirationSeconds` of a CertificateSigningRequest is at least 600), and by
 default
@@ -84,11 +86,11 @@ class Grant:
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """All grants at one time, sorted by their end. `has_ml`: the cluster has the ML services, or their data."""
+    """All grants at one time, sorted by their end. `addons`: those in the cluster that may have logins."""
 
     grants: tuple[Grant, ...]
     at: datetime
-    has_ml: bool = False
+    addons: tuple[GrantsLogins, ...] = ()
 
 
 def read_register(platform: Platform) -> Register:
@@ -101,8 +103,8 @@ def read_register(platform: Platform) -> Register:
 def register_of(observation: Observation, now: datetime) -> Register:
     """The grants in an observation. Raises InfraError if the API did not respond."""
     cluster_wide, in_namespaces = observation.api.value(CLUSTER_WIDE), observation.api.value(IN_NAMESPACES)
-    is_ml_known = all(isinstance(observation.api.answer(one), tuple | Mapping | Absent) for one in _OF_ML)
-    if cluster_wide is None or in_namespaces is None or not is_ml_known:
+    knows_logins = all(isinstance(observation.api.answer(one), tuple | Mapping | Absent) for one in _OF_ADDONS)
+    if cluster_wide is None or in_namespaces is None or not knows_logins:
         raise no_api("who has access", observation)
     namespaces: dict[str, list[str]] = {}
     for one in in_namespaces:
@@ -112,12 +114,13 @@ def register_of(observation: Observation, now: datetime) -> Register:
         grant = _grant(one, tuple(sorted(namespaces.get(_id(one), ()))))
         if grant is not None:
             found.setdefault(grant.id, grant)
-    for one in observation.api.value(LOGINS) or ():
-        # Operators can give this label to Secrets in their own namespaces.
-        if one["metadata"]["namespace"] == NAMESPACE and (grant := _of_login(one)):
-            found.setdefault(grant.id, grant)
+    for addon, probe in LOGINS.items():
+        for one in observation.api.value(probe) or ():
+            # Operators can give this label to Secrets in their own namespaces.
+            if one["metadata"]["namespace"] == addon.namespace and (grant := addon.logins.grant_of(one)):
+                found.setdefault(grant.id, grant)
     grants = tuple(sorted(found.values(), key=lambda g: (g.expires, g.name)))
-    return Register(grants, now, has_ml=observation.api.value(ML_NAMESPACE) is not None)
+    return Register(grants, now, tuple(one for one in LOGINS if observation.api.value(NAMESPACES[one]) is not None))
 
 
 def select_grants(register: Register, wanted: Sequence[str], *, expired: bool = False) -> tuple[Grant, ...]:
@@ -170,17 +173,6 @@ def _grant(binding: Mapping[str, Any], namespaces: tuple[str, ...]) -> Grant | N
         return Grant(_id(binding), name, role, expires, issued, by, namespaces, is_partly_revoked=is_empty)
     except (KeyError, ValueError, TypeError, AttributeError):
         return None
-
-
-def _of_login(secret: Mapping[str, Any]) -> Grant | None:
-    """The grant that a login belongs to. None for a Secret that has our label but not our content."""
-    try:
-        grant_id, end, role, user, *_ = base64.b64decode(secret["data"]["login"]).decode().split()
-        expires = datetime.fromtimestamp(int(end), UTC)
-        issued = datetime.fromisoformat(secret["metadata"]["creationTimestamp"])
-    except (KeyError, ValueError):
-        return None
-    return Grant(grant_id, user.removesuffix(f"+{grant_id}"), role, expires, issued, is_partly_revoked=True)
 
 
 def _id(binding: Mapping[str, Any]) -> str:

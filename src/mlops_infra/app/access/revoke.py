@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from mlops_infra.addons.ml.logins import remove_logins
+from mlops_infra.addons.capabilities import GrantsLogins
 from mlops_infra.app.access.grant import Revoked, revoke
 from mlops_infra.app.access.listing import Grant, read_register, select_grants
 from mlops_infra.app.change import Person, PlatformChange
@@ -16,11 +16,11 @@ __all__ = ["Revocation", "Revoke"]
 
 @dataclass(frozen=True, slots=True)
 class Revocation:
-    """The grants to be revoked, and when they were listed. `has_ml`: they may have logins for the ML services."""
+    """The grants to be revoked, and when they were listed. `addons`: those that may have logins for them."""
 
     grants: tuple[Grant, ...]
     at: datetime
-    has_ml: bool = False
+    addons: tuple[GrantsLogins, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class Revoke(PlatformChange[Revocation, Revoked]):
 
     def plan(self, platform: Platform) -> Revocation:
         register = read_register(platform)
-        return Revocation(select_grants(register, self.names, expired=self.expired), register.at, register.has_ml)
+        return Revocation(select_grants(register, self.names, expired=self.expired), register.at, register.addons)
 
     def is_needed(self, planned: Revocation) -> bool:
         return bool(planned.grants)
@@ -46,6 +46,7 @@ class Revoke(PlatformChange[Revocation, Revoked]):
     def apply(self, platform: Platform, person: Person, planned: Revocation) -> Revoked:
         del person
         # The logins first: the bindings are what lists a grant, so that an interrupted run can be repeated.
-        problem = remove_logins(platform, planned.grants) if planned.grants and planned.has_ml else None
+        problems = [one.logins.remove_logins(platform, planned.grants) for one in planned.addons if planned.grants]
+        problem = next(filter(None, problems), None)
         done = revoke(platform.context, platform.transport, planned.grants, planned.at, keep_listed=problem is not None)
         return replace(done, problem=problem)

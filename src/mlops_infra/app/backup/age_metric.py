@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from shlex import quote
 
-from mlops_infra.addons.monitoring.host_exporters import TEXTFILES
 from mlops_infra.errors import InfraError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
+from mlops_infra.phases.context import TEXTFILES
 from mlops_infra.transport import Session
 
 __all__ = ["metric_script", "write_age_metric"]

@@ -10,6 +10,7 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from mlops_infra.addons import addons
 from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import secret_sources
@@ -115,10 +116,6 @@ def _missing_files(cluster: Cluster, base: Path) -> Iterator[tuple[str, Referenc
 def _is_off(cluster: Cluster, one: Reference) -> bool:
     """Whether the reference belongs to a disabled component, which does not need it, or to an add-on: a restore
     leaves those as the backup has them."""
-    if one.keys[0] == "addons":
+    if one.keys[0] in ("addons", *(addon.name for addon in addons() if not addon.is_on(cluster))):
         return True
-    if one.keys[0] == "monitoring":
-        return not cluster.monitoring.enabled
-    if one.keys[0] == "logging":
-        return not cluster.logging.enabled
     return one.keys[:2] == ("backup", "copies") and not cluster.backup.hosts_reach_copies

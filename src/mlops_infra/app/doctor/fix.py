@@ -17,7 +17,7 @@ from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import refuse
-from mlops_infra.app.user_files.harm import refuse_new_values
+from mlops_infra.app.user_files.before_apply import refuse_new_values
 from mlops_infra.core import API, Change, Command, Facts, Kind, Phase, Probe, Shell
 from mlops_infra.doctor.checks.net import RESTART_FLANNEL
 from mlops_infra.doctor.diagnosis import Diagnosed, Diagnosis

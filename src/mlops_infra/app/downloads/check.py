@@ -7,7 +7,8 @@ from contextlib import closing
 from dataclasses import replace
 from functools import cached_property, partial
 
-from mlops_infra.addons.ml.shared import Stores
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import GuardsPlans
 from mlops_infra.app.downloads.containerd import other_containerd
 from mlops_infra.app.downloads.images import image_findings
 from mlops_infra.app.downloads.packages import Offer, package_findings, read_offer
@@ -89,13 +90,17 @@ class Downloads:
         """Whether a node can log in to the site's own stores, if the plan changes the services that use them."""
         cluster = self._context.cluster
         node = next((one.name for one in cluster.pod_nodes if one.name in self._facts), None)
-        is_changed = any(step.id.phase == "ml" and step.changes for step in plan.steps)
-        if node is None or not is_changed or not (cluster.ml.database or cluster.ml.s3):
+        if node is None:
             return ()
-        from mlops_infra.addons.ml.site_stores import login_findings  # slow to import
-
-        stores = Stores(cluster, phase_context(self._context))
-        return tuple(login_findings(stores, node, lambda *to: self._connections.session(node).forward(*to)))
+        changed = {step.id.phase for step in plan.steps if step.changes}
+        return tuple(
+            one
+            for addon in having(GuardsPlans, cluster)
+            if addon.name in changed
+            for one in addon.findings_from(
+                node, self._context, lambda *to: self._connections.session(node).forward(*to)
+            )
+        )
 
     def close(self) -> None:
         self._connections.close()

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from mlops_infra.addons.catalogue import PACKAGES
+from mlops_infra.addons.capabilities import addon_packages
 from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
@@ -116,7 +116,7 @@ def package_findings(cluster: Cluster, offer: Offer) -> Iterator[PreflightFindin
         cause = "; ".join((cause, *offer.problems))
         remedy = "correct the name if `host.extra_packages` has it, or give the host an apt source that has it"
         if version:
-            key = {CONTAINERD.name: "containerd", **PACKAGES}.get(names[0], "kubernetes")
+            key = {CONTAINERD.name: "containerd", **addon_packages()}.get(names[0], "kubernetes")
             remedy = f"set `versions.{key}` in cluster.yaml to a version that exists"
         if cluster.mirrors.apt:
             build = (

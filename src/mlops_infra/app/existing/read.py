@@ -10,7 +10,6 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from mlops_infra.addons.metallb.state import POOLS
 from mlops_infra.app.change import Person
 from mlops_infra.app.existing.login import Login
 from mlops_infra.app.site.context import SiteContext
@@ -30,10 +29,11 @@ from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION, read_configu
 from mlops_infra.phases.kubeadm.manifests import MANIFESTS, manifest_probe
 from mlops_infra.render import render
 
-__all__ = ["CLASSES", "INGRESS", "METRICS", "MONITORING", "SERVICE", "WORKLOADS", "Existing", "read_cluster"]
+__all__ = ["CLASSES", "INGRESS", "METRICS", "MONITORING", "POOLS", "SERVICE", "WORKLOADS", "Existing", "read_cluster"]
 
 INGRESS = ApiList("ingressclasses", api_version="networking.k8s.io/v1")
 CLASSES = ApiList("storageclasses", api_version="storage.k8s.io/v1")
+POOLS = ApiList("ipaddresspools", api_version="metallb.io/v1beta1")
 METRICS = ApiObject("apiregistration.k8s.io/v1", "APIService", "v1beta1.metrics.k8s.io")
 MONITORING = ApiObject("v1", "Namespace", "monitoring")
 SERVICE = ApiObject("v1", "Service", "kubernetes", "default")

@@ -11,7 +11,7 @@ from datetime import UTC, datetime, timedelta
 from shlex import quote
 from typing import Literal
 
-from mlops_infra.addons.catalogue import ADDONS
+from mlops_infra.addons import addons
 from mlops_infra.app.hosts import chosen, exit_code
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import ExitCode, InfraError, UsageError
@@ -72,10 +72,7 @@ SOURCES: Mapping[str, Source] = {
     "scheduler": _pods("kube-system_kube-scheduler-*/kube-scheduler", roles=_MASTERS),
     "kube-proxy": _pods("kube-system_kube-proxy-*/*"),
     "coredns": _pods("kube-system_coredns-*/*"),
-    "flannel": _pods("kube-flannel_*/*"),
-    "metallb": _pods("metallb-system_*/*"),
-    "ingress": _pods("ingress-nginx_*/*"),
-    **{name: _pods(pattern) for addon in ADDONS for name, pattern in addon.logs.items()},
+    **{name: _pods(pattern) for addon in addons() for name, pattern in addon.logs.items()},
 }
 _ALIASES = {"lb": "haproxy", "api": "apiserver", "kube-apiserver": "apiserver", "dns": "coredns", "network": "flannel"}
 

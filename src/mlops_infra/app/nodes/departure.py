@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from mlops_infra.app.addon_data import copies_on, discard, spare
+from mlops_infra.app.addon_data import copies_on
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
 from mlops_infra.app.nodes.guards import foreign_hosts, obstacles, refuse_obstacles
@@ -133,8 +133,8 @@ class Departing(PlatformChange[Departure, Departed]):
         # Without another node nothing could use new claims, and the machine may return with its volumes.
         if self.is_for_good and has_other_nodes:
             discard_own_claims(now, planned.name, planned.platform)
-        if copies := _copies(now, planned.name):
-            discard(planned.platform, copies)
+        for addon, copies in copies_on(now, planned.name).items():
+            addon.discard(planned.platform, copies)
 
 
 def concerns(plan: Plan, name: str) -> bool:
@@ -204,7 +204,8 @@ def _spare(planned: Departure, now: Situation, allowed: Allowed, person: Person)
         return
     person.note(f"· making sure that other nodes have the data of {planned.name}")
     try:
-        spare(planned.platform, planned.name)
+        for addon in copies_on(now, planned.name):
+            addon.spare(planned.platform, planned.name)
     except InfraError as error:
         if not allowed.ml_data:
             error.remedy = f"{error.remedy}   To lose the ML data that only this node has: --allow-ml-data-loss"

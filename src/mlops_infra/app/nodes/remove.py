@@ -6,6 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import KeepsData
 from mlops_infra.app.follow_up import plan_follow_up
 from mlops_infra.app.nodes.departure import (
     Departing,
@@ -59,7 +61,7 @@ class RemoveNode(Departing):
         if cluster.hosts.masters == (host,):
             refuse_obstacles(obstacles(Leaving(now, [host], Reason.REMOVAL, self.allowed)))
         rest = tuple(one for one in getattr(cluster.hosts, self.group) if one != host)
-        edit = _with_ml_replicas(
+        edit = _with_kept_settings(
             Edit(cluster.with_hosts(**{self.group: rest}), self._edit, f"{self.name} was removed"), cluster
         )
         # Raises ConfigProblems where the rest of the file needs this host.
@@ -111,18 +113,20 @@ class RemoveNode(Departing):
             remove_value(config, ("hosts", self.group, place))
 
 
-def _with_ml_replicas(edit: Edit, before: Cluster) -> Edit:
-    """Below three nodes the default is one instance, but the stores cannot shrink: the third waits for a new node."""
-    after, count = edit.cluster, before.ml_replicas
-    if not after.ml.has_own_stores or after.ml_replicas == count:
-        return edit
+def _with_kept_settings(edit: Edit, before: Cluster) -> Edit:
+    """The edit, which also writes down the defaults of add-ons that must not follow the number of nodes."""
+    after = edit.cluster
+    kept = {addon.name: addon.kept_settings(before, after) for addon in having(KeepsData, after)}
+    values = {(name, key): value for name, own in kept.items() for key, value in own.items()}
 
     def write(config: Path) -> None:
-        set_value(config, ("ml", "replicas"), count)
+        for keys, value in values.items():
+            set_value(config, keys, value)
         edit.write(config)
 
-    pinned = after.model_copy(update={"ml": after.ml.model_copy(update={"replicas": count})})
-    return Edit(pinned, write, f"{edit.note}, and `ml.replicas` is {count}")
+    sections = {name: getattr(after, name).model_copy(update=own) for name, own in kept.items()}
+    note = "".join(f", and `{'.'.join(keys)}` is {value}" for keys, value in values.items())
+    return Edit(after.model_copy(update=sections), write, edit.note + note) if values else edit
 
 
 def _can_be_reset(now: Situation, name: str) -> bool:

@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.app.site.object_store import with_noted_store
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import KeepsData
 from mlops_infra.app.site.package_sources import check_package_sources
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.errors import ConfigError
@@ -23,7 +24,7 @@ from mlops_infra.model.site import Site
 if TYPE_CHECKING:
     from mlops_infra.phases.user_addons.inputs import Prepared
 
-__all__ = ["SiteContext", "open_site"]
+__all__ = ["SiteContext", "open_site", "with_noted_store"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,3 +109,10 @@ def _shown(path: Path) -> Path:
         return path.relative_to(Path.cwd())
     except ValueError:
         return path
+
+
+def with_noted_store(cluster: Cluster, site: Site) -> Cluster:
+    """The platform with the stores that this workstation saw last. Whatever changes them asks the cluster first."""
+    for addon in having(KeepsData, cluster):
+        cluster = addon.as_noted(cluster, site)
+    return cluster

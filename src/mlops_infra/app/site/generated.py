@@ -8,9 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from mlops_infra.addons.catalogue import ADDONS, enabled
-from mlops_infra.addons.monitoring.alertmanager import secret_name
-from mlops_infra.addons.monitoring.scrape import scrape_secret
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import HasInputs
 from mlops_infra.app.backup.keys import ensure_key, key_path, key_state, new_key
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import Record, ask_masters
@@ -23,37 +22,30 @@ from mlops_infra.model.site import Site
 from mlops_infra.transport import Transport
 
 __all__ = [
-    "GRAFANA_PASSWORD",
-    "LOGIN_PASSWORD",
-    "LOG_PASSWORD",
     "NEW_KEY",
     "RECORDED",
     "STATS_PASSWORD",
     "VOLUMES_PASSWORD",
     "Generated",
-    "Inventor",
+    "SecretGenerator",
     "existing_secret",
     "generated_for",
-    "monitoring_sources",
     "secret_sources",
     "source_named",
 ]
 
 STATS_PASSWORD = "lb-stats"  # noqa: S105 - the name of the secret, and of its file
-GRAFANA_PASSWORD = "grafana-admin"  # noqa: S105 - as above
-LOG_PASSWORD = "log-store"  # noqa: S105 - as above
-LOGIN_PASSWORD = "monitoring-login"  # noqa: S105 - as above
 VOLUMES_PASSWORD = "backup-volumes"  # noqa: S105 - as above
-RECORDED = (STATS_PASSWORD, GRAFANA_PASSWORD, LOG_PASSWORD, "log-readers", "log-writers", VOLUMES_PASSWORD)
+RECORDED = (STATS_PASSWORD, VOLUMES_PASSWORD, *(name for one in having(HasInputs) for name in one.recorded_secrets))
 """The secrets that the masters record whatever their source is. They also record every generated one."""
-LASTING = (VOLUMES_PASSWORD, *(name for addon in ADDONS for name in addon.lasting_secrets))
+LASTING = (VOLUMES_PASSWORD, *(name for addon in having(HasInputs) for name in addon.lasting_secrets))
 """Stored data depends on these. They stay when their part is switched off."""
 NEW_KEY = "the backup key"
 _BYTES = 24
 """192 bits, 32 characters of URL-safe base64."""
 
 
-class Inventor:
+class SecretGenerator:
     """Makes new secrets and a key pair in memory, each once.
 
     `stands_in`: fixed texts instead, for a plan that is only shown or saved: its digest must be the same everywhere.
@@ -102,7 +94,7 @@ class Generated:
 def generated_for(
     context: SiteContext,
     record: Record | None,
-    inventor: Inventor,
+    generator: SecretGenerator,
     rotate: Collection[str] = (),
     dropped: Collection[str] = (),
 ) -> Generated:
@@ -113,7 +105,7 @@ def generated_for(
     for name, source in secret_sources(cluster).items():
         if source.generate:
             known = None if name in rotate else _known(name, site, record)
-            secrets[name] = known or inventor.secret(name)
+            secrets[name] = known or generator.secret(name)
             new += [] if known else [name]
     for name in LASTING:
         if name not in secret_sources(cluster) and (earlier := _known(name, site, record)):
@@ -127,7 +119,7 @@ def generated_for(
             remedy=f"Move {key_path(site)} to a safe place: earlier backups need it. Then run this again.",
         )
     if recipient is None and (is_dropped or cluster.backup.schedule.enabled):
-        public, private = inventor.key
+        public, private = generator.key
         return Generated(secrets, public, (*new, NEW_KEY), private, is_dropped)
     return Generated(secrets, recipient or "", tuple(new), None, is_dropped)
 
@@ -159,30 +151,17 @@ def source_named(cluster: Cluster, name: str) -> SecretSource:
 def secret_sources(cluster: Cluster) -> dict[str, SecretSource]:
     """All secrets that `up` brings to the platform, by name."""
     found = {STATS_PASSWORD: cluster.lb.stats.password}
-    if cluster.monitoring.enabled:
-        found |= {GRAFANA_PASSWORD: cluster.monitoring.grafana.password, **monitoring_sources(cluster)}
-    if cluster.has_monitoring_login:
-        found[LOGIN_PASSWORD] = cluster.monitoring.login.password
-    if cluster.backup.saves_volumes:
-        found[VOLUMES_PASSWORD] = cluster.backup.volumes.password
-    if cluster.logging.enabled:
-        random = SecretSource(generate=True)
-        found |= {LOG_PASSWORD: cluster.logging.password, "log-readers": random, "log-writers": random}
-    found |= {name: source for addon in enabled(cluster) for name, source in addon.secrets(cluster).items()}
+    volumes = {VOLUMES_PASSWORD: cluster.backup.volumes.password} if cluster.backup.saves_volumes else {}
+    for addon in having(HasInputs):
+        found |= addon.secrets(cluster) if addon.is_on(cluster) else {}
+        # After those of the first add-on with volumes: in another order, `up` would rewrite the masters' record.
+        found |= volumes if addon.has_volumes else {}
     found |= {f"mirror-{host}": one.password for host, one in (cluster.mirrors.credentials or {}).items()}
     for place in cluster.backup.copies if cluster.backup.hosts_reach_copies else ():
         if place.s3 is not None:
             found[f"backup-{place.name}-access-key"] = place.s3.access_key
             found[f"backup-{place.name}-secret-key"] = place.s3.secret_key
     return found
-
-
-def monitoring_sources(cluster: Cluster) -> dict[str, SecretSource]:
-    """Of receivers and scrape jobs."""
-    settings = cluster.monitoring
-    found = {secret_name(one, name): source for one in settings.receivers for name, source in one.channels.items()}
-    found |= {scrape_secret(job, key): getattr(job, key) for job in settings.scrape for key in ("password", "token")}
-    return {name: source for name, source in found.items() if source is not None}
 
 
 def _known(name: str, site: Site, record: Record | None) -> Secret | None:

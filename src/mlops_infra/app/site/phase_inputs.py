@@ -8,20 +8,16 @@ from functools import cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.catalogue import MANIFESTS, enabled
-from mlops_infra.addons.monitoring.user_files import monitoring_files
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import HasInputs
 from mlops_infra.app.backup.timer_inputs import scheduled_inputs
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import (
-    GRAFANA_PASSWORD,
-    LOG_PASSWORD,
-    LOGIN_PASSWORD,
     RECORDED,
     STATS_PASSWORD,
     Generated,
-    Inventor,
+    SecretGenerator,
     generated_for,
-    monitoring_sources,
     secret_sources,
 )
 from mlops_infra.app.site.secrets import resolve
@@ -30,15 +26,14 @@ from mlops_infra.app.user_files.secrets_and_keys import image_digests
 from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
-from mlops_infra.model.limits import SECRET_BYTES
-from mlops_infra.model.loading.files import Unreadable, read_text
-from mlops_infra.model.references import referenced_path
-from mlops_infra.model.sections.base import FileName
+from mlops_infra.model.loading.files import Unreadable
+from mlops_infra.model.references import referenced_path, referenced_text
+from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.model.sections.timeouts import without_timeouts
-from mlops_infra.model.site import Site
-from mlops_infra.phases.context import AptKey, BackupInputs, LoggingInputs, MonitoringInputs, PhaseContext
+from mlops_infra.phases.addon.manifests import pinned_files
+from mlops_infra.phases.context import AptKey, BackupInputs, PhaseContext
 from mlops_infra.phases.user_addons.inputs import Prepared
-from mlops_infra.render.catalogue import IMAGES, artifact, fetch, version_key
+from mlops_infra.render.catalogue import artifact, fetch, version_key
 from mlops_infra.render.parsed import as_json, cached
 
 __all__ = ["config_copy", "phase_context"]
@@ -53,7 +48,7 @@ def phase_context(
     secrets of the masters.
     """
     cluster, site = context.cluster, context.site
-    generated = generated or generated_for(context, None, Inventor())
+    generated = generated or generated_for(context, None, SecretGenerator())
     secrets = {
         name: generated.secrets[name] if source.generate else resolve(source, name, site)
         for name, source in secret_sources(cluster).items()
@@ -62,7 +57,7 @@ def phase_context(
 
     @cache
     def manifest(name: str) -> bytes:
-        item = artifact(name, getattr(cluster.versions, version_key(name)), MANIFESTS)
+        item = artifact(name, getattr(cluster.versions, version_key(name)), pinned_files(version_key(name)))
         login = logins.get(urlsplit(cluster.mirrors.files or "").netloc)
         return as_json(fetch(item, cluster.mirrors, cache_directory() / "artifacts", login=login), parsed())
 
@@ -73,11 +68,6 @@ def phase_context(
     def apt_key(key: AptKey) -> bytes:
         return signing_key(key, site.config.parent)
 
-    monitoring = _monitoring(context, secrets) if cluster.monitoring.enabled else MonitoringInputs()
-    logging = LoggingInputs()
-    if cluster.logging.enabled:
-        pipelines = tuple(_text(path, "logging.pipelines") for path in _paths(site, cluster.logging.pipelines))
-        logging = LoggingInputs(secrets[LOG_PASSWORD], secrets["log-readers"], secrets["log-writers"], pipelines)
     known = {**secrets, **generated.secrets}
     kept = {name: one.reveal() for name, one in known.items() if name in RECORDED or name in generated.secrets}
     copies = {"cluster.yaml": Secret(config_copy(context)), "secrets.json": Secret(json.dumps(kept) + "\n")}
@@ -86,22 +76,23 @@ def phase_context(
     backup = BackupInputs(own=generated.recipient)
     if cluster.backup.hosts_reach_copies:
         backup = scheduled_inputs(context, generated, secrets)
-    password, digests = secrets[STATS_PASSWORD], _image_digests(context)
-    files = {key: name for addon in enabled(cluster) for key, name in addon.files(cluster).items()}
-    texts = {key: _text(referenced_path(site.config.parent, name), key) for key, name in files.items()}
-    return PhaseContext(
-        password, manifest, apt_key, copies, seed, monitoring, backup, logins, digests, logging, context.maintenance,
-        _site_certificate(context), _addons(context, logins) if with_addons else None,
-        secrets, texts, lambda key, make: cached(parsed(), key, make),
-    )  # fmt: skip
-
-
-def _site_certificate(context: SiteContext) -> dict[str, str]:
-    if context.cluster.ingress.tls is None:
-        return {}
-    from mlops_infra.app.user_files.tls import site_certificate  # slow to import
-
-    return site_certificate(context.cluster, context.site.config.parent)
+    inputs = PhaseContext(
+        secrets[STATS_PASSWORD],
+        manifest,
+        apt_key,
+        copies,
+        seed,
+        backup=backup,
+        mirror_logins=logins,
+        image_digests=_image_digests(context),
+        maintenance=context.maintenance,
+        addons=_addons(context, logins) if with_addons else None,
+        secrets=secrets,
+        cached=lambda key, make: cached(parsed(), key, make),
+    )
+    for addon in having(HasInputs, cluster):
+        inputs = addon.with_inputs(cluster, inputs, site.config.parent)
+    return inputs
 
 
 def config_copy(context: SiteContext) -> str:
@@ -134,35 +125,15 @@ def _image_digests(context: SiteContext) -> dict[str, str]:
     A mirror that was built from source has other content under the same tags.
     """
     mirrors = context.cluster.mirrors
-    known = {i.reference: i.digest for i in IMAGES if i.digest and i.reference.split("/")[0] not in mirrors.registries}
+    known = {image: one for image, one in pinned_digests().items() if image.split("/")[0] not in mirrors.registries}
     if mirrors.image_digests is None:
         return known
     path = referenced_path(context.site.config.parent, mirrors.image_digests)
     try:
-        return {**known, **image_digests(_text(path, "mirrors.image_digests"))}
+        text = referenced_text(context.site.config.parent, mirrors.image_digests, "mirrors.image_digests")
+        return {**known, **image_digests(text)}
     except Unreadable as error:
         raise ConfigError(
             f"{path} does not contain digests of images",
             remedy="Copy files/image-digests.json from a mirror made with `mlops-infra mirror build --from upstream`.",
         ) from error
-
-
-def _monitoring(context: SiteContext, secrets: Mapping[str, Secret]) -> MonitoringInputs:
-    """Secrets and the user's files. Those with errors are left out: `Platform.plan` refuses to apply that."""
-    files = monitoring_files(context.cluster, context.site.config.parent)
-    named = {name: secrets[name] for name in monitoring_sources(context.cluster)}
-    return MonitoringInputs(
-        secrets[GRAFANA_PASSWORD], named | files.secrets, files.rules, files.dashboards, files.groups,
-        secrets.get(LOGIN_PASSWORD, Secret("")),
-    )  # fmt: skip
-
-
-def _paths(site: Site, names: tuple[FileName, ...]) -> list[Path]:
-    return [referenced_path(site.config.parent, name) for name in names]
-
-
-def _text(path: Path, key: str) -> str:
-    try:
-        return read_text(path, SECRET_BYTES)
-    except Unreadable as error:
-        raise ConfigError(f"{path} {error}", remedy=f"Correct `{key}` in cluster.yaml, or create the file.") from error

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from mlops_infra.addons.catalogue import MANIFESTS, enabled
+from mlops_infra.addons import addons
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.suggest import nearest
+from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import parse_version
-from mlops_infra.render.catalogue import version_key
 
 __all__ = ["check_pinned", "load_for_mirror"]
 
@@ -26,21 +26,12 @@ def load_for_mirror(config: Path) -> Cluster:
 
 
 def check_pinned(cluster: Cluster) -> Iterator[ConfigFinding]:
-    """An error for each installed component without a pinned manifest; `render` has the list of manifests."""
-    runs_pods = bool(cluster.pod_nodes)
-    of_addons = (version_key(item.name) for addon in enabled(cluster) for item in addon.manifests)
-    components = {
-        "flannel": ("Flannel", cluster.network.cni == "flannel"),
-        "metallb": ("MetalLB", cluster.metallb.enabled and runs_pods),
-        "ingress_nginx": ("ingress-nginx", cluster.ingress.controller == "nginx" and runs_pods),
-        **{key: (key, runs_pods) for key in of_addons},
-    }
-    for name, (title, is_wanted) in components.items():
-        version: str = getattr(cluster.versions, name)
-        known = sorted(
-            {a.version for a in MANIFESTS if version_key(a.name) == name}, key=lambda v: parse_version(v) or (0,)
-        )
-        if not is_wanted or version in known:
+    """An error for each installed component without a pinned manifest."""
+    installed = (addon for addon in addons() if addon.is_installed(cluster))
+    for name in (name for addon in installed for name in addon.components(addon.parts(cluster))):
+        version, title = getattr(cluster.versions, name), components()[name].title or name
+        known = sorted(components()[name].files, key=lambda v: parse_version(v) or (0,))
+        if not known or version in known:
             continue
         supported = f"supported: {', '.join(known)}"
         # Suggest the newest version: the most similar one may lack a security fix.

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.generated import Generated, Inventor, generated_for
+from mlops_infra.app.site.generated import Generated, SecretGenerator, generated_for
 from mlops_infra.app.site.guards import recipient_findings, secret_findings
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.staleness import doubt_about, note_applied, noted_as_applied, stale_findings
@@ -23,12 +23,12 @@ class Truth:
     def __init__(self) -> None:
         self.record: Record | None = None
         self.has_compared = False
-        self._inventors = {False: Inventor(), True: Inventor(stands_in=True)}
+        self._inventors = {False: SecretGenerator(), True: SecretGenerator(stands_in=True)}
         self._edited_from = ""
 
     def generated(self, context: SiteContext, request: Request) -> Generated:
-        inventor = self._inventors[request.preview]
-        return generated_for(context, self.record, inventor, request.rotate, request.drop_recipient)
+        generator = self._inventors[request.preview]
+        return generated_for(context, self.record, generator, request.rotate, request.drop_recipient)
 
     def findings(self, context: SiteContext, request: Request, seen: Observation) -> Iterator[PreflightFinding]:
         if (record := self.record) is None:

@@ -1,4 +1,4 @@
-"""What the smoke tests of add-ons can do: `phases.addons.smoke.Smoke` on real hosts."""
+"""What the smoke tests of add-ons can do."""
 
 from __future__ import annotations
 
@@ -6,30 +6,28 @@ from collections.abc import Iterator
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 
-from mlops_infra.addons.logging.queries import LogQuery
-from mlops_infra.addons.logging.stored import ask_store
-from mlops_infra.app.logs.from_hosts import Source
+from mlops_infra.addons.smoke import Output
 from mlops_infra.app.smoke.full_checks import parse_output
 from mlops_infra.app.smoke.hosts import SmokeRun
 from mlops_infra.app.wait import attempts
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.smoke import Output
 from mlops_infra.render import render
 from mlops_infra.resources.api_wait import LONGEST_WAIT
 
-__all__ = ["AddonSmoke"]
+__all__ = ["Smoke"]
 
 _PATIENCE = 90
 """Seconds without progress until a pod has ended."""
 
 
 @dataclass(frozen=True, slots=True)
-class AddonSmoke:
-    """`pods` gets the nodes of the basic test when its pods run."""
+class Smoke:
+    """A running smoke test. `pods` gets the nodes of its basic pods, `is_served` whether its ML service was queried."""
 
     test: SmokeRun
     master: str
     pods: Future[set[str]] = field(default_factory=Future)
+    is_served: Future[bool] = field(default_factory=Future)
 
     @property
     def cluster(self) -> Cluster:
@@ -42,10 +40,3 @@ class AddonSmoke:
 
     def attempts(self, seconds: float) -> Iterator[float]:
         return attempts(self.test.here(seconds), 2)
-
-    def nodes(self) -> set[str]:
-        return self.pods.result()
-
-    def nodes_in_log_store(self) -> set[str]:
-        query = LogQuery(Source("pods", (f"{self.test.namespace}_*/*",), ()), lines=10_000)
-        return {line.host for line in ask_store(self.test.context, self.test.transport, query)}

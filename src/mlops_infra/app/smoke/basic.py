@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
 
-from mlops_infra.addons.ingress.wildcard import CERTIFICATE
+from mlops_infra.app.certificates import addon_certificates
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.smoke.basic_checks import (
@@ -275,9 +275,10 @@ def _probe_all(run: SmokeRun, deployed: Deployed, master: str) -> tuple[list[Pro
 
 def _certificate(run: SmokeRun, master: str) -> list[ProbeResult]:
     cluster, entrance = run.context.cluster, _entrance(run)
+    served, *_ = addon_certificates(cluster)
     script = render(
         "smoke/certificate.sh.j2",
-        namespace=CERTIFICATE.namespace, secret=CERTIFICATE.name, domain=cluster.ingress.domain, patience=PATIENCE,
+        namespace=served.namespace, secret=served.name, domain=cluster.ingress.domain, patience=PATIENCE,
         address=f"{f'[{entrance}]' if ':' in entrance else entrance}:{cluster.lb.ingress.https_port}",
         is_own=cluster.ingress.tls is not None,
     )  # fmt: skip

@@ -6,8 +6,8 @@ import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from mlops_infra.addons.smoke import Result, SmokeCheck
 from mlops_infra.core import IF_SLOW
-from mlops_infra.phases.addon.smoke import Result, SmokeCheck
 
 __all__ = [
     "NOT_RUN",

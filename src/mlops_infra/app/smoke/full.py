@@ -12,28 +12,21 @@ from dataclasses import dataclass
 from functools import partial
 from threading import Thread
 from typing import Any, TypeVar
-from urllib.parse import quote as url_quote
 
-from mlops_infra.addons.catalogue import ADDONS
-from mlops_infra.addons.monitoring.login import asking_prelude
-from mlops_infra.addons.monitoring.queries import ACTIVE_TARGETS
-from mlops_infra.app.smoke.addons import AddonSmoke
+from mlops_infra.addons import addons
+from mlops_infra.app.smoke.addons import Smoke
 from mlops_infra.app.smoke.basic_checks import Deployed, ProbeResult, Result, SmokeCheck, parse_probes
 from mlops_infra.app.smoke.from_workstation import families_at, prediction_at, repeat
 from mlops_infra.app.smoke.full_checks import (
     FAMILIES,
     Golden,
-    check_alerts,
     check_metrics,
     check_predictions,
-    check_scraped,
     check_service_starts,
-    check_targets,
     parse_golden,
     parse_output,
 )
-from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
-from mlops_infra.app.wait import attempts
+from mlops_infra.app.smoke.hosts import SmokeRun
 from mlops_infra.errors import InfraError
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
@@ -44,9 +37,6 @@ __all__ = ["FullTest", "ml_documents"]
 EXAMPLE = "ml-service"
 START = 180
 """Seconds without progress while the image is pulled and the pods start."""
-SCRAPED = 130
-"""Seconds until a new platform has all metrics and its Watchdog alert. If Prometheus starts before Alertmanager, the
-first alert is lost, and it is sent again at the first evaluation after a minute."""
 REPLICAS = 2
 _Result = TypeVar("_Result")
 
@@ -66,8 +56,8 @@ class FullTest:
 
     _master: str
     _service: Future[str]
-    _smoke: AddonSmoke
-    _addons: list[Future[SmokeCheck]]
+    _smoke: Smoke
+    _addons: list[Future[SmokeCheck | tuple[SmokeCheck, ...]]]
 
     def __init__(self, run: SmokeRun, report: Callable[[str], None]) -> None:
         self._run, self._report = run, report
@@ -76,8 +66,10 @@ class FullTest:
         """Deploys in the background. `created`: the ingress class and whether there is a pool."""
         self._report("the ML service of the examples, and a volume")
         self._master = master
-        self._smoke = AddonSmoke(self._run, master)
-        tests = (test for addon in ADDONS for test in addon.smoke(self._smoke.cluster))
+        self._smoke = Smoke(self._run, master)
+        # Also those that are off: the site may have another program for the same job.
+        modules = (addon.checks for addon in addons() if hasattr(addon.checks, "smoke_tests"))
+        tests = (test for module in modules for test in module.smoke_tests(self._smoke.cluster))
         self._addons = [_in_background(partial(test, self._smoke)) for test in tests]
         self._service = _in_background(partial(_deploy, self._run, created, master))
 
@@ -101,15 +93,10 @@ class FullTest:
             probes = _send_requests(run, endpoints, golden, outside)
             found += check_predictions(probes, golden, {p.id for p in endpoints})
             found.append(check_metrics(probes))
-        self._report("reading metrics and alerts")
-        metrics = _platform(run, self._master, is_served=starts.is_ok)
-        return (
-            *found,
-            *(test.result() for test in self._addons),
-            check_scraped(metrics, is_served=starts.is_ok),
-            check_targets(metrics),
-            check_alerts(metrics),
-        )
+        self._smoke.is_served.set_result(starts.is_ok)
+        for result in (test.result() for test in self._addons):
+            found += result if isinstance(result, tuple) else [result]
+        return tuple(found)
 
 
 def _in_background(work: Callable[[], _Result]) -> Future[_Result]:
@@ -214,28 +201,3 @@ def _send_requests(run: SmokeRun, endpoints: list[Endpoint], golden: Golden, out
         work.append(partial(repeat, f"{p.id}:metrics", families_at(p.address, p.port, p.host, FAMILIES), patience))
     with ThreadPoolExecutor(min(16, len(work))) as pool:
         return list(pool.map(lambda job: job(), work))
-
-
-def _platform(run: SmokeRun, master: str, *, is_served: bool) -> dict[str, list[str]]:
-    """Repeats the queries while a new node or the service may not be scraped yet: this happens once per interval."""
-    scraped = f'sum(http_requests_total{{namespace="{run.namespace}"}})'
-    queries = [
-        ("scraped", "prometheus-server:9090", f"/api/v1/query?query={url_quote(scraped)}"),
-        ("targets", "prometheus-server:9090", ACTIVE_TARGETS),
-        ("alerts", "alertmanager:9093", f"/api/v2/alerts?filter={url_quote('alertname=Watchdog')}"),
-    ]
-    script = asking_prelude() + render("monitoring/smoke.sh.j2", server=run.server(master), queries=queries)
-    told = 0.0
-    for now in attempts(run.here(SCRAPED), 3):
-        try:
-            metrics = parse_output(run.run_script(master, script, 90.0))
-        except InfraError as error:
-            return {"lost": [error.brief]}
-        checks = (check_targets, check_alerts, partial(check_scraped, is_served=is_served))
-        missing = [found.title for check in checks if (found := check(metrics)).result is Result.FAILED]
-        if not missing:
-            break
-        if now - told >= REMINDER:
-            told = now
-            run.report(f"waiting until {'; '.join(missing)}")
-    return metrics

@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
-import base64
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.addons.monitoring.queries import active_targets
+from mlops_infra.addons.smoke import Output, failed
 from mlops_infra.app.smoke.basic_checks import ProbeResult, Result, SmokeCheck
-from mlops_infra.phases.addon.smoke import Output, failed
 
 __all__ = [
     "FAMILIES",
     "Golden",
     "GoldenCase",
-    "check_alerts",
     "check_metrics",
     "check_predictions",
-    "check_scraped",
     "check_service_starts",
-    "check_targets",
+    "json_or",
     "parse_golden",
     "parse_output",
 ]
@@ -114,55 +110,6 @@ def check_metrics(probes: Sequence[ProbeResult]) -> SmokeCheck:
     )
 
 
-def check_scraped(metrics: Output, *, is_served: bool) -> SmokeCheck:
-    title = "Prometheus has the ML service's metrics"
-    answer = _answer(metrics, "scraped")
-    if answer is None or not is_served:
-        why = "there is no Prometheus (`monitoring.enabled`)" if answer is None else "the ML service did not start"
-        return SmokeCheck("ml-scraped", title, Result.SKIPPED, details=_why(metrics, why))
-    value = _value(answer)
-    if value is not None and value > 0:
-        return SmokeCheck("ml-scraped", title, Result.OK, "Prometheus", f"{value:.0f} requests counted")
-    cause = "Prometheus finds annotated pods once per interval; its job `pods` may not reach them."
-    return failed("ml-scraped", title, _shown(answer), cause, "check Status → Targets in Prometheus")
-
-
-def check_targets(metrics: Output) -> SmokeCheck:
-    title = "every target of Prometheus is up"
-    answer = _answer(metrics, "targets")
-    if answer is None:
-        return SmokeCheck(
-            "targets", title, Result.SKIPPED, details=_why(metrics, "there is no Prometheus (`monitoring.enabled`)")
-        )
-    targets = active_targets(_json(answer[1], None)) or ()
-    down = [f"{one.labels.get('job', '')} {one.labels.get('instance', '')}" for one in targets if not one.value]
-    if targets and not down:
-        return SmokeCheck("targets", title, Result.OK, "Prometheus", f"{len(targets)} targets")
-    details = "\n".join(sorted(down)) or _shown(answer)
-    return failed(
-        "targets",
-        title,
-        details,
-        "The listed targets do not respond, or a firewall blocks Prometheus.",
-        "mlops-infra doctor",
-    )
-
-
-def check_alerts(metrics: Output) -> SmokeCheck:
-    title = "the Watchdog alert reaches Alertmanager"
-    answer = _answer(metrics, "alerts")
-    if answer is None:
-        return SmokeCheck(
-            "watchdog", title, Result.SKIPPED, details=_why(metrics, "there is no Alertmanager (`monitoring.enabled`)")
-        )
-    rc, text = answer
-    names = [a.get("labels", {}).get("alertname") for a in _json(text, [])] if rc == 0 else []
-    if "Watchdog" in names:
-        return SmokeCheck("watchdog", title, Result.OK, "Alertmanager")
-    cause = "Prometheus does not reach Alertmanager, or does not evaluate its rules: no alert would be sent."
-    return failed("watchdog", title, _shown(answer), cause, "kubectl -n monitoring get pods")
-
-
 # --- helpers ----------------------------------------------------------------------------------------------------------
 
 
@@ -173,46 +120,15 @@ def _wrong(probe: ProbeResult | None, case: GoldenCase, tolerance: float) -> str
         return f"{features}: no probe was sent"
     if not probe.ok:
         return f"{features}: {probe.text}"
-    output = _json(probe.text, {})
+    output = json_or(probe.text, {})
     value = output.get("power_kw") if isinstance(output, dict) else None
     if not isinstance(value, int | float):
         return f"{features}: no prediction in {probe.text[:80]}"
     return "" if abs(value - case.output) <= tolerance else f"{features}: {value} instead of {case.output}"
 
 
-def _answer(metrics: Output, kind: str) -> tuple[int, str] | None:
-    """Exit code and output; None where the platform lacks this part."""
-    if not metrics.get(kind):
-        return None
-    rc, _, text = metrics[kind][-1].partition(" ")
-    return int(rc), base64.b64decode(text).decode("utf-8", "replace")
-
-
-def _why(metrics: Output, otherwise: str) -> str:
-    lost = metrics.get("lost")
-    return f"the master does not respond: {lost[-1]}" if lost else otherwise
-
-
-def _json(text: str, otherwise: Any) -> Any:
+def json_or(text: str, otherwise: Any) -> Any:
     try:
         return json.loads(text)
     except ValueError:
         return otherwise
-
-
-def _series(answer: tuple[int, str]) -> list[dict[str, Any]] | None:
-    """The result of an instant query; None where there is none."""
-    content = _json(answer[1], {}) if answer[0] == 0 else {}
-    if not isinstance(content, dict) or content.get("status") != "success":
-        return None
-    found = content.get("data", {}).get("result")
-    return found if isinstance(found, list) else None
-
-
-def _value(answer: tuple[int, str]) -> float | None:
-    series = _series(answer)
-    return float(series[0]["value"][1]) if series else None
-
-
-def _shown(answer: tuple[int, str]) -> str:
-    return answer[1].strip()[:400] or "(no output)"

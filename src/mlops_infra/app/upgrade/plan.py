@@ -7,6 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import GuardsPlans
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.downloads.upgrade import download_findings
@@ -17,7 +19,7 @@ from mlops_infra.app.nodes.rounds import Concurrency, workers_at_once
 from mlops_infra.app.nodes.situation import Situation, situation_probes
 from mlops_infra.app.platform import Platform, ProbesByHost, merged
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.upgrade.addons import prometheus_findings, unsupported_parts
+from mlops_infra.app.upgrade.addons import unsupported_parts
 from mlops_infra.app.upgrade.state import UpgradeState, lost_hosts, state_of
 from mlops_infra.app.upgrade.times import seconds_away
 from mlops_infra.core import API, Facts
@@ -154,7 +156,7 @@ def plan_upgrade(
             only_node=only_node(cluster),
         )
     found += download_findings(platform, seen.observation, path, {n: new for n, (_, new) in plan.parts.items()})
-    found += prometheus_findings(platform.context, plan.parts)
+    found += (one for addon in having(GuardsPlans) for one in addon.upgrade_findings(platform.context, plan.parts))
     # What is refused already would stop that plan too.
     if plan.exit_code and not any(one.severity == "refuse" for one in found):
         plan = replace(plan, follow_up=(follow_up := _follow_up(platform, plan.parts)))

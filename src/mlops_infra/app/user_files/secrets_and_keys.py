@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from mlops_infra.addons import addons
 from mlops_infra.errors import InfraError
 from mlops_infra.model.checks.addons import misdirected
 from mlops_infra.model.checks.finding import ConfigFinding
@@ -35,7 +36,7 @@ def check_secrets_and_keys(cluster: Cluster, base: Path, *, private: bool = True
         if not private and one.keys[-1] in _PRIVATE:
             continue
         try:
-            if one.keys[-1] == "ca_file" or one.keys[:2] == ("ingress", "tls"):
+            if one.keys[-1] == "ca_file" or one.keys[-2] == "tls":
                 yield from _check_certificates(cluster, one, base, private=private)
             else:
                 _check(cluster, one, _content(one, base), base)
@@ -73,7 +74,7 @@ def image_digests(text: str) -> dict[str, str]:
 
 def _references(cluster: Cluster, base: Path) -> Iterator[Reference]:
     """Without those of parts that are off, those that `monitoring_files` reads, and pipes, which can be read once."""
-    off = {name for name in ("monitoring", "logging") if not getattr(cluster, name).enabled}
+    off = {addon.name for addon in addons() if not addon.is_on(cluster)}
     found = (one for one in references_in(cluster) if one.keys[0] not in off and not one.several)
     return (
         one

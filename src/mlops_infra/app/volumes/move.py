@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from mlops_infra.addons.catalogue import data_of
+from mlops_infra.addons.capabilities import data_of
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform

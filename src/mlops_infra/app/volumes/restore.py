@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any
 
-from mlops_infra.addons.catalogue import data_of
+from mlops_infra.addons.capabilities import data_of
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.nodes.situation import Situation, look

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from shlex import join
 
-from mlops_infra.addons.catalogue import data_of
+from mlops_infra.addons.capabilities import data_of
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.staleness import why_not_prune

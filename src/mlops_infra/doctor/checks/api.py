@@ -5,8 +5,6 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Mapping
 
-from mlops_infra.addons.monitoring.evidence import OFF, SILENT, answer
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.core import Absent
 from mlops_infra.doctor.check import (
     NO_API,
@@ -29,13 +27,12 @@ from mlops_infra.doctor.probes import (
     CERTIFICATES,
     control_plane_of_masters,
     kubelet,
-    kubelet_of_masters,
     output_of,
 )
 from mlops_infra.doctor.view import View
 from mlops_infra.phases.x509 import names_of
 
-__all__ = ["DEPRECATED", "ENDPOINTS", "LB", "NONE", "SAN", "SERVER"]
+__all__ = ["ENDPOINTS", "LB", "NONE", "SAN", "SERVER"]
 
 _APISERVER = "/etc/kubernetes/pki/apiserver.crt"
 
@@ -200,28 +197,6 @@ def _api_endpoints(view: View, _: str) -> Verdict:
     )
 
 
-def _deprecated(view: View, _: str) -> Verdict:
-    if not is_wanted(view.cluster):
-        return OFF
-    calls = answer(view, "deprecated")
-    if calls is None:
-        return SILENT
-    removed = sorted(
-        f"{one.get('resource', '?')}.{one.get('version', '')}.{one.get('group', '')}".rstrip(".")
-        + f" (removed in {one['removed_release']})"
-        for one in calls
-        if one.get("removed_release")
-    )
-    if not removed:
-        return OK
-    return Finding(
-        f"clients use APIs that a later Kubernetes removes: {', '.join(removed[:4])}",
-        "\n".join(removed),
-        "an old program or manifest; it will fail after the upgrade",
-        "find the client (the API server's audit log, or managedFields of the objects) and update it",
-    )
-
-
 SERVER = Check(
     "api.server",
     "Is each master's own API server ready?",
@@ -305,18 +280,4 @@ ENDPOINTS = Check(
     roles=frozenset({"master"}),
     api=api_probes(API_ENDPOINTS),
     depends_on=("etcd.members",),
-)
-
-
-DEPRECATED = Check(
-    "api.deprecated",
-    "Do clients use APIs that will be removed?",
-    Severity.WARNING,
-    _deprecated,
-    "Read before an upgrade: the API servers count these requests, and Prometheus stores the counts. Without "
-    "monitoring the check is skipped, because the API servers return them only with megabytes of other metrics; "
-    "`upgrade plan` reads those.",
-    scope="cluster",
-    needs=kubelet_of_masters,
-    advice=True,
 )

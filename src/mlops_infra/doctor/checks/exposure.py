@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
 from mlops_infra.core import Absent
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, on_host
 from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.probes import NO_EXTERNAL_IPS, control_plane_of_masters
 from mlops_infra.doctor.view import View
 
-__all__ = ["EXTERNALIPS", "METRICS", "MONITORING"]
+__all__ = ["EXTERNALIPS", "METRICS"]
 
 _PLUGIN = "DenyServiceExternalIPs"
 
@@ -53,18 +52,6 @@ def _exposure(view: View, _: str) -> Verdict:
     )
 
 
-def _open(view: View, _: str) -> Verdict:
-    if not is_wanted(view.cluster) or view.cluster.security.firewall or view.cluster.has_monitoring_login:
-        return OK
-    port = view.cluster.monitoring.prometheus.node_port
-    return Finding(
-        f"all metrics are readable without a login at Prometheus' node port {port} on every node",
-        "",
-        "node ports accept every client; Prometheus has no login, Grafana has one",
-        "`monitoring.login.enabled: true` or `security.firewall: true` in cluster.yaml, then mlops-infra up",
-    )
-
-
 def _external_ips(view: View, _: str) -> Verdict:
     if _PLUGIN in view.cluster.kubeadm.api_server_args.get("disable-admission-plugins", ""):
         return Skipped(f"cluster.yaml disables {_PLUGIN}")
@@ -105,17 +92,6 @@ METRICS = Check(
     Severity.WARNING,
     _exposure,
     "Monitoring needs these ports, which the CIS benchmark wants closed (1.3.7, 1.4.2).",
-    scope="cluster",
-    advice=True,
-)
-
-
-MONITORING = Check(
-    "exposure.monitoring",
-    "Who can read Prometheus?",
-    Severity.WARNING,
-    _open,
-    "Without `monitoring.login`, Prometheus' node port is open to everyone who can reach a node.",
     scope="cluster",
     advice=True,
 )

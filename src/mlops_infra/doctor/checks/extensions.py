@@ -9,6 +9,7 @@ from typing import Any
 
 from mlops_infra.core import Probe
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict, api_probes, first_lines, kubectl
+from mlops_infra.doctor.evidence.addons import self_checked
 from mlops_infra.doctor.evidence.objects import Item, pods_of
 from mlops_infra.doctor.evidence.webhooks import Webhook, service_of
 from mlops_infra.doctor.probes import (
@@ -49,22 +50,12 @@ class _Blocked:
 def _broken(view: View, _: str) -> Verdict:
     if not all(isinstance(view.api(probe), tuple) for probe in _LISTS):
         return NO_API
-    dead, ours = _Services(view), _ours(view.cluster)
+    dead, ours = _Services(view), self_checked(view.cluster)
     by_service: dict[str, list[_Blocked]] = {}
     for one in (*_admission(view, dead), *_aggregated(view), *_conversions(view, dead)):
         if one.service not in ours:
             by_service.setdefault(one.service, []).append(one)
     return tuple(_finding(view, dead, name, blocked) for name, blocked in by_service.items()) or OK
-
-
-def _ours(cluster: Cluster) -> set[str]:
-    """The Services of add-ons that have checks of their own."""
-    is_on = {
-        "metallb-system/metallb-webhook-service": cluster.metallb.enabled,
-        "kube-system/metrics-server": cluster.metrics.enabled,
-        "ingress-nginx/ingress-nginx-controller-admission": cluster.ingress.controller == "nginx",
-    }
-    return {name for name in is_on if is_on[name]}
 
 
 class _Services:

@@ -136,7 +136,7 @@ def _tunnels(view: View, _: str) -> Verdict:
 
 def _routes(view: View, host: str) -> Verdict:
     nodes = view.api(LISTED)
-    if view.cluster.network.cni != "flannel" or not isinstance(nodes, tuple):
+    if not view.cluster.network.is_ours or not isinstance(nodes, tuple):
         return Skipped("cluster.yaml uses another CNI, or the API is not reachable")
     peers = flannel_peers(nodes, host)
     lost = lost_peers(output_of(view.facts(host), kubelet(view.cluster)), peers)

@@ -20,8 +20,8 @@ from mlops_infra.doctor.check import (
     on_host,
 )
 from mlops_infra.doctor.evidence.nodes import NO_NODE, node_of, unfinished
-from mlops_infra.doctor.probes import FLANNEL
 from mlops_infra.doctor.probes import NODES as LISTED
+from mlops_infra.doctor.probes import POD_NETWORK
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import quantity
@@ -52,7 +52,7 @@ def _ready(view: View, host: str) -> Verdict:
     if nodes[host].is_ready:
         return OK
     message = str(ready.get("message", ""))
-    if any(word in message for word in _NO_NETWORK) and isinstance(view.api(FLANNEL), Absent):
+    if any(word in message for word in _NO_NETWORK) and isinstance(view.api(POD_NETWORK), Absent):
         return Skipped("NotReady without a pod network, which cni.flannel reports")
     return Finding(
         "the node is NotReady",
@@ -124,7 +124,7 @@ def _orphans(view: View, _: str) -> Verdict:
 
 
 def _api(cluster: Cluster) -> frozenset[Probe[Any]]:
-    return frozenset({LISTED, FLANNEL} if cluster.network.cni == "flannel" else {LISTED})
+    return frozenset({LISTED, POD_NETWORK} if cluster.network.is_ours else {LISTED})
 
 
 def _addresses(node: Mapping[str, Any]) -> Iterator[str]:

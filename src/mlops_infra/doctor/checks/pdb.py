@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from mlops_infra.addons.ml.database import budget_name
-from mlops_infra.addons.ml.shared import DATABASE
-from mlops_infra.addons.ml.shared import NAMESPACE as ML_NAMESPACE
 from mlops_infra.doctor.check import Check, Finding, Severity, Verdict, api_probes
+from mlops_infra.doctor.evidence.addons import self_checked
 from mlops_infra.doctor.evidence.objects import Item, objects_finding, of_objects, pods_of
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
@@ -15,9 +13,6 @@ from mlops_infra.kube.pod import Budget, Pod
 from mlops_infra.phases.lifecycle.outage import only_node
 
 __all__ = ["BLOCKED", "OVERLAP"]
-
-_OF_PRIMARY = (f"{ML_NAMESPACE}/{budget_name('primary')}", f"{ML_NAMESPACE}/{DATABASE}-primary")
-"""The second is the operator's own, which a platform of an earlier release has until its next `up`."""
 
 
 @of_objects("PodDisruptionBudget")
@@ -27,11 +22,7 @@ def _blocked(view: View, budgets: tuple[Item, ...]) -> Verdict:
         # While a pod is down its budget rightly allows no other disruption; checks of pods report that pod.
         if not budget.expected or budget.healthy < budget.expected or budget.allowed:
             continue
-        # Ours, of a controller that cluster.yaml wants once: `drain` knows.
-        if budget.full_name == "ingress-nginx/ingress-nginx-controller" and view.cluster.ingress.replicas == 1:
-            continue
-        # Ours too. CloudNativePG moves the primary away from a cordoned node.
-        if budget.full_name in _OF_PRIMARY:
+        if budget.full_name in self_checked(view.cluster):
             continue
         pods = (pod for pod in map(Pod, pods_of(view) or ()) if pod.kind and budget.covers(pod))
         owners = ", ".join(dict.fromkeys(f"{pod.kind} {pod.owner}" for pod in pods))

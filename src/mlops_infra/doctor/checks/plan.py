@@ -6,7 +6,6 @@ from collections.abc import Callable
 
 from mlops_infra.core import API, Change
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict
-from mlops_infra.doctor.checks.addons import EARLY
 from mlops_infra.doctor.evidence.plan_changes import evidence_of
 from mlops_infra.doctor.view import View
 from mlops_infra.phases.host.running_node import WITH_RESTART
@@ -56,7 +55,8 @@ def plan_drift(claimed: Callable[[Change], bool]) -> Check:
             "ingress.up",
             "ingress.nodeports",
             "ingress.proxyproto",
-            *(check.id for check in EARLY),
+            "storage.provisioner",
+            "metrics.server",
             "monitoring.prometheus",
             "monitoring.alertmanager",
             "monitoring.grafana",

@@ -1,11 +1,15 @@
-"""Checks of the add-ons that cluster.yaml switches on: one Deployment each."""
+"""What the checks of add-ons are made from."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
 
-from mlops_infra.core import ApiObject
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import Reports
+from mlops_infra.addons.declaration import Addon
+from mlops_infra.core import ApiObject, Probe
 from mlops_infra.doctor.check import Check, Finding, Severity, Skipped, Verdict
 from mlops_infra.doctor.evidence.objects import pods_of, volume_nodes
 from mlops_infra.doctor.evidence.workloads import deployment_runs
@@ -14,50 +18,41 @@ from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
 
-__all__ = ["addon_check", "deployment"]
+__all__ = ["LAST", "deployment_check", "runs_check", "self_checked"]
 
 
-def deployment(name: str, namespace: str) -> ApiObject:
-    return ApiObject("apps/v1", "Deployment", name, namespace)
+LAST = "lb.ingress"
+"""The key in an add-on's `CHECKS` for those that come after all checks of hosts, control plane and network."""
 
 
-def addon_check(
-    id_: str,
-    title: str,
-    explanation: str,
-    probe: ApiObject | Callable[[Cluster], ApiObject],
-    is_on: Callable[[Cluster], bool],
-    *,
-    off: str = "",
-    group: str = "",
+def runs_check(addon: Addon, id_: str, title: str, explanation: str, name: str = "", *, group: str = "") -> Check:
+    """A check that the add-on's Deployment is available: the one with this name in `workloads`, if it has several."""
+
+    def chosen(cluster: Cluster) -> list[ApiObject]:
+        return [one for key, one in addon.workloads_of(cluster).items() if name in ("", key)]
+
+    return deployment_check(id_, title, explanation, chosen, group=group)
+
+
+def deployment_check(
+    id_: str, title: str, text: str, chosen: Callable[[Cluster], list[ApiObject]], *, off: str = "", group: str = ""
 ) -> Check:
-    """Judges one Deployment, which may depend on cluster.yaml; skipped if the add-on is off or no node can run it.
-
-    `off`: the reason for that, if it is another one. `group`: of the commands that install it; default: its area.
-    """
+    """A check of the chosen Deployment. `off`: why there is none. `group`: the commands that install it."""
     what, group = title.removeprefix("Does ").removesuffix(" run?"), group or id_.partition(".")[0]
 
-    def chosen(cluster: Cluster) -> ApiObject:
-        return probe if isinstance(probe, ApiObject) else probe(cluster)
-
     def judge(view: View, _: str) -> Verdict:
-        if not is_on(view.cluster):
-            return Skipped(off or f"{group} is off in cluster.yaml, or no node runs ordinary pods")
-        verdict = deployment_runs(view, chosen(view.cluster), what, f"mlops-infra {group} apply")
-        if isinstance(verdict, Finding) and not verdict.is_root_cause:
-            return replace(verdict, hosts=_homes(view, chosen(view.cluster)))
-        return verdict
+        for probe in chosen(view.cluster):
+            verdict = deployment_runs(view, probe, what, f"mlops-infra {group} apply")
+            if isinstance(verdict, Finding) and not verdict.is_root_cause:
+                return replace(verdict, hosts=_homes(view, probe))
+            return verdict
+        return Skipped(off or f"{group} is off in cluster.yaml, or no node runs ordinary pods")
 
-    return Check(
-        id_,
-        title,
-        Severity.WARNING,
-        judge,
-        explanation,
-        scope="cluster",
-        api=lambda cluster: frozenset({chosen(cluster), OBJECTS} if is_on(cluster) else ()),
-        depends_on=("node.ready", "cri.up", "kubelet.up", "cni.flannel", "dns.cluster", "api.lb"),
-    )
+    def probes(cluster: Cluster) -> frozenset[Probe[Any]]:
+        return frozenset(probe for one in chosen(cluster) for probe in (one, OBJECTS))
+
+    causes = ("node.ready", "cri.up", "kubelet.up", "cni.flannel", "dns.cluster", "api.lb")
+    return Check(id_, title, Severity.WARNING, judge, text, scope="cluster", api=probes, depends_on=causes)
 
 
 def _homes(view: View, probe: ApiObject) -> tuple[str, ...]:
@@ -66,3 +61,8 @@ def _homes(view: View, probe: ApiObject) -> tuple[str, ...]:
     homes = volume_nodes(view)
     found = {node for pod in pods if not pod.is_ready for node in (pod.node, *map(homes.get, pod.claims))}
     return tuple(host.name for host in view.cluster.nodes if host.name in found)
+
+
+def self_checked(cluster: Cluster) -> set[str]:
+    """The disruption budgets and webhook Services that the general checks leave to those of add-ons."""
+    return {name for addon in having(Reports) for name in addon.self_checked(cluster)}

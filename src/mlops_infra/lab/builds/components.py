@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from mlops_infra.lab.builds.golang import GoProgram
-from mlops_infra.model.releases.data import flannel_parts
+from mlops_infra.model.releases.addons import traits
 
 __all__ = [
     "CNI_PLUGINS",
+    "CONTROL_PLANE",
+    "INGRESS_MODULE",
     "cni_plugins",
     "containerd",
     "coredns",
@@ -119,7 +121,7 @@ def coredns(version: str) -> GoProgram:
 def flannel(version: str) -> GoProgram:
     """Flannel without its backends for UDP, which is written in C, and for a cloud."""
     module = "github.com/flannel-io/flannel"
-    installer = {"install-conf": f"{module}/cmd/install_conf"} if flannel_parts(version).has_installer else {}
+    installer = {"install-conf": f"{module}/cmd/install_conf"} if traits("flannel", version)["has_installer"] else {}
     return GoProgram(
         name="flannel",
         module=module,

@@ -21,6 +21,7 @@ from mlops_infra.mirror.oci import Image, Layer, LayerFile, files_below, layer_o
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError, Say
 from mlops_infra.mirror.versions import MirrorPlan
+from mlops_infra.model.releases.addons import addon_images
 
 __all__ = ["ImageMaker"]
 
@@ -102,7 +103,7 @@ class ImageMaker:
     def _flannel_cni(self) -> Image:
         """The Go module proxy does not have Flannel's CNI plugin: the image contains a substitute with the same
         name."""
-        reference = f"ghcr.io/flannel-io/flannel-cni-plugin:v{self._plan.versions.flannel_cni}"
+        reference = addon_images("flannel", self._plan.versions)["plugin"]
         self._say(f"image {reference} (substitute)")
         with as_file(files("mlops_infra.lab.builds.stand_ins").joinpath("flannel-cni")) as plugin:
             layer = layer_of_files([LayerFile(plugin, "/flannel")], self._cache, "flannel-cni")

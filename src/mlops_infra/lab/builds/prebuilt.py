@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.lab.builds.prometheus import COMMANDS
 from mlops_infra.mirror.versions import MirrorPlan, Versions
-from mlops_infra.model.releases.addons import addons
+from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.releases.upgrade_path import is_older
 
@@ -25,7 +25,7 @@ def from_debian(versions: Any) -> dict[str, str]:
     return {
         name: getattr(Versions(), name)
         for name in COMMANDS
-        if is_older(getattr(versions, name), minor_of(addons()[name].supported))
+        if is_older(getattr(versions, name), minor_of(components()[name].supported))
     }
 
 

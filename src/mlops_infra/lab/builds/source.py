@@ -12,7 +12,7 @@ from mlops_infra.lab.builds.conda import helm_from_conda, kubernetes_from_conda
 from mlops_infra.lab.builds.golang import GoProgram, Toolchain, build, find_go, libraries_of
 from mlops_infra.lab.builds.images import ImageMaker
 from mlops_infra.lab.builds.packages import PackageVersions, containerd_package, kubernetes_packages
-from mlops_infra.lab.builds.recipes import recipe_of, recipes
+from mlops_infra.lab.builds.recipes import recipes
 from mlops_infra.lab.builds.traefik import build_traefik
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.deb import Deb
@@ -22,16 +22,18 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.programs import missing_programs
 from mlops_infra.mirror.progress import Compiling, MirrorError, Say
 from mlops_infra.mirror.versions import PLATFORM_PACKAGES, MirrorPlan
-from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, artifact, version_key
+from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, version_key
 
 __all__ = ["fill_from_source"]
 
-MODULE_FILES = {
-    "flannel": ("github.com/flannel-io/flannel", "Documentation/kube-flannel.yml"),
-    "metallb": ("go.universe.tf/metallb", "config/manifests/metallb-native.yaml"),
+MODULES = {
+    "flannel": "github.com/flannel-io/flannel",
+    "metallb": "go.universe.tf/metallb",
+    "nvidia_device_plugin": "github.com/NVIDIA/k8s-device-plugin",
+    "cloudnative_pg": "github.com/cloudnative-pg/cloudnative-pg",
+    "kueue": "sigs.k8s.io/kueue",
 }
-"""The path of the manifest in the Go module, where it is identical to the release."""
-INGRESS_FILE = "deploy/static/provider/baremetal/deploy.yaml"
+"""The Go modules that have the pinned manifests of these components, at the paths of their repositories."""
 
 
 def fill_from_source(layout: MirrorLayout, plan: MirrorPlan, say: Say) -> tuple[str, ...]:
@@ -66,22 +68,15 @@ class _Source:
     say: Say
 
     def write_files(self) -> None:
-        for name, (module, path) in MODULE_FILES.items():
-            if name not in self.plan.components:
-                continue
-            version = getattr(self.plan.versions, name)
-            self._write_file(artifact(name, version), module, f"v{version}", path)
-        for addon in self.plan.addons:
-            for name in dict.fromkeys(one.name for one in addon.manifests):
-                item = artifact(name, getattr(self.plan.versions, version_key(name)), addon.manifests)
-                path = item.url.partition(f"/v{item.version}/")[2]
-                self._write_file(item, recipe_of(addon).module, f"v{item.version}", path)
+        versions, parts = self.plan.versions, self.plan.components
+        for item in (one for addon in self.plan.addons for one in addon.mirror_files(versions, parts)):
+            name, path = version_key(item.name), item.url.split("/", 6)[-1]
+            if name in MODULES:
+                self._write_file(item, MODULES[name], f"v{item.version}", path)
+            elif name == "ingress_nginx":
+                self._write_file(item, *programs.INGRESS_MODULE, path)
         if "helm" in self.plan.components:
             self._put_file(HELM_FROM_CONDA, helm_from_conda(self.cache))
-        if "ingress" in self.plan.components:
-            self._write_file(
-                artifact("ingress_nginx", self.plan.versions.ingress_nginx), *programs.INGRESS_MODULE, INGRESS_FILE
-            )
 
     def _write_file(self, item: Artifact, module: str, number: str, path: str) -> None:
         scratch = self.cache.root / ".modules"
@@ -164,7 +159,7 @@ class _Source:
             debs.append(containerd_package(numbers, built["containerd"], runc))
         busybox = ingredients(BASE_CODENAME, self.cache, self.say) / "busybox"
         maker = AddonImages(versions, built, busybox, self.cache, self.say, self.toolchain)
-        debs += (deb for addon in self.plan.addons for deb in recipe_of(addon).packages(maker))
+        debs += (deb for recipe, _ in recipes(self.plan) for deb in recipe.packages(maker))
         return tuple(debs)
 
     def _deb(self, deb: Deb) -> Path:

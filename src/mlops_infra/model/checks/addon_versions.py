@@ -7,7 +7,7 @@ from datetime import date
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.addons import addons, supported_addons
+from mlops_infra.model.releases.addons import components, supported_addons
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.releases.upgrade_path import is_older
 
@@ -32,7 +32,7 @@ def check_addons(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
     """A warning for each add-on past its end of life or without a security fix, and one for all other old ones."""
     old: dict[str, str] = {}
     for name, supported in enabled_addons(cluster).items():
-        addon, version = addons()[name], getattr(cluster.versions, name)
+        addon, version = components()[name], getattr(cluster.versions, name)
         minor = ".".join(version.split(".")[:2])
         end, fixes = addon.ends.get(minor), ", ".join(fix.id for fix in releases().lacking(name, version))
         problems = [f"{minor} reached its end of life on {end}"] if end and end < today else []
@@ -43,7 +43,7 @@ def check_addons(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
         elif end is None and is_older(minor, ".".join(supported.split(".")[:2])):
             old[name] = supported
     if old:
-        listed = ", ".join(f"{addons()[name].title} {getattr(cluster.versions, name)}" for name in old)
+        listed = ", ".join(f"{components()[name].title} {getattr(cluster.versions, name)}" for name in old)
         yield ConfigFinding(
             ("versions", next(iter(old))), f"no longer maintained: {listed}", _remedy(old), warning=True
         )

@@ -12,7 +12,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
 
-__all__ = ["check_ml", "outdated_store"]
+__all__ = ["check_ml", "check_store", "outdated_store"]
 
 _SUPPORTED = ("1.34", "1.35", "1.36")
 """The Kubernetes of CloudNativePG 1.30 (its page "Supported releases")."""
@@ -93,3 +93,8 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
         message = f"CloudNativePG 1.30 is supported on Kubernetes {_SUPPORTED[0]} to {_SUPPORTED[-1]}"
         hint = "use one of these, or the site's own PostgreSQL (`ml.database`)"
         yield ConfigFinding(("versions", "kubernetes"), message, hint, warning=True)
+
+
+def check_store(cluster: Cluster) -> Iterator[ConfigFinding]:
+    if fault := outdated_store(cluster):
+        yield ConfigFinding(("ml",), fault, "run `mlops-infra ml migrate`", warning=True)

@@ -97,7 +97,7 @@ def _kernel(cluster: Cluster) -> Iterator[ConfigFinding]:
             yield ConfigFinding(keys, message, "write digits only, and 1 or 0 for on and off", warning=not is_clear)
         elif least is not None and value.lstrip("-").isdecimal() and not least <= float(value) <= most:
             yield ConfigFinding(keys, f"the kernel accepts {least} to {most} for `{name}`")
-        elif name in _NEEDED and value == "0" and cluster.network.cni == "flannel":
+        elif name in _NEEDED and value == "0" and cluster.network.is_ours:
             yield ConfigFinding(keys, f"pods cannot reach each other or Services without `{name}`", "remove it")
 
 

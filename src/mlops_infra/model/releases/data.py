@@ -9,19 +9,18 @@ from dataclasses import dataclass
 from datetime import date
 from functools import cache
 from importlib.resources import files
-from typing import TypeVar
+from pathlib import Path
+from typing import Any, TypeVar
 
 __all__ = [
     "Bounds",
     "Companions",
     "Fix",
-    "FlannelParts",
-    "MetallbMetrics",
     "Minor",
     "Releases",
+    "addon_files",
+    "entries_up_to",
     "etcd_image",
-    "flannel_parts",
-    "metallb_metrics",
     "minor_of",
     "parse_version",
     "releases",
@@ -89,28 +88,6 @@ class Bounds:
 
 
 @dataclass(frozen=True, slots=True)
-class FlannelParts:
-    """What belongs to a version of Flannel: the version of the image with its CNI plugin, the TCP port of every node on
-    which it tells its health, and whether its image has the program `install-conf`."""
-
-    cni_plugin: str
-    health_port: int | None = None
-    has_installer: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class MetallbMetrics:
-    """How a version of MetalLB serves its metrics: the TCP port, which is on nodes too, and its name in the pods.
-
-    `is_protected`: over HTTPS, and only to clients with a token that may read /metrics.
-    """
-
-    port: int
-    port_name: str
-    is_protected: bool = False
-
-
-@dataclass(frozen=True, slots=True)
 class Releases:
     """All release data."""
 
@@ -135,9 +112,6 @@ class Releases:
     kubeadm_gates: Mapping[str, tuple[str, ...]]
     """The feature gates of kubeadm itself, by minor release."""
     fixes: tuple[Fix, ...]
-    flannel: Mapping[str, FlannelParts]
-    metallb: Mapping[str, MetallbMetrics]
-    """Both by the minor release from which they are used."""
     ingress_nginx_retired: date
     traefik: Bounds
 
@@ -172,10 +146,18 @@ def minor_of(version: str) -> str:
 
 
 @cache
+def addon_files() -> dict[str, dict[str, Any]]:
+    """The content of each add-on's release.toml, by the name of its folder."""
+    found = sorted(Path(__file__).parents[2].glob("addons/*/release.toml"))
+    return {path.parent.name: tomllib.loads(path.read_text("utf-8")) for path in found}
+
+
+@cache
 def releases() -> Releases:
     """The release data of this program version."""
     data = tomllib.loads((files("mlops_infra.model.releases") / "release_data.toml").read_text("utf-8"))
-    kubernetes = data["kubernetes"]
+    kubernetes, ingress = data["kubernetes"], addon_files()["ingress"]["versions"]
+    fixes = (fix for one in (data, *addon_files().values()) for fix in one.get("fixes", ()))
     tables = {
         name: {
             m: Minor(m, i["eol"], i["last"], i.get("final", False), i.get("is_packaged", True))
@@ -197,11 +179,9 @@ def releases() -> Releases:
         etcd=kubernetes["etcd"],
         companions={v: Companions(**images) for v, images in kubernetes["companions"].items()},
         kubeadm_gates={m: tuple(gates) for m, gates in kubernetes["kubeadm_gates"].items()},
-        fixes=tuple(Fix(**{**fix, "fixed": tuple(fix["fixed"])}) for fix in data["fixes"]),
-        flannel={minor: FlannelParts(**parts) for minor, parts in data["flannel"]["parts"].items()},
-        metallb={minor: MetallbMetrics(**metrics) for minor, metrics in data["metallb"]["metrics"].items()},
-        ingress_nginx_retired=data["ingress_nginx"]["retired"],
-        traefik=Bounds(**data["traefik"]),
+        fixes=tuple(Fix(**{**fix, "fixed": tuple(fix["fixed"])}) for fix in fixes),
+        ingress_nginx_retired=ingress["ingress_nginx"]["ends"]["all"],
+        traefik=Bounds(**ingress["traefik"]["bounds"]),
     )
 
 
@@ -211,27 +191,17 @@ def versions_with(kubernetes: str) -> Mapping[str, str]:
     Empty for text that is not a version.
     """
     found: dict[str, str] = {}
-    for versions in _up_to(kubernetes, releases().together):
+    for versions in entries_up_to(kubernetes, releases().together):
         found = {**versions, **found}
     return found
 
 
 def etcd_image(kubernetes: str) -> str:
     """The image of etcd for this Kubernetes, with its tag; empty where kubeadm's own is used."""
-    return next(_up_to(kubernetes, releases().etcd), "")
+    return next(entries_up_to(kubernetes, releases().etcd), "")
 
 
-def flannel_parts(version: str) -> FlannelParts:
-    """What belongs to this version of Flannel."""
-    return next(_up_to(version, releases().flannel))
-
-
-def metallb_metrics(version: str) -> MetallbMetrics:
-    """How this version of MetalLB serves its metrics."""
-    return next(_up_to(version, releases().metallb))
-
-
-def _up_to(version: str, by_minor: Mapping[str, T]) -> Iterator[T]:
+def entries_up_to(version: str, by_minor: Mapping[str, T]) -> Iterator[T]:
     """The entries for this version and older ones, newest first. `by_minor` begins with the oldest minor release."""
     number = parse_version(version) or ()
     entries = reversed([*by_minor.items()])

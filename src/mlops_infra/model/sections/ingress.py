@@ -49,6 +49,11 @@ class IngressController(Section):
         return self
 
     @property
+    def component(self) -> str:
+        """The controller's name in `versions`."""
+        return "traefik" if self.controller == "traefik" else "ingress_nginx"
+
+    @property
     def health_path(self) -> str:
         """The path of the load balancer's health check on the node ports; empty: it only checks the TCP connection."""
         return "" if self.controller == "none" else "/healthz"

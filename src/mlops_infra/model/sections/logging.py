@@ -2,20 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Literal
 
 from mlops_infra.model.sections.base import FileName, NodePort, Section
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.units import Days, Size
 from mlops_infra.model.sections.values import Cidr, LoginName
 
-__all__ = ["LOG_PARTS", "PYTHON", "VMAUTH", "Logging", "log_images"]
-
-LOG_PARTS = ("victorialogs", "opensearch", "elasticsearch", "logstash")
-VMAUTH = "1.148.0"
-"""The version of the proxy that checks passwords for every store."""
-PYTHON = "library/python:3.13-slim"
-"""The image on docker.io that runs our own scripts in pods."""
+__all__ = ["Logging"]
 
 
 class Logging(Section):
@@ -52,32 +46,5 @@ class Logging(Section):
 
     @property
     def parts(self) -> tuple[str, ...]:
-        """Those of LOG_PARTS that are enabled."""
+        """The store, and Logstash if it is enabled."""
         return (self.store, *(["logstash"] if self.logstash else [])) if self.enabled else ()
-
-
-def log_images(part: str, versions: Any) -> dict[str, str]:
-    """The images of one of LOG_PARTS by their purpose. `versions`: an object with attributes such as `opensearch`."""
-    fluentd = f"fluent/fluentd-kubernetes-daemonset:v{versions.fluentd}-debian"
-    beside = {"vmauth": f"victoriametrics/vmauth:v{VMAUTH}", "sidecar": PYTHON}
-    images = {
-        "victorialogs": {
-            "store": f"victoriametrics/victoria-logs:v{versions.victorialogs}",
-            "collector": f"victoriametrics/vlagent:v{versions.victorialogs}",
-            **beside,
-        },
-        "opensearch": {
-            "store": f"opensearchproject/opensearch:{versions.opensearch}",
-            "page": f"opensearchproject/opensearch-dashboards:{versions.opensearch}",
-            "collector": f"{fluentd}-opensearch-1",
-            **beside,
-        },
-        "elasticsearch": {
-            "store": f"library/elasticsearch:{versions.elasticsearch}",
-            "page": f"library/kibana:{versions.elasticsearch}",
-            "collector": f"{fluentd}-elasticsearch8-1",
-            **beside,
-        },
-        "logstash": {"logstash": f"library/logstash:{versions.elasticsearch}"},
-    }
-    return {purpose: f"docker.io/{image}" for purpose, image in images[part].items()}

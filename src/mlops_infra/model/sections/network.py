@@ -31,5 +31,10 @@ class Network(Section):
     """The DNS domain of Services."""
 
     @property
+    def is_ours(self) -> bool:
+        """Whether mlops-infra installs the pod network."""
+        return self.cni != "none"
+
+    @property
     def has_tunnel(self) -> bool:
         return self.cni == "flannel" and self.backend != "host-gw"

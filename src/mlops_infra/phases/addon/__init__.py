@@ -1,1 +1,1 @@
-"""The phases that install objects in the Kubernetes API."""
+"""What add-ons are made from. The add-ons themselves are in `mlops_infra.addons`."""

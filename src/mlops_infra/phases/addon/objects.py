@@ -1,4 +1,4 @@
-"""Short constructors for objects of the Kubernetes API."""
+"""Constructors for the objects of the Kubernetes API that are computed, or have only a name to tell them apart."""
 
 from __future__ import annotations
 
@@ -7,30 +7,29 @@ import hashlib
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.resources.api_ownership import ADOPTED, KEEP
+
 __all__ = [
     "NAME_LABEL",
     "NOBODY",
-    "account",
+    "Manifest",
+    "balanced",
+    "binding",
     "budget",
     "cluster_role",
-    "cluster_role_binding",
     "config_map",
     "config_maps",
-    "container",
-    "daemon_set",
-    "deployment",
     "digest",
-    "from_secret",
     "labels",
     "metadata",
     "namespace",
+    "never_deleted",
     "pod_security",
-    "port",
-    "role_binding",
     "rule",
     "secret",
-    "service",
-    "stateful_set",
+    "volume_claim",
+    "web_service",
 ]
 
 Manifest = dict[str, Any]
@@ -57,10 +56,6 @@ def namespace(name: str, *, privileged: bool = False) -> Manifest:
     return {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata(name, labels={**labels(name), **level})}
 
 
-def account(name: str, inside: str) -> Manifest:
-    return {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata(name, inside, labels=labels(name))}
-
-
 def rule(groups: str, resources: str, verbs: str = "get list watch") -> Manifest:
     """Arguments are separated by spaces; `core` stands for the API group with an empty name."""
     return {
@@ -74,28 +69,6 @@ def cluster_role(name: str, rules: Sequence[Manifest], **more: Any) -> Manifest:
     return {
         "apiVersion": f"{_RBAC}/v1", "kind": "ClusterRole", "metadata": metadata(name, **more), "rules": list(rules)
     }  # fmt: skip
-
-
-def cluster_role_binding(name: str, role: str, inside: str, who: str) -> Manifest:
-    """Binds the ClusterRole `role` to the service account `who` in the namespace `inside`."""
-    return {
-        "apiVersion": f"{_RBAC}/v1",
-        "kind": "ClusterRoleBinding",
-        "metadata": metadata(name),
-        "roleRef": {"apiGroup": _RBAC, "kind": "ClusterRole", "name": role},
-        "subjects": [{"kind": "ServiceAccount", "name": who, "namespace": inside}],
-    }
-
-
-def role_binding(name: str, kind: str, role: str, inside: str, who: str) -> Manifest:
-    """Binds a Role or ClusterRole (`kind`) in the namespace `inside` only."""
-    return {
-        "apiVersion": f"{_RBAC}/v1",
-        "kind": "RoleBinding",
-        "metadata": metadata(name, inside),
-        "roleRef": {"apiGroup": _RBAC, "kind": kind, "name": role},
-        "subjects": [{"kind": "ServiceAccount", "name": who, "namespace": inside}],
-    }
 
 
 def config_map(name: str, inside: str, files: Mapping[str, str]) -> Manifest:
@@ -119,70 +92,6 @@ def config_maps(name: str, inside: str, files: Mapping[str, str], volume: str) -
     return made, {"name": f"{volume}-{len(made)}", "projected": {"sources": sources}}
 
 
-def secret(name: str, inside: str, files: Mapping[str, str]) -> Manifest:
-    data = {key: base64.b64encode(text.encode()).decode() for key, text in files.items()}
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": metadata(name, inside), "type": "Opaque", "data": data}
-
-
-def from_secret(variable: str, name: str, key: str) -> Manifest:
-    """An environment variable with one value of a Secret."""
-    return {"name": variable, "valueFrom": {"secretKeyRef": {"name": name, "key": key}}}
-
-
-def port(name: str, number: int, target: str = "", **more: Any) -> Manifest:
-    """A port of a Service. `target` is the container's port; by default the one with the same name."""
-    return {"name": name, "port": number, "protocol": "TCP", "targetPort": target or name, **more}
-
-
-def service(name: str, inside: str, selects: str, ports: Sequence[Manifest], **spec: Any) -> Manifest:
-    return {
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": metadata(name, inside, labels=labels(selects)),
-        "spec": {"selector": labels(selects), "ports": list(ports), **spec},
-    }
-
-
-def container(
-    name: str,
-    image: str,
-    args: Sequence[str],
-    *,
-    ports: Mapping[str, int],
-    cpu: str,
-    memory: str,
-    mounts: Mapping[str, str] | None = None,
-    ready: tuple[str, str] | None = None,
-    alive: tuple[str, str] | None = None,
-    **more: Any,
-) -> Manifest:
-    """`cpu` and `memory` are requests. `mounts`: volumes by path. `ready`, `alive`: path and port of the probes.
-
-    The root filesystem is read-only, and the process cannot gain privileges.
-    """
-    made: Manifest = {
-        "name": name,
-        "image": image,
-        "imagePullPolicy": "IfNotPresent",
-        "args": list(args),
-        "ports": [{"name": n, "containerPort": p, "protocol": "TCP"} for n, p in ports.items()],
-        "resources": {"requests": {"cpu": cpu, "memory": memory}},
-        "securityContext": {
-            "allowPrivilegeEscalation": False,
-            "readOnlyRootFilesystem": True,
-            "capabilities": {"drop": ["ALL"]},
-        },
-        **more,
-    }
-    if mounts:
-        made["volumeMounts"] = [{"name": volume, "mountPath": path} for path, volume in mounts.items()]
-    if ready:
-        made["readinessProbe"] = _http_probe(*ready, period=5)
-    if alive:
-        made["livenessProbe"] = {**_http_probe(*alive, period=15), "failureThreshold": 6}
-    return made
-
-
 def pod_security(user: int, *, owns_volumes: bool = False) -> Manifest:
     """The security context of a pod that runs as `user` with the runtime's default seccomp profile.
 
@@ -190,27 +99,6 @@ def pod_security(user: int, *, owns_volumes: bool = False) -> Manifest:
     """
     group = {"runAsGroup": user, "fsGroup": user} if owns_volumes else {}
     return {"runAsNonRoot": True, "runAsUser": user, **group, "seccompProfile": {"type": "RuntimeDefault"}}
-
-
-def deployment(
-    name: str, inside: str, pod: Manifest, *, replicas: int = 1, notes: Mapping[str, str] | None = None, **spec: Any
-) -> Manifest:
-    """`notes`: annotations of its pods. When they change, the pods are replaced."""
-    return _workload("Deployment", name, inside, pod, {"replicas": replicas, **spec}, notes=notes)
-
-
-def daemon_set(name: str, inside: str, pod: Manifest, *, notes: Mapping[str, str] | None = None) -> Manifest:
-    # Half of the pods at once: users are not served by them.
-    update = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": "50%"}}
-    return _workload("DaemonSet", name, inside, pod, {"updateStrategy": update}, notes=notes)
-
-
-def stateful_set(
-    name: str, inside: str, pod: Manifest, *, replicas: int, notes: Mapping[str, str] | None = None, **spec: Any
-) -> Manifest:
-    """Its pods start together."""
-    spec |= {"replicas": replicas, "podManagementPolicy": "Parallel"}
-    return _workload("StatefulSet", name, inside, pod, spec, notes=notes)
 
 
 def budget(name: str, inside: str) -> Manifest:
@@ -224,19 +112,63 @@ def digest(*texts: str) -> str:
     return hashlib.sha256("\0".join(texts).encode()).hexdigest()[:16]
 
 
-def _workload(
-    kind: str, name: str, inside: str, pod: Manifest, spec: Manifest, *, notes: Mapping[str, str] | None
-) -> Manifest:
-    inner = {"labels": labels(name), **({"annotations": dict(notes)} if notes else {})}
+def binding(kind: str, role: str, *, to: str, name: str = "", inside: str = "") -> Manifest:
+    """The binding of a Role or ClusterRole to the service account `NAMESPACE/NAME`, by default named as the role."""
+    home, _, account = to.partition("/")
     return {
-        "apiVersion": "apps/v1",
-        "kind": kind,
-        "metadata": metadata(name, inside, labels=labels(name)),
-        "spec": {"selector": {"matchLabels": labels(name)}, "template": {"metadata": inner, "spec": pod}, **spec},
+        "apiVersion": f"{_RBAC}/v1",
+        "kind": f"{kind}Binding",
+        "metadata": metadata(name or role, (inside or home) if kind == "Role" else ""),
+        "roleRef": {"apiGroup": _RBAC, "kind": kind, "name": role},
+        "subjects": [{"kind": "ServiceAccount", "name": account, "namespace": home}],
     }
 
 
-def _http_probe(path: str, port_name: str, *, period: int) -> Manifest:
-    scheme = "HTTPS" if port_name == "https" else "HTTP"
-    target = {"path": path, "port": port_name, "scheme": scheme}
-    return {"httpGet": target, "periodSeconds": period, "timeoutSeconds": 3}
+def encoded(files: Mapping[str, str]) -> dict[str, str]:
+    return {key: base64.b64encode(text.encode()).decode() for key, text in files.items()}
+
+
+def secret(name: str, inside: str, files: Mapping[str, str]) -> Manifest:
+    data = encoded(files)
+    return {"apiVersion": "v1", "kind": "Secret", "metadata": metadata(name, inside), "type": "Opaque", "data": data}
+
+
+def web_service(
+    name: str, inside: str, selects: str, port: int, *, target: int | str = "web", node_port: int = 0, **spec: Any
+) -> Manifest:
+    """A Service with the one port `web`, for the pods of the workload `selects`."""
+    web = {"name": "web", "port": port, "protocol": "TCP", "targetPort": target}
+    if node_port:
+        web["nodePort"], spec["type"] = node_port, "NodePort"
+    meta, spec = metadata(name, inside, labels=labels(selects)), {"selector": labels(selects), "ports": [web], **spec}
+    return {"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": spec}
+
+
+def data_volume(cluster: Cluster, claim: str, size: str) -> dict[str, Any]:
+    """The volume `data` of a pod: the claim, or without a storage class a directory that is lost with the pod."""
+    if cluster.storage.claimed:
+        return {"name": "data", "persistentVolumeClaim": {"claimName": claim}}
+    return {"name": "data", "emptyDir": {"sizeLimit": size}}
+
+
+def never_deleted(manifest: dict[str, Any]) -> dict[str, Any]:
+    """The object, marked so that it stays when its add-on is switched off."""
+    manifest["metadata"].setdefault("annotations", {})[ADOPTED] = KEEP
+    return manifest
+
+
+def volume_claim(cluster: Cluster, name: str, inside: str, size: str | None) -> list[Manifest]:
+    """The claim for a volume of an add-on; nothing without a size or a storage class."""
+    spec = {"accessModes": ["ReadWriteOnce"], "storageClassName": cluster.storage.claimed}
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata(name, inside)}
+    sized = {"spec": spec | {"resources": {"requests": {"storage": size}}}}
+    return [claim | sized] if size and cluster.storage.claimed else []
+
+
+def balanced(cluster: Cluster, allow_from: Sequence[str]) -> Manifest:
+    """The fields of a LoadBalancer Service that admits only these networks; by default the hosts' network."""
+    hosts = (f"{host.node_address}/{128 if ':' in host.node_address else 32}" for host in cluster.all_hosts)
+    sources = allow_from or ([cluster.network.node_cidr] if cluster.network.node_cidr else hosts)
+    # `Local` preserves the client's address, which is what the restriction checks.
+    kind = {"type": "LoadBalancer", "allocateLoadBalancerNodePorts": False, "externalTrafficPolicy": "Local"}
+    return kind | {"loadBalancerSourceRanges": list(sources)}

@@ -93,7 +93,7 @@ def rules(cluster: Cluster, host: Host) -> str:
         guards=guards,
         chains=list(dict.fromkeys(guard.peers for guard in guards)),
         pod_cidr=cluster.network.pod_cidr,
-        has_flannel=cluster.network.cni == "flannel",
+        has_flannel=cluster.network.is_ours,
     )
 
 

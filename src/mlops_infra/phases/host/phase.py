@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
-from mlops_infra.addons.catalogue import on_host
-from mlops_infra.addons.flannel.direct_routes import direct_routes
-from mlops_infra.addons.flannel.pod_interfaces import pod_interfaces
-from mlops_infra.core import FailurePolicy, Phase, Resource, Secret, Step
+from mlops_infra.addons.capabilities import added_to, host_needs
+from mlops_infra.core import FailurePolicy, Phase, Resource, Step
 from mlops_infra.model.cluster import AUDIT_POLICY, Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ranges import is_address
@@ -80,10 +76,7 @@ $nrconf{override_rc}{qr(^(containerd|kubelet|haproxy|keepalived)\\.service$)} = 
 def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """Repositories, packages, kernel settings, swap, /etc/hosts and time, on all hosts in parallel."""
     repositories = _repositories(cluster, context)
-    steps = tuple(
-        Step(NAME, host.name, _resources(cluster, host, repositories, context.mirror_logins))
-        for host in cluster.all_hosts
-    )
+    steps = tuple(Step(NAME, host.name, _resources(cluster, host, repositories, context)) for host in cluster.all_hosts)
     return Phase(NAME, "Host preparation", steps, FailurePolicy(0.5))
 
 
@@ -114,7 +107,7 @@ def _repositories(cluster: Cluster, context: PhaseContext) -> tuple[Distribution
 
 
 def _resources(
-    cluster: Cluster, host: Host, repositories: tuple[DistributionRepository, ...], logins: Mapping[str, Secret]
+    cluster: Cluster, host: Host, repositories: tuple[DistributionRepository, ...], context: PhaseContext
 ) -> tuple[Resource, ...]:
     settings, is_node = cluster.host, cluster.role(host.name) != "lb"
     repositories = repositories if is_node or cluster.mirrors.apt else ()
@@ -126,7 +119,7 @@ def _resources(
             host,
             (
                 *host_names(endpoint_entries(cluster)),
-                apt_logins(cluster.mirrors.apt, logins),
+                apt_logins(cluster.mirrors.apt, context.mirror_logins),
                 *apt_proxy(cluster),
                 *([Packages("certificates", {"ca-certificates": None})] if has_https else ()),
                 *repositories,
@@ -147,10 +140,10 @@ def _resources(
     system: list[Resource] = []
     if is_node:
         modules = tuple(dict.fromkeys((*MODULES, *settings.modules)))
-        more = {key: value for one in on_host(cluster, host) for key, value in one.sysctls.items()}
+        more = {key: value for one in host_needs(cluster, host) for key, value in one.sysctls.items()}
         system += [KernelModules(modules), Sysctls({**SYSCTLS, **more, **settings.sysctls}, settings.skip_sysctls)]
         system += [SwapOff()] if settings.swap == "off" else []
-        system += [*pod_interfaces(cluster), *direct_routes(cluster)]
+        system += added_to(NAME, cluster, context)
     elif settings.sysctls:
         system.append(Sysctls(settings.sysctls, settings.skip_sysctls))
     if cluster.role(host.name) == "master":

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.catalogue import on_host
+from mlops_infra.addons.capabilities import host_needs
 from mlops_infra.core import (
     Change,
     Facts,
@@ -101,7 +101,7 @@ def containerd_config(cluster: Cluster, host: Host | None = None) -> str:
             }
         },
     }
-    for addon in on_host(cluster, host) if host else ():
+    for addon in host_needs(cluster, host) if host else ():
         ours = deep_merged(ours, addon.containerd)
     return _HEADER + to_toml(deep_merged(ours, cluster.containerd.config))
 

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.ingress.wildcard import wildcard_timer
-from mlops_infra.addons.monitoring.host_exporters import master_exporter
-from mlops_infra.addons.monitoring.login import login_on_master
+from mlops_infra.addons.capabilities import added_to
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Stat, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
@@ -97,7 +95,5 @@ def _resources(cluster: Cluster, host: Host, context: PhaseContext) -> tuple[Res
         *kept(host, (OnlyWhere(data, Stat(data.path), lambda found: found is None or found.kind != "symlink"),)),
         *approver_resources(cluster),
         *renewal_resources(cluster, host),
-        *master_exporter(cluster),
-        *login_on_master(cluster, context.monitoring.login),
-        *wildcard_timer(cluster),
+        *added_to("masters", cluster, context),
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.monitoring.host_exporters import balancer_exporter
+from mlops_infra.addons.capabilities import added_to
 from mlops_infra.core import API, Command, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT
@@ -43,7 +43,7 @@ def lb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
         Step(
             NAME,
             host.name,
-            (*resources, *vip_resources(cluster, host), *balancer_exporter(cluster)),
+            (*resources, *vip_resources(cluster, host), *added_to("lb", cluster, context)),
             left,
             needs=frozenset({StepId("hosts", host.name)}),
         )

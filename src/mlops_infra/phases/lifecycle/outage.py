@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from mlops_infra.addons.ingress.entry_points import CONTROLLER_LABELS, NAMESPACE
-from mlops_infra.addons.ingress.nginx import CONTROLLER
-from mlops_infra.addons.ingress.traefik import TRAEFIK
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.core import Facts, FailurePolicy, Operation, Phase, Step, StepId
 from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
@@ -18,7 +17,6 @@ from mlops_infra.phases.lb.phase import DISABLED, haproxy_file
 
 __all__ = ["Outage", "ids_of", "maintained", "moved", "only_node"]
 
-_INGRESS = {"nginx": CONTROLLER, "traefik": TRAEFIK}
 _PHASES = {
     Reason.MAINTENANCE: ("maintenance-leave", "maintenance-drain", "maintenance-back", "maintenance-rejoin"),
     Reason.REMOVAL: ("node-leave", "node-drain", "node-back", "node-back"),
@@ -120,11 +118,9 @@ def only_node(cluster: Cluster) -> str:
 
 def moved(cluster: Cluster) -> tuple[Deployment, ...]:
     """The Deployments of the platform that may have all pods on one node. A drain starts new ones elsewhere first."""
-    labels = ",".join(f"{key}={value}" for key, value in CONTROLLER_LABELS.items())
-    ingress = _INGRESS.get(cluster.ingress.controller, "") if len(cluster.pod_nodes) > 1 else ""
     return (
         *((Deployment("kube-system", "coredns", "k8s-app=kube-dns"),) if len(cluster.nodes) > 1 else ()),
-        *((Deployment(NAMESPACE, ingress, labels),) if ingress else ()),
+        *(one for addon in having(RunsOnHosts) for one in addon.moved_before_drains(cluster)),
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mlops_infra.addons.catalogue import on_host
+from mlops_infra.addons.capabilities import host_needs
 from mlops_infra.core import Command, Phase, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -24,7 +24,7 @@ def updates_of(cluster: Cluster, host: Host) -> Updates:
 def kernel_probe(cluster: Cluster, host: Host) -> Command:
     """For `boot_state`."""
     vxlan = ("vxlan",) if cluster.network.has_tunnel else ()
-    more = (module for addon in on_host(cluster, host) for module in addon.modules)
+    more = (module for addon in host_needs(cluster, host) for module in addon.modules)
     return boot_probe((*MODULES, *vxlan, *more) if host in cluster.nodes else (), _driver(cluster, host))
 
 
@@ -53,7 +53,7 @@ def kubelet_phase(host: Host) -> Phase:
 
 
 def _driver(cluster: Cluster, host: Host) -> str:
-    return "|".join(addon.driver for addon in on_host(cluster, host) if addon.driver)
+    return "|".join(addon.driver for addon in host_needs(cluster, host) if addon.driver)
 
 
 def _shared_address(cluster: Cluster, host: Host) -> str:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mlops_infra.addons.monitoring.host_exporters import no_balancer_exporter
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.core import FailurePolicy, Phase, Step
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -30,7 +31,8 @@ def removal_phases(cluster: Cluster, host: Host, by: Host, *, runs: bool, resets
 
 def reset_phases(cluster: Cluster, hosts: Iterable[Host]) -> tuple[Phase, ...]:
     """All at the same time, because nothing has to go on working. One that fails stops no other."""
-    declared = (VipGone(), no_balancer_exporter(), *host_names(()), Removals(frozenset()))
+    of_addons = (one for addon in having(RunsOnHosts) for one in addon.on_reset)
+    declared = (VipGone(), *of_addons, *host_names(()), Removals(frozenset()))
     steps = (
         Step("bare", host.name, declared, operations=(reset_host(host.name, cluster.storage.path),)) for host in hosts
     )

@@ -9,7 +9,7 @@ from typing import Any
 from mlops_infra.core import Change, Facts, Kind, Phase, Probe, PutFile, Shell, Stat
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import etcd_image
-from mlops_infra.phases.addon.images import images_in
+from mlops_infra.phases.addon.manifests import images_in
 from mlops_infra.phases.host import runtime
 from mlops_infra.render import render
 from mlops_infra.resources import ApiObjects

@@ -7,8 +7,8 @@ from shlex import quote
 from statistics import median
 from typing import Any
 
-from mlops_infra.addons.catalogue import enabled, on_host
-from mlops_infra.addons.flannel.addon import backend_findings
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import RunsOnHosts, host_needs
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
@@ -53,7 +53,7 @@ busy workstation reads the clocks over a few seconds."""
 def probes(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     """The queries to one host. On a host in service the script only checks a few files."""
     on_master = MANIFESTS | {DECLARED} if cluster.role(host.name) == "master" else ()
-    of_addons = (probe for one in on_host(cluster, host) for probe in one.probes)
+    of_addons = (probe for one in host_needs(cluster, host) for probe in one.probes)
     return frozenset({System(), APT_POLICY, _command(cluster, host), *_mounted(cluster, host), *on_master, *of_addons})
 
 
@@ -74,7 +74,8 @@ def judge(
     for host in cluster.all_hosts:
         if host.name in systems:
             found += _machine(cluster, host, systems[host.name])
-            found += (one for addon in enabled(cluster) for one in addon.preflight(cluster, host, facts[host.name]))
+            for addon in having(RunsOnHosts, cluster):
+                found += addon.preflight(cluster, host, facts[host.name])
         answer = facts[host.name].value(_command(cluster, host)) if host.name in facts else None
         if answer is not None:
             report = reports[host.name] = parse_report(answer.stdout)
@@ -91,7 +92,6 @@ def judge(
     found += _clocks(systems)
     found += _clones(systems, cards)
     found += drift(cluster, api)
-    found += backend_findings(cluster, api)
     found += encryption_findings(cluster, facts, api)
     found += judge_undeclared(cluster, facts, api)
     foreign = [name for name, report in reports.items() if _is_foreign(report)]
@@ -285,8 +285,7 @@ def _disks(cluster: Cluster, host: Host, report: HostReport) -> Iterator[Preflig
             yield PreflightFinding(host.name, "refuse", brief, "", "free disk space, or enlarge the disk")
     if report.disk and report.disk_size and report.image_disk is None and cluster.runs_pods(host):
         parts = {"images": _IMAGES, "the kubelet's reserve of 15%": report.disk_size * 15 // 100}
-        parts |= {"metrics": _mib(cluster.monitoring.prometheus.volume)} if cluster.monitoring.enabled else {}
-        parts |= {"logs": _mib(cluster.logging.volume)} if cluster.logging.enabled else {}
+        parts |= {what: _mib(size) for one in host_needs(cluster, host) for what, size in one.disk.items()}
         if NEEDS[role][2] <= report.disk < (needed := sum(parts.values())):
             brief = f"{report.disk} MiB free below /var/lib: with less than {needed} the kubelet may evict pods"
             cause = ", ".join(f"{size} MiB for {what}" for what, size in parts.items() if size)

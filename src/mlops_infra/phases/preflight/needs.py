@@ -11,7 +11,7 @@ from typing import Any
 from mlops_infra.core import ABSENT, Facts, Package, Phase, Plan, System
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import etcd_image, releases
-from mlops_infra.phases.addon.images import images_in
+from mlops_infra.phases.addon.manifests import images_in
 from mlops_infra.phases.host.distribution import DistributionRepository
 from mlops_infra.phases.host.node_packages import containerd_packages, kubernetes_packages
 from mlops_infra.phases.host.running_node import JOINED

@@ -6,24 +6,25 @@ The ports are those of https://kubernetes.io/docs/reference/networking/ports-and
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-from mlops_infra.addons.catalogue import enabled
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import HostPort, UsesPorts
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.data import flannel_parts, metallb_metrics
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host, Role
 from mlops_infra.model.sections.ranges import is_address
 
 __all__ = [
     "CLIENTS",
+    "KUBELET_PORT",
     "Guarded",
     "Peers",
     "Service",
     "guarded_ports",
     "is_ipv4",
+    "metrics_ports",
     "needed_ports",
     "node_connections",
     "services",
@@ -31,10 +32,10 @@ __all__ = [
     "udp_targets",
 ]
 
-_KUBELET, _ETCD = 10250, (2379, 2380)
+KUBELET_PORT, _ETCD = 10250, (2379, 2380)
 _ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER = 2381, 10257, 10259
 _PROXY_METRICS, _PROXY_HEALTH = 10249, 10256
-_NODE_EXPORTER, _SPEAKERS, _VXLAN = 9100, 7946, 8472
+_VXLAN = 8472
 NODE_PORTS = "30000-32767"
 
 Peers = Literal["masters", "nodes", "hosts", "pods"]
@@ -74,32 +75,32 @@ _METRICS_PEERS = 8
 def needed_ports(cluster: Cluster, role: Role) -> frozenset[int]:
     """TCP ports that must be free on a bare host of this role."""
     lb = cluster.lb
-    exporter = {_NODE_EXPORTER} if is_wanted(cluster) else set()
+    of_addons = {port.number for port in _addon_ports(cluster, role) if port.must_be_free}
     if role == "lb":
-        return frozenset(exporter | {lb.api_port, lb.ingress.http_port, lb.ingress.https_port, lb.stats.port})
-    node = exporter | {_KUBELET, 10248, 10249, 10256, *_flannel_health(cluster), *_addon_ports(cluster)}
+        return frozenset(of_addons | {lb.api_port, lb.ingress.http_port, lb.ingress.https_port, lb.stats.port})
+    node = of_addons | {KUBELET_PORT, 10248, 10249, 10256}
     return frozenset(node | {MASTER_PORT, *_ETCD, 2381, 10257, 10259} if role == "master" else node)
 
 
 def guarded_ports(cluster: Cluster, role: Role) -> Iterator[Guarded]:
     """The ports of a host of this role that are not open to all. SSH, the API and the ports of ingress are open."""
+    of_addons = [port for addon in having(UsesPorts) for port in addon.ports(cluster, role)]
+    metrics = [port.number for port in of_addons if port.use == "scraped"]
     if role == "lb":
         yield Guarded("statistics", (str(cluster.lb.stats.port),), ("hosts", "pods"))
-        yield Guarded("metrics", (str(_NODE_EXPORTER),), ("nodes", "pods"))
+        yield Guarded("metrics", tuple(map(str, metrics)), ("nodes", "pods"))
         return
-    metrics = [_PROXY_METRICS, _NODE_EXPORTER, metallb_metrics(cluster.versions.metallb).port]
-    metrics += _addon_ports(cluster) - {_KUBELET, *metrics}
+    metrics.append(_PROXY_METRICS)
     if role == "master":
         yield Guarded("etcd", tuple(map(str, _ETCD)), ("masters",))
         metrics += [_ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER]
-    yield Guarded("kubelet", (str(_KUBELET),), ("nodes", "pods"))
+    yield Guarded("kubelet", (str(KUBELET_PORT),), ("nodes", "pods"))
     yield Guarded("metrics", tuple(map(str, sorted(metrics))), ("nodes", "pods"))
     yield Guarded("health of kube-proxy", (str(_PROXY_HEALTH),), ("hosts", "pods"))
-    yield Guarded("MetalLB's speakers", (str(_SPEAKERS),), ("nodes",), ("tcp", "udp"))
+    yield from (Guarded(p.title, (str(p.number),), ("nodes",), ("tcp", "udp")) for p in of_addons if p.use == "peers")
     if cluster.network.has_tunnel:
         yield Guarded("Flannel", (str(_VXLAN),), ("nodes",), ("udp",))
-    for port in _flannel_health(cluster):
-        yield Guarded("health of Flannel", (str(port),), ("nodes",))
+    yield from (Guarded(p.title, (str(p.number),), ("nodes",)) for p in of_addons if p.use == "health")
     yield Guarded("node ports", (NODE_PORTS,), ("hosts", "pods"), ("tcp", "udp"))
 
 
@@ -129,10 +130,9 @@ def node_connections(cluster: Cluster, role: Role) -> tuple[tuple[str, int], ...
     nodes = [*masters, *(w.node_address for w in cluster.hosts.workers[:_PEERS])]
     # Pods connect to the API servers directly, through the Service `kubernetes`.
     targets = [(m, MASTER_PORT) for m in masters]
-    if cluster.metallb.enabled and cluster.pod_nodes:
-        targets += [(n, _SPEAKERS) for n in nodes]
+    targets += [(n, port) for port in _peer_ports(cluster) for n in nodes]
     if role == "master":
-        targets += [(m, _ETCD[1]) for m in masters] + [(n, _KUBELET) for n in nodes]
+        targets += [(m, _ETCD[1]) for m in masters] + [(n, KUBELET_PORT) for n in nodes]
     return tuple(target for target in dict.fromkeys(targets) if is_ipv4(target[0]))
 
 
@@ -145,7 +145,7 @@ def services(cluster: Cluster) -> Iterator[Service]:
     nodes, lb, pods = (*masters, *workers), cluster.lb, cluster.network.pod_cidr
     yield Service(masters, (*balancers, *nodes, pods, *(() if balancers else (CLIENTS,))), (MASTER_PORT,))
     yield Service(masters, masters, _ETCD)
-    yield Service(nodes, masters, (_KUBELET,))
+    yield Service(nodes, masters, (KUBELET_PORT,))
     yield Service(balancers, (*nodes, CLIENTS), (lb.api_port,))
     if lb.vip:
         yield Service(balancers, balancers, (0,), "vrrp")
@@ -157,20 +157,10 @@ def services(cluster: Cluster) -> Iterator[Service]:
         yield Service(balancers, (CLIENTS,), (lb.ingress.http_port, lb.ingress.https_port))
         node_ports = (lb.ingress.http_node_port, lb.ingress.https_node_port, *lb.ingress.proxy_node_ports.values())
         yield Service(serving, balancers, node_ports)
-    if cluster.metallb.enabled:
-        yield from (Service(nodes, nodes, (_SPEAKERS,), protocol) for protocol in ("tcp", "udp"))
+    for port in _peer_ports(cluster):
+        yield from (Service(nodes, nodes, (port,), protocol) for protocol in ("tcp", "udp"))
     for servers, role in ((masters, "master"), (workers, "worker"), (balancers, "lb")):
-        yield Service(servers, (*serving, pods), tuple(_metrics_ports(cluster, role)))
-
-
-def _addon_ports(cluster: Cluster) -> set[int]:
-    return {port for addon in enabled(cluster) for port in addon.ports}
-
-
-def _flannel_health(cluster: Cluster) -> tuple[int, ...]:
-    """Flannel does not start where another program uses this port. Older versions have none."""
-    port = flannel_parts(cluster.versions.flannel).health_port if cluster.network.cni == "flannel" else None
-    return (port,) if port else ()
+        yield Service(servers, (*serving, pods), tuple(_scraped_ports(cluster, role)))
 
 
 def is_ipv4(text: str) -> bool:
@@ -195,9 +185,8 @@ def _tcp_targets(cluster: Cluster, host: Host) -> Iterator[tuple[str, int]]:
     yield address if is_address(address) else cluster.endpoint_name, cluster.endpoint_port
     if role == "master":
         yield from ((m, p) for m in masters for p in _ETCD)
-        yield from ((n, _KUBELET) for n in (*masters, *workers))
-    if cluster.metallb.enabled and cluster.pod_nodes:
-        yield from ((n, _SPEAKERS) for n in (*masters, *workers))
+        yield from ((n, KUBELET_PORT) for n in (*masters, *workers))
+    yield from ((n, port) for port in _peer_ports(cluster) for n in (*masters, *workers))
     if cluster.runs_pods(host):
         yield from _metrics_targets(cluster)
 
@@ -205,20 +194,24 @@ def _tcp_targets(cluster: Cluster, host: Host) -> Iterator[tuple[str, int]]:
 def _metrics_targets(cluster: Cluster) -> Iterator[tuple[str, int]]:
     """The connections of metrics-server and Prometheus, whose pods can run on this node."""
     for hosts, role in ((cluster.hosts.masters, "master"), (cluster.hosts.workers, "worker"), (cluster.hosts.lb, "lb")):
-        yield from ((h.node_address, port) for h in hosts[:_METRICS_PEERS] for port in _metrics_ports(cluster, role))
+        yield from ((h.node_address, port) for h in hosts[:_METRICS_PEERS] for port in _scraped_ports(cluster, role))
 
 
-def _metrics_ports(cluster: Cluster, role: str) -> Iterator[int]:
-    """The ports of a host of this role from which metrics-server and Prometheus read."""
-    if role != "lb":
-        yield from sorted(_addon_ports(cluster) | ({_KUBELET} if cluster.monitoring.enabled else set()))
-    if not cluster.monitoring.enabled:
-        return
-    yield _NODE_EXPORTER
-    if role == "lb":
-        yield cluster.lb.stats.port
-        return
-    if cluster.metallb.enabled:
-        yield metallb_metrics(cluster.versions.metallb).port
-    if cluster.security.expose_metrics:
+def metrics_ports(cluster: Cluster, role: str) -> Iterator[int]:
+    """The ports at which a host of this role serves metrics."""
+    yield cluster.lb.stats.port if role == "lb" else KUBELET_PORT
+    yield from (port.number for port in _addon_ports(cluster, role) if port.use == "scraped")
+    if cluster.security.expose_metrics and role != "lb":
         yield from (_PROXY_METRICS, *((_ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER) if role == "master" else ()))
+
+
+def _scraped_ports(cluster: Cluster, role: str) -> Iterable[int]:
+    return dict.fromkeys(port for addon in having(UsesPorts, cluster) for port in addon.scraped_ports(cluster, role))
+
+
+def _addon_ports(cluster: Cluster, role: str) -> list[HostPort]:
+    return [port for addon in having(UsesPorts) if addon.is_installed(cluster) for port in addon.ports(cluster, role)]
+
+
+def _peer_ports(cluster: Cluster) -> list[int]:
+    return [port.number for port in _addon_ports(cluster, "worker") if port.use == "peers"]

@@ -5,11 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.catalogue import enabled
-from mlops_infra.addons.ingress.traefik import traefik_images
-from mlops_infra.addons.monitoring.addon import monitoring_images
-from mlops_infra.addons.monitoring.exporters import exporter_images
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.addons import addons, having
+from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.host.proxy import proxy_of
@@ -30,7 +27,7 @@ def download_servers(cluster: Cluster, host: Host) -> tuple[tuple[str, int], ...
     node = cluster.role(host.name) != "lb"
     urls = [m.url for m in cluster.mirrors.apt]
     if not urls and node:
-        more = (one.packages.url for one in enabled(cluster) if one.packages and host in one.runs_on(cluster))
+        more = (a.repository.url for a in having(RunsOnHosts, cluster) if a.repository and a.images(cluster, host))
         urls = [proxy_of(cluster, url) or url for url in ("https://pkgs.k8s.io", "https://download.docker.com", *more)]
     for registry in dict.fromkeys(_registries(cluster, host)):
         public = origin_of(registry)
@@ -48,14 +45,5 @@ def _registries(cluster: Cluster, host: Host) -> Iterator[str]:
     if host in cluster.hosts.lb:
         return
     yield "registry.k8s.io"
-    if cluster.network.cni == "flannel":
-        yield "ghcr.io"
-    if cluster.metallb.enabled and cluster.pod_nodes:
-        yield "quay.io"
-    images: tuple[str, ...] = exporter_images(cluster) if is_wanted(cluster) else ()
-    for addon in enabled(cluster):
-        images += addon.images_of(cluster) if cluster.pod_nodes and host in addon.runs_on(cluster) else ()
-    if cluster.runs_pods(host):
-        images += monitoring_images(cluster) if is_wanted(cluster) else ()
-        images += traefik_images(cluster) if cluster.ingress.controller == "traefik" else ()
+    images = (image for addon in addons() if addon.is_installed(cluster) for image in addon.images(cluster, host))
     yield from (ImageName.of(image).registry for image in images)

@@ -6,8 +6,7 @@ import re
 from collections.abc import Iterator
 from shlex import join, quote
 
-from mlops_infra.addons.logging.shared import has_store
-from mlops_infra.addons.monitoring.host_exporters import is_wanted
+from mlops_infra.addons.capabilities import host_needs
 from mlops_infra.core import Facts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
@@ -44,11 +43,12 @@ def used_script(cluster: Cluster, host: Host) -> str:
     """The part of preflight's script that `used_findings` and `firewall_findings` need."""
     role, time = cluster.role(host.name), cluster.host.time_sync
     root = "" if role == "lb" or host.adopted else containerd_root(cluster)
-    uses_curl = role == "master" or has_store(cluster)
+    of_addons = [name for one in host_needs(cluster, host) for name in one.packages]
+    uses_curl = role == "master" or "curl" in of_addons
     wanted = {
         "haproxy": role == "lb",
         "keepalived": role == "lb" and cluster.lb.vip is not None,
-        "prometheus-node-exporter": role == "lb" and is_wanted(cluster),
+        **dict.fromkeys(of_addons, True),
         "nftables": cluster.security.firewall,
         "age": role == "master" and cluster.backup.schedule.enabled,
         "curl": uses_curl,

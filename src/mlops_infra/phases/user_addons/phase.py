@@ -7,6 +7,7 @@ import hmac
 import json
 from collections.abc import Iterator, Mapping
 
+from mlops_infra.addons import addons
 from mlops_infra.core import API, Phase, Resource, Shell, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.objects import Manifest
@@ -39,7 +40,8 @@ def with_user_addons(cluster: Cluster, context: PhaseContext, phases: tuple[Phas
     ingress = {StepId(f"ingress{READY}", API)} & {
         s.id for p in phases for s in p.steps if cluster.network.cni != "none"
     }
-    after = frozenset(ingress | {step.id for step in own if step.phase in ("storage", "ingress", "metallb", "ready")})
+    first = {"ready", *(addon.name for addon in addons() if addon.serves_workloads)}
+    after = frozenset(ingress | {step.id for step in own if step.phase in first})
     helm = install_helm(cluster, context)
     owners = {
         Owned.of(one).identity: "the platform"

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from mlops_infra.addons.gpu.addon import GPU
 from mlops_infra.addons.gpu.host import TOOLKIT
 from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.golang import GoProgram, Toolchain
@@ -16,6 +15,7 @@ from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.mirror.oci import Image
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.versions import DRIVER_PACKAGE, Versions
+from mlops_infra.model.releases.addons import addon_images
 
 __all__ = ["DRIVER_PACKAGE", "DRIVER_VERSIONS", "RECIPE", "driver_package"]
 
@@ -45,7 +45,7 @@ def _programs(versions: Versions, _: str) -> tuple[GoProgram, ...]:
 
 
 def _images(maker: AddonImages, _: str) -> Iterable[Image]:
-    (reference,) = GPU.images["gpu"](maker.versions)
+    reference = addon_images("gpu", maker.versions)["plugin"]
     image = maker.bare(reference, "nvidia-plugin", "nvidia-device-plugin", "/usr/bin/nvidia-device-plugin")
     yield Image(reference, (maker.library(), *image.layers))
 
@@ -88,4 +88,4 @@ def driver_package(version: str, cache: Cache, toolchain: Toolchain) -> Deb:
     )
 
 
-RECIPE = AddonRecipe(_programs, _images, _packages, _PLUGIN_MODULE)
+RECIPE = AddonRecipe(_programs, _images, _packages)

@@ -13,7 +13,7 @@ from mlops_infra.lab.builds.recipes import AddonRecipe
 from mlops_infra.mirror.debian import java_packages
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
 from mlops_infra.mirror.versions import Versions
-from mlops_infra.model.sections.logging import VMAUTH, log_images
+from mlops_infra.model.releases.addons import addon_images
 
 __all__ = ["RECIPE", "victorialogs", "vmauth"]
 
@@ -51,11 +51,11 @@ def _programs(versions: Versions, part: str) -> Iterator[GoProgram]:
     if part == "victorialogs":
         yield victorialogs(versions.victorialogs)
     if part != "logstash":
-        yield vmauth(VMAUTH)
+        yield vmauth(addon_images("logging", versions)["vmauth"].rpartition(":v")[2])
 
 
 def _images(maker: AddonImages, part: str) -> Iterable[Image]:
-    for purpose, reference in log_images(part, maker.versions).items():
+    for purpose, reference in addon_images("logging", maker.versions, [part]).items():
         if purpose == "sidecar":
             yield python_image(reference, maker.cache, maker.say)
         elif purpose == "vmauth":

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from mlops_infra.addons.ml.shared import RCLONE, images
 from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.conda import program_from_conda
 from mlops_infra.lab.builds.golang import GoProgram
@@ -17,6 +16,7 @@ from mlops_infra.mirror.debian import base_packages, image_packages
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.versions import Versions
+from mlops_infra.model.releases.addons import addon_images
 
 __all__ = ["RECIPE", "garage_program", "rclone_program"]
 
@@ -30,7 +30,7 @@ _CONDA = {
     ),
     "rclone": (
         "/usr/local/bin/rclone",
-        f"rclone-{RCLONE}-h519d9b9_0",
+        "rclone-1.73.3-h519d9b9_0",
         "62d4238a154f04d6c925a80912dc4c7622e7366c8395f6ed819466c99c778dd1",
     ),
 }
@@ -50,7 +50,7 @@ def _programs(versions: Versions, part: str) -> Iterator[GoProgram]:
 
 
 def _images(maker: AddonImages, part: str) -> Iterator[Image]:
-    for purpose, reference in images(maker.versions)[part].items():
+    for purpose, reference in addon_images("ml", maker.versions, [part]).items():
         if purpose == "operator":
             image = maker.bare(reference, "cloudnative-pg", "manager", "/operator/manager_amd64")
             link = layer_of_files([LayerFile(b"", "/manager", link="operator/manager_amd64")], maker.cache, "manager")
@@ -113,4 +113,4 @@ def _postgres(maker: AddonImages, reference: str) -> Image:
     return Image(reference, (layer_of_files(files.values(), maker.cache, "postgres"),))
 
 
-RECIPE = AddonRecipe(_programs, _images, module=_OPERATOR)
+RECIPE = AddonRecipe(_programs, _images)

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.queue.kueue import images
 from mlops_infra.lab.builds.golang import GoProgram
 from mlops_infra.lab.builds.recipes import AddonRecipe
 from mlops_infra.mirror.versions import Versions
+from mlops_infra.model.releases.addons import addon_images
 
 __all__ = ["RECIPE"]
 
@@ -17,5 +17,6 @@ def _programs(versions: Versions, _: str) -> tuple[GoProgram, ...]:
 
 
 RECIPE = AddonRecipe(
-    _programs, lambda maker, _: (maker.bare(images(maker.versions)[0], "kueue", "kueue", "/manager"),), module=_MODULE
+    _programs,
+    lambda maker, _: (maker.bare(addon_images("queue", maker.versions)["kueue"], "kueue", "kueue", "/manager"),),
 )

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any
 
-from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.logging import PYTHON
+from mlops_infra.model.releases.addons import PYTHON
 from mlops_infra.phases.addon.objects import Manifest, pod_security
 from mlops_infra.render import render
+
+if TYPE_CHECKING:
+    from mlops_infra.app.smoke.addons import Smoke
 
 __all__ = ["Output", "Result", "Smoke", "SmokeCheck", "SmokeTest", "failed", "pod_test", "python_pod"]
 
@@ -43,26 +45,7 @@ class SmokeCheck:
         return self.result is Result.OK
 
 
-class Smoke(Protocol):
-    """A running smoke test. Its methods raise InfraError."""
-
-    @property
-    def cluster(self) -> Cluster: ...
-
-    def run(self, script: str) -> Output:
-        """Runs bash on a master, after `smoke/addon.sh.j2`."""
-
-    def attempts(self, seconds: float) -> Iterator[float]:
-        """Yields every few seconds, for this long."""
-
-    def nodes(self) -> set[str]:
-        """The nodes that run a pod of the basic test. Waits until that is known."""
-
-    def nodes_in_log_store(self) -> set[str]:
-        """The nodes of which the log store has lines of these pods."""
-
-
-SmokeTest = Callable[[Smoke], SmokeCheck]
+SmokeTest = Callable[["Smoke"], SmokeCheck | tuple[SmokeCheck, ...]]
 
 
 def failed(id: str, title: str, details: str, cause: str, remedy: str, *, source: str = "") -> SmokeCheck:
@@ -73,7 +56,7 @@ def python_pod(name: str, program: str, container: Mapping[str, Any] | None = No
     """A pod that runs a Python program and ends. `container` and `spec` are added to its own."""
     own = {
         "name": "smoke",
-        "image": f"docker.io/{PYTHON}",
+        "image": PYTHON,
         "command": ["python3", "-c", program],
         "resources": {"requests": {"cpu": "5m", "memory": "16Mi"}, "limits": {"memory": "64Mi"}},
         "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},

@@ -2,29 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
-from mlops_infra.addons.monitoring.addon import NAME
-from mlops_infra.addons.monitoring.prometheus import NAMESPACE
-from mlops_infra.addons.monitoring.user_files import monitoring_files
+from mlops_infra.addons import having
+from mlops_infra.addons.capabilities import HasInputs, UserFiles
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.user_files.secrets_and_keys import secret_doubts
 from mlops_infra.app.user_files.tls import check_tls
-from mlops_infra.core import ApiObject, Facts, Phase
+from mlops_infra.core import Facts, Phase
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["dashboard_findings", "file_findings", "judge_files", "refuse_new_values", "without_broken_monitoring"]
-
-_DASHBOARDS = ApiObject("v1", "ConfigMap", "grafana-dashboards", NAMESPACE)
+__all__ = ["file_findings", "judge_files", "refuse_new_values", "refused_file_findings", "without_broken_addons"]
 
 
 def judge_files(context: SiteContext, request: Request, record: Callable[[], Record]) -> tuple[PreflightFinding, ...]:
@@ -35,20 +32,22 @@ def judge_files(context: SiteContext, request: Request, record: Callable[[], Rec
     tls = list(check_tls(context.cluster, context.site.config.parent))
     _refuse(context, context.loaded.placed(one for one in tls if not one.warning))
     try:
-        return (*_warnings(context.loaded.placed(tls)), *(file_findings(context) if _has_monitoring(request) else ()))
+        return (*_warnings(context.loaded.placed(tls)), *file_findings(context, request.phases))
     except ConfigProblems as error:
         if not request.restores:
             raise
-        return (*_warnings(error.problems), PreflightFinding("", "warn", "monitoring stays as the backup has it"))
+        return (
+            *_warnings(error.problems),
+            *(PreflightFinding("", "warn", f"{name} stays as the backup has it") for name in _broken(context)),
+        )
 
 
-def without_broken_monitoring(phases: tuple[Phase, ...], context: SiteContext) -> tuple[Phase, ...]:
-    """For a restore: monitoring is not applied without the files that have errors, which would remove their rules."""
-    if all(one.warning for one in monitoring_files(context.cluster, context.site.config.parent).findings):
-        return phases
+def without_broken_addons(phases: tuple[Phase, ...], context: SiteContext) -> tuple[Phase, ...]:
+    """For a restore: an add-on is not applied without its files that have errors, which would remove their content."""
+    broken = _broken(context)
     return tuple(
         replace(phase, steps=tuple(replace(step, resources=()) for step in phase.steps))
-        if phase.name.removesuffix(READY) == NAME
+        if phase.name.removesuffix(READY) in broken
         else phase
         for phase in phases
     )
@@ -65,26 +64,32 @@ def refuse_new_values(context: SiteContext, record: Callable[[], Record]) -> Non
     _refuse(context, (one for one in harmful if (one.path, one.message) not in applied))
 
 
-def file_findings(context: SiteContext) -> tuple[PreflightFinding, ...]:
-    """The warnings about the files of monitoring and about secrets. Raises ConfigProblems for the errors."""
-    cluster, base = context.cluster, context.site.config.parent
-    found = [*monitoring_files(cluster, base).findings, *secret_doubts(cluster, base)]
+def file_findings(context: SiteContext, phases: Collection[str] | None = None) -> tuple[PreflightFinding, ...]:
+    """The warnings about the files of add-ons and about secrets. Raises ConfigProblems for the errors."""
+    files = _files(context, phases)
+    found = [one for own in files.values() for one in own.findings]
+    found += secret_doubts(context.cluster, context.site.config.parent) if files or phases is None else ()
     _refuse(context, context.loaded.placed(one for one in found if not one.warning))
     return _warnings(context.loaded.placed(found))
 
 
-def dashboard_findings(context: SiteContext, request: Request, api: Facts) -> tuple[PreflightFinding, ...]:
-    """Raises ConfigProblems for a dashboard that Grafana cannot show; it is a warning if Grafana has it already."""
-    if request.restores or not _has_monitoring(request):
-        return ()
-    refused = monitoring_files(context.cluster, context.site.config.parent).refused
-    applied = ((api.value(_DASHBOARDS) or {}).get("data") or {}).values()
-    _refuse(context, context.loaded.placed(one for text, one in refused.items() if text not in applied))
-    return _warnings(context.loaded.placed(refused.values()))
+def refused_file_findings(context: SiteContext, request: Request, api: Facts) -> tuple[PreflightFinding, ...]:
+    """Raises ConfigProblems for a file that its add-on cannot use; it is a warning if the platform has it already."""
+    found: tuple[PreflightFinding, ...] = ()
+    for addon, files in () if request.restores else _files(context, request.phases).items():
+        applied = addon.applied_files(api)
+        _refuse(context, context.loaded.placed(one for text, one in files.refused.items() if text not in applied))
+        found += _warnings(context.loaded.placed(files.refused.values()))
+    return found
 
 
-def _has_monitoring(request: Request) -> bool:
-    return request.phases is None or NAME in request.phases
+def _files(context: SiteContext, phases: Collection[str] | None = None) -> dict[HasInputs, UserFiles]:
+    chosen = (addon for addon in having(HasInputs, context.cluster) if phases is None or addon.name in phases)
+    return {addon: addon.user_files(context.cluster, context.site.config.parent) for addon in chosen}
+
+
+def _broken(context: SiteContext) -> list[str]:
+    return [addon.name for addon, files in _files(context).items() if not all(one.warning for one in files.findings)]
 
 
 def _refuse(context: SiteContext, problems: Iterable[Problem]) -> None:

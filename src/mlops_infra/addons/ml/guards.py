@@ -1,0 +1,37 @@
+"""The changes of the ML services that `up` refuses."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from mlops_infra.addons.ml.dump import DUMP_PODS
+from mlops_infra.addons.ml.shared import ROOT
+from mlops_infra.addons.ml.stages import own_stores
+from mlops_infra.core import Facts
+from mlops_infra.model.checks.ml import outdated_store
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.ml import SEAWEEDFS
+from mlops_infra.phases.preflight.finding import PreflightFinding
+
+__all__ = ["refusals"]
+
+
+def refusals(cluster: Cluster, api: Facts, rotate: Collection[str] = ()) -> Iterator[PreflightFinding]:
+    """Fewer instances would lose data, and the class of a StatefulSet's volumes cannot be changed."""
+    for store in own_stores(cluster):
+        spec = (api.value(store) or {}).get("spec") or {}
+        if (has := spec.get("instances") or spec.get("replicas") or 0) > cluster.ml_replicas:
+            brief, cause = f"{store.name} has {has} instances, and would get one", "the others hold data too"
+            yield PreflightFinding("", "refuse", brief, cause, "set `ml.replicas: 3` in cluster.yaml")
+        for claim in spec.get("volumeClaimTemplates", ()):
+            if (kind := claim["spec"].get("storageClassName")) != cluster.storage.claimed:
+                brief = f"the volumes of the object store have the class {kind}"
+                yield PreflightFinding("", "refuse", brief, "it cannot be changed", f"set `storage.class: {kind}`")
+    if fault := outdated_store(cluster):
+        yield PreflightFinding("", "warn", fault, "", "mlops-infra ml migrate")
+    if ROOT in rotate and SEAWEEDFS in cluster.ml_stores:
+        cause = "instances of SeaweedFS with different secrets cannot talk to each other"
+        yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated yet", cause, "mlops-infra ml migrate")
+    if ROOT in rotate and (dump := api.value(DUMP_PODS)) and not dump.get("status", {}).get("readyReplicas"):
+        cause = "the pod `dump` is not ready, so the services would keep logins that no longer work"
+        yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated now", cause, "mlops-infra ml status")

@@ -1,0 +1,99 @@
+"""The objects of Prometheus, Alertmanager, Grafana, and the exporters in the cluster.
+
+Exporters on load balancers and masters are part of the phases `lb` and `masters`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+from typing import Any
+
+from mlops_infra.addons.ingress.names import ingress_for, until_ingresses_are_accepted
+from mlops_infra.addons.monitoring.alertmanager import alertmanager_config
+from mlops_infra.addons.monitoring.grafana import grafana_objects
+from mlops_infra.addons.monitoring.loaded_rules import LoadedRules
+from mlops_infra.addons.monitoring.login import login_secret, protected_url, with_login
+from mlops_infra.addons.monitoring.prometheus import NAMESPACE, prometheus_config, prometheus_objects
+from mlops_infra.addons.monitoring.scrape import scrape_files
+from mlops_infra.addons.monitoring.spread_dns import SpreadDns
+from mlops_infra.core import Resource, Shell
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.objects import namespace
+from mlops_infra.phases.addon.shared import addon_resources
+from mlops_infra.phases.context import TEXTFILES, PhaseContext
+from mlops_infra.render import plain_templates, render
+from mlops_infra.resources import kubectl_prelude
+
+__all__ = ["monitoring_objects", "monitoring_resources"]
+
+NAME = "monitoring"
+_TITLE = "Monitoring"
+_READY = (
+    "{{range .items}}{{$pod := .metadata}}{{range .status.conditions}}"
+    '{{if and (eq .type "Ready") (eq .status "True") (not $pod.deletionTimestamp)}}pod/{{$pod.name}}{{"\\n"}}{{end}}'
+    "{{end}}{{end}}"
+)
+
+
+def monitoring_resources(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+    """When disabled, installed monitoring is deleted."""
+    objects = monitoring_objects(cluster, context) if cluster.has_monitoring else ()
+    before = (*_checked(cluster, context), *until_ingresses_are_accepted(cluster)) if objects else ()
+    resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
+    if objects and any(context.monitoring.groups.values()):
+        resources += (LoadedRules(context.monitoring.groups),)
+    if cluster.has_monitoring_standby and not cluster.is_adopted:
+        resources += (SpreadDns(),)
+    return resources
+
+
+def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, Any], ...]:
+    given, has_login = context.monitoring, cluster.has_monitoring_login
+    # Only Grafana needs a restart for a new login: the others read it from files.
+    grafana = f"{cluster.monitoring.grafana.user}:{given.grafana_password.reveal()}{given.login.reveal()}"
+    # From 2.15 on kube-state-metrics describes only kinds with a custom resource definition, so a script counts events.
+    ending = ".yaml" if is_older(cluster.versions.kube_state_metrics, "2.15") else ".py"
+    events = {f"events{ending}": plain_templates(NAME, ending)["events"]}
+    config, url = alertmanager_config(cluster, given.secrets), protected_url(cluster, "alertmanager")
+    alertmanager = manifests("monitoring/alertmanager", cluster, config=config, url=url, mark=_mark(context, config))
+    proxy = plain_templates(NAME, ".py")["failover"]
+    return (
+        namespace(NAMESPACE, privileged=True),
+        *([login_secret(cluster, given.login, context.stats_password)] if has_login else []),
+        *manifests("monitoring/exporters", cluster, files=events, textfiles=TEXTFILES),
+        *with_login(cluster, alertmanager),
+        # After Alertmanager: an alert that does not reach it is sent again only after a minute.
+        *prometheus_objects(cluster, given.rules, scrape_files(cluster, given.secrets)),
+        *grafana_objects(cluster, context, _mark(context, grafana)),
+        *(manifests("monitoring/failover", cluster, script=proxy) if cluster.has_monitoring_standby else ()),
+        *ingress_for(cluster, "grafana", NAMESPACE, "grafana"),
+        *(ingress_for(cluster, "prometheus", NAMESPACE, "prometheus-server") if has_login else ()),
+        *(ingress_for(cluster, "alertmanager", NAMESPACE, "alertmanager") if has_login else ()),
+    )
+
+
+def _checked(cluster: Cluster, context: PhaseContext) -> tuple[Shell, ...]:
+    """Checks configuration and the user's rules before they are applied: a mistake would stop a running program."""
+    given = context.monitoring
+    listed = [("rules", name, text) for name, text in given.rules.items()]
+    listed.append(("prometheus", "prometheus.yml", prometheus_config(cluster)))
+    listed.append(("alertmanager", "alertmanager.yml", alertmanager_config(cluster, given.secrets)))
+    script = kubectl_prelude() + render(
+        "monitoring/check-files.sh.j2",
+        namespace=NAMESPACE,
+        image=addon_images(NAME, cluster.versions)["prometheus"],
+        ready=_READY,
+    )
+    files = b"".join(f"{len(text.encode())} {kind} {name}\n".encode() + text.encode() for kind, name, text in listed)
+    return (Shell("check the files of Prometheus and Alertmanager", script, 60, files),)
+
+
+def _mark(context: PhaseContext, secret: str) -> str:
+    """An annotation that changes with the secret. It is an HMAC keyed by another secret: all who can read pods can read
+    it, and could otherwise guess a weak password."""
+    key = context.stats_password.reveal().encode()
+    return hmac.new(key, secret.encode(), hashlib.sha256).hexdigest()[:16]
