@@ -3,152 +3,56 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from importlib import import_module
+from pkgutil import walk_packages
 
 from mlops_infra.addons import addons
 from mlops_infra.core import Change
+from mlops_infra.doctor import checks
 from mlops_infra.doctor.check import Check
-from mlops_infra.doctor.checks import (
-    api,
-    backup,
-    capacity,
-    cert,
-    cluster,
-    cp,
-    cri,
-    dns,
-    etcd,
-    exposure,
-    extensions,
-    file,
-    host,
-    kubelet,
-    lb,
-    net,
-    node,
-    pdb,
-    pki,
-    plan,
-    platform,
-    pods,
-    rbac,
-    storage,
-    svc,
-    version,
-)
-from mlops_infra.doctor.checks.addons import OWN
+from mlops_infra.doctor.checks.plan import plan_drift
 
 __all__ = ["CHECKS"]
-
-_OF_ADDONS = [addon.checks.CHECKS for addon in addons()]
-
-
-def _with_addons(*checks: Check) -> tuple[Check, ...]:
-    """These checks, each followed by those that add-ons list under its id."""
-    found: list[Check] = []
-    for check in checks:
-        found += (check, *_with_addons(*(one for own in _OF_ADDONS for one in own.get(check.id, ()))))
-    return tuple(found)
 
 
 def _is_claimed(change: Change) -> bool:
     return any(check.claims_resource(change.resource) for check in _OWN)
 
 
-_REACH: tuple[Check, ...] = (host.SSH, host.HOSTKEY, host.LOGIN, host.SUDO)
-_BUILT: tuple[Check, ...] = (platform.BUILT, host.BUILT)
+_MODULES = [import_module(found.name) for found in walk_packages(checks.__path__, f"{checks.__name__}.")]
+_DEFINED = {one.id: one for module in _MODULES for one in vars(module).values() if isinstance(one, Check)}
+_DEFINED["plan.drift"] = plan_drift(_is_claimed)
+_OF_ADDONS = [addon.checks.CHECKS for addon in addons()]
 
-_OWN = _with_addons(
-    host.DISK,
-    host.INODES,
-    host.TIME,
-    host.SWAP,
-    host.MODULES,
-    host.SYSCTL,
-    host.PACKAGES,
-    host.UNITS,
-    host.READONLY,
-    host.MEMORY,
-    host.CONNTRACK,
-    host.DPKG,
-    host.CGROUP,
-    host.RESOLVER,
-    host.UNIQUE,
-    host.OS,
-    host.RESOURCES,
-    host.REPOSITORY,
-    host.UNATTENDED,
-    net.CONNECTIONS,
-    cri.UP,
-    cri.CONFIG,
-    kubelet.CONFIG,
-    kubelet.UP,
-    kubelet.CERT,
-    etcd.DATA,
-    etcd.REMOVED,
-    cp.MANIFEST,
-    cert.EXPIRY,
-    api.SAN,
-    cp.FLAGS,
-    platform.HALF,
-    pki.KEYS,
-    etcd.MEMBER,
-    etcd.QUORUM,
-    etcd.MEMBERS,
-    etcd.ALARM,
-    etcd.SIZE,
-    etcd.VERSION,
-    etcd.LEADER,
-    etcd.LAG,
-    etcd.SPACE,
-    etcd.CONSISTENCY,
-    api.SERVER,
-    api.NONE,
-    lb.CONFIG,
-    lb.HAPROXY,
-    lb.BACKENDS,
-    lb.WORKERS,
-    lb.VIP,
-    svc.EXTERNALIPS,
-    api.LB,
-    cp.CONTROLLERS,
-    cp.LEADER,
-    node.READY,
-    node.PRESSURE,
-    node.CORDONED,
-    node.ORPHAN,
-    node.NETWORK,
-    node.ADDRESS,
-    kubelet.SKEW,
-    cri.VERSION,
-    kubelet.CSR,
-    dns.LOOP,
-    svc.KUBEPROXY,
-    dns.CLUSTER,
-    net.MTU,
-    net.ROUTES,
-    net.VXLAN,
-    dns.SERVICE,
-    api.ENDPOINTS,
-    dns.ANSWER,
-    lb.INGRESS,
-    OWN,
-    extensions.BROKEN,
-    storage.CLAIMS,
-    pods.IMAGE,
-    pods.CRASH,
-    pods.PENDING,
-    pods.TERMINATING,
-    pods.OOM,
-    pdb.OVERLAP,
-    pdb.BLOCKED,
-    rbac.ANONYMOUS,
-    node.DEVICES,
-    plan.plan_drift(_is_claimed),
-    cluster.CONFIG,
-    backup.AGE,
-    backup.VOLUMES,
-)
 
+def _followed(check: Check) -> list[Check]:
+    """The check, and those that add-ons list under its id."""
+    return [check, *(one for own in _OF_ADDONS for later in own.get(check.id, ()) for one in _followed(later))]
+
+
+def _listed(ids: str) -> list[Check]:
+    return [one for name in ids.split() for one in _followed(_DEFINED[name])]
+
+
+_REACH = _listed("host.ssh host.hostkey host.login host.sudo")
+_BUILT = _listed("platform.built host.built")
+_OWN = _listed("""
+    host.disk host.inodes host.time host.swap host.modules host.sysctl host.packages host.units host.readonly
+    host.memory host.conntrack host.dpkg host.cgroup host.resolver host.unique host.os host.resources host.repository
+    host.unattended net.ways cri.up cri.config kubelet.config kubelet.up kubelet.cert etcd.data etcd.removed
+    cp.manifest cert.expiry api.san cp.flags platform.half pki.keys etcd.member etcd.quorum etcd.members etcd.alarm
+    etcd.size etcd.version etcd.leader etcd.lag etcd.space etcd.consistency api.server api.none lb.config lb.haproxy
+    lb.backends lb.workers lb.vip svc.externalips api.lb cp.controllers cp.leader node.ready node.pressure
+    node.cordoned node.orphan node.network node.address kubelet.skew cri.version kubelet.csr dns.loop svc.kubeproxy
+    dns.cluster net.mtu net.routes net.vxlan dns.service api.endpoints dns.answer lb.ingress addons.state
+    extensions.broken storage.claims pods.image pods.crash pods.pending pods.terminating pods.oom pdb.overlap
+    pdb.blocked rbac.anonymous node.devices plan.drift cluster.config backup.age backup.volumes
+""")
+_ADVICE = _listed("""
+    backup.none backup.local backup.key backup.unsaved node.maintenance version.eol file.warnings lb.single
+    exposure.metrics exposure.externalips cert.superadmin kubelet.localmode etcd.fsync pods.evicted storage.released
+    capacity.spare rbac.admins host.reboot
+""")
 _CONNECTION = tuple(check.id for check in (*_REACH, *_BUILT))
 
 
@@ -161,22 +65,5 @@ CHECKS: tuple[Check, ...] = (
     *_REACH,
     *(replace(c, depends_on=tuple(r.id for r in (*_REACH, *_BUILT[:number]))) for number, c in enumerate(_BUILT)),
     *(_after_connection(check) for check in _OWN),
-    backup.NONE,
-    backup.LOCAL,
-    backup.KEY,
-    backup.UNSAVED,
-    node.MAINTENANCE,
-    version.EOL,
-    file.WARNINGS,
-    lb.SINGLE,
-    exposure.METRICS,
-    exposure.EXTERNALIPS,
-    cert.SUPERADMIN,
-    kubelet.LOCALMODE,
-    etcd.FSYNC,
-    pods.EVICTED,
-    storage.RELEASED,
-    capacity.SPARE,
-    *_with_addons(rbac.ADMINS),
-    host.REBOOT,
+    *_ADVICE,
 )

@@ -134,6 +134,16 @@ class Check:
     needs_host: bool = True
     """Skip the check if the host does not respond; False for the checks of the connection itself."""
 
+    @classmethod
+    def named(cls, id_: str, severity: Severity, **fields: Any) -> Callable[[Callable[[View, str], Verdict]], Check]:
+        """Decorator: makes a check of its judge, whose docstring is the title, a question, and then the explanation."""
+
+        def decorate(judge: Callable[[View, str], Verdict]) -> Check:
+            title, _, explanation = " ".join((judge.__doc__ or "").split()).partition("? ")
+            return cls(id_, f"{title}?", severity, judge, explanation, **fields)
+
+        return decorate
+
     @property
     def area(self) -> str:
         return self.id.split(".", maxsplit=1)[0]

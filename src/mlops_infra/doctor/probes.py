@@ -11,18 +11,7 @@ from datetime import datetime
 from typing import Any
 
 from mlops_infra.addons import addons
-from mlops_infra.core import (
-    ApiList,
-    ApiObject,
-    Command,
-    Facts,
-    Probe,
-    ReadText,
-    Stat,
-    Swaps,
-    System,
-    Unit,
-)
+from mlops_infra.core import ApiList, ApiObject, Command, Facts, Probe, ReadText, Stat, Swaps, System, Unit
 from mlops_infra.doctor import scripts
 from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster

@@ -11,11 +11,11 @@ from mlops_infra.addons.capabilities import data_of
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
-from mlops_infra.phases.addon.objects import binding, cluster_role, rule
 from mlops_infra.phases.backup import assignments, backup_timer, bucket_url, known_host, window_of
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.phases.kubeadm.first_master import seed_of
 from mlops_infra.render import render
+from mlops_infra.render.environment import render_objects
 from mlops_infra.resources import ApiObjects, Directory, File, Packages, daemon_reload
 
 __all__ = [
@@ -72,15 +72,8 @@ def restic_phase(cluster: Cluster, _: PhaseContext) -> Phase:
 def volumes_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """Without a schedule no node keeps the password or a key. When disabled, the repositories stay."""
     is_on = cluster.backup.saves_volumes
-    to_nodes = binding("ClusterRole", UNIT, to="")
-    to_nodes["subjects"] = [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "system:nodes"}]
-    # A kubelet may read only the claims of its running pods.
-    rules = [rule("core", "persistentvolumes persistentvolumeclaims", "list")]
-    if cluster.backup.schedule.enabled:
-        # The timer has to know of commands whose pods are on no node.
-        rules += [rule("core", "pods", "list"), rule("apps", "deployments statefulsets", "list")]
-    role = cluster_role(UNIT, rules)
-    allowed = ApiObjects("Permission of nodes to list volumes", (role, to_nodes) if is_on else (), inventory="volumes")
+    objects = render_objects("backup/volume-role.yaml.j2", name=UNIT, cluster=cluster) if is_on else ()
+    allowed = ApiObjects("Permission of nodes to list volumes", tuple(objects), inventory="volumes")
     steps = [Step("volumes", API, (allowed,), needs=frozenset({StepId("control-plane", seed_of(cluster, context))}))]
     for name in (host.name for host in cluster.nodes if is_on):
         resources = _resources(cluster, name, context.backup)

@@ -23,7 +23,7 @@ from mlops_infra.addons.metallb.checks import METALLB_POOL
 from mlops_infra.core import ABSENT, API, ApiObject, CommandFact, Facts
 from mlops_infra.doctor import checks
 from mlops_infra.doctor import probes as p
-from mlops_infra.doctor.catalogue import CHECKS
+from mlops_infra.doctor.catalogue import _DEFINED, CHECKS
 from mlops_infra.doctor.check import Check
 from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.doctor.view import Local
@@ -348,5 +348,13 @@ def test_the_id_of_a_check_names_its_file(check: Check) -> None:
         assert len(owners) == 1
         return
     folder = Path(checks.__file__).parent
-    files = [f for f in folder.rglob("*.py") if re.search(rf'[cC]heck\(\s*"{re.escape(check.id)}"', f.read_text())]
+    files = [
+        f for f in folder.rglob("*.py") if re.search(rf'[cC]heck(\.named)?\(\s*"{re.escape(check.id)}"', f.read_text())
+    ]
     assert [f.relative_to(folder).parts[0].removesuffix(".py") for f in files] == [check.area]
+
+
+def test_every_check_that_is_defined_is_listed():
+    of_addons = {one.id for addon in addons() for one in vars(addon.checks).values() if isinstance(one, Check)}
+    of_addons |= {one.id for addon in addons() for several in addon.checks.CHECKS.values() for one in several}
+    assert {check.id for check in CHECKS} == of_addons | _DEFINED.keys()

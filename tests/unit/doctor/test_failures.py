@@ -53,7 +53,7 @@ def with_volume_backups(hours=50, failures=0, success=True):
     made, then = with_volume(backup={**COPIED, "volumes": {"enabled": True}}), int(NOW.timestamp()) - hours * 3600
     lines = [f"since {then}", f"mlops_infra_volume_backup_failures {failures}"]
     lines += [f"mlops_infra_volume_backup_last_success_timestamp_seconds {then}"] * success
-    (probe,) = backup.VOLUMES.needs(made.cluster, made.cluster.host_named("w1"))
+    (probe,) = backup._volumes.needs(made.cluster, made.cluster.host_named("w1"))
     made.facts["w1"][probe] = CommandFact(0, "\n".join(lines))
     return made
 

@@ -24,7 +24,12 @@ def _pod_network(view: View, host: str) -> tuple[bool, str]:
     return False, ""
 
 
+@Check.named(
+    "cni.podcidr", Severity.ERROR, roles=NODES, api=api_probes(LISTED), depends_on=("cp.controllers",), needs_host=False
+)
 def _pod_cidr(view: View, host: str) -> Verdict:
+    """Does the node have a pod CIDR? The controller manager assigns each node a part of `network.pod_cidr`; without it
+    Flannel does not start."""
     known, network = _pod_network(view, host)
     if not known:
         return Skipped("the API is not reachable, or has no such node")
@@ -38,7 +43,17 @@ def _pod_cidr(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named(
+    "cni.leftover",
+    Severity.ERROR,
+    roles=NODES,
+    needs=network_needs,
+    api=api_probes(LISTED),
+    depends_on=("cni.podcidr",),
+)
 def _leftover(view: View, host: str) -> Verdict:
+    """Does the bridge cni0 belong to this cluster? cni0 survives `kubeadm reset`. If it has the network of an earlier
+    cluster, new pods on the node fail to start."""
     known, network = _pod_network(view, host)
     bridges = node_lines(view, host, "cni")
     if not known or not network or not bridges:
@@ -57,46 +72,9 @@ def _leftover(view: View, host: str) -> Verdict:
     )
 
 
-def _flannel(view: View, _: str) -> Verdict:
-    if not view.cluster.network.is_ours:
-        return Skipped("cluster.yaml uses another CNI")
-    remedy = "mlops-infra network apply"
-    return daemonset_runs(view, POD_NETWORK, "Flannel", container="kube-flannel", remedy=remedy, drift="^api:Flannel$")
-
-
-PODCIDR = Check(
-    "cni.podcidr",
-    "Does the node have a pod CIDR?",
-    Severity.ERROR,
-    _pod_cidr,
-    "The controller manager assigns each node a part of `network.pod_cidr`; without it Flannel does not start.",
-    roles=NODES,
-    api=api_probes(LISTED),
-    depends_on=("cp.controllers",),
-    needs_host=False,
-)
-
-
-LEFTOVER = Check(
-    "cni.leftover",
-    "Does the bridge cni0 belong to this cluster?",
-    Severity.ERROR,
-    _leftover,
-    "cni0 survives `kubeadm reset`. If it has the network of an earlier cluster, new pods on the node fail to start.",
-    roles=NODES,
-    needs=network_needs,
-    api=api_probes(LISTED),
-    depends_on=("cni.podcidr",),
-)
-
-
-FLANNEL = Check(
+@Check.named(
     "cni.flannel",
-    "Does Flannel run on every node?",
     Severity.CRITICAL,
-    _flannel,
-    "Flannel carries packets between pods on different nodes. On a node without it running pods continue, but new pods "
-    "cannot reach other nodes.",
     scope="cluster",
     needs=workload_needs,
     api=api_objects(POD_NETWORK),
@@ -104,5 +82,13 @@ FLANNEL = Check(
     depends_on=NODE_CAUSES,
     claims=("^(api|ready):Flannel$",),
 )
+def _flannel(view: View, _: str) -> Verdict:
+    """Does Flannel run on every node? Flannel carries packets between pods on different nodes. On a node without it
+    running pods continue, but new pods cannot reach other nodes."""
+    if not view.cluster.network.is_ours:
+        return Skipped("cluster.yaml uses another CNI")
+    remedy = "mlops-infra network apply"
+    return daemonset_runs(view, POD_NETWORK, "Flannel", container="kube-flannel", remedy=remedy, drift="^api:Flannel$")
 
-CHECKS = {"dns.loop": (FLANNEL,), "ingress.address": (PODCIDR, LEFTOVER)}
+
+CHECKS = {"dns.loop": (_flannel,), "ingress.address": (_pod_cidr, _leftover)}

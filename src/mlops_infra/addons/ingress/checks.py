@@ -31,8 +31,11 @@ _INGRESS = "ingress-nginx/ingress-nginx-controller"
 _RANGES = tuple(f"ingress.kubernetes.io/{kind}-source-range" for kind in ("whitelist", "allowlist", "denylist"))
 
 
+@Check.named("ingress.nodeports", Severity.ERROR, scope="cluster", api=api_probes(OBJECTS))
 @of_objects("Service")
 def _node_ports(view: View, services: tuple[Item, ...]) -> Verdict:
+    """Does the ingress controller use the node ports of HAProxy? The node ports of its Service are pinned to those of
+    `lb.ingress`."""
     ours = next((s for s in services if name_of(s) == _INGRESS), None)
     if view.cluster.ingress.controller == "none" or ours is None:
         return Skipped("the ingress controller is not installed, or is not ours")
@@ -52,7 +55,10 @@ def _node_ports(view: View, services: tuple[Item, ...]) -> Verdict:
     )
 
 
+@Check.named("ingress.proxyproto", Severity.ERROR, scope="cluster", api=api_probes(INGRESS_CONFIG))
 def _proxy_protocol(view: View, _: str) -> Verdict:
+    """Do HAProxy and the ingress controller use the same protocol? HAProxy sends no PROXY protocol header to the plain
+    node ports; a controller that expects one rejects requests."""
     config = view.api(INGRESS_CONFIG)
     if config is None:
         return NO_API
@@ -73,30 +79,19 @@ def _proxy_protocol(view: View, _: str) -> Verdict:
     )
 
 
-def _allow_lists(view: View, _: str) -> Verdict:
-    if not _hides_clients(view.cluster):
-        return OK
-    listed = view.api(INGRESSES)
-    if listed is None or isinstance(listed, Absent):
-        return NO_API
-    names = [one.full_name for one in map(Object, listed) if any(k.endswith(_RANGES) for k in one.annotations)]
-    if not names:
-        return OK
-    return Finding(
-        f"{names[0] if len(names) == 1 else f'{len(names)} Ingresses'}: allow-lists see the address of a node, not of "
-        "the client",
-        first_lines(names, 6),
-        "through HAProxy allowed clients are refused, and a list of internal networks admits everybody",
-        "`lb.ingress.proxy_protocol: true` in cluster.yaml, then mlops-infra up",
-        is_root_cause=True,
-    )
-
-
 def _hides_clients(cluster: Cluster) -> bool:
     return bool(cluster.hosts.lb) and cluster.ingress.controller != "none" and not cluster.lb.ingress.proxy_protocol
 
 
+@Check.named(
+    "ingress.names",
+    Severity.ERROR,
+    scope="cluster",
+    api=lambda cluster: frozenset({INGRESSES} if reserved_hosts(cluster) else ()),
+)
 def _names(view: View, _: str) -> Verdict:
+    """Do only the platform's Ingresses claim its host names? An admission policy reserves the names of Grafana, MLflow
+    and the other services below `ingress.domain`. Reports Ingresses that claimed one before it was reserved."""
     if not reserved_hosts(view.cluster):
         return OK
     listed = view.api(INGRESSES)
@@ -116,11 +111,31 @@ def _names(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named(
+    "ingress.up",
+    Severity.ERROR,
+    scope="cluster",
+    api=api_objects(ingress),
+    depends_on=(*NODE_CAUSES, "cni.flannel", "dns.cluster"),
+    claims=("^ready:.*ingress controller$",),
+)
+@if_installed(ingress, "the ingress controller")
 def _ingress(view: View) -> Verdict:
+    """Does the ingress controller run? It serves HTTP and HTTPS for Ingress objects. Skipped if none is installed."""
     return deployment_runs(view, ingress(view.cluster), "the ingress controller", "mlops-infra up", replicas=2)
 
 
+@Check.named(
+    "ingress.address",
+    Severity.ERROR,
+    scope="cluster",
+    api=api_objects(ingress, INGRESS_LB),
+    depends_on=("metallb.controller", "metallb.pool"),
+)
+@if_installed(ingress, "the ingress controller")
 def _ingress_address(view: View) -> Verdict:
+    """Does the ingress controller have its address? The address of its Service of type LoadBalancer comes from
+    MetalLB's pool."""
     service = view.api(INGRESS_LB)
     if service is None:
         return NO_API
@@ -136,74 +151,34 @@ def _ingress_address(view: View) -> Verdict:
     )
 
 
-NODEPORTS = Check(
-    "ingress.nodeports",
-    "Does the ingress controller use the node ports of HAProxy?",
-    Severity.ERROR,
-    _node_ports,
-    "The node ports of its Service are pinned to those of `lb.ingress`.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-)
-
-
-PROXYPROTO = Check(
-    "ingress.proxyproto",
-    "Do HAProxy and the ingress controller use the same protocol?",
-    Severity.ERROR,
-    _proxy_protocol,
-    "HAProxy sends no PROXY protocol header to the plain node ports; a controller that expects one rejects requests.",
-    scope="cluster",
-    api=api_probes(INGRESS_CONFIG),
-)
-
-
-ALLOWLISTS = Check(
+@Check.named(
     "ingress.allowlists",
-    "Do the allow-lists of Ingresses see the client's address?",
     Severity.WARNING,
-    _allow_lists,
-    "Without the PROXY protocol, requests through HAProxy seem to come from the pod network. Reports Ingresses that "
-    "allow or deny by address.",
     scope="cluster",
     api=lambda cluster: frozenset({INGRESSES} if _hides_clients(cluster) else ()),
 )
+def _allow_lists(view: View, _: str) -> Verdict:
+    """Do the allow-lists of Ingresses see the client's address? Without the PROXY protocol, requests through HAProxy
+    seem to come from the pod network. Reports Ingresses that allow or deny by address."""
+    if not _hides_clients(view.cluster):
+        return OK
+    listed = view.api(INGRESSES)
+    if listed is None or isinstance(listed, Absent):
+        return NO_API
+    names = [one.full_name for one in map(Object, listed) if any(k.endswith(_RANGES) for k in one.annotations)]
+    if not names:
+        return OK
+    return Finding(
+        f"{names[0] if len(names) == 1 else f'{len(names)} Ingresses'}: allow-lists see the address of a node, not of "
+        "the client",
+        first_lines(names, 6),
+        "through HAProxy allowed clients are refused, and a list of internal networks admits everybody",
+        "`lb.ingress.proxy_protocol: true` in cluster.yaml, then mlops-infra up",
+        is_root_cause=True,
+    )
 
 
-NAMES = Check(
-    "ingress.names",
-    "Do only the platform's Ingresses claim its host names?",
-    Severity.ERROR,
-    _names,
-    "An admission policy reserves the names of Grafana, MLflow and the other services below `ingress.domain`. Reports "
-    "Ingresses that claimed one before it was reserved.",
-    scope="cluster",
-    api=lambda cluster: frozenset({INGRESSES} if reserved_hosts(cluster) else ()),
-)
-
-
-UP = Check(
-    "ingress.up",
-    "Does the ingress controller run?",
-    Severity.ERROR,
-    if_installed(ingress, "the ingress controller", _ingress),
-    "It serves HTTP and HTTPS for Ingress objects. Skipped if none is installed.",
-    scope="cluster",
-    api=api_objects(ingress),
-    depends_on=(*NODE_CAUSES, "cni.flannel", "dns.cluster"),
-    claims=("^ready:.*ingress controller$",),
-)
-
-
-ADDRESS = Check(
-    "ingress.address",
-    "Does the ingress controller have its address?",
-    Severity.ERROR,
-    if_installed(ingress, "the ingress controller", _ingress_address),
-    "The address of its Service of type LoadBalancer comes from MetalLB's pool.",
-    scope="cluster",
-    api=api_objects(ingress, INGRESS_LB),
-    depends_on=("metallb.controller", "metallb.pool"),
-)
-
-CHECKS = {"metallb.pool": (UP, ADDRESS), "dns.answer": (NODEPORTS, PROXYPROTO, ALLOWLISTS, NAMES)}
+CHECKS = {
+    "metallb.pool": (_ingress, _ingress_address),
+    "dns.answer": (_node_ports, _proxy_protocol, _allow_lists, _names),
+}

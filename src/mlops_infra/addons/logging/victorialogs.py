@@ -5,15 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from mlops_infra.addons.logging.shared import (
-    PORT,
-    READER,
-    STORE_PORT,
-    WRITER,
-    Routes,
-    images_of,
-    store_host,
-)
+from mlops_infra.addons.logging.shared import PORT, READER, STORE_PORT, WRITER, Routes, images_of, store_host
 from mlops_infra.model.cluster import AUDIT_LOG, Cluster
 from mlops_infra.phases.addon.manifests import manifests
 

@@ -35,7 +35,16 @@ METALLB_POOL = ApiObject("metallb.io/v1beta1", "IPAddressPool", "default-pool", 
 _WAITS = timedelta(minutes=2)
 
 
+@Check.named(
+    "metallb.waiting",
+    Severity.WARNING,
+    scope="cluster",
+    api=api_probes(OBJECTS),
+    depends_on=("metallb.controller", "metallb.pool", "metallb.webhook"),
+)
 def _waiting(view: View, _: str) -> Verdict:
+    """Does every Service of type LoadBalancer have an address? Services without an address for two minutes, and how
+    many addresses of the pools are in use. The ingress controller's Service is reported by ingress.address."""
     pools = dict(view.cluster.metallb.by_name())
     if not view.cluster.metallb.enabled or not pools:
         return Skipped("cluster.yaml has no pool")
@@ -70,11 +79,32 @@ def _waiting(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named(
+    "metallb.controller",
+    Severity.ERROR,
+    scope="cluster",
+    api=api_objects(METALLB_CONTROLLER, METALLB_SPEAKER),
+    depends_on=(*NODE_CAUSES, "cni.flannel", "dns.cluster"),
+    claims=("^ready:MetalLB$",),
+)
+@if_installed(METALLB_SPEAKER, "MetalLB")
 def _metallb_controller(view: View) -> Verdict:
+    """Does MetalLB's controller run? The controller assigns addresses of the pool to Services of type LoadBalancer."""
     return deployment_runs(view, METALLB_CONTROLLER, "MetalLB's controller", "mlops-infra up")
 
 
+@Check.named(
+    "metallb.speaker",
+    Severity.ERROR,
+    scope="cluster",
+    needs=workload_needs,
+    api=api_probes(METALLB_SPEAKER, METALLB_CONTROLLER, NODES),
+    depends_on=NODE_CAUSES,
+)
+@if_installed(METALLB_CONTROLLER, "MetalLB")
 def _metallb_speakers(view: View) -> Verdict:
+    """Does MetalLB's speaker run on every node that may announce addresses? The speakers answer ARP for the addresses
+    of Services; if one fails, another node takes over."""
     listed = view.api(NODES)
     nodes = (node["metadata"] for node in listed) if isinstance(listed, tuple) else ()
     silent = {node["name"] for node in nodes if EXCLUDED in (node.get("labels") or {})}
@@ -82,7 +112,17 @@ def _metallb_speakers(view: View) -> Verdict:
     return daemonset_runs(view, METALLB_SPEAKER, what, container="speaker", remedy="mlops-infra up", but=silent)
 
 
+@Check.named(
+    "metallb.webhook",
+    Severity.WARNING,
+    scope="cluster",
+    api=api_objects(METALLB_ENDPOINTS, METALLB_WEBHOOK, METALLB_CONTROLLER),
+    depends_on=("metallb.controller", "cni.flannel"),
+)
+@if_installed(METALLB_CONTROLLER, "MetalLB")
 def _metallb_webhook(view: View) -> Verdict:
+    """Can kubectl change MetalLB's pools? A webhook in MetalLB's controller validates changes of pools, except those of
+    mlops-infra. Without an endpoint they are rejected; if it is not registered, they are not validated."""
     there = view.api(METALLB_ENDPOINTS)
     if there is None:
         return NO_API
@@ -112,7 +152,17 @@ def _metallb_webhook(view: View) -> Verdict:
     )
 
 
+@Check.named(
+    "metallb.pool",
+    Severity.ERROR,
+    scope="cluster",
+    api=api_objects(METALLB_POOL, METALLB_CONTROLLER),
+    depends_on=("metallb.controller",),
+)
+@if_installed(METALLB_CONTROLLER, "MetalLB")
 def _metallb_pool(view: View) -> Verdict:
+    """Does MetalLB have the pool of cluster.yaml? Without a pool, Services of type LoadBalancer never get an
+    address."""
     if not view.cluster.metallb.pool:
         return Skipped("cluster.yaml has no pool")
     there = view.api(METALLB_POOL)
@@ -128,67 +178,7 @@ def _metallb_pool(view: View) -> Verdict:
     return OK
 
 
-WAITING = Check(
-    "metallb.waiting",
-    "Does every Service of type LoadBalancer have an address?",
-    Severity.WARNING,
-    _waiting,
-    "Services without an address for two minutes, and how many addresses of the pools are in use. The ingress "
-    "controller's Service is reported by ingress.address.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    depends_on=("metallb.controller", "metallb.pool", "metallb.webhook"),
-)
-
-
-CONTROLLER = Check(
-    "metallb.controller",
-    "Does MetalLB's controller run?",
-    Severity.ERROR,
-    if_installed(METALLB_SPEAKER, "MetalLB", _metallb_controller),
-    "The controller assigns addresses of the pool to Services of type LoadBalancer.",
-    scope="cluster",
-    api=api_objects(METALLB_CONTROLLER, METALLB_SPEAKER),
-    depends_on=(*NODE_CAUSES, "cni.flannel", "dns.cluster"),
-    claims=("^ready:MetalLB$",),
-)
-
-
-SPEAKER = Check(
-    "metallb.speaker",
-    "Does MetalLB's speaker run on every node that may announce addresses?",
-    Severity.ERROR,
-    if_installed(METALLB_CONTROLLER, "MetalLB", _metallb_speakers),
-    "The speakers answer ARP for the addresses of Services; if one fails, another node takes over.",
-    scope="cluster",
-    needs=workload_needs,
-    api=api_probes(METALLB_SPEAKER, METALLB_CONTROLLER, NODES),
-    depends_on=NODE_CAUSES,
-)
-
-
-WEBHOOK = Check(
-    "metallb.webhook",
-    "Can kubectl change MetalLB's pools?",
-    Severity.WARNING,
-    if_installed(METALLB_CONTROLLER, "MetalLB", _metallb_webhook),
-    "A webhook in MetalLB's controller validates changes of pools, except those of mlops-infra. Without an endpoint "
-    "they are rejected; if it is not registered, they are not validated.",
-    scope="cluster",
-    api=api_objects(METALLB_ENDPOINTS, METALLB_WEBHOOK, METALLB_CONTROLLER),
-    depends_on=("metallb.controller", "cni.flannel"),
-)
-
-
-POOL = Check(
-    "metallb.pool",
-    "Does MetalLB have the pool of cluster.yaml?",
-    Severity.ERROR,
-    if_installed(METALLB_CONTROLLER, "MetalLB", _metallb_pool),
-    "Without a pool, Services of type LoadBalancer never get an address.",
-    scope="cluster",
-    api=api_objects(METALLB_POOL, METALLB_CONTROLLER),
-    depends_on=("metallb.controller",),
-)
-
-CHECKS = {"dns.cluster": (CONTROLLER, SPEAKER, WEBHOOK, POOL), "dns.answer": (WAITING,)}
+CHECKS = {
+    "dns.cluster": (_metallb_controller, _metallb_speakers, _metallb_webhook, _metallb_pool),
+    "dns.answer": (_waiting,),
+}

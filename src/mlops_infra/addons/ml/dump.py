@@ -8,12 +8,7 @@ from __future__ import annotations
 from mlops_infra.addons.ml.shared import NAMESPACE, Stores
 from mlops_infra.core import ApiObject
 from mlops_infra.phases.addon.manifests import manifests
-from mlops_infra.phases.addon.objects import (
-    Manifest,
-    config_map,
-    never_deleted,
-    volume_claim,
-)
+from mlops_infra.phases.addon.objects import Manifest, config_map, never_deleted, volume_claim
 from mlops_infra.render import render
 
 __all__ = ["DUMP", "DUMP_PODS", "dump_objects"]

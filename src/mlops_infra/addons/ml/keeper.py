@@ -10,9 +10,7 @@ from mlops_infra.core import ApiObject
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
-from mlops_infra.phases.addon.objects import (
-    Manifest,
-)
+from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.placement import on_masters
 from mlops_infra.render import plain_templates
 

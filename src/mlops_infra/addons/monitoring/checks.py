@@ -21,7 +21,15 @@ __all__ = ["CHECKS", "smoke_tests"]
 _SHOWN = 8
 
 
+@Check.named(
+    "monitoring.targets",
+    Severity.WARNING,
+    scope="cluster",
+    needs=kubelet_of_masters,
+    depends_on=("monitoring.prometheus", "node.ready", "kubelet.up", "cp.controllers", "net.ways", "host.units"),
+)
 def _targets(view: View, _: str) -> Verdict:
+    """Can Prometheus scrape all its targets? Targets that Prometheus has not scraped for ten minutes."""
     if not view.cluster.has_monitoring:
         return OFF
     down = answer(view, "targets")
@@ -38,7 +46,16 @@ def _targets(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named(
+    "monitoring.watchdog",
+    Severity.WARNING,
+    scope="cluster",
+    needs=kubelet_of_masters,
+    depends_on=("monitoring.prometheus", "monitoring.alertmanager", "monitoring.targets", "net.ways"),
+)
 def _watchdog(view: View, _: str) -> Verdict:
+    """Does Alertmanager receive alerts? The alert Watchdog always fires; if it is missing, alerts are not delivered.
+    Prometheus is queried whether it fired within ten minutes, and how many alerts Alertmanager has."""
     if not view.cluster.has_monitoring:
         return OFF
     missing = answer(view, "watchdog")
@@ -57,7 +74,9 @@ def _watchdog(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("monitoring.receivers", Severity.WARNING, scope="cluster", advice=True)
 def _receivers(view: View, _: str) -> Verdict:
+    """Is there a receiver for alerts? Advice while monitoring is on and `monitoring.receivers` is empty."""
     if not view.cluster.has_monitoring or view.cluster.monitoring.receivers:
         return OK
     return Finding(
@@ -68,7 +87,10 @@ def _receivers(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("monitoring.plugin", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
 def _log_plugin(view: View, _: str) -> Verdict:
+    """Has Grafana got its plugin for logs? Each pod of Grafana downloads it. After a failed download Grafana starts
+    anyway, and shows only metrics."""
     found = {}
     for pod in (pod for pod in map(Pod, pods_of(view) or ()) if pod.namespace == "monitoring"):
         for status in pod.status.get("initContainerStatuses") or ():
@@ -86,7 +108,10 @@ def _log_plugin(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("monitoring.replicas", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
 def _replicas(view: View, _: str) -> Verdict:
+    """Does monitoring survive the loss of a node? Advice while two nodes run ordinary pods and there is one Prometheus,
+    or both pods of a pair share a node. CoreDNS counts too: without it Alertmanager finds no receiver."""
     cluster = view.cluster
     if not cluster.has_monitoring or len(cluster.pod_nodes) < 2:
         return OK
@@ -112,7 +137,11 @@ def _replicas(view: View, _: str) -> Verdict:
     return tuple(found) or OK
 
 
+@Check.named("api.deprecated", Severity.WARNING, scope="cluster", needs=kubelet_of_masters, advice=True)
 def _deprecated(view: View, _: str) -> Verdict:
+    """Do clients use APIs that will be removed? Read before an upgrade: the API servers count these requests, and
+    Prometheus stores the counts. Without monitoring the check is skipped, because the API servers return them only with
+    megabytes of other metrics; `upgrade plan` reads those."""
     if not view.cluster.has_monitoring:
         return OFF
     calls = answer(view, "deprecated")
@@ -134,7 +163,10 @@ def _deprecated(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("exposure.monitoring", Severity.WARNING, scope="cluster", advice=True)
 def _open(view: View, _: str) -> Verdict:
+    """Who can read Prometheus? Without `monitoring.login`, Prometheus' node port is open to everyone who can reach a
+    node."""
     if not view.cluster.has_monitoring or view.cluster.security.firewall or view.cluster.has_monitoring_login:
         return OK
     port = view.cluster.monitoring.prometheus.node_port
@@ -178,87 +210,12 @@ _WORKLOADS = (
         "failover",
     ),
 )
-PLUGIN = Check(
-    "monitoring.plugin",
-    "Has Grafana got its plugin for logs?",
-    Severity.WARNING,
-    _log_plugin,
-    "Each pod of Grafana downloads it. After a failed download Grafana starts anyway, and shows only metrics.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    advice=True,
-)
 
 
-REPLICAS = Check(
-    "monitoring.replicas",
-    "Does monitoring survive the loss of a node?",
-    Severity.WARNING,
-    _replicas,
-    "Advice while two nodes run ordinary pods and there is one Prometheus, or both pods of a pair share a "
-    "node. CoreDNS counts too: without it Alertmanager finds no receiver.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    advice=True,
-)
-
-
-TARGETS = Check(
-    "monitoring.targets",
-    "Can Prometheus scrape all its targets?",
-    Severity.WARNING,
-    _targets,
-    "Targets that Prometheus has not scraped for ten minutes.",
-    scope="cluster",
-    needs=kubelet_of_masters,
-    depends_on=("monitoring.prometheus", "node.ready", "kubelet.up", "cp.controllers", "net.ways", "host.units"),
-)
-
-
-WATCHDOG = Check(
-    "monitoring.watchdog",
-    "Does Alertmanager receive alerts?",
-    Severity.WARNING,
-    _watchdog,
-    "The alert Watchdog always fires; if it is missing, alerts are not delivered. Prometheus is queried "
-    "whether it fired within ten minutes, and how many alerts Alertmanager has.",
-    scope="cluster",
-    needs=kubelet_of_masters,
-    depends_on=("monitoring.prometheus", "monitoring.alertmanager", "monitoring.targets", "net.ways"),
-)
-
-
-RECEIVERS = Check(
-    "monitoring.receivers",
-    "Is there a receiver for alerts?",
-    Severity.WARNING,
-    _receivers,
-    "Advice while monitoring is on and `monitoring.receivers` is empty.",
-    scope="cluster",
-    advice=True,
-)
-DEPRECATED = Check(
-    "api.deprecated",
-    "Do clients use APIs that will be removed?",
-    Severity.WARNING,
-    _deprecated,
-    "Read before an upgrade: the API servers count these requests, and Prometheus stores the counts. Without "
-    "monitoring the check is skipped, because the API servers return them only with megabytes of other metrics; "
-    "`upgrade plan` reads those.",
-    scope="cluster",
-    needs=kubelet_of_masters,
-    advice=True,
-)
-EXPOSED = Check(
-    "exposure.monitoring",
-    "Who can read Prometheus?",
-    Severity.WARNING,
-    _open,
-    "Without `monitoring.login`, Prometheus' node port is open to everyone who can reach a node.",
-    scope="cluster",
-    advice=True,
-)
-CHECKS = {LAST: (*_WORKLOADS, TARGETS, WATCHDOG), "rbac.admins": (RECEIVERS, REPLICAS, PLUGIN, EXPOSED, DEPRECATED)}
+CHECKS = {
+    LAST: (*_WORKLOADS, _targets, _watchdog),
+    "rbac.admins": (_receivers, _replicas, _log_plugin, _open, _deprecated),
+}
 
 
 def smoke_tests(_: Cluster) -> Iterator[SmokeTest]:

@@ -16,14 +16,7 @@ from mlops_infra.model.releases.addons import PYTHON, addon_images
 from mlops_infra.model.releases.data import addon_files
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addon.manifests import manifests
-from mlops_infra.phases.addon.objects import (
-    Manifest,
-    config_map,
-    config_maps,
-    digest,
-    secret,
-    volume_claim,
-)
+from mlops_infra.phases.addon.objects import Manifest, config_map, config_maps, digest, secret, volume_claim
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.render import plain_templates, to_yaml

@@ -18,10 +18,7 @@ from mlops_infra.model.releases.addons import traits
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.units import seconds_of, size_of
 from mlops_infra.phases.addon.manifests import manifests
-from mlops_infra.phases.addon.objects import (
-    config_maps,
-    digest,
-)
+from mlops_infra.phases.addon.objects import config_maps, digest
 from mlops_infra.render import render
 
 __all__ = ["NAMESPACE", "PROMETHEUS", "prometheus_config", "prometheus_objects"]

@@ -8,12 +8,7 @@ from __future__ import annotations
 
 from mlops_infra.addons.monitoring.login import NAMESPACE
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import (
-    Manifest,
-    balanced,
-    labels,
-    web_service,
-)
+from mlops_infra.phases.addon.objects import Manifest, balanced, labels, web_service
 from mlops_infra.phases.addon.placement import away_from
 
 __all__ = ["entry_services", "instances"]

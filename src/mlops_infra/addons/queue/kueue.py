@@ -14,12 +14,7 @@ from mlops_infra.core import ApiList, ApiObject
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.addon.manifests import brief_documents, manifests, pinned_files
-from mlops_infra.phases.addon.objects import (
-    Manifest,
-    metadata,
-    never_deleted,
-    rule,
-)
+from mlops_infra.phases.addon.objects import Manifest, metadata, never_deleted
 from mlops_infra.phases.addon.placement import LEASE_SECONDS, RENEW_SECONDS, on_masters
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render.loader import plain_templates
@@ -71,7 +66,7 @@ def _upstream(cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
             # Workloads have finalizers, so without Kueue their definition could not be deleted.
             yield never_deleted(one)
         elif one["kind"] == "ClusterRole":
-            volumes = rule("core", "persistentvolumeclaims persistentvolumes", "get")
+            volumes = {"apiGroups": [""], "resources": ["persistentvolumeclaims", "persistentvolumes"], "verbs": ["get"]}
             yield one | {"metadata": metadata(KUEUE.name), "rules": [*one["rules"], volumes]}
         else:
             hooks = [h for h in one["webhooks"] if h["rules"][0]["apiGroups"] in (["batch"], [GROUP])]

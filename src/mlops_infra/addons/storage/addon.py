@@ -10,9 +10,7 @@ from mlops_infra.addons.declaration import Addon
 from mlops_infra.core import API, ApiObject, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.manifests import manifests
-from mlops_infra.phases.addon.objects import (
-    Manifest,
-)
+from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import PhaseContext
 

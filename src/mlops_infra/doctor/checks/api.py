@@ -22,22 +22,34 @@ from mlops_infra.doctor.check import (
 from mlops_infra.doctor.evidence.masters import MASTER, is_ready, own_server
 from mlops_infra.doctor.evidence.needs import endpoint_needs, master_needs
 from mlops_infra.doctor.evidence.objects import ready_addresses
-from mlops_infra.doctor.probes import (
-    API_ENDPOINTS,
-    CERTIFICATES,
-    control_plane_of_masters,
-    kubelet,
-    output_of,
-)
+from mlops_infra.doctor.probes import API_ENDPOINTS, CERTIFICATES, control_plane_of_masters, kubelet, output_of
 from mlops_infra.doctor.view import View
 from mlops_infra.phases.x509 import names_of
-
-__all__ = ["ENDPOINTS", "LB", "NONE", "SAN", "SERVER"]
 
 _APISERVER = "/etc/kubernetes/pki/apiserver.crt"
 
 
+@Check.named(
+    "api.server",
+    Severity.ERROR,
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=(
+        "host.disk",
+        "host.inodes",
+        "cri.up",
+        "cri.config",
+        "kubelet.up",
+        "cp.manifest",
+        "cert.expiry",
+        "cp.flags",
+        "etcd.member",
+        "etcd.quorum",
+    ),
+)
 def _server(view: View, host: str) -> Verdict:
+    """Is each master's own API server ready? GET /readyz of every API server at its own address, not through the load
+    balancer. The certificate is verified."""
     ready, words = own_server(view, host)
     if ready is None:
         return Skipped("the master's script did not respond")
@@ -58,7 +70,16 @@ def _server(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named(
+    "api.none",
+    Severity.CRITICAL,
+    scope="cluster",
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=("api.server", "etcd.quorum"),
+)
 def _none_ready(view: View, _: str) -> Verdict:
+    """Is any API server ready? Without an API server the cluster cannot be changed; running pods continue."""
     asked = {m.name: own_server(view, m.name)[0] for m in view.cluster.hosts.masters if view.responded(m.name)}
     known = [ready for ready in asked.values() if ready is not None]
     if not known:
@@ -73,8 +94,27 @@ def _none_ready(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named(
+    "api.lb",
+    Severity.CRITICAL,
+    scope="cluster",
+    roles=frozenset({"lb", "master"}),
+    needs=endpoint_needs,
+    outside=True,
+    depends_on=(
+        "cert.expiry",
+        "api.server",
+        "api.none",
+        "lb.haproxy",
+        "lb.config",
+        "host.sysctl",
+        "svc.externalips",
+    ),
+)
 def _endpoint(view: View, _: str) -> Verdict:
-    """Whether the API responds at its endpoint, as seen by the nodes and by the workstation."""
+    """Is the API reachable at its endpoint? GET /readyz at the endpoint, from every node (by the endpoint's name) and
+    from the workstation."""
+    # Whether the API responds at its endpoint, as seen by the nodes and by the workstation.
     inside: dict[str, tuple[bool, str]] = {}
     for node in view.cluster.nodes:
         lines = output_of(view.facts(node.name), kubelet(view.cluster))
@@ -159,7 +199,17 @@ def _normalised(name: str) -> str:
         return name.lower()
 
 
+@Check.named(
+    "api.san",
+    Severity.ERROR,
+    roles=MASTER,
+    needs=master_needs,
+    depends_on=("cert.expiry",),
+    claims=("^command:api-certificate$",),
+)
 def _sans(view: View, host: str) -> Verdict:
+    """Does each API server's certificate contain its names? The endpoint's name and the master's own address must be in
+    the certificate. A missing endpoint address or name of `kubeadm.cert_sans` is a warning."""
     names = _names(view, host)
     if names is None:
         return Skipped("the API server's certificate could not be read")
@@ -181,7 +231,17 @@ def _sans(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named(
+    "api.endpoints",
+    Severity.WARNING,
+    scope="cluster",
+    roles=frozenset({"master"}),
+    api=api_probes(API_ENDPOINTS),
+    depends_on=("etcd.members",),
+)
 def _api_endpoints(view: View, _: str) -> Verdict:
+    """Are pods sent only to the masters' API servers? The endpoints of default/kubernetes are the API servers that
+    report themselves as running. api.server reports missing ones."""
     there = view.api(API_ENDPOINTS)
     if there is None or isinstance(there, Absent):
         return NO_API
@@ -195,89 +255,3 @@ def _api_endpoints(view: View, _: str) -> Verdict:
         "a removed master is still running, or a master uses another address than cluster.yaml has",
         kubectl(view.a_master, "get nodes -o wide"),
     )
-
-
-SERVER = Check(
-    "api.server",
-    "Is each master's own API server ready?",
-    Severity.ERROR,
-    _server,
-    "GET /readyz of every API server at its own address, not through the load balancer. The certificate is verified.",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=(
-        "host.disk",
-        "host.inodes",
-        "cri.up",
-        "cri.config",
-        "kubelet.up",
-        "cp.manifest",
-        "cert.expiry",
-        "cp.flags",
-        "etcd.member",
-        "etcd.quorum",
-    ),
-)
-
-
-NONE = Check(
-    "api.none",
-    "Is any API server ready?",
-    Severity.CRITICAL,
-    _none_ready,
-    "Without an API server the cluster cannot be changed; running pods continue.",
-    scope="cluster",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("api.server", "etcd.quorum"),
-)
-
-
-LB = Check(
-    "api.lb",
-    "Is the API reachable at its endpoint?",
-    Severity.CRITICAL,
-    _endpoint,
-    "GET /readyz at the endpoint, from every node (by the endpoint's name) and from the workstation.",
-    scope="cluster",
-    roles=frozenset({"lb", "master"}),
-    needs=endpoint_needs,
-    outside=True,
-    depends_on=(
-        "cert.expiry",
-        "api.server",
-        "api.none",
-        "lb.haproxy",
-        "lb.config",
-        "host.sysctl",
-        "svc.externalips",
-    ),
-)
-
-
-SAN = Check(
-    "api.san",
-    "Does each API server's certificate contain its names?",
-    Severity.ERROR,
-    _sans,
-    "The endpoint's name and the master's own address must be in the certificate. A missing endpoint address or name "
-    "of `kubeadm.cert_sans` is a warning.",
-    roles=MASTER,
-    needs=master_needs,
-    depends_on=("cert.expiry",),
-    claims=("^command:api-certificate$",),
-)
-
-
-ENDPOINTS = Check(
-    "api.endpoints",
-    "Are pods sent only to the masters' API servers?",
-    Severity.WARNING,
-    _api_endpoints,
-    "The endpoints of default/kubernetes are the API servers that report themselves as running. api.server reports "
-    "missing ones.",
-    scope="cluster",
-    roles=frozenset({"master"}),
-    api=api_probes(API_ENDPOINTS),
-    depends_on=("etcd.members",),
-)

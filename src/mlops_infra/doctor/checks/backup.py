@@ -13,7 +13,7 @@ from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.backup import DIRECTORY, SCRIPT
 from mlops_infra.phases.volumes import LEFT_OUT, METRICS, SINCE, UNIT
 
-__all__ = ["AGE", "KEY", "LOCAL", "NONE", "UNSAVED", "VOLUMES", "newest_backup"]
+__all__ = ["newest_backup"]
 
 _SUCCESS, _FAILURE, _MISSING = "last_success_timestamp_seconds", "last_failure_timestamp_seconds", "missing_copies"
 
@@ -46,7 +46,13 @@ def newest_backup(view: View) -> KnownBackup | None:
     )
 
 
+@Check.named(
+    "backup.age", Severity.WARNING, scope="cluster", roles=frozenset({"master"}), needs=control_plane_of_masters
+)
 def _age(view: View, _: str) -> Verdict:
+    """Is the last backup recent enough? Compares the newest backup, on the workstation or on a master, with
+    `monitoring.backup_max_age`. With a schedule it also reports why runs fail, and whether the last backup has all its
+    copies."""
     last = newest_backup(view)
     allowed = timedelta(seconds=seconds_of(view.cluster.monitoring.backup_max_age))
     old = last is not None and view.now - last.at > allowed
@@ -98,7 +104,9 @@ def _span(age: timedelta) -> str:
     return f"{age.days} days" if age.days > 1 else f"{age.total_seconds() / 3600:.0f} hours"
 
 
+@Check.named("backup.none", Severity.WARNING, scope="cluster", needs=control_plane_of_masters, advice=True)
 def _none(view: View, _: str) -> Verdict:
+    """Is there a backup? Advice until the first `mlops-infra backup etcd` or the first scheduled backup."""
     if newest_backup(view) is not None or (view.cluster.backup.schedule.enabled and _latest(view, _FAILURE)):
         return OK
     return Finding(
@@ -109,7 +117,10 @@ def _none(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("backup.local", Severity.WARNING, scope="cluster", advice=True)
 def _only_here(view: View, _: str) -> Verdict:
+    """Is there a copy of the backups on another machine? Advice while there are bundles or a schedule, but no
+    `backup.copies`."""
     scheduled = view.cluster.backup.schedule.enabled
     if view.cluster.backup.copies or not (scheduled or view.local.backups):
         return OK
@@ -122,7 +133,10 @@ def _only_here(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("backup.key", Severity.WARNING, scope="cluster", advice=True)
 def _lone_key(view: View, _: str) -> Verdict:
+    """Could the backups be decrypted without the workstation? Bundles are encrypted. Advice from the first backup until
+    the key is exported, or cluster.yaml has a second recipient."""
     if not view.local.lone_key:
         return OK
     return Finding(
@@ -136,7 +150,17 @@ def _lone_key(view: View, _: str) -> Verdict:
 _REPORTED = Command("doctor-volume-backups", f"stat -c 'since %Y' {SINCE}; cat {METRICS}; :")
 
 
+@Check.named(
+    "backup.volumes",
+    Severity.WARNING,
+    roles=NODES,
+    needs=lambda cluster, host: frozenset(
+        {_REPORTED} if cluster.backup.saves_volumes and host in cluster.nodes else ()
+    ),
+)
 def _volumes(view: View, host: str) -> Verdict:
+    """Do the volumes of this node have a recent backup? With `backup.volumes`: compares the node's last complete backup
+    with `monitoring.backup_max_age`, and reports a last run in which a volume or a destination failed."""
     if not view.cluster.backup.saves_volumes:
         return OK
     answer = view.facts(host).value(_REPORTED)
@@ -160,7 +184,10 @@ def _volumes(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("backup.unsaved", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
 def _unsaved(view: View, _: str) -> Verdict:
+    """Are local volumes in the backups? Advice while there are local volumes besides those of metrics and logs, and no
+    backups of volumes."""
     claims = sorted(volume_nodes(view).keys() - {*LEFT_OUT})
     if view.cluster.backup.saves_volumes or not claims:
         return OK
@@ -171,77 +198,3 @@ def _unsaved(view: View, _: str) -> Verdict:
         cause="it is lost with the disk of its node",
         remedy=f"{' and '.join(steps)} in cluster.yaml, then mlops-infra up",
     )
-
-
-VOLUMES = Check(
-    "backup.volumes",
-    "Do the volumes of this node have a recent backup?",
-    Severity.WARNING,
-    _volumes,
-    "With `backup.volumes`: compares the node's last complete backup with `monitoring.backup_max_age`, and reports a "
-    "last run in which a volume or a destination failed.",
-    roles=NODES,
-    needs=lambda cluster, host: frozenset(
-        {_REPORTED} if cluster.backup.saves_volumes and host in cluster.nodes else ()
-    ),
-)
-
-
-UNSAVED = Check(
-    "backup.unsaved",
-    "Are local volumes in the backups?",
-    Severity.WARNING,
-    _unsaved,
-    "Advice while there are local volumes besides those of metrics and logs, and no backups of volumes.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    advice=True,
-)
-
-
-AGE = Check(
-    "backup.age",
-    "Is the last backup recent enough?",
-    Severity.WARNING,
-    _age,
-    "Compares the newest backup, on the workstation or on a master, with `monitoring.backup_max_age`. With a schedule "
-    "it also reports why runs fail, and whether the last backup has all its copies.",
-    scope="cluster",
-    roles=frozenset({"master"}),
-    needs=control_plane_of_masters,
-)
-
-
-NONE = Check(
-    "backup.none",
-    "Is there a backup?",
-    Severity.WARNING,
-    _none,
-    "Advice until the first `mlops-infra backup etcd` or the first scheduled backup.",
-    scope="cluster",
-    needs=control_plane_of_masters,
-    advice=True,
-)
-
-
-LOCAL = Check(
-    "backup.local",
-    "Is there a copy of the backups on another machine?",
-    Severity.WARNING,
-    _only_here,
-    "Advice while there are bundles or a schedule, but no `backup.copies`.",
-    scope="cluster",
-    advice=True,
-)
-
-
-KEY = Check(
-    "backup.key",
-    "Could the backups be decrypted without the workstation?",
-    Severity.WARNING,
-    _lone_key,
-    "Bundles are encrypted. Advice from the first backup until the key is exported, or cluster.yaml has a second "
-    "recipient.",
-    scope="cluster",
-    advice=True,
-)

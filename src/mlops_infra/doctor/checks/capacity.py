@@ -13,10 +13,11 @@ from mlops_infra.doctor.view import View
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod, demand
 
-__all__ = ["SPARE"]
 
-
+@Check.named("capacity.spare", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS, LISTED), advice=True)
 def _spare(view: View, _: str) -> Verdict:
+    """Would all pods fit if a node failed? Compares the requests of all pods, without DaemonSets, with the capacity of
+    the nodes that run ordinary pods, without the largest one."""
     nodes, pods = view.api(LISTED), pods_of(view)
     places = {node.name for node in view.cluster.pod_nodes}
     if nodes is None or isinstance(nodes, Absent) or pods is None or len(places) < 2:
@@ -42,16 +43,3 @@ def _cores(number: Decimal) -> str:
 
 def _gib(number: Decimal) -> str:
     return f"{number / 2**30:.1f} GiB"
-
-
-SPARE = Check(
-    "capacity.spare",
-    "Would all pods fit if a node failed?",
-    Severity.WARNING,
-    _spare,
-    "Compares the requests of all pods, without DaemonSets, with the capacity of the nodes that run ordinary pods, "
-    "without the largest one.",
-    scope="cluster",
-    api=api_probes(OBJECTS, LISTED),
-    advice=True,
-)

@@ -10,8 +10,6 @@ from mlops_infra.doctor.evidence.needs import certificate_needs, master_needs
 from mlops_infra.doctor.probes import CERTIFICATES, output_of, parse_certificates
 from mlops_infra.doctor.view import View
 
-__all__ = ["EXPIRY", "SUPERADMIN"]
-
 _LEAF_BAD, _LEAF_SOON = timedelta(days=30), timedelta(days=45)
 """The timer of each master renews leaves 53 to 60 days before their end (phases/kubeadm/renewal.py)."""
 
@@ -28,7 +26,11 @@ _ROTATION = "https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certific
 _SUPER_ADMIN = "/etc/kubernetes/super-admin.conf"
 
 
+@Check.named("cert.expiry", Severity.ERROR, roles=MASTER, needs=certificate_needs)
 def _certificates(view: View, host: str) -> Verdict:
+    """Are the control plane's certificates valid for long enough? Reads the expiry of every certificate below
+    /etc/kubernetes. A timer on each master renews them, except the CAs, 60 days before. Those that were not renewed are
+    a warning 45 days before and an error 30 days before, CAs a warning one year before."""
     ends = parse_certificates(output_of(view.facts(host), CERTIFICATES))
     ends = {path: end for path, end in ends.items() if not path.startswith("/var/lib/kubelet/")}
     if not ends:
@@ -60,7 +62,10 @@ def _certificates(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("cert.superadmin", Severity.WARNING, scope="cluster", needs=master_needs, advice=True)
 def _super_admin(view: View, _: str) -> Verdict:
+    """Is super-admin.conf still on a master? super-admin.conf bypasses RBAC, for the case that RBAC itself is broken.
+    Keep it in a safe place, with the key of the backups."""
     there = tuple(
         m.name
         for m in view.cluster.hosts.masters
@@ -76,29 +81,3 @@ def _super_admin(view: View, _: str) -> Verdict:
         on_host(there[0], f"rm {_SUPER_ADMIN}"),
         hosts=there,
     )
-
-
-EXPIRY = Check(
-    "cert.expiry",
-    "Are the control plane's certificates valid for long enough?",
-    Severity.ERROR,
-    _certificates,
-    "Reads the expiry of every certificate below /etc/kubernetes. A timer on each master renews them, except the CAs, "
-    "60 days before. Those that were not renewed are a warning 45 days before and an error 30 days before, CAs a "
-    "warning one year before.",
-    roles=MASTER,
-    needs=certificate_needs,
-)
-
-
-SUPERADMIN = Check(
-    "cert.superadmin",
-    "Is super-admin.conf still on a master?",
-    Severity.WARNING,
-    _super_admin,
-    "super-admin.conf bypasses RBAC, for the case that RBAC itself is broken. Keep it in a safe place, with the key of "
-    "the backups.",
-    scope="cluster",
-    needs=master_needs,
-    advice=True,
-)

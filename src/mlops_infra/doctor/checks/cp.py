@@ -45,52 +45,10 @@ from mlops_infra.phases.kubeadm.manifests import COMPONENTS, MANIFESTS, manifest
 from mlops_infra.phases.kubeadm.undeclared import undeclared_findings
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["CONTROLLERS", "FLAGS", "LEADER", "MANIFEST"]
-
 Needs = Callable[[Cluster, Host], frozenset[Probe[Any]]]
 
 _LEASE_OLD = 60.0
 """Seconds. Leaders renew their lease every 2 s; another instance takes over 15 s after the last renewal."""
-
-
-def _manifests(view: View, host: str) -> Verdict:
-    lines = output_of(view.facts(host), control_plane(view.cluster.host_named(host)))
-    if lines is None:
-        return Skipped("the master's script did not respond")
-    elsewhere = dict(line.split("\t", 1) for line in lines.get("elsewhere", ()) if "\t" in line)
-    found = []
-    for name in lines.get("missing", ()):
-        target = f"/etc/kubernetes/manifests/{name}.yaml"
-        place = elsewhere.get(name)
-        remedy = (
-            on_host(host, f"mv {quote(place)} {target}") if place else new_manifest(view.cluster.host_named(host), name)
-        )
-        found.append(
-            Finding(
-                f"the static pod {name} has no manifest",
-                f"no {target}" + (f"; there is one at {place}" if place else ""),
-                "it was moved to stop the pod, and not moved back"
-                if place
-                else "it was deleted; kubeadm can write it again from the cluster's configuration",
-                remedy,
-                hosts=(host,),
-                severity=Severity.ERROR,
-            )
-        )
-    for name in COMPONENTS:
-        if (manifest := manifest_of(view.facts(host), name)) and manifest.is_damaged:
-            path, size = manifest_probe(name).path, len(view.facts(host).value(manifest_probe(name)) or "")
-            found.append(
-                Finding(
-                    f"the manifest of the static pod {name} is {'damaged' if size else 'empty'}",
-                    f"{path} has {size} characters, and is no complete Pod",
-                    "the disk was full or the power failed while it was written, or an edit went wrong",
-                    "mlops-infra up",
-                    hosts=(host,),
-                    severity=Severity.ERROR,
-                )
-            )
-    return tuple(found) if found else OK
 
 
 def new_manifest(host: Host, name: str) -> str:
@@ -107,7 +65,16 @@ def new_manifest(host: Host, name: str) -> str:
     return on_host(host.name, script)
 
 
+@Check.named(
+    "cp.controllers",
+    Severity.ERROR,
+    roles=MASTER,
+    needs=container_needs,
+    depends_on=("cri.up", "kubelet.up", "cp.manifest", "cert.expiry", "cp.flags", "api.server", "api.lb"),
+)
 def _controllers(view: View, host: str) -> Verdict:
+    """Do the controller manager and the scheduler run on every master? One instance of each is active, the others are
+    standby. If none runs, no new pods are created or scheduled."""
     answer = view.facts(host).value(CONTAINERS)
     containers = parse_containers(answer.stdout) if answer is not None else None
     if containers is None:
@@ -140,16 +107,6 @@ def _flags_of(view: View, host: str) -> dict[str, dict[str, tuple[str, ...]]]:
         flags = found.setdefault(file.removesuffix(".yaml"), {})
         flags[name] = tuple(sorted((*flags.get(name, ()), value)))
     return found
-
-
-def _flags(view: View, _: str) -> Verdict:
-    """Masters that differ come first: which of their flags are to stay is not known yet."""
-    verdict = _differing(view)
-    if verdict is not OK and not isinstance(verdict, Skipped):
-        return verdict
-    api = view.observation.api
-    found = undeclared_findings(view.cluster, view.observation.facts, api) if read_configuration(api) else ()
-    return tuple(map(_undeclared, found)) or verdict
 
 
 def _undeclared(found: PreflightFinding) -> Finding:
@@ -200,7 +157,18 @@ def _is_down(view: View, host: str, component: str) -> bool:
     return host in not_running_on(view, component, "kube-system")
 
 
+@Check.named(
+    "cp.leader",
+    Severity.ERROR,
+    scope="cluster",
+    roles=MASTER,
+    needs=master_system_needs,
+    api=api_probes(*LEASES),
+    depends_on=("host.time", "cp.manifest", "cert.expiry", "etcd.quorum", "api.server", "api.lb", "cp.controllers"),
+)
 def _leaders(view: View, _: str) -> Verdict:
+    """Do the controller manager and the scheduler have a leader? The active instance of each renews its lease every two
+    seconds. If a lease was not renewed for a minute, no instance is active."""
     system = view.facts(view.a_master).value(SYSTEM)
     now = view.now.timestamp() if system is None else system.clock
     old = {}
@@ -236,57 +204,73 @@ def _with_manifests(needs: Needs) -> Needs:
     return both
 
 
-MANIFEST = Check(
+@Check.named(
     "cp.manifest",
-    "Do all static pods have their manifests?",
     Severity.ERROR,
-    _manifests,
-    "The kubelet runs etcd, API server, controller manager and scheduler from manifests in /etc/kubernetes/manifests. "
-    "If one was moved away, the doctor searches for it, so that the remedy can move it back. `up` writes "
-    "an empty or damaged one again.",
     roles=MASTER,
     needs=_with_manifests(control_plane_of_masters),
     depends_on=("etcd.removed",),
 )
+def _manifests(view: View, host: str) -> Verdict:
+    """Do all static pods have their manifests? The kubelet runs etcd, API server, controller manager and scheduler from
+    manifests in /etc/kubernetes/manifests. If one was moved away, the doctor searches for it, so that the remedy can
+    move it back. `up` writes an empty or damaged one again."""
+    lines = output_of(view.facts(host), control_plane(view.cluster.host_named(host)))
+    if lines is None:
+        return Skipped("the master's script did not respond")
+    elsewhere = dict(line.split("\t", 1) for line in lines.get("elsewhere", ()) if "\t" in line)
+    found = []
+    for name in lines.get("missing", ()):
+        target = f"/etc/kubernetes/manifests/{name}.yaml"
+        place = elsewhere.get(name)
+        remedy = (
+            on_host(host, f"mv {quote(place)} {target}") if place else new_manifest(view.cluster.host_named(host), name)
+        )
+        found.append(
+            Finding(
+                f"the static pod {name} has no manifest",
+                f"no {target}" + (f"; there is one at {place}" if place else ""),
+                "it was moved to stop the pod, and not moved back"
+                if place
+                else "it was deleted; kubeadm can write it again from the cluster's configuration",
+                remedy,
+                hosts=(host,),
+                severity=Severity.ERROR,
+            )
+        )
+    for name in COMPONENTS:
+        if (manifest := manifest_of(view.facts(host), name)) and manifest.is_damaged:
+            path, size = manifest_probe(name).path, len(view.facts(host).value(manifest_probe(name)) or "")
+            found.append(
+                Finding(
+                    f"the manifest of the static pod {name} is {'damaged' if size else 'empty'}",
+                    f"{path} has {size} characters, and is no complete Pod",
+                    "the disk was full or the power failed while it was written, or an edit went wrong",
+                    "mlops-infra up",
+                    hosts=(host,),
+                    severity=Severity.ERROR,
+                )
+            )
+    return tuple(found) if found else OK
 
 
-CONTROLLERS = Check(
-    "cp.controllers",
-    "Do the controller manager and the scheduler run on every master?",
-    Severity.ERROR,
-    _controllers,
-    "One instance of each is active, the others are standby. If none runs, no new pods are created or scheduled.",
-    roles=MASTER,
-    needs=container_needs,
-    depends_on=("cri.up", "kubelet.up", "cp.manifest", "cert.expiry", "cp.flags", "api.server", "api.lb"),
-)
-
-
-FLAGS = Check(
+@Check.named(
     "cp.flags",
-    "Do all masters use the same flags, and does kubeadm know them?",
     Severity.WARNING,
-    _flags,
-    "Compares the flags of API server, controller manager and scheduler in the manifests of all masters, except each "
-    "master's own address. If they differ, the API's behaviour depends on which server the load balancer chooses. "
-    "Flags and mounts that kubeadm's configuration lacks would be lost in an upgrade, and on a new master.",
     scope="cluster",
     needs=_with_manifests(master_needs),
     api=api_probes(CLUSTER_CONFIGURATION),
     depends_on=("cp.manifest",),
 )
-
-
-LEADER = Check(
-    "cp.leader",
-    "Do the controller manager and the scheduler have a leader?",
-    Severity.ERROR,
-    _leaders,
-    "The active instance of each renews its lease every two seconds. If a lease was not renewed for a minute, no "
-    "instance is active.",
-    scope="cluster",
-    roles=MASTER,
-    needs=master_system_needs,
-    api=api_probes(*LEASES),
-    depends_on=("host.time", "cp.manifest", "cert.expiry", "etcd.quorum", "api.server", "api.lb", "cp.controllers"),
-)
+def _flags(view: View, _: str) -> Verdict:
+    """Do all masters use the same flags, and does kubeadm know them? Compares the flags of API server, controller
+    manager and scheduler in the manifests of all masters, except each master's own address. If they differ, the API's
+    behaviour depends on which server the load balancer chooses. Flags and mounts that kubeadm's configuration lacks
+    would be lost in an upgrade, and on a new master."""
+    # Masters that differ come first: which of their flags are to stay is not known yet.
+    verdict = _differing(view)
+    if verdict is not OK and not isinstance(verdict, Skipped):
+        return verdict
+    api = view.observation.api
+    found = undeclared_findings(view.cluster, view.observation.facts, api) if read_configuration(api) else ()
+    return tuple(map(_undeclared, found)) or verdict

@@ -15,14 +15,23 @@ from mlops_infra.doctor.view import View
 from mlops_infra.model.releases.data import releases
 from mlops_infra.phases.kubeadm.releases import pause_image
 
-__all__ = ["CONFIG", "UP", "VERSION"]
-
 _CONFIG_FILES = (r"^file:/etc/containerd/", r"^file:/etc/crictl\.yaml$", r"^(file|missing):.*containerd\.service\.d/")
 
 _OLDEST_ON_NOBLE = (1, 7, 16)
 
 
+@Check.named(
+    "cri.up",
+    Severity.ERROR,
+    roles=NODES,
+    needs=kubelet_needs,
+    plan=True,
+    depends_on=("host.disk", "host.inodes"),
+    claims=(r"^unit:containerd\.service$",),
+)
 def _containerd(view: View, host: str) -> Verdict:
+    """Does containerd run? Without containerd no container on the node can start or be restarted; running ones continue
+    for a while."""
     finding = unit_finding("containerd.service", view.answer(host, CONTAINERD), host)
     if finding is None:
         return OK
@@ -33,7 +42,18 @@ def _containerd(view: View, host: str) -> Verdict:
     return finding
 
 
+@Check.named(
+    "cri.config",
+    Severity.ERROR,
+    roles=NODES,
+    needs=kubelet_needs,
+    plan=True,
+    depends_on=("cri.up",),
+    claims=_CONFIG_FILES,
+)
 def _cri(view: View, host: str) -> Verdict:
+    """Is containerd's configuration correct? `up` writes the whole file: sandbox image, cgroup driver and mirrors. The
+    check also compares the settings that the running containerd reports."""
     changes = changes_of(view, host, *_CONFIG_FILES)
     if changes:
         return Finding(
@@ -87,7 +107,17 @@ def _cri_settings(view: View, host: str, info: dict[str, Any]) -> Verdict:
     return OK
 
 
+@Check.named(
+    "cri.version",
+    Severity.WARNING,
+    roles=NODES,
+    api=api_probes(LISTED),
+    depends_on=("host.packages",),
+    needs_host=False,
+)
 def _version(view: View, host: str) -> Verdict:
+    """Is containerd new enough? Ubuntu 24.04 needs 1.7.16 (before that, AppArmor blocked stopping containers);
+    Kubernetes needs 2.0 after 1.37."""
     info = node_info(view, host)
     if info is None:
         return NO_NODE
@@ -108,45 +138,3 @@ def _version(view: View, host: str) -> Verdict:
         "containerd was not upgraded, or comes from another repository",
         f"mlops-infra up --limit {host}",
     )
-
-
-UP = Check(
-    "cri.up",
-    "Does containerd run?",
-    Severity.ERROR,
-    _containerd,
-    "Without containerd no container on the node can start or be restarted; running ones continue for a while.",
-    roles=NODES,
-    needs=kubelet_needs,
-    plan=True,
-    depends_on=("host.disk", "host.inodes"),
-    claims=(r"^unit:containerd\.service$",),
-)
-
-
-CONFIG = Check(
-    "cri.config",
-    "Is containerd's configuration correct?",
-    Severity.ERROR,
-    _cri,
-    "`up` writes the whole file: sandbox image, cgroup driver and mirrors. The check also compares the settings that "
-    "the running containerd reports.",
-    roles=NODES,
-    needs=kubelet_needs,
-    plan=True,
-    depends_on=("cri.up",),
-    claims=_CONFIG_FILES,
-)
-
-
-VERSION = Check(
-    "cri.version",
-    "Is containerd new enough?",
-    Severity.WARNING,
-    _version,
-    "Ubuntu 24.04 needs 1.7.16 (before that, AppArmor blocked stopping containers); Kubernetes needs 2.0 after 1.37.",
-    roles=NODES,
-    api=api_probes(LISTED),
-    depends_on=("host.packages",),
-    needs_host=False,
-)

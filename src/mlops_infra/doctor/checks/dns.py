@@ -27,14 +27,34 @@ from mlops_infra.doctor.parallel_probe import dns_address
 from mlops_infra.doctor.probes import COREDNS, COREFILE, DNS_ENDPOINTS
 from mlops_infra.doctor.view import View
 
-__all__ = ["ANSWER", "CLUSTER", "LOOP", "SERVICE"]
-
 _FORWARD = re.compile(r"^[ \t]*forward[ \t]+\.[ \t]+([^{\n]*[^{\s])", re.MULTILINE)
 
 _UPSTREAM = "/etc/resolv.conf"
 
 
+@Check.named(
+    "dns.answer",
+    Severity.ERROR,
+    scope="cluster",
+    needs=network_needs,
+    depends_on=(
+        "dns.cluster",
+        "dns.service",
+        "svc.kubeproxy",
+        "cni.flannel",
+        "net.ways",
+        "net.vxlan",
+        "node.ready",
+        "kubelet.up",
+        "cri.up",
+        "host.sysctl",
+        "host.modules",
+        "host.conntrack",
+    ),
+)
 def _answers(view: View, _: str) -> Verdict:
+    """Does the cluster's DNS respond on every node? Every node resolves kubernetes.default.svc at the address that pods
+    use, which also tests kube-proxy and the path to CoreDNS. Up to three attempts, one per second."""
     answers = {n.name: lines[0] for n in view.cluster.nodes if (lines := node_lines(view, n.name, "dns"))}
     if not answers:
         return Skipped("no node could test it")
@@ -75,7 +95,11 @@ def _loops(corefile: str, own: str) -> Iterator[str]:
             yield match[1]
 
 
+@Check.named("dns.loop", Severity.ERROR, scope="cluster", api=api_probes(COREFILE))
 def _loop(view: View, _: str) -> Verdict:
+    """Does CoreDNS forward to another server? Reads `forward` in the Corefile. With a loopback address, or that of the
+    cluster's DNS, CoreDNS would query itself; it detects that at its start and exits. host.resolver reports a loopback
+    address in a node's /etc/resolv.conf."""
     there = view.api(COREFILE)
     if there is None or isinstance(there, Absent):
         return NO_API
@@ -98,11 +122,28 @@ def _loop(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named(
+    "dns.cluster",
+    Severity.CRITICAL,
+    scope="cluster",
+    api=api_objects(COREDNS),
+    depends_on=(*NODE_CAUSES, "host.resolver", "dns.loop", "cni.flannel", "svc.kubeproxy"),
+)
 def _coredns(view: View, _: str) -> Verdict:
+    """Does CoreDNS run? Without CoreDNS pods cannot resolve the names of Services."""
     return deployment_runs(view, COREDNS, "CoreDNS", kubeadm_addon(view, "coredns"), replicas=2)
 
 
+@Check.named(
+    "dns.service",
+    Severity.ERROR,
+    scope="cluster",
+    api=api_probes(DNS_ENDPOINTS),
+    depends_on=("dns.cluster", "node.ready", "cni.flannel"),
+)
 def _service(view: View, _: str) -> Verdict:
+    """Does the Service of the cluster's DNS have endpoints? Pods send DNS queries to the Service kube-dns; its
+    endpoints are the ready CoreDNS pods."""
     there = view.api(DNS_ENDPOINTS)
     if there is None:
         return NO_API
@@ -114,66 +155,3 @@ def _service(view: View, _: str) -> Verdict:
         "no CoreDNS pod is ready, or their labels were changed",
         kubectl(view.a_master, "-n kube-system get pods -l k8s-app=kube-dns -o wide"),
     )
-
-
-ANSWER = Check(
-    "dns.answer",
-    "Does the cluster's DNS respond on every node?",
-    Severity.ERROR,
-    _answers,
-    "Every node resolves kubernetes.default.svc at the address that pods use, which also tests kube-proxy and the "
-    "path to CoreDNS. Up to three attempts, one per second.",
-    scope="cluster",
-    needs=network_needs,
-    depends_on=(
-        "dns.cluster",
-        "dns.service",
-        "svc.kubeproxy",
-        "cni.flannel",
-        "net.ways",
-        "net.vxlan",
-        "node.ready",
-        "kubelet.up",
-        "cri.up",
-        "host.sysctl",
-        "host.modules",
-        "host.conntrack",
-    ),
-)
-
-
-LOOP = Check(
-    "dns.loop",
-    "Does CoreDNS forward to another server?",
-    Severity.ERROR,
-    _loop,
-    "Reads `forward` in the Corefile. With a loopback address, or that of the cluster's DNS, CoreDNS would query "
-    "itself; it detects that at its start and exits. host.resolver reports a loopback address in a node's "
-    "/etc/resolv.conf.",
-    scope="cluster",
-    api=api_probes(COREFILE),
-)
-
-
-CLUSTER = Check(
-    "dns.cluster",
-    "Does CoreDNS run?",
-    Severity.CRITICAL,
-    _coredns,
-    "Without CoreDNS pods cannot resolve the names of Services.",
-    scope="cluster",
-    api=api_objects(COREDNS),
-    depends_on=(*NODE_CAUSES, "host.resolver", "dns.loop", "cni.flannel", "svc.kubeproxy"),
-)
-
-
-SERVICE = Check(
-    "dns.service",
-    "Does the Service of the cluster's DNS have endpoints?",
-    Severity.ERROR,
-    _service,
-    "Pods send DNS queries to the Service kube-dns; its endpoints are the ready CoreDNS pods.",
-    scope="cluster",
-    api=api_probes(DNS_ENDPOINTS),
-    depends_on=("dns.cluster", "node.ready", "cni.flannel"),
-)

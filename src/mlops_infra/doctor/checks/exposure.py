@@ -8,8 +8,6 @@ from mlops_infra.doctor.evidence.masters import master_lines
 from mlops_infra.doctor.probes import NO_EXTERNAL_IPS, control_plane_of_masters
 from mlops_infra.doctor.view import View
 
-__all__ = ["EXTERNALIPS", "METRICS"]
-
 _PLUGIN = "DenyServiceExternalIPs"
 
 _POLICY = """\
@@ -41,7 +39,10 @@ spec:
 double quotes of sh. Kubernetes 1.30 and later."""
 
 
+@Check.named("exposure.metrics", Severity.WARNING, scope="cluster", advice=True)
 def _exposure(view: View, _: str) -> Verdict:
+    """Who can read the control plane's metrics? Monitoring needs these ports, which the CIS benchmark wants closed
+    (1.3.7, 1.4.2)."""
     if not view.cluster.security.expose_metrics or view.cluster.security.firewall:
         return OK
     return Finding(
@@ -52,7 +53,19 @@ def _exposure(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named(
+    "exposure.externalips",
+    Severity.WARNING,
+    scope="cluster",
+    needs=control_plane_of_masters,
+    api=api_probes(NO_EXTERNAL_IPS),
+    advice=True,
+)
 def _external_ips(view: View, _: str) -> Verdict:
+    """Can Services take over any address? All nodes send traffic for the `externalIPs` of a Service to its pods,
+    whoever the address belongs to. New clusters deny them with the admission plugin DenyServiceExternalIPs; for older
+    ones the remedy installs an admission policy. Services that already have `externalIPs` keep them; svc.externalips
+    reports the dangerous ones."""
     if _PLUGIN in view.cluster.kubeadm.api_server_args.get("disable-admission-plugins", ""):
         return Skipped(f"cluster.yaml disables {_PLUGIN}")
     policy = view.api(NO_EXTERNAL_IPS)
@@ -69,29 +82,3 @@ def _external_ips(view: View, _: str) -> Verdict:
         "the cluster was created without this plugin; an admission policy does the same without a restart",
         on_host(view.a_master, f'printf "{script}" | kubectl --kubeconfig /etc/kubernetes/admin.conf apply -f -'),
     )
-
-
-EXTERNALIPS = Check(
-    "exposure.externalips",
-    "Can Services take over any address?",
-    Severity.WARNING,
-    _external_ips,
-    "All nodes send traffic for the `externalIPs` of a Service to its pods, whoever the address belongs to. New "
-    "clusters deny them with the admission plugin DenyServiceExternalIPs; for older ones the remedy installs an "
-    "admission policy. Services that already have `externalIPs` keep them; svc.externalips reports the dangerous ones.",
-    scope="cluster",
-    needs=control_plane_of_masters,
-    api=api_probes(NO_EXTERNAL_IPS),
-    advice=True,
-)
-
-
-METRICS = Check(
-    "exposure.metrics",
-    "Who can read the control plane's metrics?",
-    Severity.WARNING,
-    _exposure,
-    "Monitoring needs these ports, which the CIS benchmark wants closed (1.3.7, 1.4.2).",
-    scope="cluster",
-    advice=True,
-)

@@ -27,8 +27,6 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 
-__all__ = ["BROKEN"]
-
 _LISTS = (OBJECTS, *WEBHOOKS, API_SERVICES, ENDPOINT_SLICES, NAMESPACES)
 _MISSING = "does not exist"
 
@@ -45,17 +43,6 @@ class _Blocked:
     evidence: str
     registration: str = ""
     stops_pods: bool = False
-
-
-def _broken(view: View, _: str) -> Verdict:
-    if not all(isinstance(view.api(probe), tuple) for probe in _LISTS):
-        return NO_API
-    dead, ours = _Services(view), self_checked(view.cluster)
-    by_service: dict[str, list[_Blocked]] = {}
-    for one in (*_admission(view, dead), *_aggregated(view), *_conversions(view, dead)):
-        if one.service not in ours:
-            by_service.setdefault(one.service, []).append(one)
-    return tuple(_finding(view, dead, name, blocked) for name, blocked in by_service.items()) or OK
 
 
 class _Services:
@@ -159,17 +146,25 @@ def _needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     return frozenset({conversions(host)} if host == cluster.hosts.masters[0] else ())
 
 
-BROKEN = Check(
+@Check.named(
     "extensions.broken",
-    "Do the extensions of the API work?",
     Severity.WARNING,
-    _broken,
-    "Admission webhooks that fail closed and conversion webhooks of CRDs, if their Service is missing or has no ready "
-    "endpoint, and APIServices that are not available: one finding for each Service, with what it blocks. It is an "
-    "error if pods that run now could not be created again or evicted. Webhooks at a URL are not checked, and CRDs "
-    "only while the first master responds. MetalLB, metrics-server and ingress-nginx have checks of their own.",
     scope="cluster",
     needs=_needs,
     api=api_probes(*_LISTS),
     depends_on=("node.ready", "cni.flannel", "net.vxlan", "svc.kubeproxy"),
 )
+def _broken(view: View, _: str) -> Verdict:
+    """Do the extensions of the API work? Admission webhooks that fail closed and conversion webhooks of CRDs, if their
+    Service is missing or has no ready endpoint, and APIServices that are not available: one finding for each Service,
+    with what it blocks. It is an error if pods that run now could not be created again or evicted. Webhooks at a URL
+    are not checked, and CRDs only while the first master responds. MetalLB, metrics-server and ingress-nginx have
+    checks of their own."""
+    if not all(isinstance(view.api(probe), tuple) for probe in _LISTS):
+        return NO_API
+    dead, ours = _Services(view), self_checked(view.cluster)
+    by_service: dict[str, list[_Blocked]] = {}
+    for one in (*_admission(view, dead), *_aggregated(view), *_conversions(view, dead)):
+        if one.service not in ours:
+            by_service.setdefault(one.service, []).append(one)
+    return tuple(_finding(view, dead, name, blocked) for name, blocked in by_service.items()) or OK

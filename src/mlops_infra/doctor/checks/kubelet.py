@@ -16,8 +16,6 @@ from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.view import View
 from mlops_infra.phases.kubeadm.releases import minor_of
 
-__all__ = ["CERT", "CONFIG", "CSR", "LOCALMODE", "SKEW", "UP"]
-
 _LOCAL_MODE = (31, 32)
 """Minors in which kubeadm connects a master's kubelet to the load balancer, unless a feature gate changes that."""
 
@@ -33,7 +31,10 @@ _SKEW = 3
 """Minors that a kubelet may be older than the API server: the version skew policy of Kubernetes."""
 
 
+@Check.named("kubelet.localmode", Severity.WARNING, scope="cluster", needs=master_needs, advice=True)
 def _local_mode(view: View, _: str) -> Verdict:
+    """Does the kubelet of each master use its own API server? Checked for 1.31 and 1.32, where it matters at the next
+    upgrade; from 1.33 on kubeadm does it. Clusters that `up` created have it."""
     if minor_of(view.cluster.versions.kubernetes) not in _LOCAL_MODE:
         return OK
     away = {}
@@ -61,7 +62,10 @@ def _kubelet_log(view: View, host: str) -> tuple[str, ...]:
     return (output_of(view.facts(host), kubelet(view.cluster)) or {}).get("kubelet-log", ())
 
 
+@Check.named("kubelet.config", Severity.ERROR, roles=NODES, needs=kubelet_needs)
 def _kubelet_config(view: View, host: str) -> Verdict:
+    """Can the kubelet read its configuration? A kubelet that cannot read /var/lib/kubelet/config.yaml exits at once and
+    restarts. kubeadm writes the file again from the cluster's copy."""
     fact = view.facts(host).value(KUBELET)
     log = _kubelet_log(view, host)
     words = [line for line in log if any(word in line for word in _CONFIG_WORDS)]
@@ -75,7 +79,18 @@ def _kubelet_config(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named(
+    "kubelet.up",
+    Severity.ERROR,
+    roles=NODES,
+    needs=kubelet_needs,
+    plan=True,
+    depends_on=("host.swap", "cri.up", "cri.config", "kubelet.config"),
+    claims=(r"^unit:kubelet\.service$",),
+)
 def _kubelet_up(view: View, host: str) -> Verdict:
+    """Does the kubelet run, and is it healthy? The kubelet starts the pods of its node and reports to the cluster.
+    After 40 seconds without a report the node is NotReady; five minutes later its pods start on other nodes."""
     finding = unit_finding("kubelet.service", view.answer(host, KUBELET), host)
     log = _kubelet_log(view, host)
     if finding is not None:
@@ -95,7 +110,10 @@ def _kubelet_up(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("kubelet.cert", Severity.ERROR, roles=NODES, needs=certificate_needs, depends_on=("kubelet.up",))
 def _kubelet_certificate(view: View, host: str) -> Verdict:
+    """Does the kubelet renew its certificate? The kubelet requests a new client certificate when a fifth of its
+    lifetime is left. One that expires within a week was not renewed."""
     ends = parse_certificates(output_of(view.facts(host), CERTIFICATES))
     path = "/var/lib/kubelet/pki/kubelet-client-current.pem"
     if path not in ends:
@@ -114,7 +132,11 @@ def _kubelet_certificate(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("kubelet.csr", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS))
 def _csrs(view: View, _: str) -> Verdict:
+    """Are the kubelets' serving certificates approved? Requests of kubelets for serving certificates, pending for 15
+    minutes: `kubectl logs` and metrics of those nodes do not work. Check who made a request before you approve it by
+    hand."""
     listed = view.objects(OBJECTS, "CertificateSigningRequest")
     if listed is None:
         return Skipped("the API was not asked")
@@ -151,7 +173,17 @@ def _parsed(text: str, view: View) -> Any:
         return view.now
 
 
+@Check.named(
+    "kubelet.skew",
+    Severity.WARNING,
+    roles=NODES,
+    api=api_probes(LISTED),
+    depends_on=("host.packages",),
+    needs_host=False,
+)
 def _skew(view: View, host: str) -> Verdict:
+    """Is the kubelet's version compatible with the control plane? A kubelet may be up to three minors older than the
+    API servers, and never newer."""
     info = node_info(view, host)
     if info is None:
         return NO_NODE
@@ -167,81 +199,3 @@ def _skew(view: View, host: str) -> Verdict:
         "it was upgraded by hand before the masters" if newer else "it was left out of the last upgrades",
         f"mlops-infra up --limit {host}",
     )
-
-
-LOCALMODE = Check(
-    "kubelet.localmode",
-    "Does the kubelet of each master use its own API server?",
-    Severity.WARNING,
-    _local_mode,
-    "Checked for 1.31 and 1.32, where it matters at the next upgrade; from 1.33 on kubeadm does it. Clusters that "
-    "`up` created have it.",
-    scope="cluster",
-    needs=master_needs,
-    advice=True,
-)
-
-
-CONFIG = Check(
-    "kubelet.config",
-    "Can the kubelet read its configuration?",
-    Severity.ERROR,
-    _kubelet_config,
-    "A kubelet that cannot read /var/lib/kubelet/config.yaml exits at once and restarts. kubeadm writes "
-    "the file again from the cluster's copy.",
-    roles=NODES,
-    needs=kubelet_needs,
-)
-
-
-UP = Check(
-    "kubelet.up",
-    "Does the kubelet run, and is it healthy?",
-    Severity.ERROR,
-    _kubelet_up,
-    "The kubelet starts the pods of its node and reports to the cluster. After 40 seconds "
-    "without a report the node is NotReady; five minutes later its pods start on other nodes.",
-    roles=NODES,
-    needs=kubelet_needs,
-    plan=True,
-    depends_on=("host.swap", "cri.up", "cri.config", "kubelet.config"),
-    claims=(r"^unit:kubelet\.service$",),
-)
-
-
-CERT = Check(
-    "kubelet.cert",
-    "Does the kubelet renew its certificate?",
-    Severity.ERROR,
-    _kubelet_certificate,
-    "The kubelet requests a new client certificate when a fifth of its lifetime is left. One that expires within a "
-    "week was not renewed.",
-    roles=NODES,
-    needs=certificate_needs,
-    depends_on=("kubelet.up",),
-)
-
-
-CSR = Check(
-    "kubelet.csr",
-    "Are the kubelets' serving certificates approved?",
-    Severity.WARNING,
-    _csrs,
-    "Requests of kubelets for serving certificates, pending for 15 minutes: `kubectl logs` and metrics of "
-    "those nodes do not work. Check who made a request before you approve it by hand.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-)
-
-
-SKEW = Check(
-    "kubelet.skew",
-    "Is the kubelet's version compatible with the control plane?",
-    Severity.WARNING,
-    _skew,
-    "A kubelet may be up to three minors older than the API servers, and never newer.",
-    roles=NODES,
-    api=api_probes(LISTED),
-    depends_on=("host.packages",),
-    needs_host=False,
-)

@@ -16,14 +16,15 @@ from mlops_infra.doctor.probes import HAPROXY as HAPROXY_UNIT
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 
-__all__ = ["BACKENDS", "CONFIG", "HAPROXY", "INGRESS", "SINGLE", "VIP", "WORKERS"]
-
 _PROCESSES = 10
 
 BALANCERS = frozenset({"lb"})
 
 
+@Check.named("lb.workers", Severity.WARNING, roles=frozenset({"lb"}), needs=balancer_needs, depends_on=("lb.haproxy",))
 def _processes(view: View, host: str) -> Verdict:
+    """Do old HAProxy processes exit? After a reload the old process serves its open connections. More than ten
+    processes are reported."""
     lines = (output_of(view.facts(host), BALANCER) or {}).get("processes", ())
     number = int(lines[0]) if lines and lines[0].isdigit() else 0
     if number <= _PROCESSES:
@@ -37,7 +38,18 @@ def _processes(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named(
+    "lb.config",
+    Severity.ERROR,
+    roles=BALANCERS,
+    needs=haproxy_needs,
+    plan=True,
+    claims=HAPROXY_FILES,
+    depends_on=("host.disk",),
+)
 def _config(view: View, host: str) -> Verdict:
+    """Is HAProxy's configuration as declared, and valid? Compares the file with the declared one and runs `haproxy -c`
+    on it. HAProxy keeps its old configuration until something reloads or restarts it."""
     changes = changes_of(view, host, *HAPROXY_FILES)
     lines = output_of(view.facts(host), BALANCER)
     refused = lines is not None and lines.get("checked", ("0",)) != ("0",)
@@ -68,7 +80,17 @@ def _well_but_down(view: View, balancer: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(s.server for s in down if why_unused(view, balancer, s).hosts == (balancer,)))
 
 
+@Check.named(
+    "lb.haproxy",
+    Severity.CRITICAL,
+    roles=BALANCERS,
+    needs=haproxy_needs,
+    plan=True,
+    depends_on=("lb.config", "host.disk"),
+    claims=(r"^unit:haproxy\.service$",),
+)
 def _haproxy(view: View, host: str) -> Verdict:
+    """Does HAProxy run? Nodes and clients connect to the API through it, browsers to the ingress."""
     finding = unit_finding("haproxy.service", view.answer(host, HAPROXY_UNIT), host)
     if finding is None:
         return OK
@@ -77,7 +99,19 @@ def _haproxy(view: View, host: str) -> Verdict:
     return Finding(finding.brief, finding.evidence, finding.cause, remedy, severity=severity)
 
 
+@Check.named(
+    "lb.backends",
+    Severity.ERROR,
+    scope="cluster",
+    roles=BALANCERS | {"master"},
+    needs=haproxy_needs,
+    api=api_probes(NODES),
+    depends_on=("lb.haproxy", "lb.config", "api.server", "cri.up", "kubelet.up", "cp.manifest", "etcd.member"),
+)
 def _api_backends(view: View, _: str) -> Verdict:
+    """Does HAProxy see all API servers as ready? From HAProxy's admin socket: the state of each server and the last
+    result of its health check. Under load a check can time out; for a minute that is only a warning, because HAProxy
+    uses a server again when two checks succeed."""
     found = []
     asked = False
     for host in view.cluster.hosts.lb:
@@ -103,23 +137,6 @@ def _not_used(view: View, balancer: str, server: Backend) -> Finding:
     )
 
 
-def _ingress_backends(view: View, _: str) -> Verdict:
-    if not isinstance(view.api(ingress(view.cluster)), dict):
-        return Skipped("no ingress controller, or no API to ask")
-    found = []
-    for host in view.cluster.hosts.lb:
-        servers = [s for s in servers_of(view, host.name) or () if s.backend != "api"]
-        unused = [s for s in servers if not is_used(s)]
-        alike: dict[str, list[Backend]] = {}
-        for server in unused:
-            alike.setdefault(why_unused(view, host.name, server).cause, []).append(server)
-        found += [
-            _no_ingress(view, host.name, group, is_last=len(unused) == len(servers), is_all=len(group) == len(servers))
-            for group in alike.values()
-        ]
-    return tuple(found) if found else OK
-
-
 def _no_ingress(view: View, balancer: str, servers: list[Backend], *, is_last: bool, is_all: bool) -> Finding:
     """`servers`: unused for the same reason. `is_last`: no other is used either. `is_all`: there are no others."""
     why = why_unused(view, balancer, servers[0])
@@ -140,7 +157,17 @@ def _ingress_api(cluster: Cluster) -> frozenset[Probe[Any]]:
     return frozenset({ingress(cluster), NODES})
 
 
+@Check.named(
+    "lb.vip",
+    Severity.ERROR,
+    scope="cluster",
+    roles=frozenset({"lb"}),
+    needs=vip_needs,
+    depends_on=("lb.haproxy", "lb.config"),
+)
 def _vip(view: View, _: str) -> Verdict:
+    """Does exactly one load balancer have the shared address? The address of `lb.vip` moves by VRRP. Without an owner
+    the API is unreachable; with two, connections break."""
     if view.cluster.lb.vip is None:
         return OK
     vip = view.cluster.lb.vip.address
@@ -176,7 +203,9 @@ def _vip(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("lb.single", Severity.WARNING, scope="cluster", advice=True)
 def _single_balancer(view: View, _: str) -> Verdict:
+    """Is there a second load balancer? One load balancer in front of three masters is a single point of failure."""
     if len(view.cluster.hosts.lb) != 1 or view.cluster.lb.external or len(view.cluster.hosts.masters) == 1:
         return OK
     name = view.cluster.hosts.lb[0].name
@@ -188,68 +217,9 @@ def _single_balancer(view: View, _: str) -> Verdict:
     )
 
 
-WORKERS = Check(
-    "lb.workers",
-    "Do old HAProxy processes exit?",
-    Severity.WARNING,
-    _processes,
-    "After a reload the old process serves its open connections. More than ten processes are reported.",
-    roles=frozenset({"lb"}),
-    needs=balancer_needs,
-    depends_on=("lb.haproxy",),
-)
-
-
-CONFIG = Check(
-    "lb.config",
-    "Is HAProxy's configuration as declared, and valid?",
-    Severity.ERROR,
-    _config,
-    "Compares the file with the declared one and runs `haproxy -c` on it. HAProxy keeps its old "
-    "configuration until something reloads or restarts it.",
-    roles=BALANCERS,
-    needs=haproxy_needs,
-    plan=True,
-    claims=HAPROXY_FILES,
-    depends_on=("host.disk",),
-)
-
-
-HAPROXY = Check(
-    "lb.haproxy",
-    "Does HAProxy run?",
-    Severity.CRITICAL,
-    _haproxy,
-    "Nodes and clients connect to the API through it, browsers to the ingress.",
-    roles=BALANCERS,
-    needs=haproxy_needs,
-    plan=True,
-    depends_on=("lb.config", "host.disk"),
-    claims=(r"^unit:haproxy\.service$",),
-)
-
-
-BACKENDS = Check(
-    "lb.backends",
-    "Does HAProxy see all API servers as ready?",
-    Severity.ERROR,
-    _api_backends,
-    "From HAProxy's admin socket: the state of each server and the last result of its health check. Under load a check "
-    "can time out; for a minute that is only a warning, because HAProxy uses a server again when two checks succeed.",
-    scope="cluster",
-    roles=BALANCERS | {"master"},
-    needs=haproxy_needs,
-    api=api_probes(NODES),
-    depends_on=("lb.haproxy", "lb.config", "api.server", "cri.up", "kubelet.up", "cp.manifest", "etcd.member"),
-)
-
-
-INGRESS = Check(
+@Check.named(
     "lb.ingress",
-    "Can HAProxy connect to the ingress controller?",
     Severity.ERROR,
-    _ingress_backends,
-    "HAProxy's health checks of the node ports for HTTP and HTTPS; skipped if no ingress controller is installed.",
     scope="cluster",
     needs=haproxy_needs,
     api=_ingress_api,
@@ -266,27 +236,20 @@ INGRESS = Check(
         "ingress.proxyproto",
     ),
 )
-
-
-VIP = Check(
-    "lb.vip",
-    "Does exactly one load balancer have the shared address?",
-    Severity.ERROR,
-    _vip,
-    "The address of `lb.vip` moves by VRRP. Without an owner the API is unreachable; with two, connections break.",
-    scope="cluster",
-    roles=frozenset({"lb"}),
-    needs=vip_needs,
-    depends_on=("lb.haproxy", "lb.config"),
-)
-
-
-SINGLE = Check(
-    "lb.single",
-    "Is there a second load balancer?",
-    Severity.WARNING,
-    _single_balancer,
-    "One load balancer in front of three masters is a single point of failure.",
-    scope="cluster",
-    advice=True,
-)
+def _ingress_backends(view: View, _: str) -> Verdict:
+    """Can HAProxy connect to the ingress controller? HAProxy's health checks of the node ports for HTTP and HTTPS;
+    skipped if no ingress controller is installed."""
+    if not isinstance(view.api(ingress(view.cluster)), dict):
+        return Skipped("no ingress controller, or no API to ask")
+    found = []
+    for host in view.cluster.hosts.lb:
+        servers = [s for s in servers_of(view, host.name) or () if s.backend != "api"]
+        unused = [s for s in servers if not is_used(s)]
+        alike: dict[str, list[Backend]] = {}
+        for server in unused:
+            alike.setdefault(why_unused(view, host.name, server).cause, []).append(server)
+        found += [
+            _no_ingress(view, host.name, group, is_last=len(unused) == len(servers), is_all=len(group) == len(servers))
+            for group in alike.values()
+        ]
+    return tuple(found) if found else OK

@@ -25,7 +25,7 @@ from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.probes import SYSTEM, kubelet, output_of
 from mlops_infra.doctor.view import View
 
-__all__ = ["CONNECTIONS", "MTU", "RESTART_FLANNEL", "ROUTES", "VXLAN"]
+__all__ = ["RESTART_FLANNEL"]
 
 RESTART_FLANNEL = restart_container("kube-flannel", namespace="")  # older manifests put it into kube-system
 """The kubelet starts it again at once. Pods continue; for a moment new ones wait."""
@@ -82,7 +82,13 @@ def _hosts_of(host: str, blocked: list[_Blocked]) -> tuple[str, ...]:
     return both if len(both) == 2 else (host,)
 
 
+@Check.named("net.ways", Severity.ERROR, scope="cluster", needs=network_needs)
 def _connections(view: View, _: str) -> Verdict:
+    """Can nodes connect to each other on all required ports? A TCP connection from every node to the API servers and
+    MetalLB's speakers (7946), from masters to etcd's peers (2380) and to every kubelet (10250), for the first 24 of
+    each kind. A refused connection counts as open: the service is down, which other checks report. For load balancers
+    see lb.backends and lb.ingress. Each run adds a line about an aborted TLS handshake to the logs of these
+    services."""
     if not _asked(view):
         return Skipped("no node could test it")
     owners = {n.node_address: n.name for n in view.cluster.nodes}
@@ -105,7 +111,25 @@ def _connections(view: View, _: str) -> Verdict:
     return tuple(found) if found else OK
 
 
+@Check.named(
+    "net.vxlan",
+    Severity.ERROR,
+    scope="cluster",
+    needs=network_needs,
+    depends_on=(
+        "net.ways",
+        "net.mtu",
+        "net.routes",
+        "node.ready",
+        "cni.flannel",
+        "cni.podcidr",
+        "host.sysctl",
+        "host.modules",
+    ),
+)
 def _tunnels(view: View, _: str) -> Verdict:
+    """Can pods on different nodes reach each other? Every node connects to kube-proxy on every other node through the
+    VXLAN tunnel: packets take the path of the pods' packets, over UDP port 8472."""
     if not view.cluster.network.has_tunnel:
         return Skipped("cluster.yaml uses another CNI, or host-gw")
     if not _asked(view):
@@ -134,7 +158,18 @@ def _tunnels(view: View, _: str) -> Verdict:
     return tuple(found) if found else OK
 
 
+@Check.named(
+    "net.routes",
+    Severity.ERROR,
+    roles=NODES,
+    needs=network_needs,
+    api=api_probes(LISTED),
+    depends_on=("node.ready", "cni.flannel", "cni.podcidr"),
+)
 def _routes(view: View, host: str) -> Verdict:
+    """Does the node have the routes to the pods of all other nodes? Flannel writes the routes of flannel.1 only when it
+    starts. The kernel removes them when the interface goes down, for example because an update restarts the host's
+    network service: Flannel runs, but the node's pods are cut off."""
     nodes = view.api(LISTED)
     if not view.cluster.network.is_ours or not isinstance(nodes, tuple):
         return Skipped("cluster.yaml uses another CNI, or the API is not reachable")
@@ -150,7 +185,10 @@ def _routes(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("net.mtu", Severity.WARNING, roles=NODES, needs=network_needs)
 def _mtu(view: View, host: str) -> Verdict:
+    """Is the MTU of the pod network small enough? Flannel reads the MTU of its network interface when it starts. If it
+    is too large, large packets are lost."""
     for line in node_lines(view, host, "mtu"):
         words = line.split()
         if len(words) != 3 or not (words[0].isdigit() and words[2].isdigit()):
@@ -164,64 +202,3 @@ def _mtu(view: View, host: str) -> Verdict:
                 on_host(host, RESTART_FLANNEL),
             )
     return OK
-
-
-CONNECTIONS = Check(
-    "net.ways",
-    "Can nodes connect to each other on all required ports?",
-    Severity.ERROR,
-    _connections,
-    "A TCP connection from every node to the API servers and MetalLB's speakers (7946), from masters to etcd's peers "
-    "(2380) and to every kubelet (10250), for the first 24 of each kind. A refused connection counts as open: the "
-    "service is down, which other checks report. For load balancers see lb.backends and lb.ingress. Each run adds a "
-    "line about an aborted TLS handshake to the logs of these services.",
-    scope="cluster",
-    needs=network_needs,
-)
-
-
-MTU = Check(
-    "net.mtu",
-    "Is the MTU of the pod network small enough?",
-    Severity.WARNING,
-    _mtu,
-    "Flannel reads the MTU of its network interface when it starts. If it is too large, large packets are lost.",
-    roles=NODES,
-    needs=network_needs,
-)
-
-
-ROUTES = Check(
-    "net.routes",
-    "Does the node have the routes to the pods of all other nodes?",
-    Severity.ERROR,
-    _routes,
-    "Flannel writes the routes of flannel.1 only when it starts. The kernel removes them when the interface goes down, "
-    "for example because an update restarts the host's network service: Flannel runs, but the node's pods are cut off.",
-    roles=NODES,
-    needs=network_needs,
-    api=api_probes(LISTED),
-    depends_on=("node.ready", "cni.flannel", "cni.podcidr"),
-)
-
-
-VXLAN = Check(
-    "net.vxlan",
-    "Can pods on different nodes reach each other?",
-    Severity.ERROR,
-    _tunnels,
-    "Every node connects to kube-proxy on every other node through the VXLAN tunnel: packets take the path "
-    "of the pods' packets, over UDP port 8472.",
-    scope="cluster",
-    needs=network_needs,
-    depends_on=(
-        "net.ways",
-        "net.mtu",
-        "net.routes",
-        "node.ready",
-        "cni.flannel",
-        "cni.podcidr",
-        "host.sysctl",
-        "host.modules",
-    ),
-)

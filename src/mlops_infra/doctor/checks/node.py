@@ -27,100 +27,12 @@ from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 
-__all__ = ["ADDRESS", "CORDONED", "DEVICES", "MAINTENANCE", "NETWORK", "ORPHAN", "PRESSURE", "READY"]
-
 _NO_NETWORK = ("cni plugin not initialized", "NetworkPluginNotReady", "NetworkReady=false")
 
 
 def _listed(view: View) -> Mapping[str, Node] | None:
     nodes = view.api(LISTED)
     return None if nodes is None or isinstance(nodes, Absent) else {node.name: node for node in map(Node, nodes)}
-
-
-def _ready(view: View, host: str) -> Verdict:
-    nodes = _listed(view)
-    if nodes is None:
-        return NO_API
-    if host not in nodes:
-        return Finding(
-            "the cluster has no such node",
-            "",
-            "the Node was deleted, or the host never joined",
-            on_host(host, "systemctl restart kubelet") if view.responded(host) else f"mlops-infra up --limit {host}",
-        )
-    ready = nodes[host].conditions.get("Ready", {})
-    if nodes[host].is_ready:
-        return OK
-    message = str(ready.get("message", ""))
-    if any(word in message for word in _NO_NETWORK) and isinstance(view.api(POD_NETWORK), Absent):
-        return Skipped("NotReady without a pod network, which cni.flannel reports")
-    return Finding(
-        "the node is NotReady",
-        f"{ready.get('reason', '')}: {message} (since {ready.get('lastTransitionTime', '?')})",
-        "its kubelet does not report, or reports that the runtime or the network is not ready",
-        on_host(host, "systemctl restart containerd kubelet"),
-    )
-
-
-def _pressure(view: View, host: str) -> Verdict:
-    nodes = _listed(view)
-    if nodes is None or host not in nodes:
-        return Skipped("the API did not respond, or has no such node")
-    pressed = {
-        kind: c
-        for kind, c in nodes[host].conditions.items()
-        if kind in ("MemoryPressure", "DiskPressure", "PIDPressure") and c.get("status") == "True"
-    }
-    if not pressed:
-        return OK
-    return Finding(
-        f"the node reports {', '.join(pressed)}",
-        "\n".join(str(c.get("message", "")) for c in pressed.values()),
-        "the kubelet evicts pods until enough is free again",
-        on_host(host, "free -m; df -h / /var/lib; ps aux --sort=-rss | head -5"),
-    )
-
-
-def _cordoned(view: View, host: str) -> Verdict:
-    nodes = _listed(view)
-    if nodes is None or host not in nodes:
-        return Skipped("the API did not respond, or has no such node")
-    if not nodes[host].is_cordoned:
-        return OK
-    by_hand = (
-        "it was cordoned or drained for maintenance, and not uncordoned",
-        kubectl(view.a_master, f"uncordon {host}"),
-    )
-    cause, remedy = unfinished(view, host) or by_hand
-    return Finding("the node is cordoned: it gets no new pods", "", cause, remedy)
-
-
-def _maintenance(view: View, host: str) -> Verdict:
-    since = view.maintenance.get(host)
-    if since is None:
-        return OK
-    return Finding(
-        f"{host} is in maintenance{f' since {since}' if since else ''}: it runs no pods, and HAProxy does not use it",
-        "",
-        "`mlops-infra hosts maintenance on` took it out of service",
-        f"mlops-infra hosts maintenance off {host}",
-    )
-
-
-def _orphans(view: View, _: str) -> Verdict:
-    nodes = _listed(view)
-    if nodes is None:
-        return NO_API
-    orphans = sorted(set(nodes) - {h.name for h in view.cluster.nodes})
-    if not orphans:
-        return OK
-    return Finding(
-        f"in the cluster but not in cluster.yaml: {', '.join(orphans)}",
-        "",
-        "its host was removed from cluster.yaml but not from the cluster, or was renamed",
-        " && ".join(f"mlops-infra {nodes[name].group} remove {name}" for name in orphans),
-        is_root_cause=True,
-    )
 
 
 def _api(cluster: Cluster) -> frozenset[Probe[Any]]:
@@ -133,7 +45,12 @@ def _addresses(node: Mapping[str, Any]) -> Iterator[str]:
             yield str(one.get("address"))
 
 
+@Check.named(
+    "node.address", Severity.WARNING, roles=NODES, api=api_probes(LISTED), depends_on=("node.ready",), needs_host=False
+)
 def _address(view: View, host: str) -> Verdict:
+    """Does the Node have the address of cluster.yaml? API servers and Flannel connect to the node at its internal
+    address."""
     node = node_of(view, host)
     if node is None:
         return NO_NODE
@@ -148,7 +65,12 @@ def _address(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named(
+    "node.network", Severity.ERROR, roles=NODES, api=api_probes(LISTED), depends_on=("node.ready",), needs_host=False
+)
 def _network(view: View, host: str) -> Verdict:
+    """Does the node have a pod network? The condition NetworkUnavailable, which the pod network removes once its routes
+    exist."""
     node = node_of(view, host)
     if node is None:
         return NO_NODE
@@ -163,7 +85,12 @@ def _network(view: View, host: str) -> Verdict:
     return OK
 
 
+@Check.named(
+    "node.devices", Severity.WARNING, roles=NODES, api=api_probes(LISTED), depends_on=("node.ready",), needs_host=False
+)
 def _devices(view: View, host: str) -> Verdict:
+    """Can all devices of the node be used? GPUs and other devices, such as nvidia.com/gpu: the node's capacity and what
+    is allocatable to pods."""
     nodes = view.api(LISTED)
     for node in nodes or () if not isinstance(nodes, Absent) else ():
         if node.get("metadata", {}).get("name") != host:
@@ -187,13 +114,90 @@ def _devices(view: View, host: str) -> Verdict:
     return NO_API
 
 
-READY = Check(
-    "node.ready",
-    "Is the node Ready?",
+@Check.named(
+    "node.pressure",
     Severity.ERROR,
-    _ready,
-    "The Ready condition of the Node object. It changes 40 seconds after the kubelet's last report: a node may "
-    "still be Ready while other checks already report a problem.",
+    roles=NODES,
+    api=_api,
+    depends_on=("host.disk", "host.inodes", "node.ready"),
+    needs_host=False,
+)
+def _pressure(view: View, host: str) -> Verdict:
+    """Does the node have enough memory, disk and process IDs? The kubelet reports pressure when it starts to evict
+    pods."""
+    nodes = _listed(view)
+    if nodes is None or host not in nodes:
+        return Skipped("the API did not respond, or has no such node")
+    pressed = {
+        kind: c
+        for kind, c in nodes[host].conditions.items()
+        if kind in ("MemoryPressure", "DiskPressure", "PIDPressure") and c.get("status") == "True"
+    }
+    if not pressed:
+        return OK
+    return Finding(
+        f"the node reports {', '.join(pressed)}",
+        "\n".join(str(c.get("message", "")) for c in pressed.values()),
+        "the kubelet evicts pods until enough is free again",
+        on_host(host, "free -m; df -h / /var/lib; ps aux --sort=-rss | head -5"),
+    )
+
+
+@Check.named("node.cordoned", Severity.WARNING, roles=NODES, api=_api, needs_host=False)
+def _cordoned(view: View, host: str) -> Verdict:
+    """Does the node accept new pods? A cordoned node keeps its pods and gets no new ones. If all workers are cordoned,
+    MetalLB 0.14.9 and later announces no addresses. If an upgrade, a removal or a reboot cordoned it, the remedy is the
+    command that continues it."""
+    nodes = _listed(view)
+    if nodes is None or host not in nodes:
+        return Skipped("the API did not respond, or has no such node")
+    if not nodes[host].is_cordoned:
+        return OK
+    by_hand = (
+        "it was cordoned or drained for maintenance, and not uncordoned",
+        kubectl(view.a_master, f"uncordon {host}"),
+    )
+    cause, remedy = unfinished(view, host) or by_hand
+    return Finding("the node is cordoned: it gets no new pods", "", cause, remedy)
+
+
+@Check.named("node.maintenance", Severity.WARNING, roles=NODES, api=_api, needs_host=False, advice=True)
+def _maintenance(view: View, host: str) -> Verdict:
+    """Is a machine in maintenance? Other findings that are only about this machine are not reported until it is back in
+    service."""
+    since = view.maintenance.get(host)
+    if since is None:
+        return OK
+    return Finding(
+        f"{host} is in maintenance{f' since {since}' if since else ''}: it runs no pods, and HAProxy does not use it",
+        "",
+        "`mlops-infra hosts maintenance on` took it out of service",
+        f"mlops-infra hosts maintenance off {host}",
+    )
+
+
+@Check.named("node.orphan", Severity.WARNING, scope="cluster", api=_api)
+def _orphans(view: View, _: str) -> Verdict:
+    """Are all nodes of the cluster in cluster.yaml? Commands ignore a node that is not in the file, and it gets no
+    updates."""
+    nodes = _listed(view)
+    if nodes is None:
+        return NO_API
+    orphans = sorted(set(nodes) - {h.name for h in view.cluster.nodes})
+    if not orphans:
+        return OK
+    return Finding(
+        f"in the cluster but not in cluster.yaml: {', '.join(orphans)}",
+        "",
+        "its host was removed from cluster.yaml but not from the cluster, or was renamed",
+        " && ".join(f"mlops-infra {nodes[name].group} remove {name}" for name in orphans),
+        is_root_cause=True,
+    )
+
+
+@Check.named(
+    "node.ready",
+    Severity.ERROR,
     roles=NODES,
     api=_api,
     depends_on=(
@@ -210,93 +214,28 @@ READY = Check(
     claims=("^nodes:ready$",),
     needs_host=False,
 )
-
-
-PRESSURE = Check(
-    "node.pressure",
-    "Does the node have enough memory, disk and process IDs?",
-    Severity.ERROR,
-    _pressure,
-    "The kubelet reports pressure when it starts to evict pods.",
-    roles=NODES,
-    api=_api,
-    depends_on=("host.disk", "host.inodes", "node.ready"),
-    needs_host=False,
-)
-
-
-CORDONED = Check(
-    "node.cordoned",
-    "Does the node accept new pods?",
-    Severity.WARNING,
-    _cordoned,
-    "A cordoned node keeps its pods and gets no new ones. If all workers are cordoned, MetalLB 0.14.9 "
-    "and later announces no addresses. If an upgrade, a removal or a reboot cordoned it, the remedy is the command "
-    "that continues it.",
-    roles=NODES,
-    api=_api,
-    needs_host=False,
-)
-
-
-MAINTENANCE = Check(
-    "node.maintenance",
-    "Is a machine in maintenance?",
-    Severity.WARNING,
-    _maintenance,
-    "Other findings that are only about this machine are not reported until it is back in service.",
-    roles=NODES,
-    api=_api,
-    needs_host=False,
-    advice=True,
-)
-
-
-ORPHAN = Check(
-    "node.orphan",
-    "Are all nodes of the cluster in cluster.yaml?",
-    Severity.WARNING,
-    _orphans,
-    "Commands ignore a node that is not in the file, and it gets no updates.",
-    scope="cluster",
-    api=_api,
-)
-
-
-NETWORK = Check(
-    "node.network",
-    "Does the node have a pod network?",
-    Severity.ERROR,
-    _network,
-    "The condition NetworkUnavailable, which the pod network removes once its routes exist.",
-    roles=NODES,
-    api=api_probes(LISTED),
-    depends_on=("node.ready",),
-    needs_host=False,
-)
-
-
-ADDRESS = Check(
-    "node.address",
-    "Does the Node have the address of cluster.yaml?",
-    Severity.WARNING,
-    _address,
-    "API servers and Flannel connect to the node at its internal address.",
-    roles=NODES,
-    api=api_probes(LISTED),
-    depends_on=("node.ready",),
-    needs_host=False,
-)
-
-
-DEVICES = Check(
-    "node.devices",
-    "Can all devices of the node be used?",
-    Severity.WARNING,
-    _devices,
-    "GPUs and other devices, such as nvidia.com/gpu: the node's capacity and what is allocatable to pods.",
-    roles=NODES,
-    api=api_probes(LISTED),
-    depends_on=("node.ready",),
-    needs_host=False,
-)
+def _ready(view: View, host: str) -> Verdict:
+    """Is the node Ready? The Ready condition of the Node object. It changes 40 seconds after the kubelet's last report:
+    a node may still be Ready while other checks already report a problem."""
+    nodes = _listed(view)
+    if nodes is None:
+        return NO_API
+    if host not in nodes:
+        return Finding(
+            "the cluster has no such node",
+            "",
+            "the Node was deleted, or the host never joined",
+            on_host(host, "systemctl restart kubelet") if view.responded(host) else f"mlops-infra up --limit {host}",
+        )
+    ready = nodes[host].conditions.get("Ready", {})
+    if nodes[host].is_ready:
+        return OK
+    message = str(ready.get("message", ""))
+    if any(word in message for word in _NO_NETWORK) and isinstance(view.api(POD_NETWORK), Absent):
+        return Skipped("NotReady without a pod network, which cni.flannel reports")
+    return Finding(
+        "the node is NotReady",
+        f"{ready.get('reason', '')}: {message} (since {ready.get('lastTransitionTime', '?')})",
+        "its kubelet does not report, or reports that the runtime or the network is not ready",
+        on_host(host, "systemctl restart containerd kubelet"),
+    )

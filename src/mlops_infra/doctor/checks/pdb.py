@@ -12,11 +12,12 @@ from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Budget, Pod
 from mlops_infra.phases.lifecycle.outage import only_node
 
-__all__ = ["BLOCKED", "OVERLAP"]
 
-
+@Check.named("pdb.blocked", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS))
 @of_objects("PodDisruptionBudget")
 def _blocked(view: View, budgets: tuple[Item, ...]) -> Verdict:
+    """Can nodes be drained? Disruption budgets that allow no eviction although all pods are healthy. Operators such as
+    CloudNativePG and Longhorn open theirs after the cordon; any other makes a drain fail at its time limit."""
     found = {}
     for budget in map(Budget, budgets):
         # While a pod is down its budget rightly allows no other disruption; checks of pods report that pod.
@@ -41,8 +42,11 @@ def _blocked(view: View, budgets: tuple[Item, ...]) -> Verdict:
     )
 
 
+@Check.named("pdb.overlap", Severity.ERROR, scope="cluster", api=api_probes(OBJECTS))
 @of_objects("PodDisruptionBudget")
 def _overlap(view: View, budgets: tuple[Item, ...]) -> Verdict:
+    """Does each pod have at most one disruption budget? The API refuses to evict a pod that several budgets select,
+    whatever they allow: its node cannot be drained."""
     by_namespace: dict[str, list[Budget]] = {}
     for budget in map(Budget, budgets):
         by_namespace.setdefault(budget.namespace, []).append(budget)
@@ -66,26 +70,3 @@ def _overlap(view: View, budgets: tuple[Item, ...]) -> Verdict:
     if isinstance(verdict, Finding) and only_node(view.cluster):
         return replace(verdict, severity=Severity.WARNING)
     return verdict
-
-
-OVERLAP = Check(
-    "pdb.overlap",
-    "Does each pod have at most one disruption budget?",
-    Severity.ERROR,
-    _overlap,
-    "The API refuses to evict a pod that several budgets select, whatever they allow: its node cannot be drained.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-)
-
-
-BLOCKED = Check(
-    "pdb.blocked",
-    "Can nodes be drained?",
-    Severity.WARNING,
-    _blocked,
-    "Disruption budgets that allow no eviction although all pods are healthy. Operators such as CloudNativePG and "
-    "Longhorn open theirs after the cordon; any other makes a drain fail at its time limit.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-)

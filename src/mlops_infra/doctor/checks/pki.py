@@ -9,10 +9,11 @@ from mlops_infra.doctor.evidence.masters import MASTER
 from mlops_infra.doctor.probes import control_plane, control_plane_of_masters, output_of
 from mlops_infra.doctor.view import View
 
-__all__ = ["KEYS"]
 
-
+@Check.named("pki.keys", Severity.WARNING, roles=MASTER, needs=control_plane_of_masters)
 def _open_keys(view: View, host: str) -> Verdict:
+    """Can only root read the keys of the control plane? Private keys and kubeconfigs in /etc/kubernetes must have mode
+    0600: they give full control of the cluster."""
     lines = output_of(view.facts(host), control_plane(view.cluster.host_named(host)))
     if lines is None:
         return Skipped("the master did not respond")
@@ -25,14 +26,3 @@ def _open_keys(view: View, host: str) -> Verdict:
         "it was copied, restored or edited with a wrong umask",
         on_host(host, f"chmod 600 {join(paths)}"),
     )
-
-
-KEYS = Check(
-    "pki.keys",
-    "Can only root read the keys of the control plane?",
-    Severity.WARNING,
-    _open_keys,
-    "Private keys and kubeconfigs in /etc/kubernetes must have mode 0600: they give full control of the cluster.",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-)

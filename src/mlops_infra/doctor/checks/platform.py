@@ -9,10 +9,12 @@ from mlops_infra.doctor.evidence.needs import built_needs
 from mlops_infra.doctor.probes import KUBELET_CONF
 from mlops_infra.doctor.view import View
 
-__all__ = ["BUILT", "HALF"]
 
-
+@Check.named(
+    "platform.half", Severity.ERROR, scope="cluster", plan=True, depends_on=("etcd.removed", "cp.manifest", "host.disk")
+)
 def _half_done(view: View, _: str) -> Verdict:
+    """Did every run finish? A kubeadm init or join that was interrupted, with the command that repairs it."""
     if view.plan is None:
         return Skipped(view.no_plan or "no plan could be made")
     silent = {p.host for p in view.observation.problems}
@@ -24,7 +26,10 @@ def _half_done(view: View, _: str) -> Verdict:
     return tuple(found) if found else OK
 
 
+@Check.named("platform.built", Severity.CRITICAL, scope="cluster", needs=built_needs)
 def _platform_built(view: View, _: str) -> Verdict:
+    """Is there a cluster on these hosts? If no master that responds has kubeadm's files, there is nothing to check
+    yet."""
     answers = [view.answer(m.name, KUBELET_CONF) for m in view.cluster.hosts.masters if view.responded(m.name)]
     if not answers:
         return Skipped("no master responded")
@@ -36,26 +41,3 @@ def _platform_built(view: View, _: str) -> Verdict:
         "`up` was not run yet, or the masters were reset",
         "mlops-infra up",
     )
-
-
-HALF = Check(
-    "platform.half",
-    "Did every run finish?",
-    Severity.ERROR,
-    _half_done,
-    "A kubeadm init or join that was interrupted, with the command that repairs it.",
-    scope="cluster",
-    plan=True,
-    depends_on=("etcd.removed", "cp.manifest", "host.disk"),
-)
-
-
-BUILT = Check(
-    "platform.built",
-    "Is there a cluster on these hosts?",
-    Severity.CRITICAL,
-    _platform_built,
-    "If no master that responds has kubeadm's files, there is nothing to check yet.",
-    scope="cluster",
-    needs=built_needs,
-)

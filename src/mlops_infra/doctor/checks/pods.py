@@ -20,8 +20,6 @@ from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Pod as TypedPod
 
-__all__ = ["CRASH", "EVICTED", "IMAGE", "OOM", "PENDING", "TERMINATING"]
-
 _PENDING, _TERMINATING = timedelta(minutes=10), timedelta(minutes=10)
 
 _BACK_OFF = "CrashLoopBackOff"
@@ -52,8 +50,11 @@ def _waiting_containers(pod: Pod) -> Iterator[tuple[str, str, int]]:
             yield _BACK_OFF, "", restarts
 
 
+@Check.named("pods.crash", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), depends_on=_BELOW)
 @of_objects("Pod")
 def _crashing(view: View, pods: tuple[Pod, ...]) -> Verdict:
+    """Do all pods run without crashing? Containers in CrashLoopBackOff after three restarts and more, in all
+    namespaces."""
     found = {
         name_of(p): f"{restarts} restarts"
         for p in pods
@@ -70,8 +71,10 @@ def _crashing(view: View, pods: tuple[Pod, ...]) -> Verdict:
     )
 
 
+@Check.named("pods.image", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), depends_on=_BELOW)
 @of_objects("Pod")
 def _images(view: View, pods: tuple[Pod, ...]) -> Verdict:
+    """Can all images be pulled? Containers in all namespaces whose image cannot be pulled."""
     found = {
         name_of(p): f"{reason}: {message}"
         for p in pods
@@ -88,8 +91,16 @@ def _images(view: View, pods: tuple[Pod, ...]) -> Verdict:
     )
 
 
+@Check.named(
+    "pods.pending",
+    Severity.WARNING,
+    scope="cluster",
+    api=api_probes(OBJECTS),
+    depends_on=("node.ready", "node.cordoned", "node.pressure", "cp.controllers", "cp.leader", "storage.claims"),
+)
 @of_objects("Pod")
 def _pending(view: View, pods: tuple[Pod, ...]) -> Verdict:
+    """Can all pods be scheduled? Pods without a node for ten minutes, with the scheduler's message."""
     found, homes = {}, volume_nodes(view)
     for pod in pods:
         if pod.get("status", {}).get("phase") != "Pending" or pod.get("spec", {}).get("nodeName"):
@@ -108,8 +119,16 @@ def _pending(view: View, pods: tuple[Pod, ...]) -> Verdict:
     )
 
 
+@Check.named(
+    "pods.terminating",
+    Severity.WARNING,
+    scope="cluster",
+    api=api_probes(OBJECTS),
+    depends_on=("host.ssh", "node.ready", "cri.up", "kubelet.up"),
+)
 @of_objects("Pod")
 def _terminating(view: View, pods: tuple[Pod, ...]) -> Verdict:
+    """Do deleted pods disappear? Pods that should have terminated more than ten minutes ago."""
     found = {
         name_of(p): f"since {text}"
         for p in pods
@@ -125,8 +144,13 @@ def _terminating(view: View, pods: tuple[Pod, ...]) -> Verdict:
     )
 
 
+@Check.named(
+    "pods.oom", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), depends_on=("host.memory", "node.pressure")
+)
 @of_objects("Pod")
 def _out_of_memory(view: View, pods: tuple[Item, ...]) -> Verdict:
+    """Do pods have enough memory? Containers that the kernel killed within the last hour because they ran out of
+    memory. For services of the host see host.units."""
     found = {
         name_of(p): f"{container.get('name')} at {ended.get('finishedAt')}"
         for p in pods
@@ -146,8 +170,11 @@ def _out_of_memory(view: View, pods: tuple[Item, ...]) -> Verdict:
     )
 
 
+@Check.named("pods.evicted", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
 @of_objects("Pod")
 def _evicted(view: View, pods: tuple[Item, ...]) -> Verdict:
+    """Are there evicted pods to clean up? Evicted pods stay listed until they are deleted. They show that a node ran
+    out of memory or disk."""
     found = {
         name_of(p): str(p.get("status", {}).get("message", ""))
         for p in pods
@@ -161,76 +188,3 @@ def _evicted(view: View, pods: tuple[Item, ...]) -> Verdict:
         cause="a node ran out of memory or disk; other pods replaced them",
         remedy="-n {space} delete pods --field-selector status.phase=Failed",
     )
-
-
-IMAGE = Check(
-    "pods.image",
-    "Can all images be pulled?",
-    Severity.WARNING,
-    _images,
-    "Containers in all namespaces whose image cannot be pulled.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    depends_on=_BELOW,
-)
-
-
-CRASH = Check(
-    "pods.crash",
-    "Do all pods run without crashing?",
-    Severity.WARNING,
-    _crashing,
-    "Containers in CrashLoopBackOff after three restarts and more, in all namespaces.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    depends_on=_BELOW,
-)
-
-
-PENDING = Check(
-    "pods.pending",
-    "Can all pods be scheduled?",
-    Severity.WARNING,
-    _pending,
-    "Pods without a node for ten minutes, with the scheduler's message.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    depends_on=("node.ready", "node.cordoned", "node.pressure", "cp.controllers", "cp.leader", "storage.claims"),
-)
-
-
-TERMINATING = Check(
-    "pods.terminating",
-    "Do deleted pods disappear?",
-    Severity.WARNING,
-    _terminating,
-    "Pods that should have terminated more than ten minutes ago.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    depends_on=("host.ssh", "node.ready", "cri.up", "kubelet.up"),
-)
-
-
-OOM = Check(
-    "pods.oom",
-    "Do pods have enough memory?",
-    Severity.WARNING,
-    _out_of_memory,
-    "Containers that the kernel killed within the last hour because they ran out of memory. For services of the host "
-    "see host.units.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    depends_on=("host.memory", "node.pressure"),
-)
-
-
-EVICTED = Check(
-    "pods.evicted",
-    "Are there evicted pods to clean up?",
-    Severity.WARNING,
-    _evicted,
-    "Evicted pods stay listed until they are deleted. They show that a node ran out of memory or disk.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    advice=True,
-)

@@ -9,8 +9,6 @@ from mlops_infra.doctor.evidence.objects import Item, of_objects
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
 
-__all__ = ["ADMINS", "ANONYMOUS"]
-
 _EXPECTED_ADMINS = {"cluster-admin", "kubeadm:cluster-admins"}
 """Names of the bindings that Kubernetes and kubeadm make."""
 
@@ -21,8 +19,11 @@ _PUBLIC = {"system:public-info-viewer"}
 """What all clients may read on every cluster: version and health."""
 
 
+@Check.named("rbac.anonymous", Severity.ERROR, scope="cluster", api=api_probes(OBJECTS))
 @of_objects("ClusterRoleBinding")
 def _anonymous(view: View, bindings: tuple[Item, ...]) -> Verdict:
+    """Do unauthenticated clients have permissions? Cluster roles bound to system:anonymous or system:unauthenticated,
+    except the one for version and health."""
     open_ = {
         b["metadata"]["name"]: str(b.get("roleRef", {}).get("name", ""))
         for b in bindings
@@ -42,8 +43,11 @@ def _anonymous(view: View, bindings: tuple[Item, ...]) -> Verdict:
     )
 
 
+@Check.named("rbac.admins", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
 @of_objects("ClusterRoleBinding")
 def _admins(view: View, bindings: tuple[Item, ...]) -> Verdict:
+    """Who has the role cluster-admin? Bindings to cluster-admin besides those of kubeadm and of `mlops-infra
+    access`."""
     found = {
         b["metadata"]["name"]: ", ".join(f"{s.get('kind')} {s.get('name')}" for s in b.get("subjects") or ())
         for b in bindings
@@ -59,26 +63,3 @@ def _admins(view: View, bindings: tuple[Item, ...]) -> Verdict:
         "some programs ask for it; whoever takes over such a pod controls the cluster",
         kubectl(view.a_master, f"describe clusterrolebinding {quote(next(iter(found)))}"),
     )
-
-
-ANONYMOUS = Check(
-    "rbac.anonymous",
-    "Do unauthenticated clients have permissions?",
-    Severity.ERROR,
-    _anonymous,
-    "Cluster roles bound to system:anonymous or system:unauthenticated, except the one for version and health.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-)
-
-
-ADMINS = Check(
-    "rbac.admins",
-    "Who has the role cluster-admin?",
-    Severity.WARNING,
-    _admins,
-    "Bindings to cluster-admin besides those of kubeadm and of `mlops-infra access`.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    advice=True,
-)

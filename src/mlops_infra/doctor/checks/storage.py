@@ -10,12 +10,19 @@ from mlops_infra.doctor.evidence.objects import Item, age, name_of, objects_find
 from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
 
-__all__ = ["CLAIMS", "RELEASED"]
-
 _UNBOUND = timedelta(minutes=10)
 
 
+@Check.named(
+    "storage.claims",
+    Severity.WARNING,
+    scope="cluster",
+    api=api_probes(OBJECTS),
+    depends_on=("storage.provisioner", "node.ready", "api.lb"),
+)
 def _claims(view: View, _: str) -> Verdict:
+    """Are all used volume claims bound? Claims pending for ten minutes that a pod uses. An unused claim may be pending
+    on purpose."""
     claims, pods = view.objects(OBJECTS, "PersistentVolumeClaim"), pods_of(view)
     if claims is None or pods is None:
         return NO_API
@@ -51,8 +58,11 @@ def _claims(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("storage.released", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
 @of_objects("PersistentVolume")
 def _released(view: View, volumes: tuple[Item, ...]) -> Verdict:
+    """Are there volumes without a claim? Released volumes, which cannot be claimed again. They still contain their
+    data."""
     left = [v["metadata"]["name"] for v in volumes if v.get("status", {}).get("phase") in ("Released", "Failed")]
     if not left:
         return OK
@@ -62,27 +72,3 @@ def _released(view: View, volumes: tuple[Item, ...]) -> Verdict:
         "its storage class keeps volumes (reclaimPolicy: Retain), or the provisioner could not delete it",
         kubectl(view.a_master, f"describe pv {quote(left[0])}"),
     )
-
-
-CLAIMS = Check(
-    "storage.claims",
-    "Are all used volume claims bound?",
-    Severity.WARNING,
-    _claims,
-    "Claims pending for ten minutes that a pod uses. An unused claim may be pending on purpose.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    depends_on=("storage.provisioner", "node.ready", "api.lb"),
-)
-
-
-RELEASED = Check(
-    "storage.released",
-    "Are there volumes without a claim?",
-    Severity.WARNING,
-    _released,
-    "Released volumes, which cannot be claimed again. They still contain their data.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-    advice=True,
-)

@@ -9,10 +9,18 @@ from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, daem
 from mlops_infra.doctor.probes import KUBE_PROXY, OBJECTS, kubelet, output_of
 from mlops_infra.doctor.view import View
 
-__all__ = ["EXTERNALIPS", "KUBEPROXY"]
 
-
+@Check.named(
+    "svc.kubeproxy",
+    Severity.ERROR,
+    scope="cluster",
+    needs=workload_needs,
+    api=api_objects(KUBE_PROXY),
+    depends_on=NODE_CAUSES,
+)
 def _kube_proxy(view: View, _: str) -> Verdict:
+    """Does kube-proxy run and work on every node? kube-proxy implements Services and node ports on its node. Its health
+    endpoint is queried on every node."""
     verdict = daemonset_runs(
         view,
         KUBE_PROXY,
@@ -38,8 +46,12 @@ def _kube_proxy(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("svc.externalips", Severity.ERROR, scope="cluster", api=api_probes(OBJECTS))
 @of_objects("Service")
 def _taken_addresses(view: View, services: tuple[Item, ...]) -> Verdict:
+    """Does a Service take over an address of the platform? A Service with `externalIPs` receives all traffic from nodes
+    and pods to these addresses and its ports. Reported if an address belongs to a host, the load balancers or the API
+    endpoint. exposure.externalips reports clusters that allow such Services."""
     cluster = view.cluster
     owners = {host.node_address: host.name for host in cluster.all_hosts}
     if cluster.lb.vip is not None:
@@ -62,29 +74,3 @@ def _taken_addresses(view: View, services: tuple[Item, ...]) -> Verdict:
                 )
             )
     return tuple(found) or OK
-
-
-EXTERNALIPS = Check(
-    "svc.externalips",
-    "Does a Service take over an address of the platform?",
-    Severity.ERROR,
-    _taken_addresses,
-    "A Service with `externalIPs` receives all traffic from nodes and pods to these addresses and its ports. Reported "
-    "if an address belongs to a host, the load balancers or the API endpoint. exposure.externalips reports clusters "
-    "that allow such Services.",
-    scope="cluster",
-    api=api_probes(OBJECTS),
-)
-
-
-KUBEPROXY = Check(
-    "svc.kubeproxy",
-    "Does kube-proxy run and work on every node?",
-    Severity.ERROR,
-    _kube_proxy,
-    "kube-proxy implements Services and node ports on its node. Its health endpoint is queried on every node.",
-    scope="cluster",
-    needs=workload_needs,
-    api=api_objects(KUBE_PROXY),
-    depends_on=NODE_CAUSES,
-)

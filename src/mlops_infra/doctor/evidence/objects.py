@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from datetime import datetime, timedelta
+from functools import wraps
 from shlex import quote
 from typing import Any
 
@@ -44,6 +45,7 @@ def of_objects(kind: str) -> Callable[[_OfItems], Callable[[View, str], Verdict]
     """Decorator: turns a function of all objects of one kind into a judge, skipped if the API is not reachable."""
 
     def decorate(judge: _OfItems) -> Callable[[View, str], Verdict]:
+        @wraps(judge)
         def judge_view(view: View, _: str) -> Verdict:
             found = view.objects(OBJECTS, kind)
             return NO_API if found is None else judge(view, found)

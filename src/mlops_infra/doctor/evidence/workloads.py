@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from functools import wraps
 from typing import Any
 
 from mlops_infra.core import API, Absent, ApiObject, Probe
@@ -139,14 +140,19 @@ def kubeadm_addon(view: View, name: str) -> str:
     return on_host(view.a_master, f"{script}; }} >{config} && kubeadm init phase addon {name} --config {config}")
 
 
-def if_installed(probe: Probed, what: str, judge: Callable[[View], Verdict]) -> Callable[[View, str], Verdict]:
-    def guarded(view: View, _: str) -> Verdict:
-        there = view.api(_object_of(probe, view.cluster))
-        if there is None:
-            return NO_API
-        return Skipped(f"{what} is not installed") if isinstance(there, Absent) else judge(view)
+def if_installed(probe: Probed, what: str) -> Callable[[Callable[[View], Verdict]], Callable[[View, str], Verdict]]:
+    """Decorator: skips the check unless this object exists."""
 
-    return guarded
+    def decorate(judge: Callable[[View], Verdict]) -> Callable[[View, str], Verdict]:
+        @wraps(judge)
+        def guarded(view: View, _: str) -> Verdict:
+            if (there := view.api(_object_of(probe, view.cluster))) is None:
+                return NO_API
+            return Skipped(f"{what} is not installed") if isinstance(there, Absent) else judge(view)
+
+        return guarded
+
+    return decorate
 
 
 def api_objects(*probes: Probed) -> Callable[[Cluster], frozenset[Probe[Any]]]:

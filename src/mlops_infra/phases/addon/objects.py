@@ -17,7 +17,6 @@ __all__ = [
     "balanced",
     "binding",
     "budget",
-    "cluster_role",
     "config_map",
     "config_maps",
     "digest",
@@ -26,7 +25,6 @@ __all__ = [
     "namespace",
     "never_deleted",
     "pod_security",
-    "rule",
     "secret",
     "volume_claim",
     "web_service",
@@ -54,21 +52,6 @@ def namespace(name: str, *, privileged: bool = False) -> Manifest:
     """`privileged`: Pod Security allows its pods to use the host, which exporters and volume helpers need."""
     level = {"pod-security.kubernetes.io/enforce": "privileged"} if privileged else {}
     return {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata(name, labels={**labels(name), **level})}
-
-
-def rule(groups: str, resources: str, verbs: str = "get list watch") -> Manifest:
-    """Arguments are separated by spaces; `core` stands for the API group with an empty name."""
-    return {
-        "apiGroups": ["" if group == "core" else group for group in groups.split()],
-        "resources": resources.split(),
-        "verbs": verbs.split(),
-    }
-
-
-def cluster_role(name: str, rules: Sequence[Manifest], **more: Any) -> Manifest:
-    return {
-        "apiVersion": f"{_RBAC}/v1", "kind": "ClusterRole", "metadata": metadata(name, **more), "rules": list(rules)
-    }  # fmt: skip
 
 
 def config_map(name: str, inside: str, files: Mapping[str, str]) -> Manifest:

@@ -10,8 +10,6 @@ from mlops_infra.doctor.evidence.masters import MASTER
 from mlops_infra.doctor.probes import control_plane_of_masters, kubelet, kubelet_of_masters, output_of
 from mlops_infra.doctor.view import View
 
-__all__ = ["ALARM", "CONSISTENCY", "FSYNC", "SIZE", "SPACE"]
-
 _QUOTA = 2 * 1024**3
 """etcd's default quota-backend-bytes."""
 
@@ -28,7 +26,17 @@ _SLACK = 1000
 _WASTE_FROM = 512 * 1024**2
 
 
+@Check.named(
+    "etcd.alarm",
+    Severity.CRITICAL,
+    scope="cluster",
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=("host.disk",),
+)
 def _alarms(view: View, _: str) -> Verdict:
+    """Has etcd raised an alarm? NOSPACE: the database reached its quota and accepts no writes until it is compacted and
+    the alarm disarmed. CORRUPT: a member's data differs from the others'."""
     errors = {m: s.get("errors") for m in master_names(view) if (s := status_of(view, m)) is not None}
     if not errors:
         return Skipped("no member responded")
@@ -49,7 +57,10 @@ def _alarms(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("etcd.size", Severity.WARNING, roles=MASTER, needs=control_plane_of_masters, depends_on=("etcd.member",))
 def _size(view: View, host: str) -> Verdict:
+    """Is there room in etcd's database? Compares each member's database with its quota (2 GiB unless cluster.yaml sets
+    another)."""
     status = status_of(view, host)
     if status is None:
         return Skipped("the member did not respond")
@@ -77,7 +88,10 @@ def _buckets(view: View, host: str) -> list[tuple[float, float]]:
     return sorted(found)
 
 
+@Check.named("etcd.fsync", Severity.WARNING, scope="cluster", needs=kubelet_of_masters, advice=True)
 def _fsync(view: View, _: str) -> Verdict:
+    """Is etcd's disk fast enough? Reads etcd's own statistics since its start. Reports a disk if more than 1 % of the
+    writes to the log took longer than 128 ms. etcd recommends 10 ms, which a separate SSD achieves."""
     slow: dict[str, str] = {}
     for master in view.cluster.hosts.masters:
         buckets = _buckets(view, master.name)
@@ -108,7 +122,18 @@ def _counts(status: dict[str, Any]) -> tuple[int, int] | None:
         return None
 
 
+@Check.named(
+    "etcd.consistency",
+    Severity.ERROR,
+    scope="cluster",
+    roles=frozenset({"master"}),
+    needs=control_plane_of_masters,
+    depends_on=("etcd.member", "etcd.members", "etcd.alarm"),
+)
 def _consistency(view: View, _: str) -> Verdict:
+    """Do etcd's members have the same data? A member cannot be further behind in revisions than in applied entries;
+    this finds large differences without any extra load. A corrupt member that detects itself raises an alarm
+    (etcd.alarm), and `etcdctl endpoint hashkv --cluster` compares all data."""
     names = [m.name for m in view.cluster.hosts.masters]
     counts = {n: c for n in names if (s := status_of(view, n)) is not None and (c := _counts(s)) is not None}
     if len(counts) < 2:
@@ -131,7 +156,10 @@ def _consistency(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named("etcd.space", Severity.WARNING, roles=MASTER, needs=control_plane_of_masters, depends_on=("etcd.member",))
 def _waste(view: View, host: str) -> Verdict:
+    """Is etcd's database file mostly empty? Reported from 512 MiB on, if more than half of the file is empty: empty
+    space counts against the quota."""
     status = status_of(view, host)
     if status is None:
         return Skipped("the member did not respond")
@@ -144,69 +172,3 @@ def _waste(view: View, host: str) -> Verdict:
         "much data was deleted; only a defragmentation releases the space, one member at a time",
         etcdctl(host, "defrag"),
     )
-
-
-ALARM = Check(
-    "etcd.alarm",
-    "Has etcd raised an alarm?",
-    Severity.CRITICAL,
-    _alarms,
-    "NOSPACE: the database reached its quota and accepts no writes until it is compacted and the alarm disarmed. "
-    "CORRUPT: a member's data differs from the others'.",
-    scope="cluster",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("host.disk",),
-)
-
-
-SIZE = Check(
-    "etcd.size",
-    "Is there room in etcd's database?",
-    Severity.WARNING,
-    _size,
-    "Compares each member's database with its quota (2 GiB unless cluster.yaml sets another).",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("etcd.member",),
-)
-
-
-CONSISTENCY = Check(
-    "etcd.consistency",
-    "Do etcd's members have the same data?",
-    Severity.ERROR,
-    _consistency,
-    "A member cannot be further behind in revisions than in applied entries; this finds large differences without any "
-    "extra load. A corrupt member that detects itself raises an alarm (etcd.alarm), and `etcdctl endpoint hashkv "
-    "--cluster` compares all data.",
-    scope="cluster",
-    roles=frozenset({"master"}),
-    needs=control_plane_of_masters,
-    depends_on=("etcd.member", "etcd.members", "etcd.alarm"),
-)
-
-
-FSYNC = Check(
-    "etcd.fsync",
-    "Is etcd's disk fast enough?",
-    Severity.WARNING,
-    _fsync,
-    "Reads etcd's own statistics since its start. Reports a disk if more than 1 % of the writes to the log took longer "
-    "than 128 ms. etcd recommends 10 ms, which a separate SSD achieves.",
-    scope="cluster",
-    needs=kubelet_of_masters,
-    advice=True,
-)
-
-
-SPACE = Check(
-    "etcd.space",
-    "Is etcd's database file mostly empty?",
-    Severity.WARNING,
-    _waste,
-    "Reported from 512 MiB on, if more than half of the file is empty: empty space counts against the quota.",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("etcd.member",),
-)

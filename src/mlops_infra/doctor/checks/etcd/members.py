@@ -37,15 +37,32 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.evidence import DATA_GONE, ETCD_DATA
 
-__all__ = ["DATA", "LAG", "LEADER", "MEMBER", "MEMBERS", "QUORUM", "REMOVED", "VERSION"]
-
 _LAG = 10_000
 """Raft entries. The members report within a few seconds of each other; a busy cluster writes hundreds per second."""
 
 _PEER_PORT = 2380
 
 
+@Check.named(
+    "etcd.member",
+    Severity.ERROR,
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=(
+        "host.disk",
+        "host.inodes",
+        "cri.up",
+        "cri.config",
+        "kubelet.up",
+        "etcd.data",
+        "etcd.removed",
+        "cp.manifest",
+        "cert.expiry",
+    ),
+)
 def _member(view: View, host: str) -> Verdict:
+    """Does each master's etcd member run and respond? Queried on the master itself over the member's JSON gateway, so
+    that it also works while the API is down."""
     lines = master_lines(view, host)
     if lines is None:
         return Skipped("the master's script did not respond")
@@ -66,27 +83,6 @@ def _member(view: View, host: str) -> Verdict:
     )
 
 
-def _data(view: View, host: str) -> Verdict:
-    answer = view.facts(host).value(ETCD_DATA)
-    if answer is None:
-        return Skipped("the master's script did not respond")
-    if not lost_data(view, host):
-        return OK
-    masters = master_names(view)
-    # Members that are only down may return with their data: a restore would lose what was written since the backup.
-    left = [name for name in masters if not lost_data(view, name)]
-    is_lost = len(left) < majority(len(masters))
-    return Finding(
-        DATA_GONE,
-        answer.stdout.strip(),
-        "/var/lib/etcd was emptied, or its disk was exchanged; if the disk is only not mounted, mount it and reboot",
-        # On the first master etcd begins a new, empty cluster, which the restore would take for one that works.
-        "mlops-infra backup restore --roll-back" if is_lost else f"mlops-infra masters replace {host} --allow-reset",
-        severity=Severity.CRITICAL if is_lost else None,
-        is_root_cause=True,
-    )
-
-
 def _data_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
     return frozenset({ETCD_DATA} if host in cluster.hosts.masters else ())
 
@@ -96,7 +92,17 @@ def _without_numbers(text: str) -> str:
     return re.sub(r"\b[0-9A-F]{8,}:error:[0-9A-F]+:([^:]*):[^:]*:([^:]*):[^:]*:\d+:", r"\1: \2: ", text)
 
 
+@Check.named(
+    "etcd.quorum",
+    Severity.CRITICAL,
+    scope="cluster",
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=("etcd.removed", "etcd.member", "cri.up", "kubelet.up", "cp.manifest", "host.disk", "net.ways"),
+)
 def _quorum(view: View, _: str) -> Verdict:
+    """Does etcd have a majority, and could it lose a member? Of three members, two must work. Without a majority the
+    cluster cannot be changed; with one member lost, the next failure stops the API."""
     reached = [m for m in master_names(view) if master_lines(view, m) is not None]
     if not reached:
         return Skipped("no master responded")
@@ -134,7 +140,17 @@ def _first_aid(view: View) -> str:
     return on_host(down[0], "systemctl start containerd kubelet") if down else "mlops-infra hosts ping"
 
 
+@Check.named(
+    "etcd.members",
+    Severity.ERROR,
+    scope="cluster",
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=("etcd.member",),
+)
 def _membership(view: View, _: str) -> Verdict:
+    """Are etcd's members exactly the masters? Learners that were never promoted, members that never started and members
+    of removed masters all prevent the next join. etcd.removed reports a master that is not a member."""
     agreed = members_of(view)
     if agreed is None:
         return Skipped("there is no member list")
@@ -160,7 +176,16 @@ def _membership(view: View, _: str) -> Verdict:
     return tuple(found) if found else OK
 
 
+@Check.named(
+    "etcd.version",
+    Severity.WARNING,
+    scope="cluster",
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=("etcd.member",),
+)
 def _versions(view: View, _: str) -> Verdict:
+    """Do etcd's members have the same version? Members of different versions work together only during an upgrade."""
     versions = {name: str(status["version"]) for name, status in statuses(view).items()}
     if len(set(versions.values())) < 2:
         return OK if versions else TOO_FEW
@@ -177,7 +202,17 @@ def _versions(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named(
+    "etcd.leader",
+    Severity.ERROR,
+    scope="cluster",
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=("etcd.member", "etcd.quorum", "etcd.members", "net.ways"),
+)
 def _leader(view: View, _: str) -> Verdict:
+    """Do etcd's members agree on their leader? Each member reports its leader. Two different leaders for more than a
+    moment mean two separate clusters."""
     leaders = {
         name: str(status.get("leader", "0"))
         for name, status in statuses(view).items()
@@ -193,7 +228,16 @@ def _leader(view: View, _: str) -> Verdict:
     )
 
 
+@Check.named(
+    "etcd.lag",
+    Severity.WARNING,
+    roles=MASTER,
+    needs=control_plane_of_masters,
+    depends_on=("etcd.member", "etcd.members", "host.disk", "net.ways"),
+)
 def _lag(view: View, host: str) -> Verdict:
+    """Does each etcd member keep up? Compares the entries that the members have applied. A member that is 10,000
+    entries behind returns old data, and cannot replace another one that fails."""
     indexes = {name: int(s.get("raftAppliedIndex", 0)) for name, s in statuses(view).items()}
     if host not in indexes or len(indexes) < 2:
         return TOO_FEW if len(view.cluster.hosts.masters) > 1 else OK
@@ -208,7 +252,17 @@ def _lag(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named(
+    "etcd.removed",
+    Severity.ERROR,
+    roles=frozenset({"master"}),
+    needs=control_plane_of_masters,
+    depends_on=("etcd.data",),
+)
 def _removed(view: View, host: str) -> Verdict:
+    """Is each master still a member of etcd? Compares the member list that the majority agreed on with cluster.yaml. A
+    removed member exits as soon as it starts. The remedy moves its data aside in /var/lib/etcd and adds it as a
+    learner."""
     agreed = members_of(view)
     if agreed is None:
         return Skipped("there is no member list")
@@ -257,116 +311,26 @@ def _rejoin(host: str, url: str, other: str) -> str:
     )
 
 
-DATA = Check(
-    "etcd.data",
-    "Does each master still have its etcd data?",
-    Severity.ERROR,
-    _data,
-    "The database in /var/lib/etcd is missing, or is the empty one that etcd makes in its place. A member cannot "
-    "return without its data: the master must join again. If most masters have lost theirs, only a backup brings the "
-    "cluster back.",
-    roles=MASTER,
-    needs=_data_needs,
-)
-
-
-MEMBER = Check(
-    "etcd.member",
-    "Does each master's etcd member run and respond?",
-    Severity.ERROR,
-    _member,
-    "Queried on the master itself over the member's JSON gateway, so that it also works while the API is down.",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=(
-        "host.disk",
-        "host.inodes",
-        "cri.up",
-        "cri.config",
-        "kubelet.up",
-        "etcd.data",
-        "etcd.removed",
-        "cp.manifest",
-        "cert.expiry",
-    ),
-)
-
-
-QUORUM = Check(
-    "etcd.quorum",
-    "Does etcd have a majority, and could it lose a member?",
-    Severity.CRITICAL,
-    _quorum,
-    "Of three members, two must work. Without a majority the cluster cannot be changed; with one member lost, the next "
-    "failure stops the API.",
-    scope="cluster",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("etcd.removed", "etcd.member", "cri.up", "kubelet.up", "cp.manifest", "host.disk", "net.ways"),
-)
-
-
-MEMBERS = Check(
-    "etcd.members",
-    "Are etcd's members exactly the masters?",
-    Severity.ERROR,
-    _membership,
-    "Learners that were never promoted, members that never started and members of removed masters all prevent the next "
-    "join. etcd.removed reports a master that is not a member.",
-    scope="cluster",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("etcd.member",),
-)
-
-
-VERSION = Check(
-    "etcd.version",
-    "Do etcd's members have the same version?",
-    Severity.WARNING,
-    _versions,
-    "Members of different versions work together only during an upgrade.",
-    scope="cluster",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("etcd.member",),
-)
-
-
-LEADER = Check(
-    "etcd.leader",
-    "Do etcd's members agree on their leader?",
-    Severity.ERROR,
-    _leader,
-    "Each member reports its leader. Two different leaders for more than a moment mean two separate clusters.",
-    scope="cluster",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("etcd.member", "etcd.quorum", "etcd.members", "net.ways"),
-)
-
-
-LAG = Check(
-    "etcd.lag",
-    "Does each etcd member keep up?",
-    Severity.WARNING,
-    _lag,
-    "Compares the entries that the members have applied. A member that is 10,000 entries behind returns old data, and "
-    "cannot replace another one that fails.",
-    roles=MASTER,
-    needs=control_plane_of_masters,
-    depends_on=("etcd.member", "etcd.members", "host.disk", "net.ways"),
-)
-
-
-REMOVED = Check(
-    "etcd.removed",
-    "Is each master still a member of etcd?",
-    Severity.ERROR,
-    _removed,
-    "Compares the member list that the majority agreed on with cluster.yaml. A removed member exits as soon as it "
-    "starts. The remedy moves its data aside in /var/lib/etcd and adds it as a learner.",
-    roles=frozenset({"master"}),
-    needs=control_plane_of_masters,
-    depends_on=("etcd.data",),
-)
+@Check.named("etcd.data", Severity.ERROR, roles=MASTER, needs=_data_needs)
+def _data(view: View, host: str) -> Verdict:
+    """Does each master still have its etcd data? The database in /var/lib/etcd is missing, or is the empty one that
+    etcd makes in its place. A member cannot return without its data: the master must join again. If most masters have
+    lost theirs, only a backup brings the cluster back."""
+    answer = view.facts(host).value(ETCD_DATA)
+    if answer is None:
+        return Skipped("the master's script did not respond")
+    if not lost_data(view, host):
+        return OK
+    masters = master_names(view)
+    # Members that are only down may return with their data: a restore would lose what was written since the backup.
+    left = [name for name in masters if not lost_data(view, name)]
+    is_lost = len(left) < majority(len(masters))
+    return Finding(
+        DATA_GONE,
+        answer.stdout.strip(),
+        "/var/lib/etcd was emptied, or its disk was exchanged; if the disk is only not mounted, mount it and reboot",
+        # On the first master etcd begins a new, empty cluster, which the restore would take for one that works.
+        "mlops-infra backup restore --roll-back" if is_lost else f"mlops-infra masters replace {host} --allow-reset",
+        severity=Severity.CRITICAL if is_lost else None,
+        is_root_cause=True,
+    )

@@ -10,8 +10,6 @@ from mlops_infra.doctor.evidence.needs import machine_needs
 from mlops_infra.doctor.probes import MACHINE, output_of
 from mlops_infra.doctor.view import View
 
-__all__ = ["DISK", "INODES", "READONLY"]
-
 _FULL, _LOW = 0.05, 0.15
 """Free share of a file system. Below the first, writes can fail at any time. Below the second, the kubelet removes
 images and then evicts pods (its default for imagefs.available is 15 %)."""
@@ -65,7 +63,10 @@ def _count(number: int) -> str:
     return f"{number}"
 
 
+@Check.named("host.readonly", Severity.ERROR, needs=machine_needs)
 def _readonly(view: View, host: str) -> Verdict:
+    """Are the disks writable? If the kernel made a file system of /, /var or /var/lib read-only, etcd and the kubelet
+    stop."""
     # If several file systems are mounted at one place, the last one is visible.
     state = dict(line.split(" ", 1) for line in machine_lines(view, host, "mount") or () if " " in line)
     places = [place for place, how in state.items() if how == "ro"]
@@ -96,15 +97,5 @@ INODES = Check(
     Severity.ERROR,
     _space("inodes", "inodes", _count),
     "A file system without free inodes is full, even if df shows free space: many small files, often old image layers.",
-    needs=machine_needs,
-)
-
-
-READONLY = Check(
-    "host.readonly",
-    "Are the disks writable?",
-    Severity.ERROR,
-    _readonly,
-    "If the kernel made a file system of /, /var or /var/lib read-only, etcd and the kubelet stop.",
     needs=machine_needs,
 )

@@ -11,8 +11,6 @@ from mlops_infra.doctor.evidence.plan_changes import changes_of, drifted, eviden
 from mlops_infra.doctor.probes import SWAPS, SYSTEM
 from mlops_infra.doctor.view import View
 
-__all__ = ["CGROUP", "CONNTRACK", "MEMORY", "MODULES", "REBOOT", "SWAP", "SYSCTL"]
-
 _CONNTRACK_FULL = 0.75
 
 _MEMORY_LOW = 0.02
@@ -20,7 +18,10 @@ _MEMORY_LOW = 0.02
 available."""
 
 
+@Check.named("host.swap", Severity.WARNING, roles=NODES, needs=swap_needs, plan=True, claims=("^swap$",))
 def _swap(view: View, host: str) -> Verdict:
+    """Is swap off, also after a reboot? Swap in use, an entry in /etc/fstab, a swap unit or zram: the kubelet does not
+    start while swap is on."""
     if view.cluster.host.swap != "off":
         return Skipped("cluster.yaml allows swap")
     areas = view.facts(host).value(SWAPS) or ()
@@ -39,7 +40,10 @@ def _swap(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("host.conntrack", Severity.WARNING, roles=ALL_ROLES, needs=machine_needs)
 def _conntrack(view: View, host: str) -> Verdict:
+    """Is there room in the conntrack table? The kernel needs one entry per connection through kube-proxy and Flannel.
+    Warns from 75 % of nf_conntrack_max."""
     numbers = machine_numbers(view, host, "conntrack")
     if numbers is None or len(numbers) != 2 or not numbers[1] or numbers[0] < _CONNTRACK_FULL * numbers[1]:
         return OK
@@ -52,7 +56,10 @@ def _conntrack(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("host.memory", Severity.WARNING, needs=machine_needs)
 def _memory(view: View, host: str) -> Verdict:
+    """Is there free memory? Warns below 2 % of available memory. node.pressure reports memory pressure that the kubelet
+    detects."""
     numbers = machine_numbers(view, host, "memory")
     if numbers is None or len(numbers) != 2 or not numbers[0] or numbers[1] >= _MEMORY_LOW * numbers[0]:
         return OK
@@ -65,7 +72,10 @@ def _memory(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("host.cgroup", Severity.WARNING, scope="cluster", advice=True)
 def _cgroup(view: View, _: str) -> Verdict:
+    """Does the kernel use cgroup v2? The kubelet's support for cgroup v1 is in maintenance mode since 1.31. From 1.35
+    it starts there only with `failCgroupV1: false`. Until then everything works, so this is advice."""
     systems = {host.name: view.facts(host.name).value(SYSTEM) for host in view.cluster.nodes}
     old = [name for name, system in systems.items() if system is not None and system.cgroup_version == 1]
     if not old:
@@ -96,7 +106,10 @@ def _older_kernel(view: View, host: str) -> str:
     return newest if system.kernel in alike and parts(newest)[1] > running else ""
 
 
+@Check.named("host.reboot", Severity.WARNING, scope="cluster", needs=machine_needs, advice=True)
 def _reboot(view: View, _: str) -> Verdict:
+    """Does a host need a reboot? Reads /run/reboot-required, which Ubuntu creates after some updates, and compares the
+    kernels in /boot with the running one of the same flavour."""
     newer = {h.name: kernel for h in view.cluster.all_hosts if (kernel := _older_kernel(view, h.name))}
     waiting = tuple(h.name for h in view.cluster.all_hosts if machine_lines(view, h.name, "reboot") or h.name in newer)
     if not waiting:
@@ -109,19 +122,6 @@ def _reboot(view: View, _: str) -> Verdict:
         "mlops-infra hosts patch",
         hosts=waiting,
     )
-
-
-SWAP = Check(
-    "host.swap",
-    "Is swap off, also after a reboot?",
-    Severity.WARNING,
-    _swap,
-    "Swap in use, an entry in /etc/fstab, a swap unit or zram: the kubelet does not start while swap is on.",
-    roles=NODES,
-    needs=swap_needs,
-    plan=True,
-    claims=("^swap$",),
-)
 
 
 MODULES = Check(
@@ -145,50 +145,4 @@ SYSCTL = Check(
     "and the file that sets them at boot.",
     plan=True,
     claims=("^sysctls:",),
-)
-
-
-MEMORY = Check(
-    "host.memory",
-    "Is there free memory?",
-    Severity.WARNING,
-    _memory,
-    "Warns below 2 % of available memory. node.pressure reports memory pressure that the kubelet detects.",
-    needs=machine_needs,
-)
-
-
-CONNTRACK = Check(
-    "host.conntrack",
-    "Is there room in the conntrack table?",
-    Severity.WARNING,
-    _conntrack,
-    "The kernel needs one entry per connection through kube-proxy and Flannel. Warns from 75 % of nf_conntrack_max.",
-    roles=ALL_ROLES,
-    needs=machine_needs,
-)
-
-
-CGROUP = Check(
-    "host.cgroup",
-    "Does the kernel use cgroup v2?",
-    Severity.WARNING,
-    _cgroup,
-    "The kubelet's support for cgroup v1 is in maintenance mode since 1.31. From 1.35 it starts there only with "
-    "`failCgroupV1: false`. Until then everything works, so this is advice.",
-    scope="cluster",
-    advice=True,
-)
-
-
-REBOOT = Check(
-    "host.reboot",
-    "Does a host need a reboot?",
-    Severity.WARNING,
-    _reboot,
-    "Reads /run/reboot-required, which Ubuntu creates after some updates, and compares the kernels in /boot with the "
-    "running one of the same flavour.",
-    scope="cluster",
-    needs=machine_needs,
-    advice=True,
 )

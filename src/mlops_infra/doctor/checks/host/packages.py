@@ -12,8 +12,6 @@ from mlops_infra.doctor.evidence.plan_changes import brief_of, changes_of, drift
 from mlops_infra.doctor.probes import MACHINE, output_of
 from mlops_infra.doctor.view import View
 
-__all__ = ["DPKG", "PACKAGES", "REPOSITORY", "UNATTENDED"]
-
 _REPOSITORY = re.compile(r"^(?P<file>[^:]+):.*/core:/stable:/v(?P<minor>\d+\.\d+)")
 
 _APT = (r"^apt-repository:",)
@@ -21,7 +19,10 @@ _APT = (r"^apt-repository:",)
 _UNATTENDED = (r"^file:/etc/apt/apt\.conf\.d/",)
 
 
+@Check.named("host.repository", Severity.WARNING, roles=NODES, needs=machine_needs, plan=True, claims=_APT)
 def _repository(view: View, host: str) -> Verdict:
+    """Are the package repositories correct? Compares the package sources and keys with those that `up` writes, and
+    finds other files with repositories of another Kubernetes minor."""
     changes = changes_of(view, host, *_APT)
     if changes:
         return Finding(
@@ -46,7 +47,9 @@ def _repository(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("host.dpkg", Severity.WARNING, needs=machine_needs, depends_on=("host.disk", "host.readonly"))
 def _dpkg(view: View, host: str) -> Verdict:
+    """Can packages be installed? After an interrupted installation no other one works, including those of `up`."""
     half = machine_lines(view, host, "half") or ()
     if not half and not machine_lines(view, host, "dpkg"):
         return OK
@@ -56,20 +59,6 @@ def _dpkg(view: View, host: str) -> Verdict:
         "the installation was killed, or the machine went down during it; or one is running right now",
         on_host(host, "env DEBIAN_FRONTEND=noninteractive dpkg --configure -a"),
     )
-
-
-REPOSITORY = Check(
-    "host.repository",
-    "Are the package repositories correct?",
-    Severity.WARNING,
-    _repository,
-    "Compares the package sources and keys with those that `up` writes, and finds other files with repositories of "
-    "another Kubernetes minor.",
-    roles=NODES,
-    needs=machine_needs,
-    plan=True,
-    claims=_APT,
-)
 
 
 UNATTENDED = Check(
@@ -91,15 +80,4 @@ PACKAGES = Check(
     "containerd and the Kubernetes packages are on hold: an unplanned upgrade can take API servers down.",
     plan=True,
     claims=("^packages:",),
-)
-
-
-DPKG = Check(
-    "host.dpkg",
-    "Can packages be installed?",
-    Severity.WARNING,
-    _dpkg,
-    "After an interrupted installation no other one works, including those of `up`.",
-    needs=machine_needs,
-    depends_on=("host.disk", "host.readonly"),
 )

@@ -15,8 +15,6 @@ from mlops_infra.doctor.view import View
 from mlops_infra.phases.host.distribution import ARCHITECTURES, SUPPORTED, is_supported, time_service
 from mlops_infra.phases.preflight.checks import NEEDS
 
-__all__ = ["OS", "RESOLVER", "RESOURCES", "TIME", "UNIQUE", "UNITS"]
-
 _MIB = 1024 * 1024
 
 _SKEW_WARN, _SKEW_BAD = 15.0, 30.0
@@ -64,7 +62,10 @@ _ALIKE: tuple[tuple[str, Callable[[View, str], str], str, str, str], ...] = (
 )
 
 
+@Check.named("host.os", Severity.ERROR, needs=machine_needs)
 def _os(view: View, host: str) -> Verdict:
+    """Is the operating system supported? Debian 12 and 13, Ubuntu 22.04, 24.04 and 26.04, on amd64 or arm64. `up`
+    refuses others."""
     system = view.facts(host).value(SYSTEM)
     if system is None:
         return Skipped("the operating system could not be read")
@@ -84,7 +85,10 @@ def _os(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("host.resources", Severity.ERROR, needs=machine_needs)
 def _resources(view: View, host: str) -> Verdict:
+    """Is the machine large enough for its role? The minimum that `up` requires: 2 CPUs and 1700 MiB for a master, 1 and
+    1000 for a worker, 1 and 256 for a load balancer."""
     system = view.facts(host).value(SYSTEM)
     if system is None:
         return Skipped("CPUs and memory could not be read")
@@ -106,7 +110,17 @@ def _resources(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named(
+    "host.time",
+    Severity.WARNING,
+    needs=machine_needs,
+    plan=True,
+    claims=(r"^unit:(systemd-timesyncd|chrony)\.service$",),
+)
 def _time(view: View, host: str) -> Verdict:
+    """Is the clock right and synchronised? Compares each host's clock with the median of all (more than 15 s is a
+    warning, more than 30 s an error), and checks the service of `host.time_sync`. Containers use the clock of their
+    machine; their synchronisation is not checked."""
     kind = view.cluster.host.time_sync
     package, unit = time_service(kind, view.facts(host)) if kind != "none" else ("", "")
     skew = view.clock_offsets.get(host, 0.0)
@@ -141,7 +155,9 @@ def _time(view: View, host: str) -> Verdict:
     return OK
 
 
+@Check.named("host.units", Severity.WARNING, needs=machine_needs)
 def _units(view: View, host: str) -> Verdict:
+    """Are there failed services? `systemctl --failed`, without the services that other checks cover."""
     lines = output_of(view.facts(host), MACHINE)
     if lines is None:
         return Skipped("systemd did not respond")
@@ -156,7 +172,10 @@ def _units(view: View, host: str) -> Verdict:
     )
 
 
+@Check.named("host.resolver", Severity.WARNING, roles=NODES, needs=machine_needs, api=api_probes(OBJECTS))
 def _resolver(view: View, host: str) -> Verdict:
+    """Does the node have a nameserver that pods can use? Pods resolve external names through the node's nameservers. A
+    loopback address leads back to CoreDNS itself. With systemd-resolved the kubelet uses the real nameservers."""
     servers = machine_lines(view, host, "stub")
     if not servers:
         return OK
@@ -184,7 +203,10 @@ def _coredns_crashes_on(view: View, host: str) -> bool:
     )
 
 
+@Check.named("host.unique", Severity.WARNING, scope="cluster", needs=machine_needs)
 def _unique(view: View, _: str) -> Verdict:
+    """Is every machine unique? Machines cloned from one image can share /etc/machine-id, the hostname, the MAC address
+    or the firmware's UUID. Checks the network card of the default route; containers have no firmware."""
     found = []
     for what, value_of, cause, command, then in _ALIKE:
         by_value: dict[str, list[str]] = {}
@@ -203,73 +225,3 @@ def _unique(view: View, _: str) -> Verdict:
             if len(names) > 1
         ]
     return tuple(found) or OK
-
-
-OS = Check(
-    "host.os",
-    "Is the operating system supported?",
-    Severity.ERROR,
-    _os,
-    "Debian 12 and 13, Ubuntu 22.04, 24.04 and 26.04, on amd64 or arm64. `up` refuses others.",
-    needs=machine_needs,
-)
-
-
-RESOURCES = Check(
-    "host.resources",
-    "Is the machine large enough for its role?",
-    Severity.ERROR,
-    _resources,
-    "The minimum that `up` requires: 2 CPUs and 1700 MiB for a master, 1 and 1000 for a worker, 1 and 256 for a load "
-    "balancer.",
-    needs=machine_needs,
-)
-
-
-TIME = Check(
-    "host.time",
-    "Is the clock right and synchronised?",
-    Severity.WARNING,
-    _time,
-    "Compares each host's clock with the median of all (more than 15 s is a warning, more than 30 s an error), and "
-    "checks the service of `host.time_sync`. Containers use the clock of their machine; their synchronisation is not "
-    "checked.",
-    needs=machine_needs,
-    plan=True,
-    claims=(r"^unit:(systemd-timesyncd|chrony)\.service$",),
-)
-
-
-UNITS = Check(
-    "host.units",
-    "Are there failed services?",
-    Severity.WARNING,
-    _units,
-    "`systemctl --failed`, without the services that other checks cover.",
-    needs=machine_needs,
-)
-
-
-RESOLVER = Check(
-    "host.resolver",
-    "Does the node have a nameserver that pods can use?",
-    Severity.WARNING,
-    _resolver,
-    "Pods resolve external names through the node's nameservers. A loopback address leads back to CoreDNS itself. With "
-    "systemd-resolved the kubelet uses the real nameservers.",
-    roles=NODES,
-    needs=machine_needs,
-    api=api_probes(OBJECTS),
-)
-
-
-UNIQUE = Check(
-    "host.unique",
-    "Is every machine unique?",
-    Severity.WARNING,
-    _unique,
-    "Machines cloned from one image can share /etc/machine-id, the hostname, the MAC address or the firmware's UUID. "
-    "Checks the network card of the default route; containers have no firmware.",
-    scope="cluster",
-    needs=machine_needs,
-)

@@ -8,6 +8,7 @@ from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.golang import GoProgram
 from mlops_infra.lab.builds.recipes import AddonRecipe
 from mlops_infra.mirror.oci import Image, LayerFile, layer_of_files
+from mlops_infra.model.releases.addons import addon_images
 
 __all__ = ["RECIPE"]
 
@@ -27,7 +28,7 @@ def _program(version: str) -> GoProgram:
 def _images(maker: AddonImages, _: str) -> Iterable[Image]:
     reference = f"docker.io/rancher/local-path-provisioner:v{maker.versions.local_path}"
     yield maker.bare(reference, "local-path", "local-path-provisioner", "/usr/bin/local-path-provisioner")
-    helper = f"docker.io/library/busybox:{maker.versions.busybox}"
+    helper = addon_images("storage", maker.versions)["helper"]
     maker.say(f"image {helper} (Debian's busybox)")
     yield Image(helper, (layer_of_files([LayerFile(maker.busybox, "/bin/busybox")], maker.cache, "busybox"),))
 
