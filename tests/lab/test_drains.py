@@ -105,7 +105,7 @@ def test_a_budget_may_open_after_the_cordon_and_else_the_node_returns(shop):
     shop.kubectl("-n shop create poddisruptionbudget front --selector app=front --min-available 1")
     limit(shop, 5)
     done = shop.run("--lab", *ON)
-    assert done.returncode in (1, 3) and "disruption budget" in done.stdout
+    assert done.returncode == 3 and "disruption budget" in done.stdout
     assert not is_cordoned(shop) and in_haproxy(shop)
 
 

@@ -51,7 +51,7 @@ def test_it_is_carried_on_and_restored(tmp_path):
 
         lab("lab", "reset", "--yes", timeout=900)
         done = lab.run("--lab", "backup", "restore", bundle, "--yes", timeout=1800)
-        assert done.returncode in (0, 2), done.stdout[-3000:] + done.stderr[-3000:]
+        assert done.returncode == 0, done.stdout[-3000:] + done.stderr[-3000:]
         assert lab.kubectl("get configmap kept -o jsonpath={.data.word}") == "before"
         assert lab.json("plan")["empty"] and lab.json("smoke")["ok"]
     finally:

@@ -143,6 +143,6 @@ def test_a_new_platform_encrypts_and_returns_on_bare_hosts(site: PlatformLab) ->
     site("--lab", "backup", "drill", bundle)
     site("lab", "reset", "--yes", timeout=900)
     done = site.run("--lab", "backup", "restore", bundle, "--yes", timeout=1800)
-    assert done.returncode in (0, 2), done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
     assert readers(site, "password") == [*MASTERS]
     assert site.json("plan")["empty"] is True

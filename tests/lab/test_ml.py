@@ -318,7 +318,8 @@ def test_a_backup_brings_all_back_to_bare_hosts(lab, ada):
     assert served.endswith(": ok")
     lab("lab", "reset", "master-1", *WORKERS, "--yes", timeout=600)
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
-    assert done["exit_code"] in (0, 2) and "mlops-ml" not in str(done["empty_volumes"]), done
+    assert done["exit_code"] == (2 if done["doctor"]["findings"] else 0), "only pods that still start may be found"
+    assert done["smoke"]["ok"] and "mlops-ml" not in str(done["empty_volumes"]), done
     wait_until_healthy(lab)
     assert ada.does("lost", written(lab)) == []
     wait_for(lambda: served in ada.run(EXAMPLES / "train-and-serve/client.py").stdout, 420, 5)
