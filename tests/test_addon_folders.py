@@ -10,9 +10,13 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.addons import FOLDERS, addons
+from mlops_infra.addons.capabilities import IsMonitored
 from mlops_infra.addons.declaration import Addon
+from mlops_infra.addons.monitoring.dashboard_json import board_json
 from mlops_infra.cli.parts import PARTS
-from mlops_infra.mirror.versions import DEFAULT_COMPONENTS
+from mlops_infra.doctor.catalogue import CHECKS
+from mlops_infra.mirror.versions import DEFAULT_COMPONENTS, Versions
+from mlops_infra.model.releases.addons import addon_images
 
 ROOT = Path(__file__).parents[1]
 SOURCE = ROOT / "src/mlops_infra"
@@ -95,3 +99,11 @@ def test_the_architecture_page_shows_the_real_tree():
     name, lines = re.search(r"```text\n(src/mlops_infra/addons/\S+)\n(.*?)```", page, re.DOTALL).groups()
     files = (path for path in (ROOT / name).rglob("*") if path.is_file() and path.suffix != ".pyc")
     assert {line.split()[0] for line in lines.splitlines()} == {str(path.relative_to(ROOT / name)) for path in files}
+
+
+@pytest.mark.parametrize("addon", addons(), ids=FOLDERS)
+def test_its_checks_images_and_dashboards_can_be_read(addon):
+    assert addon.checks.CHECKS.keys() <= {check.id for check in CHECKS}, "CHECKS names a check that does not exist"
+    assert addon_images(addon.folder.name, Versions())
+    for board in addon.all_dashboards() if isinstance(addon, IsMonitored) else ():
+        assert board["title"] in board_json(board)

@@ -188,9 +188,9 @@ class HasInputs(Addon):
     def secrets(self, cluster: Cluster) -> Mapping[str, SecretSource]:
         return {}
 
-    @abstractmethod
     def with_inputs(self, cluster: Cluster, context: PhaseContext, base: Path) -> PhaseContext:
         """The context with its files, read from `base`, the directory of cluster.yaml."""
+        return context
 
     def user_files(self, cluster: Cluster, base: Path) -> UserFiles:
         return UserFiles()

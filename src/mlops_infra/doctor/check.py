@@ -139,7 +139,7 @@ class Check:
         """Decorator: makes a check of its judge, whose docstring is the title, a question, and then the explanation."""
 
         def decorate(judge: Callable[[View, str], Verdict]) -> Check:
-            title, _, explanation = " ".join((judge.__doc__ or "").split()).partition("? ")
+            title, _, explanation = " ".join((judge.__doc__ or id_).split()).partition("? ")
             return cls(id_, f"{title}?", severity, judge, explanation, **fields)
 
         return decorate

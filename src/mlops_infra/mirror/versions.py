@@ -60,7 +60,6 @@ class Versions(_OfAddons):  # type: ignore[misc]
     ingress_nginx: str = "1.11.1"
     """The only version that can be built from source, used by the lab. Other mirrors use the version in
     cluster.yaml."""
-    busybox: str = "1.36.1"
 
     @property
     def etcd_reference(self) -> str:

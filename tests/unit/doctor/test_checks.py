@@ -599,7 +599,7 @@ class TestWhatIsSwitchedOn:
     def test_the_remedy_for_a_deleted_addon_installs_it_again(self) -> None:
         made = self.platform()
         made.api = {p_: (ABSENT if getattr(p_, "name", "") == "grafana" else a) for p_, a in made.api.items()}
-        assert made.only.finding.remedy == "mlops-infra monitoring apply"
+        assert made.only.finding.remedy == "mlops-infra up --only monitoring"
 
     def test_addons_that_are_off_are_not_queried(self) -> None:
         off = cluster_of(storage={"class": "none"}, metrics={"enabled": False}, monitoring={"enabled": False})

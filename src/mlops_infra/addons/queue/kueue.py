@@ -66,7 +66,11 @@ def _upstream(cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
             # Workloads have finalizers, so without Kueue their definition could not be deleted.
             yield never_deleted(one)
         elif one["kind"] == "ClusterRole":
-            volumes = {"apiGroups": [""], "resources": ["persistentvolumeclaims", "persistentvolumes"], "verbs": ["get"]}
+            volumes = {
+                "apiGroups": [""],
+                "resources": ["persistentvolumeclaims", "persistentvolumes"],
+                "verbs": ["get"],
+            }
             yield one | {"metadata": metadata(KUEUE.name), "rules": [*one["rules"], volumes]}
         else:
             hooks = [h for h in one["webhooks"] if h["rules"][0]["apiGroups"] in (["batch"], [GROUP])]

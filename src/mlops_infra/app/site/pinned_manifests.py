@@ -29,7 +29,7 @@ def check_pinned(cluster: Cluster) -> Iterator[ConfigFinding]:
     """An error for each installed component without a pinned manifest."""
     installed = (addon for addon in addons() if addon.is_installed(cluster))
     for name in (name for addon in installed for name in addon.components(addon.parts(cluster))):
-        version, title = getattr(cluster.versions, name), components()[name].title or name
+        version, title = getattr(cluster.versions, name), components()[name].title
         known = sorted(components()[name].files, key=lambda v: parse_version(v) or (0,))
         if not known or version in known:
             continue

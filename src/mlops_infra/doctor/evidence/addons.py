@@ -37,12 +37,12 @@ def runs_check(addon: Addon, id_: str, title: str, explanation: str, name: str =
 def deployment_check(
     id_: str, title: str, text: str, chosen: Callable[[Cluster], list[ApiObject]], *, off: str = "", group: str = ""
 ) -> Check:
-    """A check of the chosen Deployment. `off`: why there is none. `group`: the commands that install it."""
+    """A check of the chosen Deployment. `off`: why there is none. `group`: the part that installs it."""
     what, group = title.removeprefix("Does ").removesuffix(" run?"), group or id_.partition(".")[0]
 
     def judge(view: View, _: str) -> Verdict:
         for probe in chosen(view.cluster):
-            verdict = deployment_runs(view, probe, what, f"mlops-infra {group} apply")
+            verdict = deployment_runs(view, probe, what, f"mlops-infra up --only {group}")
             if isinstance(verdict, Finding) and not verdict.is_root_cause:
                 return replace(verdict, hosts=_homes(view, probe))
             return verdict

@@ -92,7 +92,8 @@ def _made_by() -> str:
     digest, builds = hashlib.sha256(), Path(__file__).parent
     # These do not affect the contents of a mirror.
     ignored = {"httpd.py", "server.py", "__init__.py", "progress.py"}
-    for file in sorted((*builds.rglob("*"), *(builds.parents[1] / "mirror").iterdir())):
+    source = builds.parents[1]
+    for file in sorted((*builds.rglob("*"), *source.glob("mirror/*"), *source.glob("addons/*/release.toml"))):
         if file.is_file() and file.name not in ignored and file.parent.name != "__pycache__":
             digest.update(file.name.encode() + file.read_bytes())
     return digest.hexdigest()

@@ -8,7 +8,7 @@ from datetime import date
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import components, supported_addons
-from mlops_infra.model.releases.data import releases
+from mlops_infra.model.releases.data import addon_files, releases
 from mlops_infra.model.releases.upgrade_path import is_older
 
 __all__ = ["check_addons", "enabled_addons"]
@@ -20,11 +20,12 @@ def enabled_addons(cluster: Cluster) -> dict[str, str]:
         "local_path": cluster.storage.is_ours,
         "metrics_server": cluster.metrics.enabled,
         "fluentd": cluster.logging.is_elk,
+        **dict.fromkeys(addon_files()["monitoring"]["versions"], cluster.monitoring.enabled),
     }
     return {
         name: version
         for name, version in supported_addons(cluster.versions.kubernetes).items()
-        if cluster.pod_nodes and enabled.get(name, cluster.monitoring.enabled)
+        if cluster.pod_nodes and enabled[name]
     }
 
 

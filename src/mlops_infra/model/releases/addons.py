@@ -38,7 +38,8 @@ class Component:
 @cache
 def components() -> Mapping[str, Component]:
     """The components of all add-ons, by their names in `versions`."""
-    return {name: Component(**keys) for one in addon_files().values() for name, keys in one["versions"].items()}
+    tables = (pair for one in addon_files().values() for pair in one["versions"].items())
+    return {name: Component(**{"title": name, **keys}) for name, keys in tables}
 
 
 def traits(name: str, version: str) -> Mapping[str, Any]:
