@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import tempfile
+from contextlib import suppress
+from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import typer
 
 from mlops_infra.cli.options import options_of
 from mlops_infra.errors import UsageError
+
+if TYPE_CHECKING:
+    from mlops_infra.mirror.wheels import Wheels
 
 __all__ = ["app"]
 
@@ -50,7 +56,7 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
         metavar="COMPONENT",
         help="Add a component that cluster.yaml does not use (repeatable): elasticsearch, examples, garage, gpu, helm, "
         "logstash, metrics, ml-backup, ml-keeper, mlflow, monitoring, opensearch, postgres, queue, registry, "
-        "seaweedfs, storage, traefik, victorialogs.",
+        "seaweedfs, storage, traefik, victorialogs, workbench.",
     ),
 ) -> None:
     """Fill a mirror. Continues where an earlier run stopped.
@@ -85,6 +91,93 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
 
 
 @app.command()
+def add(  # noqa: PLR0917 - Typer reads options from parameters
+    ctx: typer.Context,
+    directory: Path | None = _DIRECTORY,
+    projects: list[Path] = typer.Option(
+        [], "--project", metavar="FOLDER_OR_SCRIPT", exists=True, help="What `mlops run` installs for it (repeatable)."
+    ),
+    packages: list[str] = typer.Option(
+        [], "--package", metavar="REQUIREMENT", help="A Python package with its dependencies (repeatable)."
+    ),
+    models: list[str] = typer.Option(
+        [], "--model", metavar="ORG/NAME[:GLOB]", help="A model from Hugging Face, or some of its files (repeatable)."
+    ),
+    python: str = typer.Option(
+        "", "--python", metavar="VERSION", help="The Python of the runs. Default: the project's, else 3.13."
+    ),
+) -> None:
+    """Add Python packages and Hugging Face models to a mirror.
+
+    Examples:  mlops-infra mirror add /srv/mirror --project ~/churn --package 'xgboost<4'
+    mlops-infra mirror add --model 'google-t5/t5-small:*.json,*.safetensors'
+    """
+    from mlops_infra.client.project import PYTHONS
+    from mlops_infra.mirror.layout import MirrorLayout, default_directory
+    from mlops_infra.mirror.models import add_model
+    from mlops_infra.mirror.progress import Say
+    from mlops_infra.mirror.uv import uv_program
+    from mlops_infra.mirror.wheels import Wheels, pip_settings
+    from mlops_infra.model.releases.addons import components
+    from mlops_infra.ui import mirror as ui
+    from mlops_infra.ui.lab import progress
+
+    if not (projects or packages or models):
+        raise UsageError("nothing to add", remedy="use --project, --package or --model")
+    if python and python not in PYTHONS:
+        raise UsageError(f"--python {python}: it is one of {', '.join(sorted(PYTHONS))}")
+    layout, say = MirrorLayout((directory or default_directory()).resolve()), Say(progress())
+    for model in models:
+        add_model(layout.huggingface, model, say)
+    if projects or packages:
+        os.environ.update(pip_settings())
+        uv = uv_program(components()["uv"].default, layout.products)
+        wheels = Wheels(layout.python, uv, python or PYTHONS[0], say)
+        if packages:
+            wheels.add(packages, Path.cwd())
+        for project in projects:
+            _add_project(wheels, project, python)
+    ui.show_added(layout, as_json=options_of(ctx).json)
+
+
+def _add_project(wheels: Wheels, project: Path, python: str) -> None:
+    """Resolves as a pod does: in a copy of the files that `mlops run` sends."""
+    from mlops_infra.client import notebook, serve
+    from mlops_infra.client.pod.environment import resolve, shared_part
+    from mlops_infra.client.pod.job import RunError
+    from mlops_infra.client.project import dependencies, python_named
+    from mlops_infra.client.tree import read_tree
+    from mlops_infra.mirror import MirrorError
+    from mlops_infra.mirror.programs import run
+
+    tree = read_tree(project if project.is_dir() else project.parent)
+    needs, named = dependencies(tree, [] if project.is_dir() else [project.name])
+    wheels = replace(wheels, python=python or python_named(named, str(project)))
+    if not (needs["source"] or needs["packages"]):
+        wheels.say(f"{project} names no dependencies; if a script has them in its header, give its path")
+    with tempfile.TemporaryDirectory() as work:
+        code = Path(work, tree.root.name)
+        (folder := code / needs["folder"]).mkdir(parents=True)
+        run(["tar", "-xzf", "-"], what=f"copy {project}", cwd=code, stdin=tree.archive())
+        try:
+            locked = resolve(needs, code, *wheels.options, program=wheels.uv)
+        except RunError as error:
+            brief, remedy = f"could not resolve {project}", "correct its dependencies, or the settings of the index"
+            raise MirrorError(brief, details=error.args[0], remedy=remedy) from error
+        wheels.add(locked.splitlines(), folder, "--no-deps")
+        for command, more in (("serve", serve.SERVER_PACKAGES), ("notebook", notebook.PACKAGES)):
+            # Other versions than those of the run are the second choice.
+            for pins in (shared_part(locked).splitlines(), []):
+                wider = needs | {"packages": [*needs["packages"], *pins, *more]}
+                with suppress(RunError):
+                    lines = resolve(wider, code, *wheels.options, program=wheels.uv).splitlines()
+                    wheels.add(lines, folder, "--no-deps")
+                    break
+            else:
+                wheels.say(f"left out for `mlops {command}`: {', '.join(more)} cannot be resolved with {project}")
+
+
+@app.command()
 def status(ctx: typer.Context, directory: Path | None = _DIRECTORY) -> None:
     """Show the contents and the signing key of a mirror."""
     from mlops_infra.mirror import default_directory, facts_of
@@ -102,7 +195,7 @@ def serve(
 ) -> None:
     """Serve a mirror until Ctrl-C.
 
-    Prints the `mirrors:` section that cluster.yaml needs for it.
+    Prints the sections that cluster.yaml needs for it.
 
     Example:  mlops-infra mirror serve /srv/mirror --address 10.0.0.5
     """

@@ -30,6 +30,9 @@ class MirrorFacts:
     packages: dict[str, tuple[str, ...]]
     """File names by codename."""
     files: tuple[str, ...]
+    python: tuple[str, ...] = ()
+    """File names of wheels and sdists."""
+    models: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +76,8 @@ def facts_of(directory: Path) -> MirrorFacts:
         codenames=tuple(note["codenames"]),
         packages={name: layout.repository(name).packages() for name in note["codenames"]},
         files=tuple(sorted(str(path.relative_to(layout.files)) for path in layout.files.rglob("*") if path.is_file())),
+        python=layout.python_files(),
+        models=layout.models(),
     )
 
 

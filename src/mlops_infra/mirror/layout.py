@@ -40,6 +40,22 @@ class MirrorLayout:
         return self.root / "files"
 
     @property
+    def python(self) -> Path:
+        return self.root / "python"
+
+    @property
+    def huggingface(self) -> Path:
+        return self.root / "huggingface"
+
+    def python_files(self) -> tuple[str, ...]:
+        return tuple(sorted(path.name for path in self.python.glob("*/[!.]*")))
+
+    def models(self) -> tuple[str, ...]:
+        """Old models such as `gpt2` also have a name without an organisation."""
+        notes = (*self.huggingface.glob("*/model.json"), *self.huggingface.glob("*/*/model.json"))
+        return tuple(sorted(str(note.parent.relative_to(self.huggingface)) for note in notes))
+
+    @property
     def digests_file(self) -> Path:
         """A file with the digests of images from public registries: `{"registry/name:tag": "sha256:…"}`."""
         return self.files / "image-digests.json"

@@ -6,9 +6,10 @@ import sys
 from typing import Any, TextIO
 
 from mlops_infra.mirror import MirrorFacts, MirrorServer
+from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.ui.console import style_for, write, write_json
 
-__all__ = ["as_data", "settings", "show", "show_served"]
+__all__ = ["as_data", "settings", "show", "show_added", "show_served"]
 
 
 def as_data(facts: MirrorFacts) -> dict[str, Any]:
@@ -22,6 +23,8 @@ def as_data(facts: MirrorFacts) -> dict[str, Any]:
         "images": list(facts.images),
         "packages": {name: list(found) for name, found in facts.packages.items()},
         "files": list(facts.files),
+        "python": list(facts.python),
+        "models": list(facts.models),
     }
 
 
@@ -40,7 +43,21 @@ def show(facts: MirrorFacts, *, as_json: bool, out: TextIO | None = None) -> Non
         lines += [f"  {package}" for package in packages if package.split("_")[0] in NAMED]
     lines += ["", "images", *(f"  {image}" for image in facts.images)]
     lines += ["", "files", *(f"  {file}" for file in facts.files), ""]
+    if facts.python or facts.models:
+        lines.append(_added(facts.python, facts.models))
     write(stream, "\n".join(lines))
+
+
+def show_added(layout: MirrorLayout, *, as_json: bool) -> None:
+    python, models = layout.python_files(), layout.models()
+    if as_json:
+        write_json(sys.stdout, {"directory": str(layout.root), "python": list(python), "models": list(models)})
+    else:
+        write(sys.stdout, f"{layout.root}\n{_added(python, models)}")
+
+
+def _added(python: tuple[str, ...], models: tuple[str, ...]) -> str:
+    return f"Python packages: {len(python)}\nmodels: {len(models)}\n" + "".join(f"  {name}\n" for name in models)
 
 
 NAMED = frozenset({"kubelet", "kubeadm", "kubectl", "cri-tools", "kubernetes-cni", "containerd.io", "haproxy"})
@@ -48,7 +65,7 @@ NAMED = frozenset({"kubelet", "kubeadm", "kubectl", "cri-tools", "kubernetes-cni
 
 
 def settings(facts: MirrorFacts, server: MirrorServer) -> str:
-    """The `mirrors:` section of cluster.yaml for a site that uses this mirror."""
+    """The sections of cluster.yaml for a site that uses this mirror."""
     registries = sorted({image.partition("/")[0] for image in facts.images})
     lines = [
         "mirrors:",
@@ -60,6 +77,9 @@ def settings(facts: MirrorFacts, server: MirrorServer) -> str:
         *(f"    {name}: {server.registry_url}/v2/{name}" for name in registries),
         f"  files: {server.files_url}/files",
         *(["  image_digests: image-digests.json"] if "image-digests.json" in facts.files else []),
+        *(["workbench:"] if facts.python or facts.models else []),
+        *([f"  package_index: {server.files_url}/python"] if facts.python else []),
+        *([f"  hf_endpoint: {server.files_url}/huggingface"] if facts.models else []),
     ]
     return "\n".join(lines) + "\n"
 

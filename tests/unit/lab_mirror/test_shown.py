@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -62,3 +63,13 @@ def test_a_home_without_an_address_is_a_usage_error(tmp_path: Path, capsys: pyte
     line = ["mirror", "build", str(tmp_path), "--home", "https://registry.k8s.io", "-c", str(tmp_path / "none.yaml")]
     assert run(line) == 64
     assert "PUBLIC=URL" in capsys.readouterr().err
+
+
+def test_the_workbench_is_pointed_only_at_what_the_mirror_has(tmp_path: Path) -> None:
+    server, empty = MirrorServer(tmp_path, "10.0.0.5"), facts(tmp_path)
+    assert "workbench" not in ui.settings(empty, server)
+    for held, line in (
+        (replace(empty, python=("a-1.tar.gz",)), "package_index: http://10.0.0.5:8080/python"),
+        (replace(empty, models=("org/a",)), "hf_endpoint: http://10.0.0.5:8080/huggingface"),
+    ):
+        assert ui.settings(held, server).endswith(f"\nworkbench:\n  {line}\n")
