@@ -12,7 +12,19 @@ if TYPE_CHECKING:
 
 __all__ = ["FOLDERS", "addons", "having"]
 
-FOLDERS = ("flannel", "storage", "metrics", "ingress", "metallb", "monitoring", "logging", "gpu", "ml", "queue")
+FOLDERS = (
+    "flannel",
+    "storage",
+    "metrics",
+    "ingress",
+    "metallb",
+    "monitoring",
+    "logging",
+    "gpu",
+    "ml",
+    "queue",
+    "workbench",
+)
 """In the order of installation."""
 
 _Kind = TypeVar("_Kind", bound="Addon")

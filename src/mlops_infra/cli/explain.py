@@ -20,9 +20,9 @@ def explain(
     """
     from mlops_infra.app.doctor.diagnose import explained
     from mlops_infra.doctor.catalogue import CHECKS
+    from mlops_infra.ui.console import table
     from mlops_infra.ui.doctor import explanation_text
     from mlops_infra.ui.output import Output
-    from mlops_infra.ui.report import table
 
     options = options_of(ctx)
     out = Output(as_json=options.json, verbose=options.verbose)

@@ -42,7 +42,7 @@ PARTS = {
     "monitoring": Part(_MONITORING, ("nodes",)),
     "logging": Part(_MONITORING | {"logging", "journals"}),
     "gpu": Part(_MONITORING | {"gpu", "gpu-hosts"}, ("nodes",)),
-    "ml": Part(_MONITORING | {"ml", "ml-hosts", "queue", "access", "volumes"}),
+    "ml": Part(_MONITORING | {"ml", "ml-hosts", "queue", "workbench", "access", "volumes"}),
     "queue": Part(_MONITORING | {"queue", "access"}, status_of="ml"),
     "addons": Part(frozenset({"addons"}), ("nodes",)),
     "access": Part(frozenset({"access"}), ("nodes",)),

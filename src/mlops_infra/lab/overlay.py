@@ -80,6 +80,7 @@ def make_overlay(
             "files": f"{http}/files",
             "credentials": None,
         },
+        "workbench": {"package_index": f"{http}/python", "hf_endpoint": f"{http}/huggingface"},
         "host": {"time_sync": "chrony", "chrony_options": "-x", "skip_sysctls": list(_SHARED_SYSCTLS)},
         "containerd": {
             "config": {

@@ -25,6 +25,7 @@ from mlops_infra.model.sections.storage import Storage
 from mlops_infra.model.sections.timeouts import Timeouts
 from mlops_infra.model.sections.values import Cidr, ClusterName, HostOrAddress
 from mlops_infra.model.sections.versions import Versions
+from mlops_infra.model.sections.workbench import Workbench
 
 __all__ = ["AUDIT_LOG", "AUDIT_POLICY", "ENCRYPTION_FILE", "ENCRYPTION_FLAG", "Cluster", "MetalLB", "Security"]
 
@@ -77,6 +78,7 @@ class Cluster(Section):
     monitoring: Monitoring = Monitoring()
     logging: Logging = Logging()
     ml: Ml = Ml()
+    workbench: Workbench = Workbench()
     addons: tuple[UserAddon, ...] = ()
     """Your own Helm charts and manifests."""
     mirrors: Mirrors = Mirrors()

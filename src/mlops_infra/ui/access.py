@@ -9,8 +9,7 @@ from typing import Any
 from mlops_infra.app.access.grant import Granted, Revoked
 from mlops_infra.app.access.listing import Grant, Register
 from mlops_infra.app.access.revoke import Revocation
-from mlops_infra.ui.console import Style
-from mlops_infra.ui.report import table
+from mlops_infra.ui.console import Style, table
 
 __all__ = [
     "granted_shape",

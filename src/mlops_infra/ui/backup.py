@@ -9,10 +9,9 @@ from mlops_infra.app.backup.bundle import Manifest
 from mlops_infra.app.backup.create import NewBundle, StepTimer
 from mlops_infra.app.backup.keys import KeyState
 from mlops_infra.app.backup.listing import BackupList
-from mlops_infra.ui.console import Style, joined, size_text
+from mlops_infra.ui.console import Style, joined, size_text, table
 from mlops_infra.ui.errors import error_shape
 from mlops_infra.ui.output import Output
-from mlops_infra.ui.report import table
 
 __all__ = [
     "STEPS", "backup_shape", "backup_text", "key_shape", "key_text", "list_shape", "list_text",

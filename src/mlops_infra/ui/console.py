@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TextIO
 
@@ -18,6 +18,7 @@ from mlops_infra.ui.redact import redact as redact_shapes
 
 __all__ = [
     "Style",
+    "columns",
     "control",
     "count_of",
     "is_terminal",
@@ -27,9 +28,11 @@ __all__ = [
     "printable",
     "size_text",
     "style_for",
+    "table",
     "width",
     "write",
     "write_json",
+    "write_output",
 ]
 
 _KEY = os.urandom(8).hex()
@@ -167,3 +170,28 @@ def _masked(value: Any, redact: Callable[[str], str]) -> Any:
 
 def count_of(number: int, noun: str) -> str:
     return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def columns(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Left-aligned columns."""
+    rows = [[one_line(cell) for cell in row] for row in rows]
+    widths = [max(map(width, cells)) for cells in zip(*rows, strict=True)]
+    return [
+        "  ".join(cell + " " * (w - width(cell)) for cell, w in zip(row, widths, strict=True)).rstrip() for row in rows
+    ]
+
+
+def table(rows: Sequence[Sequence[str]], style: Style) -> list[str]:
+    """Aligned columns. The first row is the heading; columns without any value below it are left out."""
+    kept = [c for c in range(len(rows[0])) if any(row[c] for row in rows[1:])]
+    heading, *lines = columns([[row[c] for c in kept] for row in rows])
+    return [style.dim(heading), *lines] if kept else []
+
+
+def write_output(stream: TextIO, text: str) -> None:
+    """Writes what a user's program has printed. Its colours and progress bars work; it cannot move to other lines."""
+    pieces = re.split(r"(\r|\x1b\[[0-9;]*[mK])", text)
+    pieces[::2] = [_UNSAFE.sub(_escaped, piece) for piece in pieces[::2]]
+    encoding = stream.encoding or "utf-8"
+    stream.write(("".join(pieces) if stream.isatty() else text).encode(encoding, "backslashreplace").decode(encoding))
+    stream.flush()

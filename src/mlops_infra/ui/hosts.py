@@ -8,9 +8,8 @@ from typing import Any
 from mlops_infra.app.hosts import KeyState, Pinged, Ran, Shown
 from mlops_infra.errors import InfraError
 from mlops_infra.transport import Target
-from mlops_infra.ui.console import Style, lines_of
+from mlops_infra.ui.console import Style, columns, lines_of
 from mlops_infra.ui.errors import compose, error_shape
-from mlops_infra.ui.report import columns
 
 __all__ = [
     "keys_shape",

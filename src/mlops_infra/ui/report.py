@@ -7,31 +7,20 @@ from collections.abc import Iterable, Sequence
 from mlops_infra.app.site.runs import PastRun
 from mlops_infra.app.status import Backend, Balancer, Node, Status
 from mlops_infra.core import API, Outcome, StepId, StepResult
-from mlops_infra.ui.console import Style, count_of, joined, lines_of, one_line, width
+from mlops_infra.ui.console import Style, count_of, joined, lines_of, table
 from mlops_infra.ui.plan import hosts_text, problems_text
 
-__all__ = ["PARTS", "columns", "results_text", "runs_text", "status_text", "table"]
+__all__ = [
+    "PARTS",
+    "results_text",
+    "runs_text",
+    "status_text",
+]
 
 PARTS = ("nodes", "lb", "etcd", "access")
 _GOOD = (Outcome.OK, Outcome.CHANGED)
 _PHASES_SHOWN = 4
 _NOT_RUN = (Outcome.BLOCKED, Outcome.SKIPPED, Outcome.CANCELLED)
-
-
-def columns(rows: Sequence[Sequence[str]]) -> list[str]:
-    """Left-aligned columns."""
-    rows = [[one_line(cell) for cell in row] for row in rows]
-    widths = [max(map(width, cells)) for cells in zip(*rows, strict=True)]
-    return [
-        "  ".join(cell + " " * (w - width(cell)) for cell, w in zip(row, widths, strict=True)).rstrip() for row in rows
-    ]
-
-
-def table(rows: Sequence[Sequence[str]], style: Style) -> list[str]:
-    """Aligned columns. The first row is the heading; columns without any value below it are left out."""
-    kept = [c for c in range(len(rows[0])) if any(row[c] for row in rows[1:])]
-    heading, *lines = columns([[row[c] for c in kept] for row in rows])
-    return [style.dim(heading), *lines] if kept else []
 
 
 def status_text(status: Status, style: Style, parts: Iterable[str] = PARTS, roles: Iterable[str] = ()) -> str:

@@ -8,9 +8,9 @@ from datetime import datetime
 from mlops_infra.app.overview import HostUpdates, Overview, Workload
 from mlops_infra.app.part_status import PartStatus
 from mlops_infra.doctor.check import Severity
-from mlops_infra.ui.console import Style, count_of, one_line
+from mlops_infra.ui.console import Style, count_of, one_line, table
 from mlops_infra.ui.plan import hosts_text
-from mlops_infra.ui.report import status_text, table
+from mlops_infra.ui.report import status_text
 
 __all__ = ["part_text", "screen_text", "watched_text"]
 

@@ -10,8 +10,7 @@ from mlops_infra.app.volumes.drill import VolumeDrill
 from mlops_infra.app.volumes.restic import Line, Snapshot, Snapshots
 from mlops_infra.app.volumes.restore import VolumeRestore, VolumeRestored, next_step
 from mlops_infra.app.volumes.save import Saved
-from mlops_infra.ui.console import Style, count_of, joined, size_text
-from mlops_infra.ui.report import table
+from mlops_infra.ui.console import Style, count_of, joined, size_text, table
 from mlops_infra.ui.terminal import View, as_text
 
 __all__ = [

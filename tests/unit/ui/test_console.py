@@ -42,13 +42,13 @@ from mlops_infra.errors import InfraError
 from mlops_infra.model.loading.problem import Mark, Problem
 from mlops_infra.ui import config, lab
 from mlops_infra.ui.backup_resources import differences_text
-from mlops_infra.ui.console import Style, printable, width, write
+from mlops_infra.ui.console import Style, printable, table, width, write
 from mlops_infra.ui.doctor import diagnosis_text
 from mlops_infra.ui.errors import compose, show
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.plan import plan_text
 from mlops_infra.ui.progress import Progress
-from mlops_infra.ui.report import results_text, table
+from mlops_infra.ui.report import results_text
 from mlops_infra.ui.screen import Screen
 from mlops_infra.ui.stream import events_text, line_text
 

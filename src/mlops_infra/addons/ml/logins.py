@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import base64
 import json
 import secrets
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 from shlex import quote
-from typing import Any, NamedTuple
+from typing import Any
 
 from mlops_infra.addons.capabilities import Logins
 from mlops_infra.addons.ingress.authority import ingress_ca
+from mlops_infra.addons.ml.login import Login
 from mlops_infra.addons.ml.registry import password_hash
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, STATE, public_host
 from mlops_infra.addons.ml.stores import StoreAdmin
@@ -23,7 +23,7 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.kubeconfig import store
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.objects import secret
+from mlops_infra.render import to_yaml
 
 __all__ = ["add_logins", "files_of", "grant_of", "keys_of_seaweedfs", "remove_logins"]
 
@@ -39,35 +39,18 @@ _AWS_SETTINGS = "[default]\ns3 =\n  signature_version = s3v4\n"
 _RETRIED = "The masters try again every five minutes. To see what is wrong: mlops-infra doctor --only ml"
 
 
-class Login(NamedTuple):
-    """The logins of one grant. Its Secret has these fields in this order, which the keeper reads too."""
-
-    id: str
-    expires: str
-    role: str
-    user: str
-    password: str
-    password_hash: str
-    access_key: str
-    secret_key: str
-
-    @classmethod
-    def of(cls, stored: Mapping[str, Any]) -> Login:
-        return cls(*base64.b64decode(stored["data"]["login"]).decode().split())
-
-    @property
-    def person(self) -> str:
-        return self.user.removesuffix(f"+{self.id}")
-
-
 def grant_of(stored: Mapping[str, Any]) -> Grant | None:
-    """The grant that a Secret belongs to. None if it has our label but not our content."""
+    """The grant that a Secret belongs to. None for that of served models, and for other content with our label."""
     try:
         login, issued = Login.of(stored), datetime.fromisoformat(stored["metadata"]["creationTimestamp"])
         expires = datetime.fromtimestamp(int(login.expires), UTC)
     except (KeyError, ValueError, TypeError):
         return None
-    return Grant(login.id, login.person, login.role, expires, issued, is_partly_revoked=True)
+    return (
+        Grant(login.id, login.person, login.role, expires, issued, is_partly_revoked=True)
+        if login.is_of_a_grant
+        else None
+    )
 
 
 def files_of(cluster: Cluster, kubeconfig: Path) -> tuple[Path, ...]:
@@ -89,8 +72,7 @@ def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
     password, key, secret_key = secrets.token_hex(24), f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
     expires = str(int(grant.expires.timestamp()))
     login = Login(grant.id, expires, grant.role, user, password, password_hash(password), key, secret_key)
-    stored = secret(f"login-{grant.id}", NAMESPACE, {"login": " ".join(login)})
-    stored["metadata"]["labels"] = {LOGIN_LABEL: grant.id}
+    stored = login.secret()
     failure = InfraError(
         f"{grant.name} has a kubeconfig, but no logins for the ML services",
         remedy=f"mlops-infra access revoke {grant.id} && mlops-infra ml apply, then run this again.",
@@ -103,7 +85,7 @@ def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
     values, files, trusting = dict[str, str](), {"KUBECONFIG": kubeconfig}, []
     if cluster.ml.tracking:
         values |= {"MLFLOW_TRACKING_URI": f"https://{public_host(cluster, 'mlflow')}"}
-        values |= {"MLFLOW_TRACKING_USERNAME": user, "MLFLOW_TRACKING_PASSWORD": password}
+        values |= login.for_mlflow
         # The default of 120 s ends the upload of a large artifact while MLflow still stores it.
         values |= {"MLFLOW_HTTP_REQUEST_TIMEOUT": "3600"}
         trusting.append("MLFLOW_TRACKING_SERVER_CERT_PATH")
@@ -115,7 +97,7 @@ def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
         store(_AWS_SETTINGS, beside[".aws"])
         files["AWS_CONFIG_FILE"] = beside[".aws"]
         values |= {"AWS_ENDPOINT_URL": f"https://{public_host(cluster, 's3')}", "AWS_DEFAULT_REGION": REGION}
-        values |= {"AWS_ACCESS_KEY_ID": key, "AWS_SECRET_ACCESS_KEY": secret_key}
+        values |= login.for_s3
         trusting.append("AWS_CA_BUNDLE")
     if authority := beside.get(".ca.crt"):
         store(ingress_ca(platform), authority)
@@ -127,6 +109,10 @@ def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
         *(f"export {name}={quote(value)}" for name, value in values.items()),
     ]
     store("\n".join(lines) + "\n", path)
+    # So this one file is enough for `mlops login`. kubectl keeps extensions, and ignores them.
+    texts = {name: file.read_text("utf-8") for name, file in files.items() if file != kubeconfig}
+    extension = {"name": "mlops-infra", "extension": {"variables": values, "files": texts}}
+    store(kubeconfig.read_text("utf-8") + to_yaml({"extensions": [extension]}), kubeconfig)
     others = tuple(one for one in beside.values() if one != path)
     return Logins(path, _update(platform, "", "The logins do not work yet"), others)
 

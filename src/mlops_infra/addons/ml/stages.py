@@ -10,6 +10,7 @@ from mlops_infra.addons.ingress.names import until_ingresses_are_accepted
 from mlops_infra.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects, operator_objects
 from mlops_infra.addons.ml.dump import dump_objects
 from mlops_infra.addons.ml.keeper import keeper_objects
+from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.object_store import object_store_objects, servers_of
 from mlops_infra.addons.ml.registry import node_login, registry_objects
 from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump
@@ -103,6 +104,7 @@ def _stored(stores: Stores) -> Iterator[Manifest]:
     yield from object_store_objects(stores) if ml.has_object_store else ()
     yield from dump_objects(stores) if has_dump(stores.cluster) else ()
     yield from (node_login(stores),) if ml.registry else ()
+    yield from (serving_login(stores).secret(),) if stores.cluster.workbench.enabled else ()
 
 
 def _served(stores: Stores) -> Iterator[Manifest]:

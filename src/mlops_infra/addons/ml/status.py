@@ -16,7 +16,7 @@ from mlops_infra.addons.ml.stages import ready_instances
 from mlops_infra.addons.ml.streaming import STREAMING, Streaming, streaming_in
 from mlops_infra.addons.ml.tool import tool
 from mlops_infra.addons.ml.tracking import MLFLOW
-from mlops_infra.addons.queue.jobs import JOB_PROBES, QueuedJob, jobs_in
+from mlops_infra.addons.queue.jobs import JOB_PROBES, jobs_in
 from mlops_infra.addons.queue.kueue import KUEUE
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.no_api import api_unreachable
@@ -25,6 +25,7 @@ from mlops_infra.app.storage import CLAIMS, VOLUMES
 from mlops_infra.core import API, Facts, Probe
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import Object, node_of_volume
+from mlops_infra.kube.queue import QueuedJob
 from mlops_infra.model.cluster import Cluster
 
 __all__ = ["MlState", "Service", "Volume", "read_state"]

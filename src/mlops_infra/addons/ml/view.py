@@ -9,10 +9,9 @@ from mlops_infra.addons.ml.drill import MlDrill
 from mlops_infra.addons.ml.migrate import Migration, OldData, OldDataDeleted
 from mlops_infra.addons.ml.restore import MlRestore
 from mlops_infra.addons.ml.status import MlState, Service
-from mlops_infra.addons.queue.jobs import QueuedJob, amount_text
+from mlops_infra.kube.queue import QueuedJob, amount_text
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
-from mlops_infra.ui.console import Style, size_text
-from mlops_infra.ui.report import table
+from mlops_infra.ui.console import Style, size_text, table
 
 __all__ = [
     "deleted_text",

@@ -248,6 +248,7 @@ def _ml_lines(a: Answers) -> list[str]:
     return [
         "# MLflow, S3, a registry and a queue for Jobs. They need `ingress.domain`, and three workers for a failover.",
         f"{'' if a.ml else '# '}ml: {{tracking: true, registry: true, queue: true}}",
+        f"{'' if a.ml else '# '}workbench: {{enabled: true}}   # mlops run, notebook and serve",
     ]
 
 

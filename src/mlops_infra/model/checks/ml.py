@@ -27,6 +27,9 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield ConfigFinding(("ml", "shares", team), f"{team} has no queue", "add it to `access.operator_namespaces`")
     if ml.queue and not teams:
         yield ConfigFinding(("ml", "queue"), "no namespace would use it", "set `access.operator_namespaces`")
+    if cluster.workbench.enabled and not (ml.tracking and teams):
+        hint = "set `access.operator_namespaces`" if ml.tracking else "set `ml.tracking: true`"
+        yield ConfigFinding(("workbench", "enabled"), "`mlops` needs MLflow, and a namespace for its runs", hint)
     for index, name in enumerate(ml.buckets):
         if name in OWN_BUCKETS:
             yield ConfigFinding(("ml", "buckets", index), f"the platform uses the bucket {name}", "choose another name")

@@ -1,0 +1,109 @@
+"""The add-on `workbench`: the settings, caches and accounts that the command `mlops` uses. It runs no pod."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Iterator
+from urllib.parse import urlsplit
+
+from mlops_infra.addons.capabilities import IsMonitored, RunsOnHosts
+from mlops_infra.addons.ml.login import serving_login
+from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
+from mlops_infra.core import API, Resource, Shell, StepId
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.units import size_of
+from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.objects import Manifest
+from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.host.proxy import proxy_environment
+from mlops_infra.resources import ApiObjects, Directory, kubectl_prelude
+
+__all__ = ["ADDON"]
+
+_CACHE = "/var/lib/mlops-infra/cache"
+_FREE_VOLUMES = """\
+released=$(kubectl get pv -l mlops/cache -o 'jsonpath={.items[?(@.status.phase=="Released")].metadata.name}')
+for name in $released; do kubectl delete pv "$name"; done
+"""
+"""A volume whose claim was deleted takes no new one. Its files stay."""
+
+
+def _rule(group: str, resources: str, verbs: str) -> Manifest:
+    return {"apiGroups": [group], "resources": resources.split(), "verbs": verbs.split()}
+
+
+_OWN_JOB = [_rule("", "pods", "list patch delete"), _rule("batch", "jobs", "get patch")]
+_ENDPOINT = {
+    "": "services",
+    "apps": "deployments",
+    "networking.k8s.io": "ingresses",
+    "autoscaling": "horizontalpodautoscalers",
+    "policy": "poddisruptionbudgets",
+}
+_RIGHTS = {
+    "mlops-run": _OWN_JOB,
+    "mlops-release": [
+        *_OWN_JOB,
+        *(_rule(group, kind, "get create patch delete") for group, kind in _ENDPOINT.items()),
+        _rule("", "pods/log", "get"),
+        _rule("", "secrets", "delete"),
+    ],
+}
+"""By service account. Operators have all of these rights themselves."""
+
+
+def _variables(cluster: Cluster) -> dict[str, str]:
+    """What all pods of `mlops` get."""
+    own, mlflow, s3 = cluster.workbench, f"mlflow.{NAMESPACE}", f"s3.{NAMESPACE}"
+    found = {"MLFLOW_TRACKING_URI": f"http://{mlflow}:5000", "MLFLOW_HTTP_REQUEST_TIMEOUT": "3600"}
+    if cluster.ml.has_object_store:
+        found |= {"AWS_ENDPOINT_URL": f"http://{s3}:{S3_PORT}", "AWS_DEFAULT_REGION": REGION}
+    if index := own.package_index:
+        found |= {"UV_DEFAULT_INDEX": index, "PIP_INDEX_URL": index}
+        found |= {"PIP_TRUSTED_HOST": urlsplit(index).netloc} if index.startswith("http:") else {}
+    if own.hf_endpoint:
+        found["HF_ENDPOINT"] = own.hf_endpoint
+    if proxy := proxy_environment(cluster):
+        mirrors = (urlsplit(url).hostname or "" for url in (index, own.hf_endpoint) if url)
+        proxy["NO_PROXY"] = ",".join((proxy["NO_PROXY"], "127.0.0.1", mlflow, s3, *mirrors))
+        found |= proxy | {name.lower(): value for name, value in proxy.items()}
+    return found
+
+
+class Workbench(RunsOnHosts, IsMonitored):
+    def parts(self, cluster: Cluster) -> tuple[str, ...]:
+        return ("workbench",) * cluster.workbench.enabled
+
+    def after(self, cluster: Cluster) -> Iterable[StepId]:
+        return (StepId("access", API),)
+
+    def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+        objects = tuple(self._objects(cluster, context)) if self.is_installed(cluster) else ()
+        before = (Shell("free the volumes of deleted claims", kubectl_prelude() + _FREE_VOLUMES, 120),)
+        parting = "runs lose their results, and served models cannot start new replicas"
+        return (ApiObjects("workbench", objects, inventory=self.name, before=before, parting=parting),)
+
+    def host_resources(self, phase: str, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+        if phase != "hosts" or not self.is_on(cluster):
+            return ()
+        # The pods' user ID has no name on the hosts. The parent keeps the hosts' users out.
+        teams = (Directory(f"{_CACHE}/{team}", 0o777) for team in cluster.access.operator_namespaces)
+        return Directory(_CACHE, 0o700), *teams
+
+    def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
+        settings = {
+            "image": self.images(cluster)[0],
+            "domain": cluster.ingress.domain,
+            "cache_size": size_of(cluster.workbench.cache_size),
+            "variables": _variables(cluster),
+        }
+        login = serving_login(Stores(cluster, context))
+        variables = login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
+        shared = {"settings": json.dumps(settings, indent=1), "login": variables, "rights": _RIGHTS}
+        for team in cluster.access.operator_namespaces:
+            yield from manifests("workbench/team", cluster, team=team, cache=f"{_CACHE}/{team}", **shared)
+
+
+ADDON = Workbench(
+    name="workbench", title="Workbench", namespace=NAMESPACE, workloads={}, switch=("workbench.enabled", "false")
+)

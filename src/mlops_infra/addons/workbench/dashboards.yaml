@@ -1,0 +1,11 @@
+name: endpoints
+title: Served models
+graphs:
+  - {title: Requests, unit: reqps, queries: {
+      '{{endpoint}} {{version}}': 'sum by (endpoint, version) (rate(mlops_endpoint_requests_total[5m]))'}}
+  - {title: Errors, unit: reqps, queries: {
+      '{{endpoint}} {{code}}': 'sum by (endpoint, code) (rate(mlops_endpoint_requests_total{code=~"[45].."}[5m]))'}}
+  - {title: Latency, unit: s, queries: {
+      '{{endpoint}} median': 'histogram_quantile(0.5, sum by (endpoint, le) (rate(mlops_endpoint_seconds_bucket[5m])))',
+      '{{endpoint}} p99': 'histogram_quantile(0.99, sum by (endpoint, le) (rate(mlops_endpoint_seconds_bucket[5m])))'}}
+  - {title: Replicas, unit: short, queries: {'{{endpoint}}': 'count by (endpoint) (mlops_endpoint_seconds_count)'}}

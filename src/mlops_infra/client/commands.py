@@ -1,0 +1,366 @@
+"""The commands of `mlops`. Each imports what it needs when it runs, so that the help stays fast."""
+
+from __future__ import annotations
+
+import secrets
+import shlex
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import typer
+
+from mlops_infra.client import options as shared
+from mlops_infra.client.screen import Screen
+from mlops_infra.errors import Declined, UsageError
+
+if TYPE_CHECKING:
+    from mlops_infra.client.session import Session
+
+app = typer.Typer(
+    help="Train and serve models on your team's platform, from the project in the current folder.",
+    add_completion=False,
+    rich_markup_mode=None,
+    no_args_is_help=True,
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
+
+
+def _session() -> Session:
+    from mlops_infra.client.login import current
+    from mlops_infra.client.session import Session
+
+    return Session(current())
+
+
+def _show_objects(screen: Screen, *objects: dict[str, Any]) -> int:
+    from mlops_infra.render.yaml import to_yaml
+
+    screen.answer({"objects": objects}, "---\n".join(map(to_yaml, objects)).rstrip())
+    return 0
+
+
+@app.command()
+def login(
+    file: Path = typer.Argument(..., help="The kubeconfig that you got from who runs the platform."),
+    namespace: str = typer.Option("", "--namespace", metavar="NAME", help="Where to work. Default: the grant's first."),
+    ca: Path | None = typer.Option(None, "--ca", metavar="FILE", help="The site's own CA, if this machine lacks it."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Check your grant, and keep it for the other commands."""
+    from mlops_infra.client.login import log_in
+    from mlops_infra.client.session import Session
+
+    done = log_in(file, namespace, ca, lambda new: Session(new).verified())
+    text = f"{done.person} is logged in to {done.platform}, namespace {done.namespace}, until {done.expires[:10]}."
+    Screen(as_json=as_json).answer({key: value for key, value in asdict(done).items() if key != "variables"}, text)
+
+
+@app.command()
+def env(
+    powershell: bool = typer.Option(False, "--powershell", help="For PowerShell instead of a POSIX shell."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Print the variables for MLflow, S3 and kubectl on this machine.
+
+    Example:  eval "$(mlops env)"
+    """
+    from mlops_infra.client.login import current
+
+    variables = current().variables
+    lines = (
+        "$env:{} = '{}'".format(name, value.replace("'", "''")) if powershell else f"export {name}={shlex.quote(value)}"
+        for name, value in variables.items()
+    )
+    Screen(as_json=as_json).answer(variables, "\n".join(lines))
+
+
+@app.command(context_settings={"allow_interspersed_args": False})
+def run(
+    command: list[str] | None = typer.Argument(None, metavar="COMMAND..."),
+    gpus: int | None = shared.GPUS,
+    cpus: float | None = shared.CPUS,
+    memory: str | None = shared.MEMORY,
+    nodes: int | None = typer.Option(
+        None, "--nodes", min=1, metavar="N", help="Copies that start together, for torchrun."
+    ),
+    time: str | None = shared.TIME,
+    env: list[str] = shared.ENV,
+    secret: list[str] = shared.SECRET,
+    packages: list[str] = shared.WITH,
+    python: str = shared.PYTHON,
+    image: str = shared.IMAGE,
+    experiment: str = shared.EXPERIMENT,
+    again: str = typer.Option(
+        "", "--again", metavar="ID", help="Repeat a run, or the one that made models:/NAME/NUMBER."
+    ),
+    detach: bool = shared.DETACH,
+    dry_run: bool = shared.DRY_RUN,
+    as_json: bool = shared.JSON,
+) -> int:
+    """Run a command on the platform, with this project's files.
+
+    Its log and the folder outputs/ are kept. The exit code is the command's.
+
+    Example:  mlops run --gpus 1 -- python train.py --epochs 3
+    """
+    sizes: dict[str, Any] = shared.sizes(gpus, cpus, memory, time) | ({"nodes": nodes} if nodes else {})
+    around = shared.surroundings(env, secret, image, python, packages)
+    if again and (command or packages or experiment or any(around.values())):
+        raise UsageError("--again repeats a run as it was", remedy="Change only its GPUs, CPUs, memory, nodes or time.")
+    if not again and not command:
+        raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
+    from mlops_infra.client.attached import announce, conclude, follow
+    from mlops_infra.client.follow import Follower
+    from mlops_infra.client.objects import Recipe
+    from mlops_infra.client.runs import run_of
+    from mlops_infra.client.submit import Submission
+
+    session, screen = _session(), Screen(as_json=as_json)
+    asked = Recipe(command=command or [], experiment=experiment, **sizes, **around)
+    new = Submission.again(session, again, sizes) if again else Submission.of_tree(session, asked, packages, screen.say)
+    if dry_run:
+        return _show_objects(screen, new.draft())
+    started, screen.has_ranks = run_of(new.start()), new.recipe.nodes > 1
+    announce(session, screen, started, detach=detach)
+    return (
+        0 if detach else conclude(session, screen, follow(Follower(session, started, screen.log, screen.say), screen))
+    )
+
+
+@app.command()
+def notebook(
+    id_: str = typer.Argument("", metavar="[ID]", help="Return to this notebook instead of starting one."),
+    gpus: int | None = shared.GPUS,
+    cpus: float | None = shared.CPUS,
+    memory: str | None = shared.MEMORY,
+    time: str | None = shared.TIME,
+    idle: str = typer.Option("1h", "--idle", metavar="SPAN", help="It ends after this time without use."),
+    env: list[str] = shared.ENV,
+    secret: list[str] = shared.SECRET,
+    packages: list[str] = shared.WITH,
+    python: str = shared.PYTHON,
+    image: str = shared.IMAGE,
+    experiment: str = shared.EXPERIMENT,
+    port: int = typer.Option(0, "--port", min=0, max=65535, show_default=False, help="The port on this machine."),
+    browser: bool = typer.Option(True, help="Open the browser."),
+    detach: bool = shared.DETACH,
+    dry_run: bool = shared.DRY_RUN,
+    as_json: bool = shared.JSON,
+) -> int:
+    """Open JupyterLab on the platform, with this project's files.
+
+    `mlops pull` brings your changes home.
+    """
+    fields = shared.sizes(gpus, cpus, memory, time) | shared.surroundings(env, secret, image, python, packages)
+    if id_ and (any(fields.values()) or packages or detach or dry_run):
+        raise UsageError("A notebook that runs cannot be changed", remedy=f"mlops notebook {id_}")
+    from mlops_infra.client.attached import announce, open_notebook
+    from mlops_infra.client.notebook import COMMAND, PACKAGES, listen
+    from mlops_infra.client.objects import Recipe
+    from mlops_infra.client.runs import find_run, run_of
+    from mlops_infra.client.submit import Submission
+
+    fields |= {"idle": shared.seconds_of(idle, "--idle"), "tags": {"mlops.command": "notebook"}}
+    session, screen, listener = _session(), Screen(as_json=as_json), listen(port)
+    if id_:
+        return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
+    asked = Recipe(kind="notebook", command=COMMAND, experiment=experiment, **fields)
+    new = Submission.of_tree(session, asked, [*PACKAGES, *packages], screen.say)
+    if dry_run:
+        return _show_objects(screen, new.draft())
+    started = run_of(new.start(more_secrets={"JUPYTER_TOKEN": secrets.token_hex(24)}))
+    announce(session, screen, started, detach=detach)
+    return 0 if detach else open_notebook(session, screen, started, listener, browser=browser)
+
+
+@app.command()
+def serve(
+    what: list[str] = typer.Argument(..., metavar="MODEL | -- COMMAND..."),
+    name: str = typer.Option(
+        "", "--name", metavar="NAME", help="The start of its host name. Default: the model's name."
+    ),
+    port: int = typer.Option(0, "--port", min=0, max=65535, show_default=False, help="Where the command listens."),
+    health: str = typer.Option(
+        "", "--health", metavar="PATH", help="It is ready when this path answers. Default: its port."
+    ),
+    public: bool = typer.Option(False, "--public", help="Ask callers for no key."),
+    replicas: int = typer.Option(2, "--replicas", min=1, help="The least number of replicas."),
+    max_replicas: int | None = typer.Option(
+        None, "--max-replicas", min=1, help="Default: twice as many; with GPUs, as many."
+    ),
+    canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="The longest trial of a new version."),
+    start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="The time to become ready."),
+    gpus: int | None = shared.GPUS,
+    cpus: float | None = shared.CPUS,
+    memory: str | None = shared.MEMORY,
+    env: list[str] = shared.ENV,
+    secret: list[str] = shared.SECRET,
+    packages: list[str] = shared.WITH,
+    python: str = shared.PYTHON,
+    image: str = shared.IMAGE,
+    detach: bool = shared.DETACH,
+    dry_run: bool = shared.DRY_RUN,
+    as_json: bool = shared.JSON,
+) -> int:
+    """Serve a model of MLflow, or this project's own server, over HTTPS.
+
+    A new version gets a tenth of the requests first, and is turned down if they fail.
+
+    \b
+    Examples:  mlops serve models:/wine@champion
+               mlops serve --name shop --port 8000 -- uvicorn app:app
+    """
+    fields = shared.sizes(gpus, cpus, memory) | shared.surroundings(env, secret, image, python, packages)
+    is_model = len(what) == 1 and what[0].startswith("models:")
+    if (port or health) if is_model else not (name and port):
+        raise UsageError("Give models:/NAME@ALIAS, or else --name, --port and a command", remedy="mlops serve --help")
+    if (most := max_replicas or replicas * (1 if gpus else 2)) < replicas:
+        raise UsageError(f"--max-replicas is below the {replicas} of --replicas")
+    from mlops_infra.client import serve as endpoints
+    from mlops_infra.client.attached import announce, conclude, follow
+    from mlops_infra.client.follow import Follower
+    from mlops_infra.client.objects import Recipe
+    from mlops_infra.client.serving_objects import Serving
+    from mlops_infra.client.submit import Submission
+
+    model = what[0].removeprefix("models:/").replace("@", "/").partition("/")[0]
+    serving = Serving(
+        name=endpoints.name_for(name or model, is_derived=not name),
+        port=port or endpoints.MODEL_PORT,
+        health=health and f"/{health.lstrip('/')}",
+        is_public=public,
+        replicas=replicas,
+        max_replicas=most,
+        trial=shared.seconds_of(canary, "--canary"),
+        start_timeout=shared.seconds_of(start_timeout, "--start-timeout"),
+    )
+    session, screen = _session(), Screen(as_json=as_json)
+    asked = Recipe(kind="release", command=what, experiment="mlops-endpoints", **fields)
+    if is_model:
+        new = endpoints.of_model(session, what[0], serving.name, asked, packages)
+    else:
+        new = Submission.of_tree(session, asked, packages, screen.say)
+    if dry_run:
+        return _show_objects(screen, *endpoints.plan_release(new, serving)["serving"].values())
+    started = endpoints.start_release(new, serving)
+    announce(session, screen, started, detach=detach)
+    if detach:
+        return 0
+    if (ended := follow(Follower(session, started, screen.log, screen.say), screen)).state != "finished":
+        return conclude(session, screen, ended)
+    served, curl = endpoints.endpoint_named(session, serving.name), endpoints.curl_line(session, new.recipe, serving)
+    screen.answer({**asdict(served), "curl": curl}, f"{served.url} serves {served.serves}. To call it:\n{curl}")
+    return 0
+
+
+@app.command()
+def ps(
+    all_: bool = typer.Option(False, "--all", "-a", help="Also the runs that have ended in the last day."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """List runs, notebooks and endpoints, and say why a run waits."""
+    from mlops_infra.client.runs import list_runs
+    from mlops_infra.client.serve import list_endpoints
+
+    session = _session()
+    runs = [one for one in list_runs(session) if all_ or not one.has_ended]
+    Screen(as_json=as_json).listing(runs, list_endpoints(session))
+
+
+@app.command()
+def logs(
+    name: str = typer.Argument(..., metavar="ID | ENDPOINT"),
+    follows: bool = typer.Option(False, "--follow", "-f", help="Follow a run to its end, and return its exit code."),
+    as_json: bool = shared.JSON,
+) -> int:
+    """Print the log of a run, or the last lines of an endpoint."""
+    from mlops_infra.client.attached import conclude
+    from mlops_infra.client.follow import Follower
+    from mlops_infra.client.runs import find_run
+    from mlops_infra.client.serve import list_endpoints, replica_logs
+
+    session, screen = _session(), Screen(as_json=as_json)
+    if name in (one.name for one in list_endpoints(session)):
+        if follows:
+            raise UsageError("Only the log of a run can be followed", remedy=f"mlops logs {name}")
+        texts = replica_logs(session, name)
+        screen.answer({"logs": texts}, "\n".join(f"==> {pod} <==\n{text}" for pod, text in texts.items()))
+        return 0
+    parts: dict[str, bytearray] = {}
+    show = screen.log if follows or not as_json else lambda pod, data: parts.setdefault(pod, bytearray()).extend(data)
+    follower = Follower(session, find_run(session, name), show, screen.say)
+    screen.has_ranks = follower.run.nodes > 1
+    if follows:
+        follower.show_stored()
+        for _ in follower.steps():
+            pass
+        return conclude(session, screen, follower.run)
+    follower.show_so_far()
+    screen.answer({"logs": {pod: data.decode(errors="replace") for pod, data in parts.items()}})
+    return 0
+
+
+@app.command()
+def pull(
+    id_: str = typer.Argument(..., metavar="ID"),
+    to: Path | None = typer.Option(
+        None, "--to", metavar="FOLDER", help="Default: outputs/ID; for a notebook, the project."
+    ),
+    overwrite: bool = typer.Option(False, "--overwrite", help="Replace files that have other content here."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Fetch the outputs of a run, or the files of a notebook."""
+    from mlops_infra.client.pull import pull as fetch
+    from mlops_infra.client.runs import find_run
+
+    session = _session()
+    files = [str(path) for path in fetch(session, find_run(session, id_), to, overwrite=overwrite)]
+    Screen(as_json=as_json).answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
+
+
+@app.command()
+def stop(
+    names: list[str] = typer.Argument(..., metavar="ID | ENDPOINT..."),
+    yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask before an endpoint or another person's run ends."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Stop runs and notebooks, or remove endpoints."""
+    from mlops_infra.client import runs
+    from mlops_infra.client.serve import list_endpoints, remove
+
+    session, screen = _session(), Screen(as_json=as_json)
+    endpoints = [one.name for one in list_endpoints(session) if one.name in names]
+    found = [runs.find_run(session, name) for name in names if name not in endpoints]
+    serious = [f"the endpoint {name} with its key" for name in endpoints]
+    serious += (f"{one.person}'s {one.id}" for one in found if one.person != session.login.person and not one.has_ended)
+    if serious and not yes:
+        if not screen.can_ask:
+            raise UsageError(f"This ends {', '.join(serious)}", remedy="Add --yes.")
+        if not screen.agrees(f"End {', '.join(serious)}?"):
+            raise Declined
+    states = {one.id: runs.stop(session, one).state for one in found}
+    for name in endpoints:
+        remove(session, name)
+        states[name] = "removed"
+    runs.wait_until_saved(session, found, screen.say)
+    screen.answer(states, "\n".join(f"{name}: {state}" for name, state in states.items()))
+
+
+@app.command()
+def rollback(name: str = typer.Argument(..., metavar="ENDPOINT"), as_json: bool = shared.JSON) -> None:
+    """Serve the previous version of an endpoint again."""
+    from mlops_infra.client.serve import roll_back
+
+    screen = Screen(as_json=as_json)
+    served = roll_back(_session(), name, screen.say)
+    screen.answer(asdict(served), f"{served.url} serves {served.serves} (version {served.version}).")
+
+
+@app.command()
+def key(name: str = typer.Argument(..., metavar="ENDPOINT"), as_json: bool = shared.JSON) -> None:
+    """Print the key that the callers of an endpoint need."""
+    from mlops_infra.client.serve import key_of
+
+    found = key_of(_session(), name)
+    Screen(as_json=as_json).answer({"key": found}, found)

@@ -1,0 +1,74 @@
+"""The entry point of `mlops`: every failure becomes a message and an exit code."""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+import sys
+from itertools import takewhile
+from typing import NoReturn
+
+import typer
+
+from mlops_infra import __version__
+from mlops_infra.client.commands import app
+from mlops_infra.errors import Declined, ExitCode, InfraError, UnreachableError, UsageError
+from mlops_infra.ui.console import write
+
+
+def run(arguments: list[str]) -> int:
+    if arguments == ["--version"]:
+        write(sys.stdout, f"mlops {__version__}\n")
+        return ExitCode.DONE
+    # As with `mlops-infra`, it may come before the command.
+    arguments = [*arguments[1:2], "--json", *arguments[2:]] if arguments[:1] == ["--json"] else arguments or ["--help"]
+    command = typer.main.get_command(app)
+    try:
+        with command.make_context("mlops", list(arguments)) as context:
+            return command.invoke(context) or ExitCode.DONE
+    except typer.Exit as end:
+        return end.exit_code
+    except KeyboardInterrupt:
+        return ExitCode.INTERRUPTED
+    except (Declined, BrokenPipeError):
+        return ExitCode.FAILED
+    except Exception as error:
+        from mlops_infra.ui.errors import show
+
+        known = _explained(error)
+        show(known, as_json="--json" in takewhile(lambda word: word != "--", arguments))
+        return known.exit_code
+
+
+def _explained(error: Exception) -> InfraError:
+    from mlops_infra.client.login import NEW_GRANT
+    from mlops_infra.client.pod.web import RequestError
+    from mlops_infra.ui.errors import unexpected
+
+    if isinstance(error, InfraError):
+        return error
+    if isinstance(error, typer.TyperException):
+        where = getattr(getattr(error, "ctx", None), "command_path", "mlops")
+        return UsageError(error.format_message(), remedy=f"`{where} --help` shows its usage.")
+    if isinstance(error, OSError) and error.filename:
+        return InfraError(f"{error.filename}: {error.strerror}")
+    if not isinstance(error, RequestError):
+        return unexpected(error)
+    if "CERTIFICATE_VERIFY_FAILED" in error.message:
+        remedy = "If your site has its own CA: mlops login FILE --ca CA-FILE"
+        return InfraError(f"The certificate of {error.url} is not trusted", details=error.message, remedy=remedy)
+    if 0 < error.status < 500:
+        return InfraError("MLflow refuses this", details=error.message, remedy=NEW_GRANT * (error.status in (401, 403)))
+    remedy = "Try again. If your network and DNS work, ask who runs the platform for `mlops-infra ml status`."
+    return UnreachableError(f"MLflow at {error.url} does not answer", details=error.message, remedy=remedy)
+
+
+def main() -> NoReturn:
+    gc.set_threshold(100_000, 50, 50)
+    code = run(sys.argv[1:])
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(OSError, ValueError):
+            stream.flush()
+    # Open connections and their threads would only delay the end.
+    os._exit(code)

@@ -1,0 +1,216 @@
+"""The Job of a run, and what its pods share with those of an endpoint."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import shlex
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict, dataclass, field
+from functools import cache
+from pathlib import Path
+
+from mlops_infra.client.pod.environment import CONTROL, DRIVER
+from mlops_infra.client.pod.job import GROUPS, ID
+from mlops_infra.client.pod.web import Json
+
+ABOUT = "mlops/about"
+"""The annotation of a Job with what `mlops ps` shows."""
+GRACE = 120
+"""The seconds between SIGTERM and SIGKILL."""
+_RETRIES = 20
+"""How often a run may lose its node."""
+_CONTROL = CONTROL.as_posix()
+_PROGRAM = f"""\
+trap 'exit 143' TERM
+echo "$(nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>&1)" >{DRIVER.as_posix()}
+until [ -e {_CONTROL}/start ]; do sleep 0.05; done
+. {_CONTROL}/start
+exec >{_CONTROL}/output 2>&1
+"$@" &
+program=$!
+trap 'kill -TERM $program' TERM
+while wait $program; code=$?; kill -0 $program 2>/dev/null; do :; done
+echo $code >{_CONTROL}/exit
+exit $code
+"""
+"""Runs the program when the agent has prepared all, in any image with a shell."""
+_VARIABLES = {
+    # torch asks for the user's name, and this user ID has none in /etc/passwd.
+    "USER": "mlops",
+    "HOME": "/work",
+    "PYTHONUNBUFFERED": "1",
+    "HF_HOME": "/cache/huggingface",
+    "HF_TOKEN_PATH": "/work/.huggingface-token",
+    "TORCH_HOME": "/cache/torch",
+    "UV_CACHE_DIR": "/cache/uv",
+    "UV_PYTHON_DOWNLOADS": "never",
+    # The working tree comes without its history.
+    "GIT_PYTHON_REFRESH": "quiet",
+}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Recipe:
+    """All that is needed to repeat a run. It is stored with the run, and has only the names of secrets.
+
+    `code` and `model` are paths of artifacts. `needs` is None with an `image`. `saved` is the folder that is kept.
+    """
+
+    kind: str = "run"
+    command: list[str]
+    code: str = ""
+    model: str = ""
+    folder: str = "."
+    saved: str = ""
+    needs: Json | None = None
+    python: str = ""
+    image: str = ""
+    gpus: int = 0
+    cpus: float = 0.0
+    memory: str = ""
+    nodes: int = 1
+    seconds: int = 0
+    idle: int = 0
+    env: dict[str, str] = field(default_factory=dict)
+    secrets: list[str] = field(default_factory=list)
+    experiment: str = ""
+    is_continued: bool = False
+    """Whether the program's own `mlflow.start_run()` continues the run."""
+    tags: dict[str, str] = field(default_factory=dict)
+
+
+def made(kind: str, name: str, labels: Mapping[str, str] | None = None, /, **content: object) -> Json:
+    """An object of the API."""
+    version = GROUPS.get(plural(kind), "v1")
+    return {"apiVersion": version, "kind": kind, "metadata": {"name": name, "labels": dict(labels or {})}, **content}
+
+
+def plural(kind: str) -> str:
+    return kind.lower() + ("es" if kind.endswith("s") else "s")
+
+
+@cache
+def programs() -> Json:
+    """The ConfigMap with the package `pod`. Each version of it has its own, so all versions of `mlops` can work."""
+    files = {path.name: path.read_text("utf-8") for path in sorted(Path(__file__).with_name("pod").glob("*.py"))}
+    digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()[:10]
+    return made("ConfigMap", f"mlops-programs-{digest}", immutable=True, data=files)
+
+
+def uv_image(settings: Json, python: str) -> str:
+    image: str = settings["image"]
+    return (
+        image if f"-python{python}" in image else re.sub(r"-python[\d.]+", f"-python{python}", image.partition("@")[0])
+    )
+
+
+def literal(text: str) -> str:
+    """The kubelet would replace `$(NAME)` and `$$` in commands and variables."""
+    return re.sub(r"\$(?=[$(])|(?<=\$)\$", "$$", text)
+
+
+def container(
+    name: str, image: str, command: Iterable[str], env: Mapping[str, str], *secrets: str, **fields: str
+) -> Json:
+    """A container with the variables of these Secrets, and with `fields` of its pod as variables."""
+    mounts = {"work": "/work", "cache": "/cache", "shm": "/dev/shm", "programs": "/etc/mlops/mlops_pod"}  # noqa: S108
+    return {
+        "name": name,
+        "image": image,
+        "command": [literal(word) for word in command],
+        "env": [
+            *({"name": key, "value": literal(value)} for key, value in (_VARIABLES | dict(env)).items()),
+            *({"name": key, "valueFrom": {"fieldRef": {"fieldPath": path}}} for key, path in fields.items()),
+        ],
+        "envFrom": [{"secretRef": {"name": secret}} for secret in secrets],
+        "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}},
+        "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+        "volumeMounts": [{"name": volume, "mountPath": path} for volume, path in mounts.items()],
+    }
+
+
+def own_program(module: str, *arguments: str) -> list[str]:
+    """The command for a module of the package `pod`."""
+    start = (
+        f"import runpy, sys; sys.path[0] = '/etc/mlops'; runpy.run_module('mlops_pod.{module}', run_name='__main__')"
+    )
+    return ["python3", "-c", start, *arguments]
+
+
+def resources(recipe: Recipe, gpu: str, cpus: float, memory: str) -> Json:
+    """The program's resources, with these defaults. Only memory that was asked for is a limit."""
+    limits = ({"memory": recipe.memory} if recipe.memory else {}) | ({gpu: str(recipe.gpus)} if recipe.gpus else {})
+    return {
+        "requests": {"cpu": f"{round((recipe.cpus or cpus) * 1000)}m", "memory": memory, **limits},
+        "limits": limits,
+    }
+
+
+def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) -> Json:
+    """A pod template that the Pod Security level `restricted` admits. Pods with these labels prefer different nodes."""
+    user = {"runAsNonRoot": True, "runAsUser": 1000, "runAsGroup": 1000, "seccompProfile": {"type": "RuntimeDefault"}}
+    soon = {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30}
+    apart = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": dict(labels)}}
+    preferred = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "podAffinityTerm": apart}]}
+    spec = {
+        "enableServiceLinks": False,
+        "terminationGracePeriodSeconds": GRACE,
+        "securityContext": user,
+        "affinity": {"podAntiAffinity": preferred},
+        "tolerations": [
+            *({"key": f"node.kubernetes.io/{state}", **soon} for state in ("not-ready", "unreachable")),
+            *[{"key": "nvidia.com/gpu", "operator": "Exists"}] * has_gpus,
+        ],
+        "containers": containers,
+        "volumes": [
+            {"name": "work", "emptyDir": {}},
+            {"name": "cache", "persistentVolumeClaim": {"claimName": "mlops-cache"}},
+            # The default of 64 MiB is too small for a DataLoader's batches.
+            {"name": "shm", "emptyDir": {"medium": "Memory"}},
+            {"name": "programs", "configMap": {"name": programs()["metadata"]["name"]}},
+        ],
+    }
+    return {"metadata": {"labels": dict(labels), "annotations": {}}, "spec": spec}
+
+
+def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) -> Json:
+    """The Job of a run. `about` has its id, its person and its place in MLflow; `release` is for `pod.release`."""
+    name, image, site = f"{recipe.kind}-{about['id']}", uv_image(settings, recipe.python), settings["variables"]
+    own = {"POD": "metadata.name", "NAMESPACE": "metadata.namespace", "NODE": "spec.nodeName"}
+    for_uv = {key: value for key, value in recipe.env.items() if not key.startswith(("MLFLOW_", "PYTHON", "PATH"))}
+    agent = container("agent", image, own_program("agent"), site | for_uv, name, **own)
+    agent["volumeMounts"].append({"name": "run", "mountPath": "/etc/mlops/run"})
+    tags = {"mlops.id": about["id"], **{key: value for key, value in recipe.tags.items() if ".git." in key}}
+    env = site | {"MLOPS_RUN": about["id"], "MLFLOW_RUN_CONTEXT": json.dumps(tags)}
+    env |= {"MLFLOW_EXPERIMENT_ID": about["experiment_id"]} if "MLFLOW_EXPERIMENT_NAME" not in recipe.env else {}
+    env |= {"MLFLOW_RUN_ID": about["run"]} if recipe.is_continued else {}
+    program = container(
+        "program", recipe.image or image, ["sh", "-c", _PROGRAM, "sh", *recipe.command], env | recipe.env, name
+    )
+    program["resources"] = resources(recipe, gpu, 0.5, "1Gi")
+    template = pod({ID: about["id"]}, [agent] if release else [agent, program], has_gpus=bool(recipe.gpus))
+    run = asdict(recipe) | about | release | {"cache_size": settings["cache_size"]}
+    template["metadata"]["annotations"]["mlops/run"] = json.dumps(run)
+    file = {"path": "run.json", "fieldRef": {"fieldPath": "metadata.annotations['mlops/run']"}}
+    template["spec"]["volumes"].append({"name": "run", "downwardAPI": {"items": [file]}})
+    template["spec"] |= {"restartPolicy": "Never", "serviceAccountName": "mlops-release" if release else "mlops-run"}
+    spec = {
+        "completionMode": "Indexed",
+        "completions": recipe.nodes,
+        "parallelism": recipe.nodes,
+        "backoffLimit": _RETRIES * recipe.nodes,
+        "ttlSecondsAfterFinished": 86400,
+        **({"activeDeadlineSeconds": recipe.seconds} if recipe.seconds else {}),
+        "template": template,
+    }
+    whole = made("Job", name, {ID: about["id"], **release.get("labels", {})}, spec=spec)
+    shown = {
+        "kind": recipe.kind,
+        "nodes": recipe.nodes,
+        "gpus": 0 if release else recipe.gpus * recipe.nodes,
+        "command": recipe.tags.get("mlops.command") or shlex.join(recipe.command),
+    }
+    whole["metadata"]["annotations"] = {ABOUT: json.dumps(about | shown)}
+    return whole

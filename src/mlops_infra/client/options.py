@@ -1,0 +1,65 @@
+"""The options that several commands of `mlops` share, and how their values are read."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import typer
+
+from mlops_infra.errors import UsageError
+
+JSON = typer.Option(False, "--json", help="Print the result as JSON, and all else to standard error.")
+GPUS = typer.Option(None, "--gpus", min=0, metavar="N", help="GPUs for each copy of the program.")
+CPUS = typer.Option(
+    None, "--cpus", min=0.01, max=10_000, metavar="N", help="CPUs to reserve. It may use idle ones too."
+)
+MEMORY = typer.Option(None, "--memory", metavar="SIZE", help="Memory to reserve, such as 16G. This is also its limit.")
+TIME = typer.Option(None, "--time", metavar="SPAN", help="Stop it after this time, such as 90m, 12h or 2d.")
+ENV = typer.Option([], "--env", "-e", metavar="NAME=VALUE", help="Set a variable, which others can read (repeatable).")
+SECRET = typer.Option(
+    [], "--secret", metavar="NAME", help="Pass on this variable of your shell as a secret (repeatable)."
+)
+WITH = typer.Option([], "--with", metavar="PACKAGE", help="Install this package too (repeatable).")
+PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
+IMAGE = typer.Option("", "--image", metavar="IMAGE", help="Use this image, and install nothing.")
+EXPERIMENT = typer.Option(
+    "", "--experiment", metavar="NAME", help="In MLflow. Default: the script's, or the project's name."
+)
+DETACH = typer.Option(False, "--detach", "-d", help="Print the id, and return at once.")
+DRY_RUN = typer.Option(False, "--dry-run", help="Print the Kubernetes objects, and start nothing.")
+
+
+def seconds_of(text: str, option: str) -> int:
+    units = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+    parts = re.findall(r"(\d+)(\w)", text) if re.fullmatch(r"([0-9]{1,6}[smhd])+", text) else ()
+    if not (seconds := sum(int(number) * units[unit] for number, unit in parts)):
+        raise UsageError(f"{option} {text} is no time span", remedy="Write it as 30s, 90m, 12h or 2d.")
+    return seconds
+
+
+def sizes(gpus: int | None, cpus: float | None, memory: str | None, time: str | None = None) -> dict[str, Any]:
+    """The fields of a recipe that these options set."""
+    if memory is not None:
+        found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ?([MGT])I?B?", memory.upper())
+        if not found or (mebibytes := int(float(found[1]) * 1024 ** "MGT".index(found[2]))) < 16:
+            raise UsageError(f"--memory {memory} is no size of at least 16M", remedy="Write it as 512M or 16G.")
+        memory = f"{mebibytes}Mi" if mebibytes % 1024 else f"{mebibytes // 1024}Gi"
+    given = {
+        "gpus": gpus,
+        "cpus": cpus,
+        "memory": memory,
+        "seconds": None if time is None else seconds_of(time, "--time"),
+    }
+    return {name: value for name, value in given.items() if value is not None}
+
+
+def surroundings(env: list[str], secrets: list[str], image: str, python: str, packages: list[str]) -> dict[str, Any]:
+    """The fields of a recipe that these options set."""
+    if image and (python or packages):
+        raise UsageError("With --image nothing is installed", remedy="Leave out --with and --python.")
+    if not all(re.match(r"[A-Za-z_]\w*=", one, re.ASCII) for one in env):
+        raise UsageError("--env takes NAME=VALUE")
+    if not all(re.fullmatch(r"[A-Za-z_]\w*", one, re.ASCII) for one in secrets):
+        raise UsageError("--secret takes only the name of a variable", remedy="export NAME=…, then use --secret NAME.")
+    return {"env": dict(one.split("=", 1) for one in env), "secrets": secrets, "image": image, "python": python}

@@ -1,0 +1,98 @@
+"""Resolves and installs the dependencies of a project with uv."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+from collections.abc import Sequence
+from pathlib import Path
+
+from .job import DISK_REMEDY, RunError
+from .web import Json
+
+WORK = Path("/work")
+CODE, SITE, CONTROL = WORK / "code", WORK / "site", WORK / ".mlops"
+"""SITE has the packages of the working tree itself, so that an environment can serve many runs."""
+DRIVER = WORK / ".driver"
+"""What nvidia-smi says in the program's container, which alone has the GPUs."""
+_LOCAL = re.compile(r"(-e |\.|/|file:|\S+ @ file:)")
+_OLDEST_DRIVERS = {13: 580, 12: 525}
+"""By the major version of CUDA (NVIDIA's "CUDA Compatibility")."""
+
+
+def uv(*words: str | Path, folder: Path, text: str = "", program: str | Path = "uv") -> str:
+    """Runs uv, and returns its output. Raises RunError with its own explanation."""
+    command = [program, "--quiet", "--color=never", *words]
+    done = subprocess.run(command, cwd=folder, input=text, capture_output=True, encoding="utf-8", check=False)
+    if not done.returncode:
+        return done.stdout
+    remedy = "Correct the project's dependencies, or use an image that has them: --image."
+    if "No space left" in done.stderr:
+        remedy = DISK_REMEDY
+    elif re.search(r"not\s+found\s+in\s+the\s+package\s+registry|no\s+version\s+of|Failed to fetch", done.stderr):
+        remedy += " If they are right, ask who runs the platform whether its package index has them."
+    raise RunError(f"The dependencies cannot be installed.\n{done.stderr.strip()[-3000:]}", remedy)
+
+
+def resolve(needs: Json, code: Path, *options: str, program: str | Path = "uv") -> str:
+    """The exact versions, as a requirements.txt. `needs` is the result of `project.dependencies`."""
+    folder, source, plain = code / needs["folder"], needs["source"], ("--no-header", "--no-annotate")
+    lines, files = list(needs["packages"]), [source] if source else []
+    if source == "uv.lock":
+        # Not `uv sync`, which would ask the addresses in the file instead of the site's index.
+        package = ["--package", needs["member"]] if needs.get("member") else []
+        exported = uv("export", "--frozen", "--no-hashes", *package, *plain, folder=folder, program=program)
+        lines, files = [*exported.splitlines(), *lines], []
+    if files or needs["packages"] or (lines and options):
+        # As pip does, it looks for a version in all indexes.
+        words = ("pip", "compile", "--index-strategy=unsafe-best-match", *plain, *options, *files, "-")
+        text = "\n".join((*needs["indexes"], *lines))
+        lines = uv(*words, folder=folder, text=text, program=program).splitlines()
+    return "".join(f"{line}\n" for line in (*needs["indexes"], *lines, *needs["local"]))
+
+
+def shared_part(locked: str) -> str:
+    """The lines that do not depend on the working tree."""
+    return "".join(f"{line}\n" for line in locked.splitlines() if not _LOCAL.match(line))
+
+
+def install(locked: str, environment: Path, folder: Path, options: Sequence[str] = ()) -> None:
+    uv("venv", "--no-project", "--no-config", environment, folder=WORK)
+    words = ("pip", "install", "--no-deps", "--index-strategy=unsafe-first-match", "--python", str(environment))
+    uv(*words, *options, "-r", "-", folder=folder, text=shared_part(locked))
+    (library,) = environment.glob("lib/*/site-packages")
+    (library / "mlops.pth").write_text(f"import site; site.addsitedir({str(SITE)!r})\n", "utf-8")
+
+
+def install_local(locked: str, environment: Path, folder: Path) -> None:
+    # These build tools would ask git for the version, but the history is not here.
+    for name in ("SETUPTOOLS_SCM_PRETEND_VERSION", "PDM_BUILD_SCM_VERSION", "UV_DYNAMIC_VERSIONING_BYPASS"):
+        os.environ.setdefault(name, "0.0.0")
+    if lines := [line for line in locked.splitlines() if _LOCAL.match(line)]:
+        uv(
+            "pip",
+            "install",
+            "--no-deps",
+            "--python",
+            environment,
+            "--target",
+            SITE,
+            "-r",
+            "-",
+            folder=folder,
+            text="\n".join(lines),
+        )
+
+
+def check_driver(locked: str, report: str) -> None:
+    """Raises RunError if the packages need a newer driver. `report` is the text of DRIVER."""
+    driver = re.match(r"(\d{3,})\.\d+", report)
+    cuda = max(
+        map(int, re.findall(r"(?m)^(?:nvidia-\S+-cu|cuda-toolkit\S*==|torch==\S+\+cu)(\d\d)", locked)), default=0
+    )
+    if driver and int(driver[1]) < (oldest := _OLDEST_DRIVERS.get(min(cuda, max(_OLDEST_DRIVERS)), 0)):
+        raise RunError(
+            f"These packages use CUDA {cuda}, which needs NVIDIA's driver {oldest}. This node has {driver[1]}.",
+            "Ask who runs the platform for a newer driver, or take a torch for an older CUDA at download.pytorch.org.",
+        )

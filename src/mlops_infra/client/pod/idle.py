@@ -1,0 +1,33 @@
+"""Ends a notebook that nobody uses. Jupyter's own timer would count the polling of an open tab as use."""
+
+from __future__ import annotations
+
+import os
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from .log import Log
+from .web import RequestError, Server
+
+JUPYTER_PORT = 8888
+
+
+class IdleWatch:
+    def __init__(self, seconds: int, folder: Path, log: Log) -> None:
+        self._seconds, self._folder, self._log = seconds, folder, log
+        self._jupyter = Server(f"http://127.0.0.1:{JUPYTER_PORT}/api/", f"token {os.environ['JUPYTER_TOKEN']}")
+        self._activity: object = None
+        self._since = time.monotonic()
+
+    def check(self) -> None:
+        """A running cell, output in a terminal and a changed file are use. Without an answer nothing is decided."""
+        with suppress(RequestError, OSError):
+            sessions = [*self._jupyter.call("GET", "kernels"), *self._jupyter.call("GET", "terminals")]
+            changed = max((path.lstat().st_mtime for path in self._folder.rglob("*")), default=0)
+            activity = changed, [one["last_activity"] for one in sessions]
+            if activity != self._activity or any(one.get("execution_state") == "busy" for one in sessions):
+                self._activity, self._since = activity, time.monotonic()
+            elif time.monotonic() - self._since >= self._seconds:
+                self._log.say("the notebook is idle, and ends")
+                self._jupyter.send("POST", "shutdown", b"")

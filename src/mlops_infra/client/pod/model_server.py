@@ -1,0 +1,158 @@
+"""Serves the MLflow model in the working folder by `/invocations` and the Open Inference Protocol.
+
+MLflow's own server answers 400 when a model fails, so a canary could not tell that from a caller's mistake.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import signal
+import sys
+import traceback
+from pathlib import Path
+from threading import Lock
+from typing import Any
+
+import mlflow.pyfunc
+import numpy as np
+import pandas as pd
+from mlflow.pyfunc import scoring_server
+
+from .gateway import Handler, WebServer
+from .web import Json
+
+_TYPES = {"BOOL": "bool", "BYTES": "object", **{f"FP{bits}": f"float{bits}" for bits in (16, 32, 64)}}
+_TYPES |= {f"{kind.upper()}{bits}": f"{kind}{bits}" for kind in ("int", "uint") for bits in (8, 16, 32, 64)}
+
+
+class ModelFailure(BaseException):
+    """The model has failed on input that fits its signature. It is no Exception, which MLflow would catch."""
+
+
+class Model:
+    def __init__(self) -> None:
+        self._model = mlflow.pyfunc.load_model(".")
+        self.metadata = self._model.metadata
+        self.schema = self.metadata.get_input_schema()
+        # Models need not be thread-safe.
+        self.lock = Lock()
+
+    def predict(self, data: Any, params: Json | None = None) -> Any:
+        try:
+            with self.lock:
+                return self._model.predict(data, params=params)
+        except Exception as error:
+            if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE" or "enforce schema" in str(error):
+                raise
+            traceback.print_exc()
+            raise ModelFailure(f"{type(error).__name__}: {error}") from error
+
+    def invoke(self, body: bytes, kind: str) -> tuple[int, str]:
+        answer = scoring_server.invocations(body.decode(), kind, self, self.schema)
+        return answer.status, answer.response
+
+    def infer(self, request: Json) -> list[Json]:
+        arrays = {
+            one["name"]: np.array(one["data"], _TYPES[one["datatype"]]).reshape(one["shape"])
+            for one in request["inputs"]
+        }
+        known = {one.name for one in getattr(self.metadata.get_params_schema(), "params", ())}
+        params = {name: value for name, value in (request.get("parameters") or {}).items() if name in known}
+        result = self.predict(self._input(arrays), params or None)
+        columns = result if isinstance(result, dict | pd.DataFrame) else {"output-0": result}
+        return [_tensor(str(name), np.asarray(values)) for name, values in columns.items()]
+
+    def _input(self, arrays: dict[str, Any]) -> Any:
+        schema, (first, *others) = self.schema, arrays.values()
+        if schema is None:
+            return arrays if others else first
+        if schema.is_tensor_spec():
+            named = zip(schema.input_names(), schema.numpy_types(), strict=True)
+            if schema.has_input_names():
+                return {name: arrays[name].astype(kind, casting="same_kind") for name, kind in named}
+            return first.astype(schema.numpy_types()[0], casting="same_kind")
+        if not others and first.ndim == 2 and first.shape[1] == len(schema.inputs):
+            return pd.DataFrame(first, columns=schema.input_names())
+        return pd.DataFrame({name: array.reshape(len(array)) for name, array in arrays.items()})
+
+
+def _datatype(kind: Any) -> str:
+    return next((name for name, own in _TYPES.items() if own == kind.name), "BYTES")
+
+
+def _tensor(name: str, array: Any) -> Json:
+    kind, data = _datatype(array.dtype), array.ravel().tolist()
+    if kind == "BYTES":
+        data = [one if isinstance(one, str) else json.dumps(one, default=str) for one in data]
+    return {"name": name, "shape": array.shape, "datatype": kind, "data": data}
+
+
+def _described(schema: Any, prefix: str) -> list[Json]:
+    pairs = enumerate(zip(schema.inputs, schema.numpy_types(), strict=True)) if schema else ()
+    return [
+        {
+            "name": one.name or f"{prefix}-{n}",
+            "datatype": _datatype(np.dtype(kind)),
+            "shape": getattr(one, "shape", [-1]),
+        }
+        for n, (one, kind) in pairs
+    ]
+
+
+class Requests(Handler):
+    model: Model
+    name: str
+    version: str
+
+    def do_GET(self) -> None:  # noqa: N802 - http.server's name
+        try:
+            status, answer = self._answer(b"".join(self.body()))
+        except ModelFailure as error:
+            status, answer = 500, {"error": f"The model has failed: {error}"}
+        except Exception as error:
+            status, answer = 400, {"error": f"{type(error).__name__}: {error}"}
+        self.reply(status, answer if isinstance(answer, str) else json.dumps(answer))
+
+    do_POST = do_GET  # noqa: N815 - http.server's name
+
+    def _answer(self, body: bytes) -> tuple[int, Json | str]:
+        model = self.model
+        path = re.sub(rf"^/v2/models/{self.name}(/versions/{self.version})?", "MODEL", self.path.partition("?")[0])
+        match self.command, path.rstrip("/"):
+            case "POST", "/invocations":
+                return model.invoke(body, self.headers.get("Content-Type", ""))
+            case "POST", "MODEL/infer":
+                request = json.loads(body)
+                about = {"model_name": self.name, "model_version": self.version, "id": request.get("id", "")}
+                return 200, {**about, "outputs": model.infer(request)}
+            case "GET", "MODEL":
+                tensors = {
+                    "inputs": _described(model.schema, "input"),
+                    "outputs": _described(model.metadata.get_output_schema(), "output"),
+                }
+                return 200, {"name": self.name, "versions": [self.version], "platform": "mlflow", **tensors}
+            case "GET", "/v2":
+                return 200, {"name": "mlops", "version": mlflow.__version__, "extensions": []}
+            case "GET", "/ping" | "/health" | "/v2/health/live" | "/v2/health/ready" | "MODEL/ready":
+                return 200, {"name": self.name, "live": True, "ready": True}
+        return 404, {"error": f"POST to /invocations or /v2/models/{self.name}/infer."}
+
+
+def main(name: str, version: str, port: str) -> None:
+    Requests.model, Requests.name, Requests.version = Model(), name, version
+    # This tries a version even if nobody calls its canary.
+    if (example := Path("serving_input_example.json")).exists():
+        Requests.model.invoke(example.read_bytes(), "application/json")
+
+    def end(*_: object) -> None:
+        with Requests.model.lock:
+            os._exit(0)
+
+    signal.signal(signal.SIGTERM, end)
+    WebServer(("127.0.0.1", int(port)), Requests).serve_forever()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,205 @@
+"""Releases a version of an endpoint: stores all that it needs, tries it as a canary, and lets it take over."""
+
+from __future__ import annotations
+
+import json
+import re
+import tarfile
+import time
+from collections import Counter
+from contextlib import suppress
+
+from .environment import CODE, CONTROL, SITE, WORK
+from .job import Job, RunError, StoppedError, conditions, is_leaving
+from .log import Log
+from .tracking import Tracking
+from .web import Json, RequestError, Server
+
+VERSION, PREVIOUS, STORED = "mlops/version", "mlops/previous", "mlops/stored"
+"""The label of a version's pods, and the annotations with the earlier pod template and the path of the archive."""
+GATEWAY_PORT, METRICS_PORT = 15080, 15090
+_ENOUGH, _MARGIN = 50, 0.05
+_CONTROLLERS = 5
+"""Seconds until all ingress controllers have read a change."""
+
+
+def is_bad(canary: Counter[str], serving: Counter[str], *, is_final: bool) -> bool:
+    """Whether the canary fails more often than the serving version. Both count requests as `all` and `failed`."""
+    allowed = (serving["failed"] / max(serving["all"], 1) + _MARGIN) * canary["all"]
+    return canary["failed"] > (allowed if is_final else allowed + 3)
+
+
+def is_rolled_out(deployment: Json) -> bool:
+    status, wanted = deployment["status"], deployment["spec"]["replicas"]
+    is_seen = status.get("observedGeneration") == deployment["metadata"]["generation"]
+    return is_seen and all(status.get(key) == wanted for key in ("replicas", "updatedReplicas", "availableReplicas"))
+
+
+def switch(template: Json, previous: str) -> list[Json]:
+    """The patch that gives a Deployment this pod template."""
+    return [
+        {"op": "replace", "path": "/spec/template", "value": template},
+        {"op": "add", "path": f"/metadata/annotations/{PREVIOUS.replace('/', '~1')}", "value": previous},
+    ]
+
+
+class Release:
+    """Every step can be repeated, because this pod may be replaced at any time."""
+
+    def __init__(self, run: Json, job: Job, tracking: Tracking, log: Log) -> None:
+        self.run, self.job, self.tracking, self.log = run, job, tracking, log
+        self.serving, self.canary = run["serving"], run["canary"]
+        self.name, self.template = (
+            self.serving["deployments"]["metadata"]["name"],
+            self.serving["deployments"]["spec"]["template"],
+        )
+        self.path = f"deployments/{self.name}"
+
+    def roll_out(self) -> None:
+        running = self.job.api("GET", self.path)
+        if running is None or not self._has_this_version(running):
+            self._store()
+        try:
+            if running is None:
+                self.log.say("starting the first version")
+                self._create({"deployments": self.serving["deployments"]})
+            elif not self._has_this_version(running):
+                self._try_canary()
+                self.job.api("PATCH", self.path, switch(self.template, json.dumps(running["spec"]["template"])))
+            self._wait(self.name)
+        except RunError:
+            self._undo(running)
+            raise
+        except StoppedError:
+            # With its Job another pod would go on.
+            if self.job.api("GET", f"jobs/{self.job.name}") is None:
+                self._undo(running)
+            raise
+        self._create(self.serving)
+        for kind in ("ingresses", "horizontalpodautoscalers"):
+            self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
+        if running and not self._has_this_version(running) and (oldest := _previous(running)):
+            self._forget(json.loads(oldest))
+        time.sleep(_CONTROLLERS)
+
+    def _has_this_version(self, deployment: Json) -> bool:
+        return bool(deployment["spec"]["template"]["metadata"]["labels"][VERSION] == self.run["id"])
+
+    def _store(self) -> None:
+        self.log.say("storing the code with its environment")
+        with tarfile.open(archive := CONTROL / "version.tar.gz", "w:gz", compresslevel=1) as files:
+            for folder in (one for one in (CODE, SITE, WORK / "environment") if one.exists()):
+                files.add(folder, folder.name)
+        self.tracking.upload(self.template["metadata"]["annotations"][STORED], archive)
+
+    def _undo(self, before: Json | None) -> None:
+        now = self.job.api("GET", self.path)
+        if now and self._has_this_version(now):
+            if previous := _previous(now):
+                older = _previous(before) if before and not self._has_this_version(before) else ""
+                self.job.api("PATCH", self.path, switch(json.loads(previous), older))
+            else:
+                self.job.api("DELETE", self.path)
+                self.job.api("DELETE", f"secrets/{self.name}")
+        self._forget(self.template)
+
+    def _forget(self, template: Json) -> None:
+        with suppress(RequestError):
+            self.job.api("DELETE", f"secrets/version-{template['metadata']['labels'][VERSION]}")
+            self.tracking.delete(template["metadata"]["annotations"][STORED])
+
+    def _create(self, objects: Json, **metadata: object) -> None:
+        for kind, one in objects.items():
+            try:
+                self.job.api("POST", kind, {**one, "metadata": {**one["metadata"], **metadata}})
+            except RequestError as error:
+                if error.status != 409:
+                    raise
+
+    def _try_canary(self) -> None:
+        name, own = self.canary["deployments"]["metadata"]["name"], self.job.pods()[self.job.pod_name]["metadata"]
+        # If this pod is killed, the canary still goes with its Job.
+        owner = [{key: own["ownerReferences"][0][key] for key in ("apiVersion", "kind", "name", "uid")}]
+        try:
+            self.log.say("starting the canary")
+            self._create({kind: self.canary[kind] for kind in ("deployments", "services")}, ownerReferences=owner)
+            self._wait(name)
+            self._create(self.canary, ownerReferences=owner)
+            self.log.say(f"the canary gets a tenth of the requests, for up to {self.run['trial']} s")
+            self._judge(name)
+        finally:
+            if self.job.api("DELETE", f"ingresses/{name}"):
+                time.sleep(_CONTROLLERS)
+            for kind in ("services", "deployments"):
+                self.job.api("DELETE", f"{kind}/{name}")
+
+    def _judge(self, name: str) -> None:
+        before = self._requests(self.name)
+        for seconds in self.job.every(1):
+            self._check_pods(name)
+            canary = self._requests(name)
+            is_final = canary["all"] >= _ENOUGH or seconds > self.run["trial"]
+            if is_bad(canary, self._requests(self.name) - before, is_final=is_final):
+                raise self._refused(name, f"{canary['failed']} of its {canary['all']} requests have failed")
+            if is_final and canary["pods"]:
+                self.log.say(f"the canary has answered {canary['all']} requests, and takes over")
+                return
+            if seconds > self.run["trial"] + 60:
+                raise self._refused(name, "its metrics cannot be read")
+
+    def _pods(self, name: str) -> list[Json]:
+        pods = self.job.api("GET", "pods", labelSelector=f"app.kubernetes.io/name={name}")["items"]
+        return [one for one in pods if not is_leaving(one)]
+
+    def _new_pods(self, name: str) -> list[Json]:
+        return [one for one in self._pods(name) if one["metadata"]["labels"][VERSION] == self.run["id"]]
+
+    def _requests(self, name: str) -> Counter[str]:
+        counts = Counter[str]()
+        for address in (one["status"]["podIP"] for one in self._pods(name) if "Ready" in conditions(one)):
+            with suppress(RequestError):
+                host = f"[{address}]" if ":" in address else address
+                text = Server(f"http://{host}:{METRICS_PORT}").send("GET", "/metrics").decode()
+                counts["pods"] += 1
+                for code, count in re.findall(r'requests_total\{.*code="(\d+)"\} (\d+)', text):
+                    # A caller's mistake says nothing about the version.
+                    counts.update(all=int(count) * (code[0] != "4"), failed=int(count) * (code[0] == "5"))
+        return counts
+
+    def _wait(self, name: str) -> None:
+        said = ""
+        for seconds in self.job.every(1):
+            if (deployment := self.job.api("GET", f"deployments/{name}")) is None:
+                raise self._refused(name, "its Deployment was deleted")
+            if is_rolled_out(deployment):
+                return
+            self._check_pods(name)
+            states = (one for pod in self._new_pods(name) for one in pod["status"].get("conditions", ()))
+            if (why := next((one["message"] for one in states if one.get("reason") == "Unschedulable"), "")) not in (
+                "",
+                said,
+            ):
+                self.log.say(f"a replica waits for a node: {(said := why)}")
+            if seconds > self.run["start_timeout"]:
+                raise self._refused(name, f"it was not ready in {self.run['start_timeout']} s (--start-timeout). {why}")
+
+    def _check_pods(self, name: str) -> None:
+        for one in (one for pod in self._new_pods(name) for one in pod["status"].get("containerStatuses", ())):
+            if end := one["state"].get("terminated") or one["lastState"].get("terminated"):
+                raise self._refused(
+                    name, f"it has ended with {end['exitCode']} ({end.get('message') or end['reason']})"
+                )
+            if one["state"].get("waiting", {}).get("reason") in ("ImagePullBackOff", "InvalidImageName"):
+                raise self._refused(name, f"its image {one['image']} cannot be pulled")
+
+    def _refused(self, name: str, why: str) -> RunError:
+        with suppress(RequestError):
+            for pod in self._new_pods(name)[:1]:
+                self.log.add(self.job.last_lines(pod["metadata"]["name"]))
+        return RunError(
+            f"The new version is turned down: {why.strip(' .')}.", "Correct it, and run `mlops serve` again."
+        )
+
+
+def _previous(deployment: Json) -> str:
+    return str(deployment["metadata"]["annotations"].get(PREVIOUS, ""))

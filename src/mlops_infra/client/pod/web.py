@@ -1,0 +1,93 @@
+"""HTTP requests that are repeated while a server is away."""
+
+from __future__ import annotations
+
+import errno
+import json
+import shutil
+import ssl
+import time
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError
+from urllib.parse import urlencode
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
+
+Json = dict[str, Any]
+
+
+class RequestError(Exception):
+    """A request has failed. `status` is 0 if there was no whole answer."""
+
+    def __init__(self, url: str, status: int, message: str) -> None:
+        super().__init__(f"{url}: {message}")
+        self.url, self.status, self.message = url, status, message
+
+
+@dataclass
+class Server:
+    """An HTTP server. `patience`: the seconds for which a request is repeated unless the server refuses it."""
+
+    url: str
+    authorization: str = field(default="", repr=False)
+    ca_file: str | None = None
+    patience: float = 0
+    uses_proxy: bool = False
+
+    def __post_init__(self) -> None:
+        # Loading the system's CAs takes longer than a request.
+        is_tls = self.url.startswith("https:")
+        trust = ssl.create_default_context(cafile=self.ca_file) if is_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._opener = build_opener(HTTPSHandler(context=trust), ProxyHandler(None if self.uses_proxy else {}))
+
+    def call(
+        self, method: str, path: str, /, body: object = None, kind: str = "application/json", **query: object
+    ) -> Any:
+        """Sends and receives JSON."""
+        content = None if body is None else json.dumps(body).encode()
+        return json.loads(self.send(method, f"{path}?{urlencode(query)}", content, kind) or "{}")
+
+    def send(
+        self, method: str, path: str, body: bytes | Path | None = None, kind: str = "", to: Path | None = None
+    ) -> bytes:
+        """Returns the answer, or writes it `to` a file. Raises RequestError."""
+        end = time.monotonic() + self.patience
+        while True:
+            try:
+                return self._once(method, path, body, kind or "application/octet-stream", to)
+            except RequestError as error:
+                if (0 < error.status < 500 and error.status != 429) or time.monotonic() > end:
+                    raise
+            time.sleep(2)
+
+    def _once(self, method: str, path: str, body: bytes | Path | None, kind: str, to: Path | None) -> bytes:
+        headers = {"Authorization": self.authorization, "Content-Type": kind}
+        size = body.stat().st_size if isinstance(body, Path) else len(body or b"")
+        with ExitStack() as files:
+            content = files.enter_context(body.open("rb")) if isinstance(body, Path) else body
+            target = to and files.enter_context(to.open("wb"))
+            request = Request(self.url + path, content, {**headers, "Content-Length": str(size)}, method=method)  # noqa: S310
+            try:
+                # MLflow answers an upload only when it has passed the file on to the object store.
+                answer = files.enter_context(self._opener.open(request, timeout=20 + size / 2**20))
+                if not target:
+                    return bytes(answer.read())
+                shutil.copyfileobj(answer, target, 2**20)
+            except HTTPError as error:
+                raise RequestError(self.url, error.code, _message(error)) from None
+            except (OSError, HTTPException) as error:
+                if getattr(error, "errno", None) == errno.ENOSPC:
+                    raise
+                raise RequestError(self.url, 0, str(getattr(error, "reason", error))) from None
+            if answer.length:
+                raise RequestError(self.url, 0, "the download broke off")
+            return b""
+
+
+def _message(error: HTTPError) -> str:
+    with error, suppress(OSError, HTTPException, ValueError, KeyError, TypeError):
+        return str(json.load(error)["message"])
+    return f"HTTP {error.code} {error.reason}"

@@ -1,0 +1,80 @@
+"""What `mlops` prints and asks. With `--json` only the final object goes to standard output."""
+
+from __future__ import annotations
+
+import codecs
+import sys
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import asdict
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
+
+if TYPE_CHECKING:
+    from mlops_infra.client.runs import Run
+    from mlops_infra.client.serve import Endpoint
+
+
+class Screen:
+    def __init__(self, *, as_json: bool) -> None:
+        self.as_json, self.has_ranks = as_json, False
+        self._decoders = defaultdict[str, Any](lambda: codecs.getincrementaldecoder("utf-8")("replace"))
+        self._open_line = ""
+        """The log whose last line has not ended."""
+
+    @property
+    def can_ask(self) -> bool:
+        return is_terminal(sys.stdin) and is_terminal(sys.stderr)
+
+    def say(self, text: str) -> None:
+        write(sys.stderr, "\n" * bool(self._open_line) + style_for(sys.stderr).dim(f"mlops: {text}") + "\n")
+        self._open_line = ""
+
+    def agrees(self, question: str) -> bool:
+        write(sys.stderr, f"\n{question} [y/N] ")
+        return sys.stdin.readline().strip().lower() in ("y", "yes")
+
+    def log(self, name: str, data: bytes) -> None:
+        """Shows the next bytes of a pod's log, whose name ends with its rank and a random word."""
+        text = self._decoders[name].decode(data)
+        if self.has_ranks:
+            prefix = f"[{name.split('-')[-2]}] "
+            start = "" if self._open_line == name else "\n" * bool(self._open_line) + prefix
+            text = start + prefix.join(text.splitlines(keepends=True))
+        self._open_line = "" if text.endswith("\n") else name
+        write_output(sys.stderr if self.as_json else sys.stdout, text)
+
+    def answer(self, shape: object, text: str = "") -> None:
+        """Nothing is masked: the user has asked for these logins."""
+        if self.as_json:
+            write_json(sys.stdout, shape, str)
+        elif text:
+            write(sys.stdout, f"{text}\n", str)
+
+    def listing(self, runs: Sequence[Run], endpoints: Sequence[Endpoint]) -> None:
+        style = style_for(sys.stdout)
+        rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]
+        for run in runs:
+            state = f"{run.state} ({run.exit_code})" if run.exit_code else run.state
+            command = f"serve {run.command}" if run.kind == "release" else run.command
+            why = run.reason.partition("\n")[0]
+            rows.append((run.id, run.person, state, _age(run.submitted), str(run.gpus or ""), _short(command), why))
+        served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES")]
+        served += [
+            (one.name, f"{one.ready}/{one.replicas}", one.url, one.version, _short(one.serves)) for one in endpoints
+        ]
+        tables = ["\n".join(table(one, style)) for one in (rows, served) if one[1:]]
+        shape = {"runs": [asdict(one) for one in runs], "endpoints": [asdict(one) for one in endpoints]}
+        self.answer(shape, "\n\n".join(tables) or "Nothing runs. `mlops ps --all` has the runs of the last day too.")
+
+
+def _short(text: str) -> str:
+    return text if len(text) <= 40 else f"{text[:39]}…"
+
+
+def _age(stamp: str) -> str:
+    seconds = max(int((datetime.now(UTC) - datetime.fromisoformat(stamp)).total_seconds()), 0)
+    size, unit = next(pair for pair in ((86400, "d"), (3600, "h"), (60, "m"), (1, "s")) if seconds >= 2 * pair[0] - 2)
+    return f"{seconds // size}{unit}"

@@ -1,0 +1,137 @@
+"""The connections of a command to the Kubernetes API and to MLflow."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import ssl
+import warnings
+from collections.abc import AsyncIterator, Coroutine
+from concurrent.futures import Future
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import cached_property
+from threading import Thread
+from typing import Any, TypeVar
+
+import httpx
+import kr8s.asyncio
+
+from mlops_infra.client.login import NEW_GRANT, Login
+from mlops_infra.client.pod.job import content_type, path_of
+from mlops_infra.client.pod.tracking import Tracking
+from mlops_infra.client.pod.web import Json
+from mlops_infra.errors import InfraError, UnreachableError
+
+_Result = TypeVar("_Result")
+SETTINGS = "mlops-workbench"
+
+
+class ExistsError(InfraError):
+    """An object with this name exists already."""
+
+
+class Session:
+    """The client of Kubernetes is asynchronous. It has a thread of its own, so that Ctrl-C interrupts no request."""
+
+    def __init__(self, login: Login) -> None:
+        self.login, self.namespace = login, os.environ.get("MLOPS_NAMESPACE") or login.namespace
+        self._loop = asyncio.new_event_loop()
+        self._client: Any = None
+        Thread(target=self._loop.run_forever, daemon=True).start()
+        # Only stable APIs are used.
+        warnings.filterwarnings("ignore", "Kubernetes version")
+
+    @cached_property
+    def tracking(self) -> Tracking:
+        return Tracking(self.login.variables, patience=5, uses_proxy=True)
+
+    @cached_property
+    def settings(self) -> Json:
+        """What `up` has stored for this namespace."""
+        found = self.api("GET", f"configmaps/{SETTINGS}") if self.namespace else None
+        if found is None:
+            spaces = ", ".join(self._namespaces())
+            enable = "Ask who runs the platform to set `workbench.enabled: true` in cluster.yaml."
+            brief = f"The namespace {self.namespace} is not set up" if spaces else "The platform is not set up"
+            raise InfraError(f"{brief} for `mlops`", remedy=f"Log in with --namespace: {spaces}" if spaces else enable)
+        return dict(json.loads(found["data"]["settings.json"]))
+
+    def verified(self) -> Login:
+        """The login with its namespace. Raises an error unless both servers accept it."""
+        self.namespace = self.namespace or next(iter(self._namespaces()), "")
+        if self.settings:
+            self.tracking.post("experiments/search", max_results=1)
+        return replace(self.login, namespace=self.namespace)
+
+    def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]:
+        return asyncio.run_coroutine_threadsafe(work, self._loop)
+
+    def api(self, method: str, what: str, body: object = None, *, everywhere: bool = False, **query: object) -> Any:
+        """A request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist. Raises InfraError."""
+        path = path_of("" if everywhere else self.namespace, what)
+        try:
+            answer = self.start(self._request(method, path, body, query)).result()
+        except kr8s.ServerError as error:
+            answer = error.response
+        except (httpx.HTTPError, kr8s.APITimeoutError, ssl.SSLError, TimeoutError) as error:
+            raise self._unreachable(str(error) or type(error).__name__) from None
+        content = answer.json() if "json" in answer.headers.get("Content-Type", "") else answer.text
+        if answer.is_success or (answer.status_code == 404 and method != "POST"):
+            return content if answer.is_success else None
+        message = content.get("message", "") if isinstance(content, dict) else content
+        if answer.status_code >= 500 or answer.status_code == 429:
+            raise self._unreachable(message)
+        if answer.status_code == 401 or (" cannot " in message and answer.status_code == 403):
+            cause = "The grant was revoked, is that of a viewer, or is for other namespaces."
+            raise InfraError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
+        raise (ExistsError if answer.status_code == 409 else InfraError)("The platform refuses this", details=message)
+
+    def items(self, kind: str, labels: str = "", *, everywhere: bool = False, **query: object) -> list[Json]:
+        found = self.api("GET", kind, None, everywhere=everywhere, labelSelector=labels, **query)
+        return list(found["items"]) if found else []
+
+    @asynccontextmanager
+    async def connect(self, pod: str, port: int) -> AsyncIterator[Tunnel]:
+        """A connection to a port on a pod's loopback, through the API server."""
+        where = {"namespace": self.namespace, "url": f"pods/{pod}/portforward", "params": {"ports": port}}
+        async with self._client.open_websocket(**where) as socket:
+            # Each of the two channels begins with the port's number.
+            for _ in range(2):
+                await socket.receive_bytes(20)
+            yield Tunnel(socket)
+
+    async def _request(self, method: str, path: str, body: object, query: Json) -> Any:
+        async with asyncio.timeout(30):
+            if self._client is None:
+                self._client = await kr8s.asyncio.api(kubeconfig=self.login.variables["KUBECONFIG"])
+            base, _, last = path.rpartition("/")
+            options = {"params": query, "json": body, "headers": {"Content-Type": content_type(method, body)}}
+            async with self._client.call_api(method, "", base, url=last, raise_for_status=False, **options) as answer:
+                return answer
+
+    def _namespaces(self) -> list[str]:
+        found = self.items("configmaps", everywhere=True, fieldSelector=f"metadata.name={SETTINGS}")
+        return [one["metadata"]["namespace"] for one in found]
+
+    def _unreachable(self, details: str) -> UnreachableError:
+        brief = f"The Kubernetes API of {self.login.platform} does not answer"
+        return UnreachableError(brief, details=details, remedy="Check your network or VPN, and try again.")
+
+
+class Tunnel:
+    """The data channel of a port-forward."""
+
+    def __init__(self, socket: Any) -> None:
+        self._socket = socket
+
+    async def send(self, data: bytes) -> None:
+        await self._socket.send_bytes(b"\0" + data)
+
+    async def receive(self, timeout: float | None = None) -> bytes:
+        """The next bytes. Raises an exception when the connection has ended."""
+        message = await self._socket.receive_bytes(timeout)
+        if message[0]:
+            raise ConnectionError(message[1:].decode(errors="replace"))
+        return bytes(message[1:])

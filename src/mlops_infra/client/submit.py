@@ -1,0 +1,211 @@
+"""Starts a run: its code goes into the store, its record into MLflow, and its Job into the queue."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import posixpath
+import re
+import secrets
+import shlex
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
+from functools import cached_property
+from pathlib import Path
+
+from mlops_infra.client import objects
+from mlops_infra.client.objects import Recipe, made
+from mlops_infra.client.pod.tracking import artifact_path
+from mlops_infra.client.pod.web import Json, RequestError
+from mlops_infra.client.project import dependencies, own_experiment, python_named
+from mlops_infra.client.runs import find_run
+from mlops_infra.client.session import ExistsError, Session
+from mlops_infra.client.tree import read_tree
+from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.kube.node import Node
+from mlops_infra.kube.pod import Pod
+from mlops_infra.kube.queue import why_no_room
+
+_LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+
+
+@dataclass
+class Submission:
+    """A run before it starts. `archive` is new code, and `locked` the versions of the run that it repeats."""
+
+    session: Session
+    recipe: Recipe
+    archive: bytes = field(default=b"", repr=False)
+    locked: bytes | None = None
+    # It begins with a letter, so that nothing reads it as a number.
+    id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
+
+    @classmethod
+    def of_tree(cls, session: Session, asked: Recipe, more: Sequence[str], say: Callable[[str], None]) -> Submission:
+        """A run of the working tree around the current folder. `more` are packages besides the project's."""
+        tree = read_tree(Path.cwd(), with_outputs=asked.kind == "release")
+        for name, why in tree.left_out.items():
+            say(f"{name} is left out: {why}")
+        needs, python = (None, "") if asked.image else dependencies(tree, asked.command, more)
+        own = own_experiment(tree, asked.command) if asked.kind == "run" else None
+        experiment = asked.experiment or own or asked.env.get("MLFLOW_EXPERIMENT_NAME") or tree.root.name
+        recipe = replace(
+            asked,
+            folder=tree.folder,
+            saved="." if asked.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
+            needs=needs,
+            python=python and python_named(asked.python or python, "--python" if asked.python else "The project"),
+            experiment=experiment,
+            is_continued=own in ("", experiment) or (own is None and asked.kind == "run" and bool(asked.experiment)),
+            tags={"mlops.command": shlex.join(asked.command), **tree.origin(), **asked.tags},
+        )
+        return cls(session, recipe, tree.archive())
+
+    @classmethod
+    def again(cls, session: Session, name: str, changes: Json) -> Submission:
+        run, tracking = find_run(session, name), session.tracking
+        recipe = Recipe(**json.loads(tracking.download(f"{run.artifacts}/mlops.json")))
+        if recipe.kind != "run":
+            raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
+        is_resolved = "requirements.lock" in tracking.entries(run.artifacts)
+        locked = tracking.download(f"{run.artifacts}/requirements.lock") if is_resolved else None
+        return cls(session, replace(recipe, **changes, tags=recipe.tags | {"mlops.repeats": run.id}), locked=locked)
+
+    @cached_property
+    def nodes(self) -> list[Node]:
+        """All nodes as they are when they work: one that is down or in maintenance may return."""
+        found = self.session.items("nodes", everywhere=True)
+        for spec in (one["spec"] for one in found):
+            spec["taints"] = [one for one in spec.get("taints", ()) if not one["key"].startswith("node.kubernetes.io/")]
+        return [Node(one) for one in found]
+
+    @property
+    def gpu(self) -> str:
+        """The name of the resource: whole GPUs, unless the platform has only shared ones."""
+        offered = {name for node in self.nodes for name, count in node.allocatable.items() if count != "0"}
+        return next(filter(offered.__contains__, ("nvidia.com/gpu", "nvidia.com/gpu.shared")), "nvidia.com/gpu")
+
+    def refuse_impossible(self, template: Json, count: int) -> None:
+        if why := why_no_room(Pod(template), count, self.nodes, {}):
+            brief = f"This could never start: it {why.removesuffix(', so lower its `parallelism`')}"
+            raise InfraError(brief, remedy="Ask for less with --gpus, --cpus or --memory, or for fewer copies.")
+
+    def secret_values(self) -> dict[str, str]:
+        for name in (name for name in self.recipe.secrets if name not in os.environ):
+            raise UsageError(f"The secret {name} is not set in this shell", remedy=f"export {name}=…")
+        return {name: os.environ[name] for name in self.recipe.secrets}
+
+    def draft(self, release: Json | None = None) -> Json:
+        """The Job, without its place in MLflow. Raises InfraError if the platform would not take or start it."""
+        about = {"id": self.id, "person": self.session.login.person, "run": "", "experiment_id": "", "artifacts": ""}
+        job = objects.job(self.recipe, about, self.session.settings, self.gpu, release or {})
+        self.refuse_impossible(job["spec"]["template"], self.recipe.nodes)
+        # This also tells a viewer, before anything is written.
+        self.session.api(
+            "POST", "secrets", made("Secret", job["metadata"]["name"], stringData=self.secret_values()), dryRun="All"
+        )
+        return job
+
+    @cached_property
+    def experiment_id(self) -> str:
+        tracking, name = self.session.tracking, self.recipe.experiment
+        try:
+            found = tracking.get("experiments/get-by-name", experiment_name=name)["experiment"]
+        except RequestError as error:
+            if error.status != 404:
+                raise
+            try:
+                return str(tracking.post("experiments/create", name=name)["experiment_id"])
+            except RequestError as refusal:
+                if not re.search("already exists", refusal.message):
+                    raise
+            found = tracking.get("experiments/get-by-name", experiment_name=name)["experiment"]
+        if found["lifecycle_stage"] != "active":
+            raise InfraError(f"The experiment {name} was deleted", remedy="Restore it in MLflow, or use --experiment.")
+        return str(found["experiment_id"])
+
+    def start(self, release: Json | None = None, more_secrets: Mapping[str, str] | None = None) -> Json:
+        """Creates the Job, and returns it."""
+        session, tracking = self.session, self.session.tracking
+        self.draft(release)
+        if self.archive:
+            code = f"{self.experiment_id}/code/{hashlib.sha256(self.archive).hexdigest()}/code.tar.gz"
+            self.recipe = replace(self.recipe, code=code)
+        with ThreadPoolExecutor() as pool:
+            uploads = [pool.submit(self._store_code), pool.submit(self._store_programs)]
+            about = self._record()
+            try:
+                files = {
+                    "mlops.json": json.dumps(asdict(self.recipe), indent=1).encode(),
+                    "requirements.lock": self.locked,
+                }
+                uploads += (
+                    pool.submit(tracking.upload, f"{about['artifacts']}/{name}", text)
+                    for name, text in files.items()
+                    if text is not None
+                )
+                for upload in uploads:
+                    upload.result()
+                job = objects.job(self.recipe, about, session.settings, self.gpu, release or {})
+                return self._create(job, more_secrets or {})
+            except BaseException:
+                with suppress(RequestError):
+                    tracking.end(about["run"], "KILLED")
+                raise
+
+    def _store_code(self) -> None:
+        if self.archive and not self.session.tracking.entries(posixpath.dirname(self.recipe.code)):
+            self.session.tracking.upload(self.recipe.code, self.archive)
+
+    def _store_programs(self) -> None:
+        with suppress(ExistsError):
+            self.session.api("POST", "configmaps", objects.programs())
+
+    def _record(self) -> Json:
+        recipe, person = self.recipe, self.session.login.person
+        sizes = {name: getattr(recipe, name) for name in ("gpus", "cpus", "memory", "nodes", "image", "code", "kind")}
+        tags = {"mlops.id": self.id, "mlflow.user": person, **recipe.tags}
+        tags |= {f"mlops.{name}": str(value) for name, value in sizes.items() if value}
+        listed = [{"key": key, "value": value[:5000]} for key, value in tags.items()]
+        now, name = int(time.time() * 1000), f"{recipe.kind}-{self.id}"
+        run = self.session.tracking.post(
+            "runs/create", experiment_id=self.experiment_id, run_name=name, start_time=now, tags=listed
+        )["run"]["info"]
+        place = {
+            "run": run["run_id"],
+            "experiment_id": self.experiment_id,
+            "artifacts": artifact_path(run["artifact_uri"]),
+        }
+        return {"id": self.id, "person": person, **place}
+
+    def _create(self, job: Json, more_secrets: Mapping[str, str]) -> Json:
+        """The Secret comes first, because a pod would wait seconds for it. It goes when the Job goes."""
+        session, name = self.session, job["metadata"]["name"]
+        logins = {key: value for key, value in session.login.variables.items() if key in _LOGINS}
+        try:
+            session.api(
+                "POST", "secrets", made("Secret", name, stringData={**logins, **more_secrets, **self.secret_values()})
+            )
+            created = self._insist(job)
+            owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": created["metadata"]["uid"]}
+            session.api("PATCH", f"secrets/{name}", {"metadata": {"ownerReferences": [owner]}})
+        except BaseException:
+            with suppress(InfraError):
+                session.api("DELETE", f"jobs/{name}", propagationPolicy="Background")
+                session.api("DELETE", f"secrets/{name}")
+            raise
+        return created
+
+    def _insist(self, job: Json) -> Json:
+        """Creates the Job. The queue's webhooks may time out when many come at once."""
+        with suppress(ExistsError):
+            for pause in (1, 2, 4, 8):
+                with suppress(UnreachableError):
+                    return dict(self.session.api("POST", "jobs", job))
+                time.sleep(pause)
+            return dict(self.session.api("POST", "jobs", job))
+        return dict(self.session.api("GET", f"jobs/{job['metadata']['name']}"))

@@ -1,0 +1,176 @@
+"""The Jobs in the queue, and why each one waits."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any
+
+from mlops_infra.kube.node import Node
+from mlops_infra.kube.objects import Object, quantity
+from mlops_infra.kube.placement import matches
+from mlops_infra.kube.pod import Pod
+
+__all__ = ["QueuedJob", "amount_text", "queued_jobs", "why_no_room", "why_not_running"]
+
+_Objects = Iterable[Mapping[str, Any]]
+_NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
+Amounts = Mapping[str, Decimal]
+
+
+@dataclass(frozen=True, slots=True)
+class QueuedJob:
+    """A Job that has not ended. `requests`: of all its pods together. `reason`: why it waits; empty when it runs."""
+
+    namespace: str
+    name: str
+    since: str
+    pods: int
+    requests: Mapping[str, float]
+    reason: str
+
+
+def queued_jobs(
+    workloads: _Objects, local_queues: _Objects, pods: _Objects, all_nodes: _Objects
+) -> tuple[QueuedJob, ...]:
+    """The Jobs of these Workloads of Kueue, the oldest first."""
+    queues = {one.full_name for one in map(Object, local_queues)}
+    nodes = [node for node in map(Node, all_nodes) if node.is_ready and not node.is_cordoned]
+    of_job: dict[str, list[Pod]] = defaultdict(list)
+    used: dict[str, Counter[str]] = defaultdict(Counter)
+    for pod in map(Pod, pods):
+        if pod.kind == "Job":
+            of_job[pod.workload].append(pod)
+        if not pod.has_ended:
+            used[pod.node].update({"pods": 1, **_requests(pod)})
+    found = []
+    for one in map(Object, workloads):
+        if _holds(one, "Finished"):
+            continue
+        name = next((owner["name"] for owner in one.metadata.get("ownerReferences", ())), one.name)
+        # A Job has one set of pods.
+        count, template = one.spec["podSets"][0]["count"], Pod(one.spec["podSets"][0]["template"])
+        if _holds(one, "Admitted"):
+            reason = why_not_running(one.namespace, name, of_job[f"{one.namespace}/{name}"])
+        else:
+            reason = _why_held(one, name, queues) or why_no_room(template, count, nodes, used) or _last_answer(one)
+        total = {resource: float(amount * count) for resource, amount in _requests(template).items()}
+        found.append(QueuedJob(one.namespace, name, one.metadata["creationTimestamp"], count, total, reason))
+    return tuple(sorted(found, key=lambda job: job.since))
+
+
+def amount_text(resource: str, amount: float | Decimal) -> str:
+    """An amount without the name of its resource, such as `0.5` or `2 GiB`."""
+    if resource not in ("memory", "ephemeral-storage") and not resource.startswith("hugepages-"):
+        return f"{float(amount):g}"
+    return f"{round(float(amount) / 2**30, 1):g} GiB" if amount >= 2**30 else f"{amount / 2**20:.0f} MiB"
+
+
+def _holds(workload: Object, condition: str) -> bool:
+    return bool(workload.conditions.get(condition, {}).get("status") == "True")
+
+
+def _requests(pod: Pod) -> Amounts:
+    """What a pod or a template requests. A limit without a request is a request."""
+
+    def of(container: Mapping[str, Any]) -> Counter[str]:
+        size = container.get("resources") or {}
+        asked: dict[str, Any] = {**size.get("limits", {}), **size.get("requests", {})}
+        return Counter({name: quantity(amount) for name, amount in asked.items()})
+
+    first = pod.spec.get("initContainers") or ()
+    sidecars = [one for one in first if one.get("restartPolicy") == "Always"]
+    total: Any = sum(map(of, (*pod.spec["containers"], *sidecars)), Counter())
+    for one in first:
+        total |= of(one)
+    return dict(total)
+
+
+def why_not_running(namespace: str, job: str, pods: Sequence[Pod]) -> str:
+    """Why a Job that the queue has admitted does not run; empty if it does."""
+    if not pods:
+        return f"it has no pod yet; if that lasts, `kubectl -n {namespace} describe job {job}` says why"
+    return next(filter(None, (_why_not_started(pod) for pod in pods if not pod.has_ended)), "")
+
+
+def _why_not_started(pod: Pod) -> str:
+    if not pod.node:
+        return f"its pod has no node: {pod.conditions.get('PodScheduled', {}).get('message') or 'not scheduled yet'}"
+    first = pod.status.get("initContainerStatuses") or ()
+    for one in (*first, *(pod.status.get("containerStatuses") or ())):
+        waiting = one.get("state", {}).get("waiting", {})
+        detail = waiting.get("message") or waiting.get("reason")
+        if waiting.get("reason") in _NO_IMAGE:
+            # Each layer of the runtime repeats the image's name in quotes before the cause.
+            cause = str(detail).rpartition('": ')[2]
+            return f"its image {one['image']} cannot be pulled: {cause}"
+        if waiting and waiting.get("reason") not in ("ContainerCreating", "PodInitializing"):
+            return f"its container {one['name']} does not start: {detail}"
+    if pod.status.get("phase") != "Pending":
+        return ""
+    if running := [one["name"] for one in first if "running" in one.get("state", {})]:
+        return f"its init container {running[-1]} has not finished"
+    look = f"kubectl -n {pod.namespace} describe pod {pod.name}"
+    return f"{pod.node} pulls its image and mounts its volumes; if that lasts, see `{look}`"
+
+
+def _why_held(workload: Object, job: str, queues: set[str]) -> str:
+    """Why Kueue does not look for room for a Job; empty if it does."""
+    queue = workload.spec.get("queueName", "")
+    if f"{workload.namespace}/{queue}" not in queues:
+        if f"{workload.namespace}/default" not in queues:
+            return "its namespace has no queue any more; delete the Job and create it again"
+        relabel = f"kubectl -n {workload.namespace} label job {job} --overwrite kueue.x-k8s.io/queue-name=default"
+        return f"the queue {queue} does not exist; run `{relabel}`"
+    if workload.spec.get("active") is False:
+        is_given_up = "RequeuingLimitExceeded" in workload.conditions.get("Evicted", {}).get("reason", "")
+        why = "its pods were not ready in time too often" if is_given_up else "it was deactivated"
+        return f"{why}, so it is not tried again; delete the Job and create it again"
+    again = (workload.status.get("requeueState") or {}).get("requeueAt")
+    if again and not _holds(workload, "Requeued"):
+        return f"its pods were not ready in time; it is tried again at {again[11:16]} UTC"
+    return ""
+
+
+def why_no_room(pod: Pod, count: int, nodes: Iterable[Node], used: Mapping[str, Mapping[str, Any]]) -> str:
+    """Why `count` such pods do not fit on the nodes; empty if they seem to."""
+    allowed = [node for node in nodes if matches(pod, node)]
+    if not allowed:
+        return "no node in service matches its node selector, affinity, tolerations and volumes"
+    asked = {**_requests(pod), "pods": Decimal(1)}
+    whole = [{name: quantity(node.allocatable.get(name, 0)) for name in asked} for node in allowed]
+    free = [
+        {name: max(amount - used.get(node.name, {}).get(name, 0), Decimal(0)) for name, amount in has.items()}
+        for node, has in zip(allowed, whole, strict=True)
+    ]
+    terms = (pod.spec.get("affinity") or {}).get("nodeAffinity")
+    where = "no node that it can use" if terms or pod.spec.get("nodeSelector") else "no node"
+    needs = ", ".join(_named(name, amount) for name, amount in asked.items() if name != "pods")
+    for rooms, state in ((whole, ""), (free, " free")):
+        for name, amount in asked.items():
+            if (most := max(room[name] for room in rooms)) < amount:
+                has = f"more than {amount_text(name, most)}" if most else "any"
+                return f"needs {_named(name, amount)}; {where} has {has}{state}"
+        fitting = sum(min(room[name] // amount for name, amount in asked.items()) for room in rooms)
+        if not fitting:
+            return f"needs {needs}; {where} has all of that{state}"
+        if fitting < count:
+            pods = f"needs {count} pods at once" + (f", each with {needs}" if needs else "")
+            if state:
+                return f"{pods}; there is room for {fitting}"
+            return f"{pods}; even empty nodes hold only {fitting}, so lower its `parallelism`"
+    return ""
+
+
+def _named(resource: str, amount: Decimal) -> str:
+    text, plural = amount_text(resource, amount), "" if amount == 1 else "s"
+    if resource == "cpu":
+        return f"{text} CPU{plural} (cpu)"
+    return f"{text} GPU{plural} ({resource})" if "/gpu" in resource else f"{text} of {resource}"
+
+
+def _last_answer(workload: Object) -> str:
+    message = workload.conditions.get("QuotaReserved", {}).get("message")
+    return f"Kueue has found no room for it: {message}" if message else "Kueue has not considered it yet"

@@ -1,0 +1,19 @@
+"""The program uv, from its makers' wheel on PyPI."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+
+from mlops_infra.mirror.cache import Cache
+from mlops_infra.mirror.programs import run
+
+__all__ = ["uv_program"]
+
+
+def uv_program(version: str, cache: Cache) -> Path:
+    def make(into: Path) -> None:
+        options = ("--quiet", "--no-compile", "--only-binary=:all:")
+        run([sys.executable, "-m", "pip", "install", *options, "--target", into, f"uv=={version}"], what="download uv")
+
+    return cache.product("uv", {"kind": "pip", "uv": version}, make) / "bin" / "uv"

@@ -1,0 +1,22 @@
+"""What the platform provides for the command `mlops`."""
+
+from __future__ import annotations
+
+from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.units import Size
+from mlops_infra.model.sections.values import MirrorUrl
+
+__all__ = ["Workbench"]
+
+
+class Workbench(Section):
+    """`mlops run`, `notebook` and `serve` in `access.operator_namespaces`. Their pods also get `host.http_proxy`."""
+
+    enabled: bool = False
+    """It needs `ml.tracking`."""
+    package_index: MirrorUrl | None = None
+    """The site's index of Python packages, instead of PyPI."""
+    hf_endpoint: MirrorUrl | None = None
+    """The site's mirror of Hugging Face."""
+    cache_size: Size = "30Gi"
+    """The limit for the packages and models that a node caches for one namespace, in /var/lib/mlops-infra/cache."""
