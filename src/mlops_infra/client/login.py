@@ -45,11 +45,11 @@ class Login:
 def current() -> Login:
     try:
         login = Login(**json.loads((home() / "login.json").read_text("utf-8")))
+        login.refuse_expired()
     except FileNotFoundError:
         raise ConfigError("You are not logged in", remedy=NEW_GRANT) from None
     except (OSError, ValueError, TypeError) as error:
         raise ConfigError(f"The login in {home()} cannot be read: {error}", remedy="mlops login FILE") from None
-    login.refuse_expired()
     return login
 
 
@@ -72,6 +72,8 @@ def log_in(file: Path, namespace: str, ca: Path | None, verify: Callable[[Login]
 
 
 def _unpack(file: Path, folder: Path, namespace: str, ca: Path | None) -> Login:
+    import ssl
+
     from cryptography import x509
     from ruamel.yaml import YAML
     from ruamel.yaml.error import YAMLError
@@ -88,18 +90,27 @@ def _unpack(file: Path, folder: Path, namespace: str, ca: Path | None) -> Login:
         ):
             part[key] = _write(folder / name, base64.b64decode(part.pop(f"{key}-data")).decode())
         expires = x509.load_pem_x509_certificate((folder / "api.crt").read_bytes()).not_valid_after_utc
+        ssl.create_default_context(cafile=folder / "api-ca.crt").load_cert_chain(
+            folder / "api.crt", folder / "api.key", ""
+        )
+        person, platform = user["name"].partition(":")[0], cluster["name"]
+        namespace = context["context"]["namespace"] = namespace or context["context"].get("namespace", "")
         given = given or _beside(file)
-        texts = {name: text for name, text in given["files"].items() if name.isidentifier()}
-        variables = {name: str(value) for name, value in given["variables"].items() if name.isidentifier()}
-    except (YAMLError, KeyError, TypeError, ValueError, AttributeError):
+        texts = {name: str(text) for name, text in given["files"].items() if name.isidentifier()}
+        variables = {name: str(value) for name, value in given["variables"].items() if name.isidentifier() and value}
+    except (YAMLError, LookupError, TypeError, ValueError, AttributeError, ssl.SSLError):
         raise ConfigError(f"{file} is not the kubeconfig of a grant", remedy=NEW_GRANT) from None
-    if "MLFLOW_TRACKING_URI" not in variables:
+    if not all(f"MLFLOW_TRACKING_{part}" in variables for part in ("URI", "USERNAME", "PASSWORD")):
         raise ConfigError(f"{file} has no login for MLflow, and neither has {file.name}.env", remedy=NEW_GRANT)
     texts |= dict.fromkeys(("MLFLOW_TRACKING_SERVER_CERT_PATH", "AWS_CA_BUNDLE"), _read(ca)) if ca else {}
-    namespace = context["context"]["namespace"] = namespace or context["context"].get("namespace", "")
+    if (trusted := texts.get("MLFLOW_TRACKING_SERVER_CERT_PATH")) is not None:
+        try:
+            x509.load_pem_x509_certificates(trusted.encode())
+        except ValueError:
+            raise ConfigError(f"The CA of {ca or file} is no certificate in PEM format") from None
     texts["KUBECONFIG"] = json.dumps({**config, "extensions": []})
     variables |= {name: _write(folder / name.lower(), text) for name, text in texts.items()}
-    return Login(user["name"].partition(":")[0], cluster["name"], namespace, expires.isoformat(), variables)
+    return Login(person, platform, namespace, expires.isoformat(), variables)
 
 
 def _beside(kubeconfig: Path) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from typing import Any
 
@@ -20,7 +21,9 @@ ENV = typer.Option([], "--env", "-e", metavar="NAME=VALUE", help="Set a variable
 SECRET = typer.Option(
     [], "--secret", metavar="NAME", help="Pass on this variable of your shell as a secret (repeatable)."
 )
-WITH = typer.Option([], "--with", metavar="PACKAGE", help="Install this package too (repeatable).")
+WITH = typer.Option(
+    [], "--with", metavar="PACKAGE", help="Install this too; .[NAME] is an extra or a group (repeatable)."
+)
 PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
 IMAGE = typer.Option("", "--image", metavar="IMAGE", help="Use this image, and install nothing.")
 EXPERIMENT = typer.Option(
@@ -40,8 +43,10 @@ def seconds_of(text: str, option: str) -> int:
 
 def sizes(gpus: int | None, cpus: float | None, memory: str | None, time: str | None = None) -> dict[str, Any]:
     """The fields of a recipe that these options set."""
+    if cpus is not None and math.isnan(cpus):
+        raise UsageError("--cpus takes a number")
     if memory is not None:
-        found = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?) ?([MGT])I?B?", memory.upper())
+        found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?) ?([MGT])I?B?", memory.upper())
         if not found or (mebibytes := int(float(found[1]) * 1024 ** "MGT".index(found[2]))) < 16:
             raise UsageError(f"--memory {memory} is no size of at least 16M", remedy="Write it as 512M or 16G.")
         memory = f"{mebibytes}Mi" if mebibytes % 1024 else f"{mebibytes // 1024}Gi"

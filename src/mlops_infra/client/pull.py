@@ -22,26 +22,33 @@ def pull(session: Session, run: Run, to: Path | None, *, overwrite: bool) -> lis
     if not (names := list(tracking.files(remote))):
         return []
     folder = to or (root_of(Path.cwd()) if run.kind == "notebook" else Path("outputs", run.id))
+    top = folder.resolve()
     for name in names:
-        if ".git" in Path(name.lower()).parts or not (folder / name).resolve().is_relative_to(folder.resolve()):
+        path = (folder / name).resolve()
+        if not path.is_relative_to(top) or ".git" in map(str.lower, path.relative_to(top).parts):
             raise InfraError(f"{name} would be written outside {folder}, or into git's own files")
+        if path.is_dir() or any(map(Path.is_file, path.parents)):
+            brief = f"Nothing was fetched: a file or folder is in the way of {folder / name}"
+            raise InfraError(brief, remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER")
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".mlops-pull-", dir=folder) as staged, ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda name: tracking.download(f"{remote}/{name}", Path(staged, name)), names))
         present = (name for name in names if (folder / name).exists() and not overwrite)
         differing = [name for name in present if not filecmp.cmp(folder / name, Path(staged, name), shallow=False)]
         sent = _sent(session, run) if differing and run.kind == "notebook" else {}
-        if changed := [name for name in differing if name not in sent or sent[name] != (folder / name).read_bytes()]:
+        real = {name: (folder / name).resolve().relative_to(top).as_posix() for name in differing}
+        if changed := [name for name, one in real.items() if one not in sent or sent[one] != (top / one).read_bytes()]:
             raise InfraError(
                 f"Nothing was fetched: these files in {folder} have other content",
                 details="\n".join(changed[:20]),
                 remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER, or --overwrite to lose them.",
             )
         for name in names:
-            (folder / name).parent.mkdir(parents=True, exist_ok=True)
-            if (folder / name).is_file():
-                Path(staged, name).chmod((folder / name).stat().st_mode)
-            Path(staged, name).replace(folder / name)
+            path = (folder / name).resolve()  # A link stays a link.
+            path.parent.mkdir(parents=True, exist_ok=True)
+            if path.is_file():
+                Path(staged, name).chmod(path.stat().st_mode)
+            Path(staged, name).replace(path)
     return [folder / name for name in names]
 
 

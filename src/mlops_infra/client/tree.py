@@ -99,6 +99,9 @@ def read_tree(here: Path, *, with_outputs: bool = False) -> Tree:
         if path.is_symlink() and not (path.exists() and path.resolve().is_relative_to(root)):
             tree.left_out[name] = "the link leads out of the tree"
             continue
+        if path.is_symlink() and path.is_file() and path.resolve().relative_to(root).as_posix() not in sizes:
+            tree.left_out[name] = "the link leads to a file that is not sent"
+            continue
         content = path.read_bytes() if path.is_file() else b""
         if _SECRET_NAME.search(name) or any(re.search(pattern, content) for pattern in _SECRET_TEXTS):
             tree.left_out[name] = "it may hold secrets"
@@ -114,9 +117,12 @@ def _listed(root: Path) -> Iterator[str]:
             _git(root, "init", "--quiet", "--bare", empty)
             words = [f"--git-dir={empty}", "--work-tree=.", *words]
         names = set(_git(root, *words, "--exclude-standard", *(f"--exclude={one}" for one in _GENERATED)).split("\0"))
-        if any(name.endswith(".mlopsignore") for name in names):
+        if (root / ".mlopsignore").exists() or any(name.endswith(".mlopsignore") for name in names):
             names -= set(_git(root, *words, "--ignored", "--exclude-per-directory=.mlopsignore").split("\0"))
-    for name in sorted(names - {""}):
+    # git still lists the files of a folder that a link has replaced.
+    folders = {name.rpartition("/")[0] for name in names}
+    folders = {one for one in folders if Path(os.path.realpath(root / one)) == root / one}
+    for name in sorted(name for name in names if name and name.rpartition("/")[0] in folders):
         if (path := root / name).is_file() or path.is_symlink():
             yield name
         elif (path / ".git").exists():

@@ -76,5 +76,8 @@ def _size(folder: Path) -> int:
 def _last_use(folder: Path) -> float:
     with suppress(OSError):
         files = [folder / "used"] if folder.parent.name == "environments" else filter(Path.is_file, folder.rglob("*"))
-        return max((max(about.st_atime, about.st_mtime) for about in map(Path.stat, files)), default=0)
-    return 0
+        return max(
+            (max(about.st_atime, about.st_mtime) for about in map(Path.stat, files)), default=folder.stat().st_mtime
+        )
+    # An environment was left half installed. Elsewhere, a download has just renamed its file.
+    return 0 if folder.parent.name == "environments" else time.time()

@@ -7,6 +7,7 @@ import re
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from .job import DISK_REMEDY, RunError
 from .web import Json
@@ -16,7 +17,7 @@ CODE, SITE, CONTROL = WORK / "code", WORK / "site", WORK / ".mlops"
 """SITE has the packages of the working tree itself, so that an environment can serve many runs."""
 DRIVER = WORK / ".driver"
 """What nvidia-smi says in the program's container, which alone has the GPUs."""
-_LOCAL = re.compile(r"(-e |\.|/|file:|\S+ @ file:)")
+_LOCAL = re.compile(r"(-e |\.|/|file:|\S+ @ file:|\w[^\s:]*(/|\.whl\b))")
 _OLDEST_DRIVERS = {13: 580, 12: 525}
 """By the major version of CUDA (NVIDIA's "CUDA Compatibility")."""
 
@@ -39,16 +40,24 @@ def resolve(needs: Json, code: Path, *options: str, program: str | Path = "uv") 
     """The exact versions, as a requirements.txt. `needs` is the result of `project.dependencies`."""
     folder, source, plain = code / needs["folder"], needs["source"], ("--no-header", "--no-annotate")
     lines, files = list(needs["packages"]), [source] if source else []
+    chosen = needs.get("options", ())
     if source == "uv.lock":
         # Not `uv sync`, which would ask the addresses in the file instead of the site's index.
         package = ["--package", needs["member"]] if needs.get("member") else []
-        exported = uv("export", "--frozen", "--no-hashes", *package, *plain, folder=folder, program=program)
+        exported = uv("export", "--frozen", "--no-hashes", *package, *chosen, *plain, folder=folder, program=program)
+        lines, files, chosen = [*exported.splitlines(), *lines], [], ()
+    elif source and needs.get("is_script"):
+        exported = uv("export", "--script", source, "--no-hashes", *plain, folder=folder, program=program)
         lines, files = [*exported.splitlines(), *lines], []
     if files or needs["packages"] or (lines and options):
         # As pip does, it looks for a version in all indexes.
-        words = ("pip", "compile", "--index-strategy=unsafe-best-match", *plain, *options, *files, "-")
+        words = ("pip", "compile", "--index-strategy=unsafe-best-match", *plain, *options, *chosen, *files, "-")
         text = "\n".join((*needs["indexes"], *lines))
-        lines = uv(*words, folder=folder, text=text, program=program).splitlines()
+        with TemporaryDirectory() as scratch:
+            # uv keeps the versions that it finds in its output file, where they fit.
+            (result := Path(scratch, "versions.txt")).write_text("\n".join(needs.get("preferred", ())), "utf-8")
+            uv(*words, "--output-file", result, folder=folder, text=text, program=program)
+            lines = result.read_text("utf-8").splitlines()
     return "".join(f"{line}\n" for line in (*needs["indexes"], *lines, *needs["local"]))
 
 

@@ -1,0 +1,72 @@
+"""Options and errors of `mlops`, without a login."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+from mlops_infra.client import commands, options
+from mlops_infra.client.main import run
+from mlops_infra.client.pod.web import RequestError
+
+
+@pytest.mark.parametrize(
+    ("text", "size"), [("16G", "16Gi"), ("1.5 gb", "1536Mi"), ("512Mi", "512Mi"), ("1T", "1024Gi")]
+)
+def test_sizes(text, size):
+    assert options.sizes(0, None, text, "1d1h30m") == {"gpus": 0, "memory": size, "seconds": 91800}
+
+
+def test_a_variable_may_have_any_value():
+    assert options.surroundings(["A=b=c", "B="], [], "", "", [])["env"] == {"A": "b=c", "B": ""}
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "message"),
+    [
+        ("rnu", 64, "rnu"),
+        ("run", 64, "no command"),
+        ("run --gpus -1 a", 64, "--gpus"),
+        ("run --cpus nan a", 64, "--cpus"),
+        *((f"run --memory {size} a", 64, "no size") for size in ("16", "1M", "1,5G", "9999999999G")),
+        *((f"run --time {span} a", 64, "no time span") for span in ("90", "0s", "1.5h", "1:30")),
+        ("run --env A a", 64, "NAME=VALUE"),
+        ("run --secret A=hidden a", 64, "only the name"),
+        ("run --image a --with b a", 64, "nothing is installed"),
+        ("run --again a1 a", 64, "as it was"),
+        ("notebook a1 --gpus 1", 64, "cannot be changed"),
+        ("serve a", 64, "--port"),
+        ("serve models:/a/1 --max-replicas 1", 64, "below"),
+        ("login no-such-file", 5, "cannot be read"),
+        ("ps", 5, "not logged in"),
+        ("run -- a --json", 5, "not logged in"),
+    ],
+)
+def test_wrong_input_as_text_and_as_json(capsys, line, code, message):
+    assert run(line.split()) == code
+    out, err = capsys.readouterr()
+    assert (out, message in err, "hidden" in err) == ("", True, False)
+    assert run(["--json", *line.split()]) == code
+    error = json.loads(capsys.readouterr().out)["error"]
+    assert (error["exit_code"], message in error["brief"]) == (code, True)
+
+
+@pytest.mark.parametrize(
+    ("status", "text", "code", "remedy"),
+    [(401, "", 1, "mlops login"), (503, "", 4, "Try again"), (0, "CERTIFICATE_VERIFY_FAILED", 1, "--ca")],
+)
+def test_failures_of_mlflow_have_a_remedy(monkeypatch, capsys, status, text, code, remedy):
+    def stand_in_session():
+        raise RequestError("https://mlflow.invalid", status, text)
+
+    monkeypatch.setattr(commands, "_session", stand_in_session)
+    assert run(["ps", "--json"]) == code
+    assert remedy in json.loads(capsys.readouterr().out)["error"]["remedy"]
+
+
+def test_the_help_imports_no_client_library():
+    command = [sys.executable, "-Ximporttime", "-c", "from mlops_infra.client.main import main; main()", "--help"]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert "notebook" in done.stdout
+    assert {"typer", "kr8s", "httpx", "cryptography"} & set(done.stderr.split()) == {"typer"}

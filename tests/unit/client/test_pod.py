@@ -1,0 +1,165 @@
+"""The programs of a pod, with real files, locks and leases. The store is a stand-in."""
+
+import ast
+import os
+import shutil
+import signal
+import socket
+import sys
+from collections import Counter
+from pathlib import Path
+from threading import Thread
+from types import SimpleNamespace
+
+import pytest
+
+from mlops_infra.client.pod import cache, log, outputs
+from mlops_infra.client.pod.environment import check_driver, shared_part
+from mlops_infra.client.pod.job import RunError
+from mlops_infra.client.pod.release import is_bad
+from mlops_infra.client.pod.web import RequestError
+
+SIZE = 2**20
+
+
+@pytest.mark.parametrize("file", sorted(Path(log.__file__).parent.glob("*.py")), ids=lambda file: file.name)
+def test_it_needs_only_python_3_10(file):
+    allowed = sys.stdlib_module_names - {"tomllib"}
+    allowed |= {"mlflow", "numpy", "pandas"} if file.stem == "model_server" else set()
+    for node in ast.walk(ast.parse(file.read_bytes(), feature_version=(3, 10))):
+        if isinstance(node, ast.Import):
+            assert {one.name.partition(".")[0] for one in node.names} <= allowed
+        elif isinstance(node, ast.ImportFrom):
+            assert node.level == 1 or (not node.level and node.module.partition(".")[0] in allowed)
+            assert not {one.name for one in node.names} & {"UTC", "Self", "StrEnum", "Never", "chdir", "file_digest"}
+
+
+@pytest.mark.parametrize(
+    ("failed", "requests", "failed_before", "verdicts"),
+    [
+        (0, 0, 0, [False, False]),
+        (1, 1, 0, [False, True]),
+        (4, 4, 0, [True, True]),
+        (2, 50, 0, [False, False]),
+        (25, 50, 50, [False, False]),
+        (40, 50, 50, [True, True]),
+    ],
+)
+def test_a_canary_is_compared_with_the_serving_version(failed, requests, failed_before, verdicts):
+    canary, serving = Counter(all=requests, failed=failed), Counter(all=requests * 2, failed=failed_before)
+    assert [is_bad(canary, serving, is_final=one) for one in (False, True)] == verdicts
+
+
+@pytest.mark.parametrize(
+    ("line", "oldest"),
+    [("nvidia-cublas-cu12==12.8", 525), ("cuda-toolkit[nvcc]==13.0", 580), ("torch==2.9+cu130", 580)],
+)
+def test_only_an_old_driver_is_refused(line, oldest):
+    check_driver(line, f"{oldest}.01\n")
+    check_driver(line, "nvidia-smi: not found")
+    check_driver("torch==2.9+cpu", "470.1")
+    with pytest.raises(RunError, match=f"driver {oldest}. This node has {oldest - 1}"):
+        check_driver(f"a==1\n{line}\n", f"{oldest - 1}.01\n")
+
+
+def test_packages_of_the_tree_are_in_no_shared_environment():
+    shared = "--extra-index-url https://example.org/a\na==1\nb @ git+https://example.org/b\n"
+    assert shared_part(shared + "-e .\n../a\nlibs/a\na-1-py3-none-any.whl\na @ file:///a\n") == shared
+
+
+@pytest.fixture
+def kept(write, store, monkeypatch):
+    monkeypatch.setattr(outputs, "time", SimpleNamespace(sleep=lambda _: None))  # a stand-in that does not wait
+    monkeypatch.chdir(write({}))
+    before = signal.signal(signal.SIGIO, signal.SIG_IGN)
+    store["out/old"] = b"whole"
+    folder = outputs.Outputs(store, "out", Path.cwd())
+    folder.restore(is_stored=True)
+    yield folder
+    signal.signal(signal.SIGIO, before)
+
+
+def test_outputs_are_restored_and_only_changes_are_saved(kept, write, store):
+    write({"sub/a": "1", "__pycache__/a": "", "broken": Path("none")})
+    os.mkfifo("pipe")
+    assert kept.save() == kept.save() == {}
+    assert (Path("old").read_bytes(), store.uploads) == (b"whole", ["out/sub/a"])
+
+
+def test_a_checkpoint_goes_only_when_its_successor_is_stored(kept, store):
+    Path("old").rename("new")
+    store.errors["out/new"] = RequestError("", 503, "away")
+    with pytest.raises(RequestError):
+        kept.save()
+    store.errors["out/new"] = RequestError("", 400, "refused")
+    assert (list(kept.save()), list(store)) == (["new"], ["out/old"])
+    store.errors.clear()
+    assert (kept.save(), list(store)) == ({}, ["out/new"])
+
+
+def test_an_open_log_is_saved_but_half_a_checkpoint_is_not(kept, store):
+    with Path("old").open("wb", 0) as checkpoint, Path("log").open("wb", 0) as lines:
+        for _ in range(2):
+            checkpoint.write(b"a")
+            lines.write(b"a")
+            kept.save()
+        assert store == {"out/old": b"whole", "out/log": b"aa"}
+    kept.save()
+    assert store["out/old"] == b"aa"
+
+
+def test_an_environment_is_installed_again_only_after_a_failure(tmp_path):
+    def fail(folder):
+        (folder / "half").mkdir(parents=True)
+        raise RunError("failed", "")
+
+    with pytest.raises(RunError):
+        cache.environment_for("a", fail, tmp_path)
+    made = cache.environment_for("a", Path.mkdir, tmp_path)
+    assert cache.environment_for("a", fail, tmp_path) == made != cache.environment_for("b", Path.mkdir, tmp_path)
+    assert not (made / "half").exists()
+
+
+@pytest.mark.parametrize(("limit", "gone"), [(9, 0), (4.8, 1), (3.8, 2), (0, 3)])
+def test_the_cache_loses_its_oldest_unused_parts(write, monkeypatch, limit, gone):
+    stand_in_uv = write({"uv": Path(shutil.which("true"))}, "bin")
+    monkeypatch.setenv("PATH", str(stand_in_uv), prepend=os.pathsep)
+    busy = cache.environment_for("a", lambda folder: folder.mkdir(parents=True), root := write({})) / "used"
+    old = ["environments/z/used", "huggingface/hub/models--old/a", "environments/a/used"]
+    names = [busy, *old, "huggingface/hub/models--new/a"]
+    write({name: os.urandom(SIZE) for name in names})
+    (starting := root / "huggingface/hub/models--starting").mkdir()
+    for used, name in enumerate([busy, *old], 1):
+        os.utime(root / name, (used, used))
+    cache.prune(int(limit * SIZE), root)
+    cache.prune(0, root)  # It has just been checked.
+    assert [name for name in (*names, starting) if not (root / name).exists()] == old[:gone]
+
+
+def test_only_the_last_part_of_a_log_is_saved_again(tmp_path, store, monkeypatch, capfd):
+    monkeypatch.setattr(log, "LOG_PART", 10)
+    lines = log.Log(tmp_path / "log")
+    lines.add(b"epoch 1: 50%")
+    lines.save(store, "logs")
+    lines.say("end")
+    lines.save(store, "logs")
+    assert b"".join(store.values()).decode() == capfd.readouterr().out == "epoch 1: 50%\nmlops: end\n"
+    assert [int(Path(one).stem) for one in store.uploads] == [0, 1, 1, 2]
+
+
+def test_a_log_continues_at_the_clients_byte(tmp_path):
+    lines, (client, server) = log.Log(tmp_path / "log"), socket.socketpair()
+    lines.add(b"one two")
+    (stream := Thread(target=lines._stream, args=(server,), daemon=True)).start()
+    with client:
+        client.sendall(b"4\n")
+        assert client.recv(3, socket.MSG_WAITALL) == b"two"
+        lines.add(b"three")
+        assert client.recv(5, socket.MSG_WAITALL) == b"three"
+    lines.add(b"unread")
+    stream.join()
+
+
+def test_a_full_disk_does_not_stop_the_program():
+    (lines := log.Log(Path("/dev/full"))).add(b"last words")
+    assert lines.tail == b"last words"

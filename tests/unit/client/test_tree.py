@@ -1,0 +1,99 @@
+"""Which files are sent, with real git."""
+
+import io
+import os
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from mlops_infra.client.tree import LARGEST, read_tree
+from mlops_infra.errors import InfraError
+
+
+@pytest.fixture
+def commit(git):
+    def run(root):
+        for words in (["init"], ["add", "."], ["commit", "-m", "Start"]):
+            git(root, *words)
+        return root
+
+    return run
+
+
+@pytest.mark.parametrize("is_repository", [True, False])
+def test_ignored_and_generated_files_stay_here(write, commit, is_repository):
+    root = write({".gitignore": "*.log\r\n.mlopsignore\r\n", "größe 1.py": "", "data/a": "", "lib/outputs/a": ""})
+    if is_repository:
+        commit(root)
+    write(dict.fromkeys(("a.log", "__pycache__/a", "env/pyvenv.cfg", "env/a", "outputs/a"), ""))
+    write({".mlopsignore": "data/\n"})
+    assert set(read_tree(root).files) == {".gitignore", "größe 1.py", "lib/outputs/a"}
+    assert "outputs/a" in read_tree(root, with_outputs=True).files
+    assert (root / ".git").exists() == is_repository
+
+
+def test_uncommitted_changes_are_sent_and_tagged(write, commit, git):
+    root = commit(write({"sub/a": "old", "gone": ""}))
+    git(root, "remote", "add", "origin", "https://ada:token@example.org/a.git")
+    (write({"sub/a": "new", "b": ""}) / "gone").unlink()
+    tree = read_tree(root / "sub")
+    assert (tree.folder, tree.files) == ("sub", {"sub/a": b"new", "b": b""})
+    assert list(tree.origin().values()) == [git(root, "rev-parse", "HEAD").strip(), "true", "https://example.org/a.git"]
+
+
+def test_an_ignored_folder_is_its_own_project(write, commit):
+    assert set(read_tree(commit(write({".gitignore": "try/", "try/a": ""})) / "try").files) == {"a"}
+
+
+def test_even_committed_secrets_stay_here(write, commit):
+    secrets = dict.fromkeys((".env", "a/.env.local", "ada.kubeconfig", "ada.kubeconfig.env", ".aws/credentials"), "")
+    secrets |= {"id": "PRIVATE KEY-----\r\n" + "A" * 64, "account.json": "PRIVATE KEY-----\\n" + "A" * 64}
+    secrets |= {"grant.txt": "client-key-data: " + "A" * 64, "a.sh": "MLFLOW_TRACKING_PASSWORD=" + "a" * 48}
+    harmless = {".env.example": "", "env.py": "END = 'PRIVATE KEY-----'"}
+    tree = read_tree(commit(write(secrets | harmless)))
+    assert (set(tree.files), set(tree.left_out)) == (set(harmless), set(secrets))
+
+
+def test_links_are_sent_only_with_their_target(write, tmp_path):
+    bad = {"out": tmp_path, "broken": Path("none"), "loop": Path("loop"), "ignored": Path("big")}
+    tree = read_tree(write({".gitignore": "big", "big": "", "a": "", "sub/link": tmp_path / "project/a", **bad}))
+    assert set(tree.left_out) == set(bad)
+    with tarfile.open(fileobj=io.BytesIO(tree.archive())) as archive:
+        assert archive.getmember("sub/link").linkname == "../a"
+
+
+def test_a_tracked_folder_that_became_a_link_is_not_followed(write, commit, tmp_path):
+    root = commit(write({"data/a": ""}))
+    tree = read_tree(write({"data": (root / "data").rename(tmp_path / "disk")}))
+    assert (tree.files, list(tree.left_out)) == ({}, ["data"])
+
+
+def test_submodules_and_inner_clones_have_their_own_ignores(write, commit, git):
+    library, root = commit(write({".gitignore": "*.log"}, "library")), commit(write({"a": ""}))
+    git(root, "submodule", "add", library, "sub")
+    git(root, "clone", library, "clone")
+    write({"sub/a.log": "", "sub/.env": ""})
+    assert set(read_tree(root).files) == {"a", ".gitmodules", "sub/.gitignore", "clone/.gitignore"}
+    assert set(read_tree(write({".mlopsignore": "sub/\nclone/\n.*"})).files) == {"a"}
+
+
+def test_a_large_tree_is_refused_with_its_largest_file(write):
+    os.truncate(write({"a": "a", "weights": ""}) / "weights", LARGEST)
+    with pytest.raises(InfraError, match="at most") as refusal:
+        read_tree(write({}))
+    assert refusal.value.details.splitlines()[0].endswith("weights")
+
+
+@pytest.mark.parametrize(("variable", "message"), [("HOME", "All of"), ("PATH", "git is not installed")])
+def test_the_home_folder_and_a_missing_git_are_explained(write, monkeypatch, variable, message):
+    monkeypatch.setenv(variable, str(root := write({})))
+    with pytest.raises(InfraError, match=message):
+        read_tree(root)
+
+
+def test_the_same_files_give_the_same_archive(write):
+    one, other = write({"a": "1", "b": "#!/bin/sh"}), write({"b": "#!/bin/sh", "a": "1"}, "other")
+    os.utime(other / "a", (1, 1))
+    (other / "b").chmod(0o700)
+    assert read_tree(one).archive() == read_tree(other).archive() != read_tree(write({"a": "2"})).archive()
