@@ -42,7 +42,6 @@ demo: fit $(VENV)/.done  ## Build the reference platform on this machine: seven 
 
 demo-ml: export MLOPS_INFRA_CONFIG := $(CURDIR)/examples/train-and-serve/cluster.yaml
 demo-ml: fit $(VENV)/.done  ## A small platform with the ML services; train and serve a model on it (STEPS=no: do not). Needs root.
-	$(MAKE) --no-print-directory packages PACKAGES=buildah
 	mlops-infra lab up --install --yes
 	mlops-infra --lab up --yes
 	mlops-infra --lab ml status
@@ -75,7 +74,6 @@ test-ml: root setup $(VENV)/.go  ## The ML services and their examples in the la
 	pytest --durations=10 tests/lab/test_ml*.py
 
 test-init: root setup $(VENV)/.go  ## The platform that `init --ml` writes, and an ordinary week on it. Needs root.
-	$(MAKE) --no-print-directory packages PACKAGES=buildah
 	pytest --durations=10 tests/lab/test_init.py
 
 test-full: root packages lint $(VENV)/.go  ## All of these with the long matrices: faults, kill points, an upgrade.

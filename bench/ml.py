@@ -19,7 +19,7 @@ from results import Part, measured, publish
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
 from earlier_release import earlier_release
 from failure_site import configure
-from ml_site import EXAMPLES, User, ml_platform, primary, program_on_path, up, wait_until_healthy
+from ml_site import User, ml_platform, primary, program_on_path, up, wait_until_healthy
 from platform_lab import PlatformLab, wait_for
 from webhook import PORT, Webhook
 
@@ -169,7 +169,12 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
 def all_parts(lab: PlatformLab, without: float) -> tuple[list[str], list[str]]:
     lines, missed = measured({"rest": partial(at_rest, lab, without)})
     steps = ". ./lab.sh && ./pipeline.py build && for s in push train compare release; do in_lab ./pipeline.py $s; done"
-    subprocess.run(["bash", "-ec", steps], cwd=EXAMPLES / "train-and-serve", env=program_on_path(lab), check=True)
+    subprocess.run(
+        ["bash", "-ec", steps],
+        cwd=earlier_release(RELEASE, lab, lab.config.with_name("source")).example,
+        env=program_on_path(lab),
+        check=True,
+    )
     user = User.granted(lab, "bench")
     more, others = measured({part.__name__: partial(part, lab, user) for part in (latency, artifact, power_cut)})
     return lines + more, missed + others

@@ -21,11 +21,25 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
-sys.path += [str(Path(__file__).parents[1] / folder) for folder in ("tests/lab", "examples/train-and-serve")]
-from client import WINES, ask
+sys.path += [str(Path(__file__).parents[1] / "tests/lab")]
 from ml_client import LOGIN, MLFLOW, TRUST, content_of, request
 
 MODEL = MLFLOW.replace("mlflow.", "wine.")
+WINE = json.dumps({"inputs": [{"name": "wines", "datatype": "FP64", "shape": [1, 13], "data": [1.5] * 13}]})
+
+
+def predicts(connection: http.client.HTTPConnection, key: str = "") -> bool:
+    try:
+        connection.request(
+            "POST",
+            "/v2/models/wine/infer",
+            WINE,
+            {"Content-Type": "application/json", "Authorization": f"Bearer {key}"},
+        )
+        answer = connection.getresponse()
+        return bool(answer.read()) and answer.status == 200
+    except (OSError, http.client.HTTPException):
+        return False
 
 
 def artifact(store: str, size: str) -> dict[str, float]:
@@ -62,13 +76,22 @@ def artifact(store: str, size: str) -> dict[str, float]:
 
 
 def latency(pod: str) -> dict[str, float]:
-    """Medians in milliseconds, of requests in turns."""
-    ways = {"ingress": http.client.HTTPSConnection(MODEL, context=TRUST), "pod": http.client.HTTPConnection(pod, 8080)}
+    return medians(
+        {"ingress": http.client.HTTPSConnection(MODEL, context=TRUST), "pod": http.client.HTTPConnection(pod, 8080)}
+    )
+
+
+def endpoints(*names: str) -> dict[str, float]:
+    return medians({name: http.client.HTTPSConnection(MLFLOW.replace("mlflow", name), context=TRUST) for name in names})
+
+
+def medians(ways: dict[str, http.client.HTTPConnection]) -> dict[str, float]:
+    """In milliseconds, of requests in turns."""
     times: dict[str, list[float]] = {name: [] for name in ways}
     for _ in range(1000):
         for name, connection in ways.items():
             began = time.perf_counter()
-            assert ask(connection, WINES[0]).endswith("ok")
+            assert predicts(connection, os.environ.get("KEY", ""))
             times[name].append(time.perf_counter() - began)
     return {name: 1000 * median(found) for name, found in times.items()}
 
@@ -89,7 +112,7 @@ def predictions() -> dict[str, list[tuple[float, bool]]]:
 
     def attempt() -> bool:
         with closing(http.client.HTTPSConnection(MODEL, timeout=5, context=TRUST)) as connection:
-            return ask(connection, WINES[0]).endswith("ok")
+            return predicts(connection)
 
     return {"attempts": repeated(attempt, 0.1)}
 

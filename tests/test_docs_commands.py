@@ -12,8 +12,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import typer
 
 from mlops_infra.cli.main import COMMANDS, command_tree, load
+from mlops_infra.client.commands import app
 from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -27,6 +29,7 @@ CALL = re.compile(r"(?:`|\$ |\$\(|\b[Rr]un |\bthen |^ {4,})(?:\./|/\S+/)?\Z", re
 """What is before a command line, and not before the program's name in a sentence about it."""
 SHORT = re.compile(r"`([a-z]+ [^`]{1,99})`")
 """A command without the program's name, as pages and help texts name it: `hosts ping`."""
+CLIENT = re.compile(r'(?m)(?:[`"(]|^ *|[$:] +)mlops ([a-z]+)([^`"|,\n]*)')
 VALUE = "VALUE"
 """Stands for what a program or a template fills in."""
 
@@ -122,6 +125,15 @@ def test_every_command_line_that_is_recommended_exists() -> None:
     assert len(found) > 300, "the search itself finds too little"
     wrong = {f"{path.relative_to(ROOT)}: mlops-infra {line}: {why}" for path, line in found if (why := mistake(line))}
     assert not wrong, "\n".join(sorted(wrong))
+
+
+def test_every_command_line_of_the_client_exists() -> None:
+    client = typer.main.get_command(app)
+    found = [line for path in written() for line in CLIENT.findall(path.read_text())]
+    assert len(found) > 50, "the search itself finds too little"
+    for name, rest in found:
+        known = {"--help", *(one for p in client.commands[name].params for one in (*p.opts, *p.secondary_opts))}
+        assert set(re.findall(r"--[\w-]+", rest.partition(" -- ")[0])) <= known, f"mlops {name}{rest}"
 
 
 def test_the_help_of_a_mirror_lists_the_components_that_can_be_added() -> None:

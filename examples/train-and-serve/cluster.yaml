@@ -25,6 +25,7 @@ network: {backend: vxlan-direct}
 lb: {ingress: {proxy_protocol: true}}
 ingress: {controller: traefik, domain: ml.example.test}
 ml: {tracking: true, registry: true, queue: true}
+workbench: {enabled: true}
 kubelet:
   protect_platform: true
   config:

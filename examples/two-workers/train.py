@@ -1,4 +1,7 @@
-"""Fits a linear model on several workers. Each has other data, and all end with the same weights."""
+"""Fits a linear model on several workers. Each has other data, and all end with the same weights.
+
+mlops run --nodes 2 -- torchrun train.py
+"""
 
 import socket
 

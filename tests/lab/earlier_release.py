@@ -17,12 +17,17 @@ class Earlier(PlatformLab):
     source: Path = Path()
 
     @property
+    def example(self):
+        """Its way to train and serve, with an image and manifests."""
+        return self.source / "examples/train-and-serve"
+
+    @property
     def environment(self):
         return {**super().environment, "PYTHONPATH": str(self.source / "src")}
 
 
 def earlier_release(commit, lab, directory):
-    words = ["git", "archive", commit, "src", "templates"]
+    words = ["git", "archive", commit, "src", "templates", "examples"]
     archive = subprocess.run(words, cwd=Path(__file__).parents[2], capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"this checkout lacks the commit {commit}")

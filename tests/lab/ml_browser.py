@@ -15,6 +15,6 @@ with sync_playwright() as playwright:
     page.set_default_timeout(90_000)
     # The page gets its runs by a POST, which MLflow refuses from an origin that it does not know.
     page.goto(f"{url}/#/experiments/1/runs")
-    for name in ("linear", "stump", "box-cox"):
+    for name in ("linear", "box-cox"):
         page.get_by_text(name, exact=True).first.wait_for()
     page.screenshot(path=sys.argv[2])

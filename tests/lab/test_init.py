@@ -13,6 +13,7 @@ import pytest
 from failure_site import configure, vault
 from ml_site import DOMAIN, EXAMPLES, LB, WORKERS, User, ml_platform, program_on_path, series, up, wait_until_healthy
 from platform_lab import wait_for
+from workbench_site import serves_wine
 
 from init_versions import record_pass
 from mlops_infra.kube.objects import quantity
@@ -209,7 +210,7 @@ def test_a_backup_brings_all_back_to_bare_hosts(lab, ada, tmp_path):
     assert done["smoke"]["ok"] and "mlops-ml" not in str(done["empty_volumes"]), done
     wait_until_healthy(lab)
     assert ada.does("lost", tmp_path / "written.json") == []
-    wait_for(lambda: ": ok" in ada.run(EXAMPLES / "train-and-serve/client.py").stdout, 420, 5)
+    wait_for(lambda: serves_wine(lab), 420, 5)
     nothing_is_wrong(lab)
 
 

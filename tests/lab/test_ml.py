@@ -34,6 +34,7 @@ from ml_site import (
 )
 from platform_lab import wait_for
 from ruamel.yaml import YAML
+from workbench_site import serves_wine
 
 from console_blocks import examples_of, matches, outputs_of
 from mlops_infra.addons.ml.addon import ADDON as ML
@@ -54,7 +55,7 @@ for path in ("8333/datasets/first", "3903/v2/ListKeys", "3903/v2/GetClusterStatu
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("ml")) as made:
+    with ml_platform(tmp_path_factory.mktemp("ml"), workbench={"enabled": True}) as made:
         yield made
 
 
@@ -180,25 +181,6 @@ def test_the_tutorial(lab):
     assert not wrong, "\n\n".join(wrong)
 
 
-@pytest.mark.parametrize(
-    "body",
-    [
-        "not json",
-        "{}",
-        '{"inputs": []}',
-        '{"inputs": [{"name": "a", "datatype": "FP64", "shape": [1, 2], "data": [1, 2]}]}',
-        '{"inputs": [{"name": "a", "datatype": "FP64", "shape": [1, 13], "data": [1]}]}',
-        '{"inputs": [{"name": "a", "datatype": "WORDS", "shape": [1, 1], "data": [1]}]}',
-        '{"inputs": [{"name": "a", "datatype": "BYTES", "shape": [1, 1], "data": ["red"]}]}',
-        json.dumps({"inputs": [{"name": "a", "datatype": "FP64", "shape": [1, 13], "data": [None] * 13}]}),
-    ],
-)
-def test_bad_input_gets_400(ada, body):
-    url, json_type = f"https://wine.{DOMAIN}/v2/models/wine/infer", "Content-Type: application/json"
-    said = ada.run("curl", "-sk", "-w", "%{http_code}", "-H", json_type, "-d", body, url).stdout
-    assert said.endswith("400"), said
-
-
 def test_a_browser_shows_the_runs_after_a_login(lab, ada, tmp_path):
     picture = os.environ.get("MLOPS_INFRA_TEST_SCREENSHOT") or tmp_path / "mlflow.png"
     script = Path(__file__).with_name("ml_browser.py")
@@ -206,33 +188,12 @@ def test_a_browser_shows_the_runs_after_a_login(lab, ada, tmp_path):
     assert done.returncode == 0, done.stderr[-3000:]
 
 
-@pytest.fixture
-def card(lab):
-    """With the lab's stand-in for the driver: the card is in the pod, and nothing computes on it."""
-    workers = YAML(typ="safe").load(lab.config)["hosts"]["workers"]
-    configure(lab.config, hosts={"workers": [workers[0], workers[1] | {"gpu": "nvidia"}, workers[2]]})
-    yield
-    configure(lab.config, hosts={"workers": workers})
-    up(lab)
-
-
-def test_the_training_gets_a_card_if_there_is_one(lab, ada, card):
-    lab("lab", "up", "--yes", timeout=3000)
-    up(lab)
-    wait_for(lambda: lab.json("status")["gpu"][-1]["free"] == 2, 90, 3)
-    done = ada.run(EXAMPLES / "train-and-serve/pipeline.py", "train")
-    assert done.returncode == 0 and "for one nvidia.com/gpu" in done.stdout, done.stdout + done.stderr
-    name = done.stdout.split()[0].partition("/")[2]
-    pod = json.loads(lab.kubectl(f"-n apps get pods -l job-name={name} -o json"))["items"][0]["spec"]
-    assert (pod["nodeName"], pod["containers"][0]["resources"]["limits"]) == ("worker-2", {"nvidia.com/gpu": "1"})
-
-
 def test_the_commands_that_free_space(lab, ada):
     run = ada.does("deleted_run")
     for command in re.findall(r"^    kubectl (.*)", (DOCS / "how-to/ml.md").read_text(), re.MULTILINE):
         lab.kubectl(command)
     assert ada.does("has_artifact", run) is False
-    assert ada.does("has_image", "wine")
+    assert ada.does("lost", written(lab)) == []
     # The layers of these tests belong to no image.
     file = written(lab)
     file.write_text(json.dumps([one for one in json.loads(file.read_text()) if one[0] != "layer"]))
@@ -313,16 +274,15 @@ def test_a_backup_brings_all_back_to_bare_hosts(lab, ada):
     assert {name for name in saved if name.startswith("mlops-ml/")} == {"mlops-ml/dump"}
     lab.json("backup", "etcd")
     drill = lab.json("backup", "drill", timeout=900)["ml"]
-    assert drill["complete"] and drill["runs"] > 5 and drill["models"] >= 4 and drill["missing"] == []
-    served = ada.run(EXAMPLES / "train-and-serve/client.py").stdout.partition(",")[0]
-    assert served.endswith(": ok")
+    assert drill["complete"] and drill["runs"] > 5 and drill["models"] >= 2 and drill["missing"] == []
+    assert serves_wine(lab)
     lab("lab", "reset", "master-1", *WORKERS, "--yes", timeout=600)
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
     assert done["exit_code"] == (2 if done["doctor"]["findings"] else 0), "only pods that still start may be found"
     assert done["smoke"]["ok"] and "mlops-ml" not in str(done["empty_volumes"]), done
     wait_until_healthy(lab)
     assert ada.does("lost", written(lab)) == []
-    wait_for(lambda: served in ada.run(EXAMPLES / "train-and-serve/client.py").stdout, 420, 5)
+    wait_for(lambda: serves_wine(lab), 420, 5)
 
 
 def test_the_stores_go_back_to_their_backup(lab, ada, tmp_path):

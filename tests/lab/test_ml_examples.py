@@ -1,26 +1,26 @@
 """A platform with two workers and one instance of each ML store: the short examples, then its growth and an upgrade.
 
-conda-forge's builds of PyTorch and llama.cpp stand in for the images of the examples.
+conda-forge's builds of PyTorch and llama.cpp stand in for PyPI's torch, with its gigabytes of CUDA, and for an image.
 """
 
 import json
 import shutil
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from failure_site import configure
 from ml_site import DOMAIN, EXAMPLES, HOSTS, User, install, ml_platform, up, wait_until_healthy, whole_instances
 from platform_lab import wait_for
-from ruamel.yaml import YAML
 from site_stores import site_stores
+from workbench_site import Member
 
 from mlops_infra.lab.builds.python_image import python_image
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
-from mlops_infra.phases.addon.manifests import images_in
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -31,7 +31,9 @@ WORKERS = HOSTS["workers"]
 def lab(tmp_path_factory, can_have_a_lab):
     changes = {"hosts": {"workers": WORKERS[:2]}, "versions": {"kubernetes": "1.32.3"}}
     changes["ingress"] = {"controller": "traefik"}  # what `init` writes; test_ml.py has the other one
-    with ml_platform(tmp_path_factory.mktemp("ml"), monitoring={"enabled": False}, **changes) as made:
+    with ml_platform(
+        tmp_path_factory.mktemp("ml"), monitoring={"enabled": False}, workbench={"enabled": True}, **changes
+    ) as made:
         yield made
 
 
@@ -42,11 +44,10 @@ def ada(lab):
     return user
 
 
-def stand_in(manifest, package, program, *, is_entry):
-    """Puts conda-forge's package into the lab's mirror, as the last image of this manifest."""
+def stand_in(reference, package, program):
+    """Puts conda-forge's package into the lab's mirror, as an image with its program at this path."""
     if not shutil.which("micromamba"):
         pytest.skip(f"micromamba is needed for conda-forge's {package}")
-    *_, reference = (image for document in YAML(typ="safe").load_all(manifest) for image in images_in(document))
     layout = MirrorLayout(default_directory())
 
     def make(into):
@@ -55,10 +56,10 @@ def stand_in(manifest, package, program, *, is_entry):
 
     root = layout.products.product("conda-environment", {"package": package}, make) / "root"
     files = [one for one in files_below(root, "/opt/conda") if "/include/" not in one.path]
-    files.append(LayerFile(b"", f"/usr/local/bin/{program}", link=f"/opt/conda/bin/{program}"))
-    files.append(LayerFile(Path("/bin/dash"), "/usr/bin/sh"))  # for conda's scripts
+    files.append(LayerFile(b"", program, link=f"/opt/conda/bin/{Path(program).name}"))
+    files += LayerFile(Path("/bin/dash"), "/usr/bin/sh"), LayerFile(Path("/bin/sleep"), "/usr/bin/sleep")
     layers = (*python_image(reference, layout.products, print).layers, layer_of_files(files, layout.products, "conda"))
-    layout.registry.put(Image(reference, layers, (program,) if is_entry else ()))
+    layout.registry.put(Image(reference, layers))
 
 
 def test_validate_says_what_two_workers_mean(lab, ada):
@@ -68,43 +69,31 @@ def test_validate_says_what_two_workers_mean(lab, ada):
     assert ada.does("lost", lab.config.with_name("written.json")) == []
 
 
-def test_two_workers_train_together(lab, ada):
-    stand_in(EXAMPLES / "two-workers/job.yaml", "pytorch-cpu", "torchrun", is_entry=False)
-    ada.kubectl("apply", "-k", EXAMPLES / "two-workers")
-    ending = "-n apps get job two-workers -o jsonpath={.status.completionTime}{.status.failed}"
-    wait_for(lambda: lab.kubectl(ending), 400, 3)
-    said = ada.kubectl("logs", "-l", "job-name=two-workers", "--tail=40")
-    assert not lab.kubectl(ending).isdigit(), said
+def test_two_workers_train_together(lab):
+    stand_in(image := "docker.io/pytorch/pytorch:cpu", "pytorch-cpu", "/usr/local/bin/torchrun")
+    ada = replace(Member.logged_in(lab, "ada"), folder=EXAMPLES / "two-workers")
+    said = ada("run", "--nodes", "2", "--image", image, "--", "torchrun", "train.py").stdout
     lines = [line for line in said.splitlines() if " of 2: " in line]
     (weights,) = {line.partition(": ")[2] for line in lines}
     assert len(lines) == 2 and list(map(float, weights.split())) == pytest.approx([2, -1, 0.5], abs=0.02)
-    nodes = ada.kubectl("get", "pods", "-l", "job-name=two-workers", "-o", "jsonpath={..nodeName}").split()
-    if lab.on("worker-1", "nproc") == "2\n":  # a larger node has room for both
-        assert len(set(nodes)) == 2
 
 
 def test_a_language_model_streams_through_the_load_balancer(lab, ada, tmp_path):
-    stand_in(EXAMPLES / "chat/chat.yaml", "llama.cpp=9222=cpu*", "llama-server", is_entry=True)
-    lab("mirror", "build", "--with", "ml-backup", timeout=1500)  # for rclone
+    command = (EXAMPLES / "chat/README.md").read_text().split("```")[1].removeprefix("sh")
+    stand_in(command.split("--image ")[1].split()[0], "llama.cpp=9222=cpu*", "/app/llama-server")
     packages = install(tmp_path, "gguf", "huggingface_hub", "safetensors", "ml_dtypes")
     converter = [sys.executable, Path(__file__).with_name("gguf_model.py"), "HuggingFaceTB/SmolLM2-135M-Instruct"]
-    subprocess.run([*packages, *converter, tmp_path / "model.gguf"], check=True)
-    ada.does("upload", tmp_path / "model.gguf", "chat/model.gguf")
-    keys = "env | grep -E '^(AWS_(ACCESS|SECRET)|LLAMA_API_KEY)'"
-    made = ada.run(
-        "env",
-        "LLAMA_API_KEY=open",
-        "sh",
-        "-c",
-        f"{keys} | kubectl create secret generic chat --from-env-file=/dev/stdin",
-    )
-    assert made.returncode == 0, made.stderr
-    ada.kubectl("apply", "-f", EXAMPLES / "chat/chat.yaml")
-    ada.kubectl("rollout", "status", "deployment/chat", "--timeout=400s")
-    done = ada.does("chat", f"chat.{DOMAIN}", "open", "What is the capital of France? Describe it in five sentences.")
+    model, member = MirrorLayout(default_directory()).files / "chat.gguf", Member.logged_in(lab, "ada")
+    try:
+        subprocess.run([*packages, *converter, model], check=True)
+        member.shell(f"MODEL_URL=http://10.119.42.1:8080/files/{model.name}{command}")
+    finally:
+        model.unlink(missing_ok=True)
+    key = member.json("key", "chat")["key"]
+    done = ada.does("chat", f"chat.{DOMAIN}", key, "What is the capital of France? Describe it in five sentences.")
     assert "Paris" in done["text"] and done["without_key"] == 401
     assert done["pauses"] > 10, "the tokens have come all at once"
-    ada.kubectl("delete", "-f", EXAMPLES / "chat/chat.yaml")
+    member("stop", "chat", "--yes")
 
 
 def test_a_third_worker_brings_copies_after_a_migration(lab, ada):

@@ -8,12 +8,12 @@ import shutil
 import signal
 import subprocess
 from functools import partial
+from pathlib import Path
 
 import pytest
 from earlier_release import earlier_release
 from failure_site import configure, vault
 from ml_site import (
-    EXAMPLES,
     LB,
     User,
     ml_platform,
@@ -28,7 +28,6 @@ from platform_lab import PlatformLab, wait_for
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
 RELEASE = "0561805f"
-EXAMPLE = EXAMPLES / "train-and-serve"
 
 
 @pytest.fixture(scope="module")
@@ -39,7 +38,7 @@ def earlier(tmp_path_factory, can_have_a_lab):
         yield release(running)
         return
     with ml_platform(directory, release) as made:
-        subprocess.run([EXAMPLE / "demo.sh"], env=program_on_path(made), check=True)
+        subprocess.run([made.example / "demo.sh"], env=program_on_path(made), check=True)
         yield made
 
 
@@ -74,7 +73,7 @@ def test_the_release_stores_data_and_backs_it_up(earlier):
 def early(lab):
     """The user whom the release has granted access."""
     id_, variables = json.loads(lab.config.with_name("early.json").read_text())
-    return User(lab, id_, EXAMPLE / variables)
+    return User(lab, id_, Path(variables))
 
 
 def test_up_keeps_seaweedfs_and_names_its_faults(lab, early):

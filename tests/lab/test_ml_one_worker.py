@@ -1,11 +1,13 @@
 """MLflow alone on one worker: the part of the ML services whose builds fit into CI. `make test-ml` has the rest."""
 
 import json
+import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from ml_site import HOSTS, User, ml_platform
+from ml_site import EXAMPLES, HOSTS, User, ml_platform, program_on_path
+from workbench_site import serves_wine
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
@@ -14,7 +16,9 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 def lab(tmp_path_factory, can_have_a_lab):
     workers = HOSTS["workers"][:1]
     changes = {"ml": {"registry": False, "queue": False}, "monitoring": {"enabled": False}}
-    with ml_platform(tmp_path_factory.mktemp("ml"), hosts={"workers": workers}, **changes) as made:
+    with ml_platform(
+        tmp_path_factory.mktemp("ml"), hosts={"workers": workers}, workbench={"enabled": True}, **changes
+    ) as made:
         yield made
 
 
@@ -33,6 +37,11 @@ def test_a_grant_writes_and_reads_until_it_is_revoked(lab, tmp_path):
     assert user.does("lost", file) == []
     lab.json("access", "revoke", "ada", "--yes")
     assert user.does("lost", file) == written
+
+
+def test_the_example_trains_and_serves(lab):
+    subprocess.run([EXAMPLES / "train-and-serve/demo.sh"], env=program_on_path(lab), check=True)
+    assert serves_wine(lab)
 
 
 @pytest.mark.parametrize(("store_dies", "outcome"), [(False, "whole"), (True, "broken off")])

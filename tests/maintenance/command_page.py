@@ -10,6 +10,7 @@ import typer
 
 from mlops_infra.cli.main import COMMANDS, PROGRAM, command_tree, load
 from mlops_infra.cli.options import common_parameters
+from mlops_infra.client.commands import app
 
 __all__ = ["reference"]
 
@@ -35,13 +36,20 @@ def reference() -> str:
     return "\n".join(lines).rstrip() + "\n"
 
 
+def client_reference() -> str:
+    """The page of `mlops`."""
+    head = "# The command mlops\n\n<!-- Written by `make docs` from the commands themselves; edit those. -->\n\n"
+    head += "Every command has [`--json`](json.md#mlops).\n"
+    return "\n".join([head, *_command(typer.main.get_command(app), "mlops", None)]).rstrip() + "\n"
+
+
 def _command(command: Any, path: str, parent: Any, fallback: str = "") -> list[str]:
     context = typer.Context(command, info_name=path.rsplit(" ", 1)[-1], parent=parent)
     lines = [f"## `{path}`", "", (command.help or fallback).strip().replace("\b\n", ""), ""]
     children = getattr(command, "commands", {})
     if not children:
         lines += [f"    {' '.join([path, *command.collect_usage_pieces(context)])}", ""]
-    common = {name for p in common_parameters() for name in p.opts}
+    common = {name for p in common_parameters() for name in p.opts} if path.startswith(PROGRAM) else {"--json"}
     own = [p for p in command.params if not common.issuperset(p.opts)]
     lines += [_option(p, context) for p in own if not getattr(p, "hidden", False)]
     lines += [""] if own else []
@@ -59,3 +67,4 @@ def _option(parameter: Any, context: Any) -> str:
 
 if __name__ == "__main__":
     Path(sys.argv[1]).write_text(reference(), "utf-8")
+    Path(sys.argv[1]).with_name("mlops.md").write_text(client_reference(), "utf-8")

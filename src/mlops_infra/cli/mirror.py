@@ -165,7 +165,9 @@ def _add_project(wheels: Wheels, project: Path, python: str) -> None:
             brief, remedy = f"could not resolve {project}", "correct its dependencies, or the settings of the index"
             raise MirrorError(brief, details=error.args[0], remedy=remedy) from error
         wheels.add(locked.splitlines(), folder, "--no-deps")
-        for command, more in (("serve", serve.SERVER_PACKAGES), ("notebook", notebook.PACKAGES)):
+        # A model that mlflow-skinny has logged asks for all of mlflow.
+        whole = [("serve", ("mlflow",))] * ("mlflow-skinny==" in locked)
+        for command, more in (("serve", serve.SERVER_PACKAGES), *whole, ("notebook", notebook.PACKAGES)):
             # Other versions than those of the run are the second choice.
             for pins in (shared_part(locked).splitlines(), []):
                 wider = needs | {"packages": [*needs["packages"], *pins, *more]}

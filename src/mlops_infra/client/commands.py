@@ -358,9 +358,13 @@ def rollback(name: str = typer.Argument(..., metavar="ENDPOINT"), as_json: bool 
 
 
 @app.command()
-def key(name: str = typer.Argument(..., metavar="ENDPOINT"), as_json: bool = shared.JSON) -> None:
+def key(
+    name: str = typer.Argument(..., metavar="ENDPOINT"),
+    header: bool = typer.Option(False, "--header", help="As the HTTP header, for `curl -H @-`."),
+    as_json: bool = shared.JSON,
+) -> None:
     """Print the key that the callers of an endpoint need."""
     from mlops_infra.client.serve import key_of
 
     found = key_of(_session(), name)
-    Screen(as_json=as_json).answer({"key": found}, found)
+    Screen(as_json=as_json).answer({"key": found}, f"Authorization: Bearer {found}" if header else found)

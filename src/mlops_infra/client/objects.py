@@ -115,7 +115,8 @@ def container(
     name: str, image: str, command: Iterable[str], env: Mapping[str, str], *secrets: str, **fields: str
 ) -> Json:
     """A container with the variables of these Secrets, and with `fields` of its pod as variables."""
-    mounts = {"work": "/work", "cache": "/cache", "shm": "/dev/shm", "programs": "/etc/mlops/mlops_pod"}  # noqa: S108
+    mounts = {name: f"/{name}" for name in ("work", "cache", "tmp")}
+    mounts |= {"shm": "/dev/shm", "programs": "/etc/mlops/mlops_pod"}  # noqa: S108
     return {
         "name": name,
         "image": image,
@@ -166,6 +167,7 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
         "containers": containers,
         "volumes": [
             {"name": "work", "emptyDir": {}},
+            {"name": "tmp", "emptyDir": {}},
             {"name": "cache", "persistentVolumeClaim": {"claimName": "mlops-cache"}},
             # The default of 64 MiB is too small for a DataLoader's batches.
             {"name": "shm", "emptyDir": {"medium": "Memory"}},

@@ -10,6 +10,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from mlops_infra.client.pod.tracking import own_name, stored_name
 from mlops_infra.client.runs import Run
 from mlops_infra.client.session import Session
 from mlops_infra.client.tree import root_of
@@ -19,7 +20,7 @@ from mlops_infra.errors import InfraError
 def pull(session: Session, run: Run, to: Path | None, *, overwrite: bool) -> list[Path]:
     """Returns the paths of the files. A notebook's go into the working tree, and a run's into outputs/ID."""
     tracking, remote = session.tracking, f"{run.artifacts}/outputs"
-    if not (names := list(tracking.files(remote))):
+    if not (names := list(map(own_name, tracking.files(remote)))):
         return []
     folder = to or (root_of(Path.cwd()) if run.kind == "notebook" else Path("outputs", run.id))
     top = folder.resolve()
@@ -32,7 +33,7 @@ def pull(session: Session, run: Run, to: Path | None, *, overwrite: bool) -> lis
             raise InfraError(brief, remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER")
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".mlops-pull-", dir=folder) as staged, ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda name: tracking.download(f"{remote}/{name}", Path(staged, name)), names))
+        list(pool.map(lambda name: tracking.download(f"{remote}/{stored_name(name)}", Path(staged, name)), names))
         present = (name for name in names if (folder / name).exists() and not overwrite)
         differing = [name for name in present if not filecmp.cmp(folder / name, Path(staged, name), shallow=False)]
         sent = _sent(session, run) if differing and run.kind == "notebook" else {}

@@ -118,8 +118,8 @@ def curl_line(session: Session, recipe: Recipe, asked: Serving) -> str:
         if len(example) < 2000:
             path, body = "/invocations", f" -H 'Content-Type: application/json' -d {shlex.quote(example)}"
     ca = f" --cacert {shlex.quote(tracking.server.ca_file)}" if tracking.server.ca_file else ""
-    key = "" if asked.is_public else f' -H "Authorization: Bearer $(mlops key {asked.name})"'
-    return f"curl{ca}{key} {shlex.quote(url + path)}{body}"
+    curl = "curl" if asked.is_public else f"mlops key --header {asked.name} | curl -H @-"
+    return f"{curl}{ca} {shlex.quote(url + path)}{body}"
 
 
 def list_endpoints(session: Session) -> list[Endpoint]:

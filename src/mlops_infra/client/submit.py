@@ -51,6 +51,8 @@ class Submission:
         for name, why in tree.left_out.items():
             say(f"{name} is left out: {why}")
         needs, python = (None, "") if asked.image else dependencies(tree, asked.command, more)
+        if needs and not needs["source"] and tree.files.keys() & {"environment.yml", "environment.yaml", "Pipfile"}:
+            say("the files of conda and Pipenv are not read: write a requirements.txt, or use --image")
         own = own_experiment(tree, asked.command) if asked.kind == "run" else None
         experiment = asked.experiment or own or asked.env.get("MLFLOW_EXPERIMENT_NAME") or tree.root.name
         recipe = replace(

@@ -10,11 +10,13 @@ import io
 import json
 import re
 import sys
+from datetime import UTC, datetime
 from functools import partial
 from http import HTTPStatus
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from mlops_infra.mirror import hub
 
@@ -55,6 +57,10 @@ class MirrorHandler(SimpleHTTPRequestHandler):
             return None
         if inside.parts[0] == "python" and path.is_file():
             return self._send_file(path, {"Cache-Control": "max-age=31536000, immutable"})
+        if inside.parts[:-1] == ("python",) and path.is_dir() and self.path.endswith("/"):
+            body = "".join(("<!DOCTYPE html>\n", *map(_link, sorted(path.glob("[!.]*"))))).encode()
+            self._send_headers(HTTPStatus.OK, len(body), {"Content-Type": "text/html"})
+            return io.BytesIO(body)
         return super().send_head()
 
     def _send_file(self, path: Path, headers: dict[str, str]) -> None:
@@ -79,6 +85,12 @@ class MirrorHandler(SimpleHTTPRequestHandler):
 
     def log_message(self, format: str, *args: Any) -> None:
         return
+
+
+def _link(file: Path) -> str:
+    """For a project with `exclude-newer`, uv ignores files without the time of their upload."""
+    name, uploaded = quote(file.name), datetime.fromtimestamp(file.stat().st_mtime, UTC)
+    return f'<a href="{name}" data-upload-time="{uploaded:%FT%TZ}">{name}</a>\n'
 
 
 def main(arguments: list[str]) -> None:

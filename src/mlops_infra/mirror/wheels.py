@@ -116,6 +116,8 @@ class Wheels:
             client.auth = _login(httpx.URL(url), text)
             remedy = "if the index needs a login, put it into ~/.netrc"
             download(client, url, target, file.get("hashes", {}).get("sha256"), remedy)
+        if uploaded := file.get("upload-time"):
+            os.utime(target, (uploaded.timestamp(),) * 2)
         return target
 
     def _add_sdist_tools(self, sdist: Path) -> None:

@@ -6,13 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from maintenance.command_page import reference
+from maintenance.command_page import client_reference, reference
 from mlops_infra.cli.main import COMMANDS, run
 
 
 def test_the_page_of_commands_is_what_the_commands_say(root: Path) -> None:
     page = root / "docs" / "reference" / "commands.md"
     assert page.read_text() == reference(), "stale: run `make docs`"
+    assert page.with_name("mlops.md").read_text() == client_reference(), "stale: run `make docs`"
 
 
 def test_the_page_names_every_command() -> None:

@@ -118,7 +118,7 @@ class Agent:
 
         def install(prefix: Path, *options: str) -> None:
             if count := locked.count("=="):
-                self.log.say(f"installing {count} packages on {os.environ['NODE']}")
+                self.log.say(f"installing the packages ({count}) on {os.environ['NODE']}")
             environment.install(locked, prefix, folder, options)
 
         if run["kind"] == "release":
@@ -163,13 +163,16 @@ class Agent:
             if (state := self.program_state()) and not started.is_set():
                 raise RunError(f"The image did not start: {state.get('message')}", "It needs `sh` and `sleep`.")
         idle = IdleWatch(self.run["idle"], CODE, self.log) if self.run["kind"] == "notebook" else None
+        refused: set[tuple[str, str]] = set()
         while not ended.wait(_SAVED_EVERY):
             with suppress(RequestError):
                 self.job.leave_with_peers()
             if idle:
                 idle.check()
             try:
-                self.save()
+                for name, why in self.save().items() - refused:
+                    self.log.say(f"{name} is not saved: {why}")
+                    refused.add((name, why))
             except RequestError as error:
                 self.log.say(f"the outputs are not saved yet: {error}")
         with suppress(OSError, ValueError):
@@ -192,7 +195,7 @@ class Agent:
             time.sleep(1)
         return next((said for text, said in _SYMPTOMS.items() if text in self.log.tail), ("", ""))
 
-    def save(self) -> dict[str, str]:
+    def save(self, *, is_last: bool = False) -> dict[str, str]:
         """Returns the files that cannot be stored."""
         self.log.save(self.tracking, self.logs)
         with suppress(RequestError):
@@ -200,7 +203,7 @@ class Agent:
             # A node that was cut off and returns must not overwrite what the next pod has saved.
             if pod is None or has_ended(pod):
                 return {}
-        return self.outputs.save() if self.outputs else {}
+        return self.outputs.save(is_last=is_last) if self.outputs else {}
 
     def finish(self, code: int, problem: str, remedy: str) -> int:
         """Saves everything, and reports the result unless another pod goes on."""
@@ -208,7 +211,7 @@ class Agent:
         if problem and not job.stopping.is_set():
             self.log.say(f"{problem}\n{remedy}".strip())
         try:
-            lost = "; ".join(f"{name!r}: {why}" for name, why in self.save().items())
+            lost = "; ".join(f"{name!r}: {why}" for name, why in self.save(is_last=True).items())
         except RequestError as error:
             lost = str(error)
         # If it gave up while the API is away, the Job would run the program again.

@@ -58,6 +58,8 @@ class Model:
             one["name"]: np.array(one["data"], _TYPES[one["datatype"]]).reshape(one["shape"])
             for one in request["inputs"]
         }
+        if any(None in one["data"] for one in request["inputs"]):
+            raise ValueError("a tensor cannot hold null")
         known = {one.name for one in getattr(self.metadata.get_params_schema(), "params", ())}
         params = {name: value for name, value in (request.get("parameters") or {}).items() if name in known}
         result = self.predict(self._input(arrays), params or None)

@@ -11,7 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
-from .tracking import Tracking
+from .tracking import Tracking, own_name, stored_name
 from .web import RequestError
 
 _SKIPPED = ("__pycache__", ".ipynb_checkpoints", ".venv", ".git")
@@ -30,22 +30,29 @@ class Outputs:
     def restore(self, *, is_stored: bool) -> int:
         """Fetches what earlier pods have saved, and returns the number of files. Only later changes are saved."""
         self._folder.mkdir(parents=True, exist_ok=True)
-        names = list(self._tracking.files(self._remote)) if is_stored else []
+        names = list(map(own_name, self._tracking.files(self._remote))) if is_stored else []
         with ThreadPoolExecutor(4) as pool:
-            list(pool.map(lambda name: self._tracking.download(f"{self._remote}/{name}", self._folder / name), names))
+            list(
+                pool.map(
+                    lambda name: self._tracking.download(f"{self._remote}/{stored_name(name)}", self._folder / name),
+                    names,
+                )
+            )
         self._saved = self._scan()
         return len(names)
 
-    def save(self) -> dict[str, str]:
+    def save(self, *, is_last: bool = False) -> dict[str, str]:
         """Uploads the changes. Returns the files that cannot be stored, each with the reason."""
         present = self._scan()
         self._refused = {}
+        changed = [name for name in present if present[name] != self._saved.get(name)]
         with ThreadPoolExecutor(4) as pool:
-            is_saved = list(pool.map(self._save, (name for name in present if present[name] != self._saved.get(name))))
-        # An old checkpoint goes only when its successor is stored.
+            is_saved = list(pool.map(lambda name: self._save(name, is_last=is_last), changed))
+        # An old checkpoint goes only when its successor is stored, which an open file of its kind may be.
+        unfinished = {Path(name).suffix for name in self._open if name in present}
         for name in self._saved.keys() - present.keys() if all(is_saved) else ():
-            if not os.path.lexists(self._folder / name):
-                self._tracking.delete(f"{self._remote}/{name}")
+            if not os.path.lexists(self._folder / name) and Path(name).suffix not in unfinished:
+                self._tracking.delete(f"{self._remote}/{stored_name(name)}")
                 del self._saved[name]
         return self._refused
 
@@ -58,8 +65,12 @@ class Outputs:
                     found[str(path.relative_to(self._folder))] = _version(path.stat())
         return found
 
-    def _save(self, name: str) -> bool:
+    def _save(self, name: str, *, is_last: bool) -> bool:
         try:
+            # Nobody writes any more, and a full disk would have no room for a copy.
+            if is_last:
+                self._tracking.upload(f"{self._remote}/{stored_name(name)}", self._folder / name)
+                return True
             with NamedTemporaryFile() as copy:
                 with (self._folder / name).open("rb") as file:
                     if not self._can_be_copied(name, file.fileno()):
@@ -70,13 +81,12 @@ class Outputs:
                     if name not in self._open and version != _version(os.fstat(file.fileno())):
                         return False
                 copy.flush()
-                self._tracking.upload(f"{self._remote}/{name}", Path(copy.name))
-        except FileNotFoundError:
-            return False
+                self._tracking.upload(f"{self._remote}/{stored_name(name)}", Path(copy.name))
         except (OSError, UnicodeError, RequestError) as error:
             if isinstance(error, RequestError) and error.status != 400:
                 raise
-            self._refused[name] = str(error)
+            if (self._folder / name).exists():
+                self._refused[name] = str(error)
             return False
         self._saved[name] = version
         return True

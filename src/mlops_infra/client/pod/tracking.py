@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import posixpath
+import re
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -14,12 +15,23 @@ from .web import Json, RequestError, Server
 
 LOG_PART = 2**20
 """A log is stored in files of this many bytes, so that only the last one is uploaded again."""
+_ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}
 _ARTIFACTS = "/api/2.0/mlflow-artifacts/artifacts"
 
 
 def artifact_path(uri: str) -> str:
     """The path of a URI such as `mlflow-artifacts:/1/RUN/artifacts`."""
     return urlsplit(uri).path.strip("/")
+
+
+def stored_name(name: str) -> str:
+    """A file's path as an artifact. MLflow refuses or decodes some characters."""
+    return name.translate(_ESCAPES)
+
+
+def own_name(stored: str) -> str:
+    """The reverse of `stored_name`."""
+    return re.sub("|".join(_ESCAPES.values()), lambda found: chr(int(found[0][1:], 16)), stored)
 
 
 def log_name(pod: Json) -> str:
