@@ -198,6 +198,14 @@ ml:
   # database: {address: db.example.com, name: mlflow, user: mlflow, password: {env: MLOPS_ML_DATABASE}}   # instead of ours
   # s3: {endpoint: "https://s3.example.com", bucket: ml, access_key: {env: MLOPS_ML_KEY}, secret_key: {env: MLOPS_ML_SECRET}}
 
+# The commands `mlops run`, `notebook` and `serve` (docs/how-to/run.md). They need ml.tracking.
+workbench:
+  enabled: false
+  cache_size: 30Gi                # of packages and models, on each node for each namespace
+  # package_index: https://pypi.example.com/simple
+  # hf_endpoint: https://hub.example.com
+  # ca_file: site-ca.crt
+
 # Your own Helm charts and manifests (docs/how-to/addons.md).
 addons: []
 #  - name: cert-manager

@@ -1,5 +1,6 @@
 """`mlops run` and `mlops notebook`, on a platform with two GPU workers."""
 
+import json
 import os
 import pty
 import re
@@ -123,6 +124,26 @@ def test_a_run_says_why_it_waits_and_starts_when_another_is_stopped(ada):
     wait_for(lambda: "no node has any free" in ada.listed(second)["reason"], 30)
     ada("stop", first)
     assert ada("logs", "-f", second).stdout == "mine\n"
+
+
+def test_the_program_of_a_shell_script_has_time_for_a_checkpoint(ada):
+    ada.write("inner.sh", "trap 'sleep 2; echo 1 >outputs/last; exit' TERM; echo on; while :; do sleep 1; done")
+    id_ = ada.json("run", "-d", "sh", "-c", "sh inner.sh; echo never")["id"]
+    ada.until_logged(id_, "on")
+    ada("stop", id_)
+    assert ada.json("pull", id_)["files"] == [f"outputs/{id_}/last"]
+
+
+def test_a_job_that_a_backup_brings_back_does_not_run_again(lab, ada):
+    id_ = ada.json("run", "echo", "once")["id"]
+    job, secret = json.loads(lab.kubectl(f"-n apps get job,secret run-{id_} -o json"))["items"]
+    lab.kubectl(f"-n apps wait --for=condition=Complete job/run-{id_}")
+    lab.kubectl(f"-n apps delete job run-{id_} --cascade=foreground")
+    wait_for(lambda: id_ not in lab.kubectl("-n apps get secrets"))
+    del job["spec"]["selector"], job["metadata"]["annotations"]["mlops/result"], secret["metadata"]["ownerReferences"]
+    job["spec"]["template"]["metadata"]["labels"] = {"mlops/id": id_}
+    lab.kubectl(f"create -f - <<'END'\n{json.dumps(secret)}{json.dumps(job)}\nEND")
+    assert ada("logs", "-f", id_, timeout=90).stdout == "once\n"
 
 
 def test_a_failing_rank_ends_the_others(ada):

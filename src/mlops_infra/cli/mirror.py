@@ -103,16 +103,21 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
     models: list[str] = typer.Option(
         [], "--model", metavar="ORG/NAME[:GLOB]", help="A model from Hugging Face, or some of its files (repeatable)."
     ),
+    images: list[str] = typer.Option(
+        [], "--image", metavar="IMAGE", help="An image from a public registry (repeatable)."
+    ),
     python: str = typer.Option(
         "", "--python", metavar="VERSION", help="The Python of the runs. Default: the project's, else 3.13."
     ),
 ) -> None:
-    """Add Python packages and Hugging Face models to a mirror.
+    """Add Python packages, Hugging Face models and images to a mirror.
 
     Examples:  mlops-infra mirror add /srv/mirror --project ~/churn --package 'xgboost<4'
     mlops-infra mirror add --model 'google-t5/t5-small:*.json,*.safetensors'
     """
+    from mlops_infra.app.user_addons.mirror import add_image
     from mlops_infra.client.project import PYTHONS
+    from mlops_infra.mirror import Homes
     from mlops_infra.mirror.layout import MirrorLayout, default_directory
     from mlops_infra.mirror.models import add_model
     from mlops_infra.mirror.progress import Say
@@ -122,11 +127,13 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
     from mlops_infra.ui import mirror as ui
     from mlops_infra.ui.lab import progress
 
-    if not (projects or packages or models):
-        raise UsageError("nothing to add", remedy="use --project, --package or --model")
+    if not (projects or packages or models or images):
+        raise UsageError("nothing to add", remedy="use --project, --package, --model or --image")
     if python and python not in PYTHONS:
         raise UsageError(f"--python {python}: it is one of {', '.join(sorted(PYTHONS))}")
     layout, say = MirrorLayout((directory or default_directory()).resolve()), Say(progress())
+    for image in images:
+        add_image(layout, Homes(), image, say)
     for model in models:
         add_model(layout.huggingface, model, say)
     if projects or packages:

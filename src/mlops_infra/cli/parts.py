@@ -44,6 +44,7 @@ PARTS = {
     "gpu": Part(_MONITORING | {"gpu", "gpu-hosts"}, ("nodes",)),
     "ml": Part(_MONITORING | {"ml", "ml-hosts", "queue", "workbench", "access", "volumes"}),
     "queue": Part(_MONITORING | {"queue", "access"}, status_of="ml"),
+    "workbench": Part(_MONITORING | {"workbench", "hosts", "ml", "ml-hosts", "access"}, status_of="ml"),
     "addons": Part(frozenset({"addons"}), ("nodes",)),
     "access": Part(frozenset({"access"}), ("nodes",)),
     "security": Part(frozenset({"access", "firewall", "firewall-kept", "record"}), ("nodes",)),

@@ -5,11 +5,14 @@ from __future__ import annotations
 import sys
 import webbrowser
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import asdict
+from datetime import UTC, datetime, timedelta
 from socket import socket
 
 from mlops_infra.client.follow import Follower
 from mlops_infra.client.notebook import Forward
+from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.runs import Run, stop
 from mlops_infra.client.screen import Screen
 from mlops_infra.client.session import Session
@@ -52,6 +55,8 @@ def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> Non
     screen.say(
         f"{run.kind} {run.id}, at {session.tracking.server.url}/#/experiments/{run.experiment_id}/runs/{run.run}"
     )
+    if datetime.fromisoformat(expires := session.login.expires) < datetime.now(UTC) + timedelta(days=7):
+        screen.say(f"your grant expires on {expires[:10]} at {expires[11:16]} UTC; a run saves nothing after that")
     if detach:
         screen.say(_how_to_return(run))
         screen.answer(asdict(run), run.id)
@@ -66,8 +71,9 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
         screen.say(
             f"{run.id} has ended with exit code {run.exit_code}" if run.exit_code else f"{run.id} was {run.state}"
         )
-    if "outputs" in session.tracking.entries(run.artifacts):
-        screen.say(f"to fetch its files: mlops pull {run.id}")
+    with suppress(RequestError):
+        if "outputs" in session.tracking.entries(run.artifacts):
+            screen.say(f"to fetch its files: mlops pull {run.id}")
     return run.exit_code or (ExitCode.DONE if run.state == "finished" else ExitCode.FAILED)
 
 

@@ -84,7 +84,11 @@ class Follower:
 
     def _explain(self, job: Json) -> None:
         (self.run,) = with_reasons(self.session, [job])
-        self._tell(f"waiting: {self.run.reason}" if self.run.state == "waiting" else "")
+        # After its last pod, a Job takes a moment to end.
+        is_between = (
+            self._shown and not self.pods and not job["spec"].get("suspend") and not job["status"].get("failed")
+        )
+        self._tell(f"waiting: {self.run.reason}" if self.run.state == "waiting" and not is_between else "")
         if self.run.state == "running" and not self._is_live:
             self.show_stored()  # A viewer may not connect to pods.
 

@@ -66,6 +66,8 @@ def _explained(error: Exception) -> InfraError:
 
 def main() -> NoReturn:
     gc.set_threshold(100_000, 50, 50)
+    # httpx would load its own command line, with rich: a tenth of the time of `ps`. It works without.
+    sys.modules["httpx._main"] = None  # type: ignore[assignment]
     code = run(sys.argv[1:])
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError, ValueError):

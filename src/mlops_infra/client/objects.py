@@ -15,10 +15,12 @@ from mlops_infra.client.pod.environment import CONTROL, DRIVER
 from mlops_infra.client.pod.job import GROUPS, ID
 from mlops_infra.client.pod.web import Json
 
+SETTINGS = "mlops-workbench"
+"""The ConfigMap that `up` puts into each namespace."""
 ABOUT = "mlops/about"
 """The annotation of a Job with what `mlops ps` shows."""
-GRACE = 120
-"""The seconds between SIGTERM and SIGKILL."""
+GRACE = 240
+"""The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
 _RETRIES = 20
 """How often a run may lose its node."""
 _CONTROL = CONTROL.as_posix()
@@ -30,12 +32,23 @@ until [ -e {_CONTROL}/start ]; do sleep 0.05; done
 exec >{_CONTROL}/output 2>&1
 "$@" &
 program=$!
-trap 'kill -TERM $program' TERM
-while wait $program; code=$?; kill -0 $program 2>/dev/null; do :; done
+tenths={GRACE * 5} others=$program
+[ $$ != 1 ] || others=-1
+trap ': >{_CONTROL}/stopped' TERM
+wait $program; code=$?
+if [ -e {_CONTROL}/stopped ]; then
+  for whom in $program $others; do
+    kill -TERM $whom
+    while kill -0 $whom && [ $((tenths -= 1)) -gt 0 ]; do sleep 0.1; done
+  done
+  kill -KILL $others; wait $program; code=$?
+fi 2>/dev/null
 echo $code >{_CONTROL}/exit
 exit $code
 """
-"""Runs the program when the agent has prepared all, in any image with a shell."""
+"""Runs the program when the agent has prepared all, in any image with a shell.
+
+SIGTERM goes to the program, and then to what it leaves behind, such as the Python of a shell script."""
 _VARIABLES = {
     # torch asks for the user's name, and this user ID has none in /etc/passwd.
     "USER": "mlops",
@@ -106,6 +119,11 @@ def uv_image(settings: Json, python: str) -> str:
     )
 
 
+def site_variables(settings: Json, recipe: Recipe) -> dict[str, str]:
+    """The platform's variables, without those that would hide a secret of the user."""
+    return {name: value for name, value in settings["variables"].items() if name not in recipe.secrets}
+
+
 def literal(text: str) -> str:
     """The kubelet would replace `$(NAME)` and `$$` in commands and variables."""
     return re.sub(r"\$(?=[$(])|(?<=\$)\$", "$$", text)
@@ -115,7 +133,7 @@ def container(
     name: str, image: str, command: Iterable[str], env: Mapping[str, str], *secrets: str, **fields: str
 ) -> Json:
     """A container with the variables of these Secrets, and with `fields` of its pod as variables."""
-    mounts = {name: f"/{name}" for name in ("work", "cache", "tmp")}
+    mounts = {name: f"/{name}" for name in ("work", "cache", "tmp")} | {"site": "/etc/mlops/site"}
     mounts |= {"shm": "/dev/shm", "programs": "/etc/mlops/mlops_pod"}  # noqa: S108
     return {
         "name": name,
@@ -171,6 +189,7 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
             {"name": "cache", "persistentVolumeClaim": {"claimName": "mlops-cache"}},
             # The default of 64 MiB is too small for a DataLoader's batches.
             {"name": "shm", "emptyDir": {"medium": "Memory"}},
+            {"name": "site", "configMap": {"name": SETTINGS}},
             {"name": "programs", "configMap": {"name": programs()["metadata"]["name"]}},
         ],
     }
@@ -179,7 +198,11 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
 
 def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) -> Json:
     """The Job of a run. `about` has its id, its person and its place in MLflow; `release` is for `pod.release`."""
-    name, image, site = f"{recipe.kind}-{about['id']}", uv_image(settings, recipe.python), settings["variables"]
+    name, image, site = (
+        f"{recipe.kind}-{about['id']}",
+        uv_image(settings, recipe.python),
+        site_variables(settings, recipe),
+    )
     own = {"POD": "metadata.name", "NAMESPACE": "metadata.namespace", "NODE": "spec.nodeName"}
     for_uv = {key: value for key, value in recipe.env.items() if not key.startswith(("MLFLOW_", "PYTHON", "PATH"))}
     agent = container("agent", image, own_program("agent"), site | for_uv, name, **own)
@@ -187,7 +210,6 @@ def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) ->
     tags = {"mlops.id": about["id"], **{key: value for key, value in recipe.tags.items() if ".git." in key}}
     env = site | {"MLOPS_RUN": about["id"], "MLFLOW_RUN_CONTEXT": json.dumps(tags)}
     env |= {"MLFLOW_EXPERIMENT_ID": about["experiment_id"]} if "MLFLOW_EXPERIMENT_NAME" not in recipe.env else {}
-    env |= {"MLFLOW_RUN_ID": about["run"]} if recipe.is_continued else {}
     program = container(
         "program", recipe.image or image, ["sh", "-c", _PROGRAM, "sh", *recipe.command], env | recipe.env, name
     )

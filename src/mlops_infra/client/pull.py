@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import filecmp
+import hashlib
 import io
 import json
 import tarfile
@@ -10,6 +11,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from mlops_infra.client.login import home
 from mlops_infra.client.pod.tracking import own_name, stored_name
 from mlops_infra.client.runs import Run
 from mlops_infra.client.session import Session
@@ -38,7 +40,10 @@ def pull(session: Session, run: Run, to: Path | None, *, overwrite: bool) -> lis
         differing = [name for name in present if not filecmp.cmp(folder / name, Path(staged, name), shallow=False)]
         sent = _sent(session, run) if differing and run.kind == "notebook" else {}
         real = {name: (folder / name).resolve().relative_to(top).as_posix() for name in differing}
-        if changed := [name for name, one in real.items() if one not in sent or sent[one] != (top / one).read_bytes()]:
+        changed = [name for name, one in real.items() if one not in sent or sent[one] != (top / one).read_bytes()]
+        note = home() / "pulled" / run.id
+        pulled = set(note.read_text("ascii").split()) if note.exists() else set()
+        if changed := [name for name in changed if _mark(name, folder / name) not in pulled]:
             raise InfraError(
                 f"Nothing was fetched: these files in {folder} have other content",
                 details="\n".join(changed[:20]),
@@ -50,7 +55,15 @@ def pull(session: Session, run: Run, to: Path | None, *, overwrite: bool) -> lis
             if path.is_file():
                 Path(staged, name).chmod(path.stat().st_mode)
             Path(staged, name).replace(path)
+    note.parent.mkdir(parents=True, exist_ok=True)
+    note.write_text("\n".join(_mark(name, folder / name) for name in names), "ascii")
     return [folder / name for name in names]
+
+
+def _mark(name: str, file: Path) -> str:
+    """A digest by which the next pull knows a file that nobody has changed here."""
+    with file.open("rb") as content:
+        return hashlib.file_digest(content, lambda: hashlib.sha256(name.encode())).hexdigest()
 
 
 def _sent(session: Session, run: Run) -> dict[str, bytes]:

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 
 from mlops_infra.client.objects import ABOUT, GRACE
 from mlops_infra.client.pod.job import ID, RESULT, conditions, has_ended
-from mlops_infra.client.pod.tracking import artifact_path
+from mlops_infra.client.pod.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.client.pod.web import Json, RequestError
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UsageError
@@ -123,9 +123,11 @@ def find_run(session: Session, name: str) -> Run:
     tracking, asked = session.tracking, name
     name = model_version(session, name).get("run_id", "") if name.startswith("models:") else name.rpartition("-")[2]
     if re.fullmatch(r"[0-9a-f]{32}", name):
-        name = _tags(tracking.get("runs/get", run_id=name)["run"]).get("mlops.id", "")
+        name = tags_of(tracking.get("runs/get", run_id=name)["run"]).get("mlops.id", "")
     if re.fullmatch(r"[0-9a-f]{8}", name):
-        for job in session.items("jobs", f"{ID}={name}"):
+        for job in session.items("jobs", f"{ID}={name}", everywhere=True):
+            if (namespace := job["metadata"]["namespace"]) != session.namespace:
+                raise InfraError(f"{asked} is in another namespace", remedy=f"export MLOPS_NAMESPACE={namespace}")
             return run_of(job)
         experiments = [
             one["experiment_id"] for one in tracking.post("experiments/search", max_results=10_000)["experiments"]
@@ -157,12 +159,8 @@ def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str],
         time.sleep(1)
 
 
-def _tags(run: Json) -> dict[str, str]:
-    return {one["key"]: one["value"] for one in run["data"].get("tags", ())}
-
-
 def _recorded(found: Json) -> Run:
-    tags, info = _tags(found), found["info"]
+    tags, info = tags_of(found), found["info"]
     return Run(
         id=tags["mlops.id"],
         kind=tags["mlops.kind"],
@@ -175,4 +173,5 @@ def _recorded(found: Json) -> Run:
         artifacts=artifact_path(info["artifact_uri"]),
         submitted=f"{datetime.fromtimestamp(info['start_time'] // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}",
         state={"FINISHED": "finished", "FAILED": "failed"}.get(info["status"], "stopped"),
+        exit_code=int(tags[EXIT_CODE]) if EXIT_CODE in tags else None,
     )

@@ -4,7 +4,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from mlops_infra.client.objects import Recipe, container, made, own_program, plural, pod, resources, uv_image
+from mlops_infra.client.objects import (
+    Recipe,
+    container,
+    made,
+    own_program,
+    plural,
+    pod,
+    resources,
+    site_variables,
+    uv_image,
+)
 from mlops_infra.client.pod.environment import CODE, SITE, WORK
 from mlops_infra.client.pod.release import GATEWAY_PORT, METRICS_PORT, STORED, VERSION
 from mlops_infra.client.pod.web import Json
@@ -63,7 +73,11 @@ def release_of(asked: Serving, recipe: Recipe, version: str, stored: str, *, set
         # Loading the model is no load.
         "behavior": {"scaleUp": {"stabilizationWindowSeconds": 60}},
     }
-    budget = {"maxUnavailable": 1, "selector": {"matchLabels": {"app.kubernetes.io/name": name}}}
+    budget = {
+        "maxUnavailable": 1,
+        "unhealthyPodEvictionPolicy": "AlwaysAllow",
+        "selector": {"matchLabels": {"app.kubernetes.io/name": name}},
+    }
     serving = served(name, asked.replicas, _NGINX)
     serving += (
         made("HorizontalPodAutoscaler", name, own, spec=scaling),
@@ -79,7 +93,7 @@ def release_of(asked: Serving, recipe: Recipe, version: str, stored: str, *, set
 
 
 def _template(asked: Serving, recipe: Recipe, labels: dict[str, str], stored: str, *, settings: Json, gpu: str) -> Json:
-    image, site, version = uv_image(settings, recipe.python), settings["variables"], labels[VERSION]
+    image, site, version = uv_image(settings, recipe.python), site_variables(settings, recipe), labels[VERSION]
     env = site | {"PORT": str(asked.port)}
     if not recipe.image:
         prefix = f"{WORK.as_posix()}/environment"

@@ -14,18 +14,19 @@ from dataclasses import replace
 from functools import cached_property
 from threading import Thread
 from typing import Any, TypeVar
+from urllib.request import getproxies
 
 import httpx
 import kr8s.asyncio
 
 from mlops_infra.client.login import NEW_GRANT, Login
+from mlops_infra.client.objects import SETTINGS
 from mlops_infra.client.pod.job import content_type, path_of
 from mlops_infra.client.pod.tracking import Tracking
 from mlops_infra.client.pod.web import Json
 from mlops_infra.errors import InfraError, UnreachableError
 
 _Result = TypeVar("_Result")
-SETTINGS = "mlops-workbench"
 
 
 class ExistsError(InfraError):
@@ -117,7 +118,10 @@ class Session:
 
     def _unreachable(self, details: str) -> UnreachableError:
         brief = f"The Kubernetes API of {self.login.platform} does not answer"
-        return UnreachableError(brief, details=details, remedy="Check your network or VPN, and try again.")
+        remedy = "Check your network or VPN, and try again."
+        if getproxies().keys() & {"https", "all"}:
+            remedy += " To go past your proxy, put the API's name or address into NO_PROXY; a range has no effect."
+        return UnreachableError(brief, details=details, remedy=remedy)
 
 
 class Tunnel:

@@ -49,10 +49,16 @@ class Submission:
         """A run of the working tree around the current folder. `more` are packages besides the project's."""
         tree = read_tree(Path.cwd(), with_outputs=asked.kind == "release")
         for name, why in tree.left_out.items():
-            say(f"{name} is left out: {why}")
+            if Path(name).is_relative_to(tree.folder) or Path(tree.folder).is_relative_to(Path(name).parent):
+                say(f"{name} is left out: {why}")
         needs, python = (None, "") if asked.image else dependencies(tree, asked.command, more)
         if needs and not needs["source"] and tree.files.keys() & {"environment.yml", "environment.yaml", "Pipfile"}:
             say("the files of conda and Pipenv are not read: write a requirements.txt, or use --image")
+        if needs and re.search(r"//[^/\s:]+:(?!\$\{)[^/\s]+@", " ".join([*needs["indexes"], *needs["packages"]])):
+            remedy = "Write ${NAME} in its place, and pass it with --secret NAME."
+            raise UsageError(
+                "The address of an index or package has a password, which others could read", remedy=remedy
+            )
         own = own_experiment(tree, asked.command) if asked.kind == "run" else None
         experiment = asked.experiment or own or asked.env.get("MLFLOW_EXPERIMENT_NAME") or tree.root.name
         recipe = replace(

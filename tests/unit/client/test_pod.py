@@ -16,7 +16,7 @@ import pytest
 from mlops_infra.client.pod import cache, log, outputs
 from mlops_infra.client.pod.environment import check_driver, shared_part
 from mlops_infra.client.pod.job import RunError
-from mlops_infra.client.pod.release import is_bad
+from mlops_infra.client.pod.release import is_bad, refuses_callers
 from mlops_infra.client.pod.web import RequestError
 
 SIZE = 2**20
@@ -163,3 +163,25 @@ def test_a_log_continues_at_the_clients_byte(tmp_path):
 def test_a_full_disk_does_not_stop_the_program():
     (lines := log.Log(Path("/dev/full"))).add(b"last words")
     assert lines.tail == b"last words"
+
+
+@pytest.mark.parametrize("name", ["old", "old2"])
+def test_a_checkpoint_that_was_cut_short_replaces_nothing(kept, store, name):
+    Path("old").unlink()
+    Path(name).write_text("w")
+    kept.broken_off = Path(name).stat().st_mtime
+    kept.save(is_last=True)
+    assert store == {"out/old": b"whole", f"out/{name}.partial": b"w"}
+
+
+def test_a_linked_folder_is_saved_once(kept, store, tmp_path_factory):
+    ((other := tmp_path_factory.mktemp("other")) / "a#1").write_text("1")
+    for link, target in {"logs": other, "self": ".", "top": "/", other / "loop": other}.items():
+        Path(link).symlink_to(target)
+    kept.save()
+    assert store.keys() == {"out/old", "out/logs/a~231"}
+
+
+@pytest.mark.parametrize(("refused_before", "verdict"), [(0, True), (900, False)])
+def test_a_canary_may_refuse_only_what_was_refused_before(refused_before, verdict):
+    assert refuses_callers(Counter(refused=9), Counter(all=100, refused=refused_before)) is verdict

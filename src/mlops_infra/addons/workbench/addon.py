@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from pathlib import Path
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.capabilities import IsMonitored, RunsOnHosts
+from mlops_infra.addons.capabilities import HasInputs, IsMonitored, RunsOnHosts
 from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.core import API, Resource, Shell, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
@@ -20,6 +23,7 @@ from mlops_infra.resources import ApiObjects, Directory, kubectl_prelude
 
 __all__ = ["ADDON"]
 
+_CA = "workbench.ca_file"
 _CACHE = "/var/lib/mlops-infra/cache"
 _FREE_VOLUMES = """\
 released=$(kubectl get pv -l mlops/cache -o 'jsonpath={.items[?(@.status.phase=="Released")].metadata.name}')
@@ -63,6 +67,8 @@ def _variables(cluster: Cluster) -> dict[str, str]:
         found |= {"PIP_TRUSTED_HOST": urlsplit(index).netloc} if index.startswith("http:") else {}
     if own.hf_endpoint:
         found["HF_ENDPOINT"] = own.hf_endpoint
+    if own.ca_file:
+        found |= dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "GIT_SSL_CAINFO"), "/etc/mlops/site/ca.crt")
     if proxy := proxy_environment(cluster):
         mirrors = (urlsplit(url).hostname or "" for url in (index, own.hf_endpoint) if url)
         proxy["NO_PROXY"] = ",".join((proxy["NO_PROXY"], "127.0.0.1", mlflow, s3, *mirrors))
@@ -70,9 +76,13 @@ def _variables(cluster: Cluster) -> dict[str, str]:
     return found
 
 
-class Workbench(RunsOnHosts, IsMonitored):
+class Workbench(RunsOnHosts, HasInputs, IsMonitored):
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
         return ("workbench",) * cluster.workbench.enabled
+
+    def with_inputs(self, cluster: Cluster, context: PhaseContext, base: Path) -> PhaseContext:
+        name = cluster.workbench.ca_file
+        return replace(context, texts={**context.texts, _CA: referenced_text(base, name, _CA)}) if name else context
 
     def after(self, cluster: Cluster) -> Iterable[StepId]:
         return (StepId("access", API),)
@@ -99,7 +109,8 @@ class Workbench(RunsOnHosts, IsMonitored):
         }
         login = serving_login(Stores(cluster, context))
         variables = login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
-        shared = {"settings": json.dumps(settings, indent=1), "login": variables, "rights": _RIGHTS}
+        files = {"settings.json": json.dumps(settings, indent=1), "ca.crt": context.texts.get(_CA, "")}
+        shared = {"files": files, "login": variables, "rights": _RIGHTS}
         for team in cluster.access.operator_namespaces:
             yield from manifests("workbench/team", cluster, team=team, cache=f"{_CACHE}/{team}", **shared)
 

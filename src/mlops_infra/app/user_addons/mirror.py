@@ -11,20 +11,20 @@ from mlops_infra.app.user_addons.prepare import prepare
 from mlops_infra.core import Emit
 from mlops_infra.mirror import Homes
 from mlops_infra.mirror.layout import MirrorLayout
-from mlops_infra.mirror.progress import MirrorError, say_through
+from mlops_infra.mirror.progress import MirrorError, Say, say_through
 from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import replace_file
 from mlops_infra.model.site import Site
 from mlops_infra.transport.registry import ImageName
 
-__all__ = ["mirror_addons"]
+__all__ = ["add_image", "mirror_addons"]
 
 
 def mirror_addons(cluster: Cluster, config: Path, directory: Path, homes: Homes, emit: Emit) -> None:
     """After the mirror is built. Adds all that it can; then raises MirrorError with what is missing."""
     layout, say, missing = MirrorLayout(directory), say_through(emit), []
-    client, images = RegistryClient(homes, layout.products.root / "downloads"), dict[str, None]()
+    images = dict[str, None]()
     for one in prepare(cluster, Site(config.absolute()), Helm(layout.files.absolute().as_uri())):
         missing += [f"{one.declared.name}: {one.problem}"] if one.problem else []
         if one.chart and one.chart.unrendered and "images" not in one.declared.model_fields_set:
@@ -36,20 +36,27 @@ def mirror_addons(cluster: Cluster, config: Path, directory: Path, homes: Homes,
             target.parent.mkdir(parents=True, exist_ok=True)
             replace_file(target, one.chart.archive, 0o644)
             say(f"file {target.relative_to(layout.files)}")
-    there = set(layout.registry.references())
     for image in images:
-        name, _, digest = image.partition("@")
-        named = ImageName.of(name)
-        reference = f"{named.registry}/{named.repository}:{named.tag}"
-        if reference not in there or digest:
-            say(f"image {image}")
-            try:
-                client.mirror(reference, layout.registry, digest)
-            except (MirrorError, ValueError) as error:
-                missing.append(f"{image}: {getattr(error, 'brief', error)}")
+        try:
+            add_image(layout, homes, image, say)
+        except MirrorError as error:
+            missing.append(error.brief)
     if missing:
         remedy = "Correct it and run again. Images that need a login stay in their own registry."
         raise MirrorError("the mirror lacks parts of `addons`", details="\n".join(missing), remedy=remedy)
+
+
+def add_image(layout: MirrorLayout, homes: Homes, image: str, say: Say) -> None:
+    """Copies an image from its registry, unless the mirror has it. Raises MirrorError."""
+    name, _, digest = image.partition("@")
+    named = ImageName.of(name)
+    reference = f"{named.registry}/{named.repository}:{named.tag}"
+    if reference not in layout.registry.references() or digest:
+        say(f"image {image}")
+        try:
+            RegistryClient(homes, layout.products.root / "downloads").mirror(reference, layout.registry, digest)
+        except (MirrorError, ValueError) as error:
+            raise MirrorError(f"{image}: {getattr(error, 'brief', error)}") from error
 
 
 def _images(value: Any) -> Iterator[str]:

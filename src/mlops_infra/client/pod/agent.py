@@ -29,14 +29,13 @@ from .job import (
     RunError,
     StoppedError,
     conditions,
-    has_ended,
     is_leaving,
     state_of,
 )
 from .log import Log
 from .outputs import Outputs
 from .release import Release
-from .tracking import Tracking, log_name
+from .tracking import EXIT_CODE, Tracking, log_name, tags_of
 from .web import Json, RequestError
 
 _SAVED_EVERY = 15
@@ -71,7 +70,7 @@ class Agent:
         except RunError as error:
             problem = (error.args[0], error.args[1])
         except RequestError as error:
-            problem = (f"A request has failed: {error}", f"mlops run --again {self.run['id']}")
+            problem = (f"A request has failed: {error}", "Try again.")
         except Exception as error:
             self.log.say(traceback.format_exc())
             problem = (f"The run could not be prepared: {error}", DISK_REMEDY * ("No space" in str(error)))
@@ -81,8 +80,12 @@ class Agent:
         run = self.run
         with ThreadPoolExecutor() as pool:
             unpacked = pool.submit(self.unpack)
+            record = pool.submit(self.tracking.get, "runs/get", run_id=run["run"])
             stored = self.tracking.entries(run["artifacts"])
             unpacked.result()
+        # The last pod was evicted while it saved, or a backup has brought the Job back.
+        if code := tags_of(record.result()["run"]).get(EXIT_CODE):
+            return int(code)
         prefix = self.install(is_resolved="requirements.lock" in stored) if run["needs"] else None
         self.pruning.start()
         if run["kind"] == "release":
@@ -92,7 +95,7 @@ class Agent:
         if count := outputs.restore(is_stored="outputs" in stored):
             self.log.say(f"started again on {os.environ['NODE']}, with the saved files ({count})")
         self.outputs = outputs
-        return self.supervise(self.start_script(prefix, self.job.meet_peers()))
+        return self.supervise(self.start_script(prefix, self.job.meet_peers(), is_new="logs" not in stored))
 
     def unpack(self) -> None:
         (CODE / self.run["folder"]).mkdir(parents=True)
@@ -130,12 +133,15 @@ class Agent:
         environment.install_local(locked, prefix, folder)
         return prefix
 
-    def start_script(self, prefix: Path | None, first: str) -> str:
+    def start_script(self, prefix: Path | None, first: str, *, is_new: bool) -> str:
         """What the program's container reads before it starts the program."""
         group = {"MASTER_ADDR": first, "MASTER_PORT": 29500, "NODE_RANK": self.job.rank, "NNODES": self.job.size}
         values = {"PET_NPROC_PER_NODE": self.run["gpus"] or 1, **{f"PET_{key}": group[key] for key in group}}
         if self.job.size > 1:
             values |= {**group, "RANK": self.job.rank, "WORLD_SIZE": self.job.size, "LOCAL_RANK": 0}
+        # MLflow would fail a second process that logs another value for a parameter.
+        if self.run["is_continued"] and is_new and self.job.rank == "0":
+            values["MLFLOW_RUN_ID"] = self.run["run"]
         lines = [f"cd {shlex.quote(str(CODE / self.run['folder']))}"]
         if prefix:
             values |= {"VIRTUAL_ENV": prefix, "UV_PROJECT_ENVIRONMENT": prefix, "UV_NO_SYNC": 1}
@@ -152,6 +158,8 @@ class Agent:
                 started.set()
                 while text := pipe.read(2**16):
                     self.log.add(text)
+            if self.outputs and _exit_code():
+                self.outputs.broken_off = time.time()
             ended.set()
 
         os.mkfifo(CONTROL / "output")
@@ -175,9 +183,7 @@ class Agent:
                     refused.add((name, why))
             except RequestError as error:
                 self.log.say(f"the outputs are not saved yet: {error}")
-        with suppress(OSError, ValueError):
-            return int((CONTROL / "exit").read_text("ascii"))
-        return 128 + signal.SIGKILL
+        return _exit_code()
 
     def program_state(self) -> Json:
         """What the kubelet reports about the program's container once it has ended."""
@@ -197,29 +203,29 @@ class Agent:
 
     def save(self, *, is_last: bool = False) -> dict[str, str]:
         """Returns the files that cannot be stored."""
-        self.log.save(self.tracking, self.logs)
-        with suppress(RequestError):
-            pod = self.job.pods().get(self.job.pod_name)
-            # A node that was cut off and returns must not overwrite what the next pod has saved.
-            if pod is None or has_ended(pod):
-                return {}
-        return self.outputs.save(is_last=is_last) if self.outputs else {}
+        try:
+            return self.outputs.save(is_last=is_last) if self.outputs and not self.job.is_replaced() else {}
+        finally:
+            self.log.save(self.tracking, self.logs)
 
     def finish(self, code: int, problem: str, remedy: str) -> int:
         """Saves everything, and reports the result unless another pod goes on."""
         job = self.job
         if problem and not job.stopping.is_set():
             self.log.say(f"{problem}\n{remedy}".strip())
+        self.tracking.server.patience = 3600
         try:
             lost = "; ".join(f"{name!r}: {why}" for name, why in self.save(is_last=True).items())
-        except RequestError as error:
+        except Exception as error:
             lost = str(error)
         # If it gave up while the API is away, the Job would run the program again.
         job.server.patience = float("inf")
         if code:
             job.leave_with_peers()
         pod, now = job.pods().get(job.pod_name), job.api("GET", f"jobs/{job.name}")
-        is_stopped = job.stopping.is_set() or pod is None or is_leaving(pod)
+        is_complete = not (code or lost or (CONTROL / "stopped").exists()) and job.size == 1
+        is_stopped = not is_complete and (job.stopping.is_set() or pod is None or is_leaving(pod))
+        self.tracking.server.patience = 60
         if lost and not problem:
             code, problem, remedy = code or 1, f"Not all outputs were saved: {lost[:2000]}", ""
         with suppress(RequestError):
@@ -233,9 +239,17 @@ class Agent:
             return 128 + signal.SIGTERM
         if now and RESULT not in now["metadata"]["annotations"] and (code or job.size == 1):
             job.report(code, problem, remedy)
+            with suppress(RequestError):
+                self.tracking.post("runs/set-tag", run_id=self.run["run"], key=EXIT_CODE, value=str(code))
         if self.pruning.is_alive():
             self.pruning.join(60)
         return code
+
+
+def _exit_code() -> int:
+    with suppress(OSError, ValueError):
+        return int((CONTROL / "exit").read_text("ascii"))
+    return 128 + signal.SIGKILL
 
 
 def _let_start(script: str) -> None:

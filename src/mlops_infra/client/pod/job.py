@@ -100,6 +100,14 @@ class Job:
             one["metadata"]["name"]: one for one in self.api("GET", "pods", labelSelector=f"{ID}={self.id}")["items"]
         }
 
+    def is_replaced(self) -> bool:
+        """Whether this pod was given up while its node was cut off. Without an API no other pod can have started."""
+        try:
+            pod = self.pods().get(self.pod_name)
+        except RequestError as error:
+            return error.status == 401  # The token of a deleted pod is void.
+        return pod is None or has_ended(pod)
+
     def last_lines(self, pod: str) -> bytes:
         """The end of the log of a pod's program."""
         return self.server.send(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -26,6 +27,8 @@ class Outputs:
         self._open: dict[str, int] = {}
         """The size of each file that was open for writing at the last attempt."""
         self._refused: dict[str, str] = {}
+        self.broken_off = float("inf")
+        """The time at which the program was killed, or has failed."""
 
     def restore(self, *, is_stored: bool) -> int:
         """Fetches what earlier pods have saved, and returns the number of files. Only later changes are saved."""
@@ -57,16 +60,29 @@ class Outputs:
         return self._refused
 
     def _scan(self) -> dict[str, tuple[int, ...]]:
-        found = {}
-        for parent, folders, names in os.walk(self._folder):
-            folders[:] = [name for name in folders if name not in _SKIPPED]
-            for path in filter(Path.is_file, (Path(parent, name) for name in names)):
-                with suppress(FileNotFoundError):
-                    found[str(path.relative_to(self._folder))] = _version(path.stat())
+        found, seen = {}, {self._folder.resolve()}
+        for parent, folders, names in os.walk(self._folder, followlinks=True):
+            for path in [Path(parent, name) for name in folders]:
+                # A link counts if it leads to other files than those that are saved anyway.
+                real = Path(os.path.realpath(path))
+                is_link = real != Path(os.path.realpath(parent), path.name)
+                if path.name in _SKIPPED or (
+                    is_link and any(real.is_relative_to(one) or one.is_relative_to(real) for one in seen)
+                ):
+                    folders.remove(path.name)
+                elif is_link:
+                    seen.add(real)
+            for path in (Path(parent, name) for name in names):
+                with suppress(OSError):
+                    if path.is_file():
+                        found[str(path.relative_to(self._folder))] = _version(path.stat())
         return found
 
     def _save(self, name: str, *, is_last: bool) -> bool:
         try:
+            if self._is_cut_short(name):
+                self._tracking.upload(f"{self._remote}/{stored_name(name)}.partial", self._folder / name)
+                return False
             # Nobody writes any more, and a full disk would have no room for a copy.
             if is_last:
                 self._tracking.upload(f"{self._remote}/{stored_name(name)}", self._folder / name)
@@ -85,11 +101,19 @@ class Outputs:
         except (OSError, UnicodeError, RequestError) as error:
             if isinstance(error, RequestError) and error.status != 400:
                 raise
-            if (self._folder / name).exists():
+            if os.path.lexists(self._folder / name):
                 self._refused[name] = str(error)
             return False
         self._saved[name] = version
         return True
+
+    def _is_cut_short(self, name: str) -> bool:
+        """Whether the program died just as it wrote a file, which is smaller than its last version or its like."""
+        if (about := (self._folder / name).stat()).st_mtime < self.broken_off - 2:
+            return False
+        saved, form = dict(self._saved), re.sub(r"\d+", "", name)
+        like = [name] if name in saved else [one for one in saved if re.sub(r"\d+", "", one) == form]
+        return about.st_size < min((saved[one][0] for one in like), default=0)
 
     def _can_be_copied(self, name: str, file: int) -> bool:
         """Whether nobody writes the file, or it is a log that stays open.

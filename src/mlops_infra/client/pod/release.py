@@ -29,6 +29,12 @@ def is_bad(canary: Counter[str], serving: Counter[str], *, is_final: bool) -> bo
     return canary["failed"] > (allowed if is_final else allowed + 3)
 
 
+def refuses_callers(canary: Counter[str], serving: Counter[str]) -> bool:
+    """Whether the canary answers 4xx far more often. Some of these, counted as `refused`, are the callers' mistakes."""
+    new, old = (one["refused"] / max(one["refused"] + one["all"], 1) for one in (canary, serving))
+    return canary["refused"] >= 5 and new > old + 0.5
+
+
 def is_rolled_out(deployment: Json) -> bool:
     status, wanted = deployment["status"], deployment["spec"]["replicas"]
     is_seen = status.get("observedGeneration") == deployment["metadata"]["generation"]
@@ -56,6 +62,8 @@ class Release:
         self.path = f"deployments/{self.name}"
 
     def roll_out(self) -> None:
+        # Half a release must not be left unwatched.
+        self.job.server.patience = 3600
         running = self.job.api("GET", self.path)
         if running is None or not self._has_this_version(running):
             self._store()
@@ -67,7 +75,10 @@ class Release:
                 self._try_canary()
                 self.job.api("PATCH", self.path, switch(self.template, json.dumps(running["spec"]["template"])))
             self._wait(self.name)
-        except RunError:
+            self._create(self.serving)
+            for kind in ("ingresses", "horizontalpodautoscalers"):
+                self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
+        except (RunError, RequestError):
             self._undo(running)
             raise
         except StoppedError:
@@ -75,9 +86,6 @@ class Release:
             if self.job.api("GET", f"jobs/{self.job.name}") is None:
                 self._undo(running)
             raise
-        self._create(self.serving)
-        for kind in ("ingresses", "horizontalpodautoscalers"):
-            self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
         if running and not self._has_this_version(running) and (oldest := _previous(running)):
             self._forget(json.loads(oldest))
         time.sleep(_CONTROLLERS)
@@ -99,8 +107,8 @@ class Release:
                 older = _previous(before) if before and not self._has_this_version(before) else ""
                 self.job.api("PATCH", self.path, switch(json.loads(previous), older))
             else:
-                self.job.api("DELETE", self.path)
-                self.job.api("DELETE", f"secrets/{self.name}")
+                for kind in (*self.serving, "secrets"):
+                    self.job.api("DELETE", f"{kind}/{self.name}")
         self._forget(self.template)
 
     def _forget(self, template: Json) -> None:
@@ -137,9 +145,11 @@ class Release:
         before = self._requests(self.name)
         for seconds in self.job.every(1):
             self._check_pods(name)
-            canary = self._requests(name)
+            canary, serving = self._requests(name), self._requests(self.name) - before
             is_final = canary["all"] >= _ENOUGH or seconds > self.run["trial"]
-            if is_bad(canary, self._requests(self.name) - before, is_final=is_final):
+            if refuses_callers(canary, serving):
+                raise self._refused(name, f"it has refused {canary['refused']} requests (4xx), unlike the old version")
+            if is_bad(canary, serving, is_final=is_final):
                 raise self._refused(name, f"{canary['failed']} of its {canary['all']} requests have failed")
             if is_final and canary["pods"]:
                 self.log.say(f"the canary has answered {canary['all']} requests, and takes over")
@@ -162,7 +172,7 @@ class Release:
                 text = Server(f"http://{host}:{METRICS_PORT}").send("GET", "/metrics").decode()
                 counts["pods"] += 1
                 for code, count in re.findall(r'requests_total\{.*code="(\d+)"\} (\d+)', text):
-                    # A caller's mistake says nothing about the version.
+                    counts.update(refused=int(count) * (code[0] == "4"))
                     counts.update(all=int(count) * (code[0] != "4"), failed=int(count) * (code[0] == "5"))
         return counts
 

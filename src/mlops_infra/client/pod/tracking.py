@@ -15,6 +15,8 @@ from .web import Json, RequestError, Server
 
 LOG_PART = 2**20
 """A log is stored in files of this many bytes, so that only the last one is uploaded again."""
+EXIT_CODE = "mlops.exit_code"
+"""The tag of a run whose program has ended. It outlasts the Job."""
 _ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}
 _ARTIFACTS = "/api/2.0/mlflow-artifacts/artifacts"
 
@@ -32,6 +34,10 @@ def stored_name(name: str) -> str:
 def own_name(stored: str) -> str:
     """The reverse of `stored_name`."""
     return re.sub("|".join(_ESCAPES.values()), lambda found: chr(int(found[0][1:], 16)), stored)
+
+
+def tags_of(run: Json) -> dict[str, str]:
+    return {one["key"]: one["value"] for one in run["data"].get("tags", ())}
 
 
 def log_name(pod: Json) -> str:

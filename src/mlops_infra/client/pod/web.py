@@ -54,12 +54,13 @@ class Server:
         self, method: str, path: str, body: bytes | Path | None = None, kind: str = "", to: Path | None = None
     ) -> bytes:
         """Returns the answer, or writes it `to` a file. Raises RequestError."""
-        end = time.monotonic() + self.patience
+        end = 0.0
         while True:
             try:
                 return self._once(method, path, body, kind or "application/octet-stream", to)
             except RequestError as error:
-                if (0 < error.status < 500 and error.status != 429) or time.monotonic() > end:
+                end = end or time.monotonic() + self.patience
+                if (0 < error.status < 500 and error.status != 429) or time.monotonic() >= end:
                     raise
             time.sleep(2)
 

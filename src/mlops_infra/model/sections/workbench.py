@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.base import FileName, Section
 from mlops_infra.model.sections.units import Size
 from mlops_infra.model.sections.values import MirrorUrl
 
@@ -18,5 +18,7 @@ class Workbench(Section):
     """The site's index of Python packages, instead of PyPI."""
     hf_endpoint: MirrorUrl | None = None
     """The site's mirror of Hugging Face."""
+    ca_file: FileName | None = None
+    """The CA certificates that pods trust instead of the public ones, for an index or a proxy with the site's CA."""
     cache_size: Size = "30Gi"
     """The limit for the packages and models that a node caches for one namespace, in /var/lib/mlops-infra/cache."""
