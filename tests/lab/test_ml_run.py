@@ -141,7 +141,13 @@ def test_a_job_that_a_backup_brings_back_does_not_run_again(lab, ada):
     lab.kubectl(f"-n apps delete job run-{id_} --cascade=foreground")
     wait_for(lambda: id_ not in lab.kubectl("-n apps get secrets"))
     del job["spec"]["selector"], job["metadata"]["annotations"]["mlops/result"], secret["metadata"]["ownerReferences"]
-    job["spec"]["template"]["metadata"]["labels"] = {"mlops/id": id_}
+    pod = job["spec"]["template"]
+    pod["metadata"] = {
+        "labels": {"mlops/id": id_},
+        "annotations": {"mlops/run": pod["metadata"]["annotations"]["mlops/run"]},
+    }
+    for added_by_kueue in ("schedulingGates", "nodeSelector"):
+        pod["spec"].pop(added_by_kueue, None)
     lab.kubectl(f"create -f - <<'END'\n{json.dumps(secret)}{json.dumps(job)}\nEND")
     assert ada("logs", "-f", id_, timeout=90).stdout == "once\n"
 
@@ -193,7 +199,7 @@ def test_a_notebook_works_in_a_browser_and_ends_when_idle(lab, ada, tmp_path_fac
             url = next(line for line in client.stdout if line.startswith("http")).strip()
             (run,) = ada.json("ps")["runs"]
             address = lab.kubectl(f"-n apps get pods -l mlops/id={run['id']} -o jsonpath={{..status.podIP}}")
-            assert lab.on("worker-3", f"curl -s {address}:8888; echo $?") == "7\n"
+            assert lab.on("master-1", f"curl -s {address}:8888; echo $?") == "7\n"
             assert ada.shell(f"curl -so /dev/null -w %{{http_code}} {url.partition('/lab')[0]}/api/kernels") == "403"
             lab.on("lb-1", "systemctl restart haproxy")
             ada.run(*browser, url, code, "logged")
@@ -218,6 +224,7 @@ def test_a_run_goes_on_elsewhere_from_its_outputs(lab, ada, nodes, loss):
             lab("lab", "fail", "cable", node)
             lab("lab", "fail", "power", node)
         log = ada("logs", "-f", id_, timeout=300).stdout
+        lab.kubectl(f"-n apps wait --for=condition=Complete job/run-{id_} --timeout=90s")
     finally:
         lab.kubectl(f"uncordon {node}") if loss == "drain" else lab("lab", "heal")
     assert len(re.findall(r"from [1-9]", log)) == nodes and f"again on {node}" not in log

@@ -156,6 +156,7 @@ def test_without_a_load_balancer_the_only_master_is_the_endpoint(
         "gpu",
         "ml",
         "queue",
+        "workbench",
         "hosts",
         "runtime",
         "volumes",

@@ -131,6 +131,9 @@ class Job:
                     what, remedy = ("memory", MEMORY_REMEDY) if "memory" in message else ("disk space", DISK_REMEDY)
                     raise RunError(f"Its node ran out of {what}. {message}", remedy)
             if all(map(has_ended, earlier)):
+                # Until the pod of a dead node is gone the Job cannot end, and the queue keeps its GPUs reserved.
+                for lost in (one for one in earlier if one["status"]["phase"] not in ("Succeeded", "Failed")):
+                    self.api("DELETE", f"pods/{lost['metadata']['name']}", gracePeriodSeconds=0)
                 return
 
     def meet_peers(self) -> str:
