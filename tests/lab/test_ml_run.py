@@ -229,3 +229,16 @@ def test_a_run_goes_on_elsewhere_from_its_outputs(lab, ada, nodes, loss):
         lab.kubectl(f"uncordon {node}") if loss == "drain" else lab("lab", "heal")
     assert len(re.findall(r"from [1-9]", log)) == nodes and f"again on {node}" not in log
     wait_until_healthy(lab)
+
+
+def test_a_run_that_fills_its_node_is_not_repeated_on_the_next(ada):
+    ada.write(
+        "fill.py",
+        """
+        import os, shutil, time
+        disk = shutil.disk_usage(".")
+        os.posix_fallocate(os.open("large", os.O_CREAT | os.O_WRONLY), 0, disk.free - disk.total // 15)
+        time.sleep(600)
+    """,
+    )
+    assert "Its node ran out of disk space" in ada("run", "python", "fill.py", rc=1, timeout=300).stderr

@@ -130,3 +130,30 @@ def test_a_model_outlives_its_author_and_the_package_index(lab, ada):
     for body in ("text", {"a": 1}, {"inputs": []}, *({"inputs": [tensor | one]} for one in mistakes)):
         assert ada.call("wine", "/v2/models/wine/infer", body)[0] == 400, body
     ada("stop", "wine", "--yes")
+
+
+def test_a_model_with_columns_refuses_values_of_another_type(lab):
+    eve = Member.logged_in(lab, "eve")
+    eve.write("requirements.txt", "mlflow-skinny==3.18.0\npandas\nscipy\n")
+    eve.write(
+        "train.py",
+        """
+        import mlflow, pandas
+        mlflow.pyfunc.log_model(
+            name="m", registered_model_name="Chat", pip_requirements="requirements.txt",
+            python_model=lambda model_input: (model_input.age * model_input.pays).tolist(),
+            input_example=pandas.DataFrame([{"age": 3, "pays": True, "plan": "a"}]),
+        )
+    """,
+    )
+    eve.mirror()
+    eve("run", "python", "train.py")
+    assert "MLflow has no models:/none/1" in eve("serve", "models:/none/1", rc=1).stderr
+    eve("serve", "models:/Chat/latest", "--replicas", "1")
+    for change, status in (({}, 200), ({"pays": "false"}, 400), ({"age": 3.7}, 400)):
+        row = {"age": 4, "pays": False, "plan": "b"} | change
+        assert eve.call("chat", "/invocations", {"dataframe_records": [row]})[0] == status
+        kinds = {"age": "INT64", "pays": "BOOL", "plan": "BYTES"}
+        tensors = [{"name": name, "datatype": kinds[name], "shape": [1], "data": [row[name]]} for name in row]
+        assert eve.call("chat", "/v2/models/chat/infer", {"inputs": tensors})[0] == status
+    eve("stop", "chat", "--yes")

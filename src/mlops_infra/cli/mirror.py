@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 import signal
 import tempfile
@@ -173,7 +174,7 @@ def _add_project(wheels: Wheels, project: Path, python: str) -> None:
             raise MirrorError(brief, details=error.args[0], remedy=remedy) from error
         wheels.add(locked.splitlines(), folder, "--no-deps")
         # A model that mlflow-skinny has logged asks for all of mlflow.
-        whole = [("serve", ("mlflow",))] * ("mlflow-skinny==" in locked)
+        whole = [("serve", (f"mlflow=={one}",)) for one in re.findall(r"mlflow-skinny==(\S+)", locked)]
         for command, more in (("serve", serve.SERVER_PACKAGES), *whole, ("notebook", notebook.PACKAGES)):
             # Other versions than those of the run are the second choice.
             for pins in (shared_part(locked).splitlines(), []):

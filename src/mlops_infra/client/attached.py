@@ -52,9 +52,8 @@ def _how_to_return(run: Run) -> str:
 
 
 def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> None:
-    screen.say(
-        f"{run.kind} {run.id}, at {session.tracking.server.url}/#/experiments/{run.experiment_id}/runs/{run.run}"
-    )
+    page = f"{session.tracking.server.url}/#/experiments/{run.experiment_id}/runs/{run.run}"
+    screen.say(f"{run.kind} {run.id}, in MLflow at\n{page}")
     if datetime.fromisoformat(expires := session.login.expires) < datetime.now(UTC) + timedelta(days=7):
         screen.say(f"your grant expires on {expires[:10]} at {expires[11:16]} UTC; a run saves nothing after that")
     if detach:

@@ -108,6 +108,8 @@ def run(
     around = shared.surroundings(env, secret, image, python, packages)
     if again and (command or packages or experiment or any(around.values())):
         raise UsageError("--again repeats a run as it was", remedy="Change only its GPUs, CPUs, memory, nodes or time.")
+    if command and command[0].endswith(".py") and "/" not in command[0] and Path(command[0]).is_file():
+        raise UsageError(f"{command[0]} is no command", remedy=f"Put `python` before it: python {shlex.join(command)}")
     if not again and not command:
         raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
     from mlops_infra.client.attached import announce, conclude, follow
@@ -256,7 +258,7 @@ def serve(
 
 @app.command()
 def ps(
-    all_: bool = typer.Option(False, "--all", "-a", help="Also the runs that have ended in the last day."),
+    all_: bool = typer.Option(False, "--all", "-a", help="Also the runs that have finished or failed in the last day."),
     as_json: bool = shared.JSON,
 ) -> None:
     """List runs, notebooks and endpoints, and say why a run waits."""

@@ -59,6 +59,8 @@ _VARIABLES = {
     "TORCH_HOME": "/cache/torch",
     "UV_CACHE_DIR": "/cache/uv",
     "UV_PYTHON_DOWNLOADS": "never",
+    # Its links would have the address inside the cluster.
+    "MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT": "true",
     # The working tree comes without its history.
     "GIT_PYTHON_REFRESH": "quiet",
 }

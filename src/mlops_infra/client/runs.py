@@ -112,10 +112,11 @@ def model_version(session: Session, uri: str) -> Json:
             return dict(ask("registered-models/alias", name=name, alias=alias or number)["model_version"])
         return dict(ask("model-versions/get", name=name, version=number)["model_version"])
     except RequestError as error:
-        if error.status not in (400, 404):
+        # All may read every model. MLflow answers 403 for a name that it does not have.
+        if error.status not in (400, 403, 404):
             raise
         remedy = f"{session.tracking.server.url}/#/models lists the models with their versions and aliases."
-        raise InfraError(f"MLflow has no {uri}", details=error.message, remedy=remedy) from None
+        raise InfraError(f"MLflow has no {uri}", remedy=remedy) from None
 
 
 def find_run(session: Session, name: str) -> Run:
@@ -136,7 +137,7 @@ def find_run(session: Session, name: str) -> Run:
         for found in tracking.post("runs/search", experiment_ids=experiments, filter=ours).get("runs", ()):
             return _recorded(found)
     raise InfraError(
-        f"{asked} leads to no run of `mlops`", remedy="`mlops ps --all` lists those of the last day, MLflow all."
+        f"No run of `mlops` was found for {asked}", remedy="Give its whole id, from `mlops ps --all` or from MLflow."
     )
 
 

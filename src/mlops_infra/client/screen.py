@@ -48,6 +48,9 @@ class Screen:
 
     def answer(self, shape: object, text: str = "") -> None:
         """Nothing is masked: the user has asked for these logins."""
+        if self._open_line and is_terminal(sys.stderr):
+            write(sys.stderr, "\n")
+            self._open_line = ""
         if self.as_json:
             write_json(sys.stdout, shape, str)
         elif text:

@@ -212,7 +212,7 @@ class Agent:
         """Saves everything, and reports the result unless another pod goes on."""
         job = self.job
         if problem and not job.stopping.is_set():
-            self.log.say(f"{problem}\n{remedy}".strip())
+            self.log.say(problem)
         self.tracking.server.patience = 3600
         try:
             lost = "; ".join(f"{name!r}: {why}" for name, why in self.save(is_last=True).items())

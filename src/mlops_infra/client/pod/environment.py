@@ -28,7 +28,7 @@ def uv(*words: str | Path, folder: Path, text: str = "", program: str | Path = "
     done = subprocess.run(command, cwd=folder, input=text, capture_output=True, encoding="utf-8", check=False)
     if not done.returncode:
         return done.stdout
-    remedy = "Correct the project's dependencies, or use an image that has them: --image."
+    remedy = "Correct the requirements of the project or model, or use an image that has them: --image."
     if "No space left" in done.stderr:
         remedy = DISK_REMEDY
     elif re.search(r"not\s+found\s+in\s+the\s+package\s+registry|no\s+version\s+of|Failed to fetch", done.stderr):

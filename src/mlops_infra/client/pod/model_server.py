@@ -10,6 +10,7 @@ import os
 import re
 import signal
 import sys
+import time
 import traceback
 from pathlib import Path
 from threading import Lock
@@ -46,20 +47,32 @@ class Model:
         except Exception as error:
             if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE" or "enforce schema" in str(error):
                 raise
-            traceback.print_exc()
+            _log(traceback.format_exc())
             raise ModelFailure(f"{type(error).__name__}: {error}") from error
 
     def invoke(self, body: bytes, kind: str) -> tuple[int, str]:
+        if "json" in kind and self.schema and self.schema.has_input_names() and not self.schema.is_tensor_spec():
+            rows = _rows(json.loads(body))
+            for column in self.schema.inputs:
+                if datatype := {"boolean": "BOOL", "integer": "INT32", "long": "INT64"}.get(
+                    getattr(column.type, "name", "")
+                ):
+                    _array(
+                        column.name, [row[column.name] for row in rows if row.get(column.name) is not None], datatype
+                    )
         answer = scoring_server.invocations(body.decode(), kind, self, self.schema)
-        return answer.status, answer.response
+        return answer.status, answer.response if answer.status == 200 else json.dumps({"error": answer.response})
 
     def infer(self, request: Json) -> list[Json]:
-        arrays = {
-            one["name"]: np.array(one["data"], _TYPES[one["datatype"]]).reshape(one["shape"])
-            for one in request["inputs"]
-        }
-        if any(None in one["data"] for one in request["inputs"]):
-            raise ValueError("a tensor cannot hold null")
+        try:
+            arrays = {
+                one["name"]: _array(one["name"], one["data"], one["datatype"]).reshape(one["shape"])
+                for one in request["inputs"]
+            }
+        except (KeyError, TypeError):
+            raise ValueError(
+                f"each of `inputs` needs a name, a shape, data, and a datatype of {', '.join(_TYPES)}"
+            ) from None
         known = {one.name for one in getattr(self.metadata.get_params_schema(), "params", ())}
         params = {name: value for name, value in (request.get("parameters") or {}).items() if name in known}
         result = self.predict(self._input(arrays), params or None)
@@ -69,7 +82,8 @@ class Model:
     def _input(self, arrays: dict[str, Any]) -> Any:
         schema, (first, *others) = self.schema, arrays.values()
         if schema is None:
-            return arrays if others else first
+            are_columns = others and all(array.shape == (len(first),) for array in arrays.values())
+            return pd.DataFrame(arrays) if are_columns else arrays if others else first
         if schema.is_tensor_spec():
             named = zip(schema.input_names(), schema.numpy_types(), strict=True)
             if schema.has_input_names():
@@ -78,6 +92,22 @@ class Model:
         if not others and first.ndim == 2 and first.shape[1] == len(schema.inputs):
             return pd.DataFrame(first, columns=schema.input_names())
         return pd.DataFrame({name: array.reshape(len(array)) for name, array in arrays.items()})
+
+
+def _rows(request: Json) -> list[Json]:
+    """The values of a request to `/invocations` by the names of their columns, in those formats that have names."""
+    if split := request.get("dataframe_split"):
+        return [dict(zip(split.get("columns", ()), row, strict=False)) for row in split["data"]]
+    found = request.get("dataframe_records") or request.get("instances") or request.get("inputs") or ()
+    return [found] if isinstance(found, dict) else [row for row in found if isinstance(row, dict)]
+
+
+def _array(name: str, data: list[Any], datatype: str) -> Any:
+    """Refuses what MLflow and numpy would change without a word, such as "false" to true and 3.7 to 3."""
+    array = np.array(data, _TYPES[datatype])
+    if None in data or (array.dtype.kind in "biu" and array.tolist() != data):
+        raise ValueError(f"{name} has a value that is no {datatype}")
+    return array
 
 
 def _datatype(kind: Any) -> str:
@@ -142,6 +172,10 @@ class Requests(Handler):
         return 404, {"error": f"POST to /invocations or /v2/models/{self.name}/infer."}
 
 
+def _log(text: str) -> None:
+    sys.stderr.write(f"{time.strftime('%F %T')} {text.rstrip()}\n")
+
+
 def main(name: str, version: str, port: str) -> None:
     Requests.model, Requests.name, Requests.version = Model(), name, version
     # This tries a version even if nobody calls its canary.
@@ -152,6 +186,7 @@ def main(name: str, version: str, port: str) -> None:
         with Requests.model.lock:
             os._exit(0)
 
+    _log(f"version {version} of the model is loaded")
     signal.signal(signal.SIGTERM, end)
     WebServer(("127.0.0.1", int(port)), Requests).serve_forever()
 
