@@ -124,7 +124,6 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
     from mlops_infra.mirror.progress import Say
     from mlops_infra.mirror.uv import uv_program
     from mlops_infra.mirror.wheels import Wheels, pip_settings
-    from mlops_infra.model.releases.addons import components
     from mlops_infra.ui import mirror as ui
     from mlops_infra.ui.lab import progress
 
@@ -139,7 +138,7 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
         add_model(layout.huggingface, model, say)
     if projects or packages:
         os.environ.update(pip_settings())
-        uv = uv_program(components()["uv"].default, layout.products)
+        uv = uv_program(layout.products)
         wheels = Wheels(layout.python, uv, python or PYTHONS[0], say)
         if packages:
             wheels.add(packages, Path.cwd())

@@ -157,7 +157,9 @@ def own_program(module: str, *arguments: str) -> list[str]:
     start = (
         f"import runpy, sys; sys.path[0] = '/etc/mlops'; runpy.run_module('mlops_pod.{module}', run_name='__main__')"
     )
-    return ["python3", "-c", start, *arguments]
+    # The image has no compiled standard library, and compiling it is most of the agent's start.
+    cached = ["-X", "pycache_prefix=/cache/compiled"] * (module == "agent")
+    return ["python3", *cached, "-c", start, *arguments]
 
 
 def resources(recipe: Recipe, gpu: str, cpus: float, memory: str) -> Json:

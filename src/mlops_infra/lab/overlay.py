@@ -80,7 +80,6 @@ def make_overlay(
             "files": f"{http}/files",
             "credentials": None,
         },
-        "workbench": {"package_index": f"{http}/python", "hf_endpoint": f"{http}/huggingface"},
         "host": {"time_sync": "chrony", "chrony_options": "-x", "skip_sysctls": list(_SHARED_SYSCTLS)},
         "containerd": {
             "config": {
@@ -99,6 +98,8 @@ def make_overlay(
         },
         "lb": {"max_connections": min(cluster.lb.max_connections, open_files // _FILES_PER_CONNECTION)},
     }
+    if cluster.workbench.enabled:
+        overlay["workbench"] = {"package_index": f"{http}/python", "hf_endpoint": f"{http}/huggingface"}
     return overlay
 
 

@@ -7,11 +7,15 @@ from pathlib import Path
 
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.programs import run
+from mlops_infra.model.releases.addons import addon_images
 
 __all__ = ["uv_program"]
 
 
-def uv_program(version: str, cache: Cache) -> Path:
+def uv_program(cache: Cache) -> Path:
+    """The version that pods have."""
+    version = addon_images("workbench", None)["uv"].partition(":")[2].partition("-")[0]
+
     def make(into: Path) -> None:
         options = ("--quiet", "--no-compile", "--only-binary=:all:")
         run([sys.executable, "-m", "pip", "install", *options, "--target", into, f"uv=={version}"], what="download uv")

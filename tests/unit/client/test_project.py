@@ -13,7 +13,6 @@ from mlops_infra.client.tree import Tree
 from mlops_infra.errors import ConfigError
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
-from mlops_infra.model.releases.addons import components
 
 TOML, LIST, URL = "pyproject.toml", "requirements.txt", "https://example.org/simple"
 NAMED = '[project]\nname = "my-app"\nversion = "1"\n'
@@ -153,7 +152,7 @@ def test_the_experiment_of_the_code(code, name):
 
 @pytest.fixture(scope="module")
 def uv():
-    return uv_program(components()["uv"].default, MirrorLayout(default_directory()).products)
+    return uv_program(MirrorLayout(default_directory()).products)
 
 
 @pytest.fixture

@@ -73,8 +73,6 @@ class Versions(Section):
     """The version of the registry for images."""
     kueue: Version = _DEFAULT["kueue"]
     """Used with `ml.queue`."""
-    uv: Version = _DEFAULT["uv"]
-    """The version of the image in which `mlops` runs programs."""
 
     @model_validator(mode="before")
     @classmethod

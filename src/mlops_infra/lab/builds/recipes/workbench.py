@@ -16,7 +16,7 @@ __all__ = ["RECIPE"]
 
 def _images(maker: AddonImages, _: str) -> Iterator[Image]:
     reference = addon_images("workbench", maker.versions)["uv"]
-    uv = layer_of_files([LayerFile(uv_program(maker.versions.uv, maker.cache), "/usr/local/bin/uv")], maker.cache, "uv")
+    uv = layer_of_files([LayerFile(uv_program(maker.cache), "/usr/local/bin/uv")], maker.cache, "uv")
     yield Image(reference, (*python_image(reference, maker.cache, maker.say).layers, uv))
 
 
