@@ -6,12 +6,11 @@ MLflow's own server answers 400 when a model fails, so a canary could not tell t
 from __future__ import annotations
 
 import json
+import logging
 import os
 import re
 import signal
 import sys
-import time
-import traceback
 from pathlib import Path
 from threading import Lock
 from typing import Any
@@ -24,6 +23,7 @@ from mlflow.pyfunc import scoring_server
 from .gateway import Handler, WebServer
 from .web import Json
 
+_LOG = logging.getLogger("mlops")
 _TYPES = {"BOOL": "bool", "BYTES": "object", **{f"FP{bits}": f"float{bits}" for bits in (16, 32, 64)}}
 _TYPES |= {f"{kind.upper()}{bits}": f"{kind}{bits}" for kind in ("int", "uint") for bits in (8, 16, 32, 64)}
 
@@ -47,7 +47,7 @@ class Model:
         except Exception as error:
             if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE" or "enforce schema" in str(error):
                 raise
-            _log(traceback.format_exc())
+            _LOG.exception("the model has failed")
             raise ModelFailure(f"{type(error).__name__}: {error}") from error
 
     def invoke(self, body: bytes, kind: str) -> tuple[int, str]:
@@ -172,11 +172,9 @@ class Requests(Handler):
         return 404, {"error": f"POST to /invocations or /v2/models/{self.name}/infer."}
 
 
-def _log(text: str) -> None:
-    sys.stderr.write(f"{time.strftime('%F %T')} {text.rstrip()}\n")
-
-
 def main(name: str, version: str, port: str) -> None:
+    logging.basicConfig(format="%(asctime)s %(message)s")
+    _LOG.setLevel(logging.INFO)
     Requests.model, Requests.name, Requests.version = Model(), name, version
     # This tries a version even if nobody calls its canary.
     if (example := Path("serving_input_example.json")).exists():
@@ -186,7 +184,7 @@ def main(name: str, version: str, port: str) -> None:
         with Requests.model.lock:
             os._exit(0)
 
-    _log(f"version {version} of the model is loaded")
+    _LOG.info("version %s of the model is loaded", version)
     signal.signal(signal.SIGTERM, end)
     WebServer(("127.0.0.1", int(port)), Requests).serve_forever()
 
