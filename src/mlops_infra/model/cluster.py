@@ -22,6 +22,7 @@ from mlops_infra.model.sections.network import Network
 from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.model.sections.ssh import Ssh
 from mlops_infra.model.sections.storage import Storage
+from mlops_infra.model.sections.teams import Team
 from mlops_infra.model.sections.timeouts import Timeouts
 from mlops_infra.model.sections.values import Cidr, ClusterName, HostOrAddress
 from mlops_infra.model.sections.versions import Versions
@@ -79,6 +80,8 @@ class Cluster(Section):
     logging: Logging = Logging()
     ml: Ml = Ml()
     workbench: Workbench = Workbench()
+    teams: tuple[Team, ...] = ()
+    """Teams that are kept apart. One that leaves the list keeps its data."""
     addons: tuple[UserAddon, ...] = ()
     """Your own Helm charts and manifests."""
     mirrors: Mirrors = Mirrors()
@@ -139,6 +142,15 @@ class Cluster(Section):
     def has_monitoring_standby(self) -> bool:
         """Whether a second Prometheus and a second Grafana run."""
         return self.monitoring.enabled and self.monitoring.replicas > 1 and len(self.pod_nodes) > 1
+
+    @property
+    def team_names(self) -> tuple[str, ...]:
+        return tuple(team.name for team in self.teams)
+
+    @property
+    def user_namespaces(self) -> tuple[str, ...]:
+        """The namespaces in which people work: those of the operators, then those of the teams."""
+        return (*self.access.operator_namespaces, *self.team_names)
 
     @property
     def ml_replicas(self) -> int:

@@ -18,6 +18,7 @@ from mlops_infra.model.checks.kubeadm import check_kubeadm
 from mlops_infra.model.checks.kubelet import check_kubelet
 from mlops_infra.model.checks.ml import check_ml
 from mlops_infra.model.checks.programs import check_programs
+from mlops_infra.model.checks.teams import check_teams
 from mlops_infra.model.checks.text import check_characters
 from mlops_infra.model.checks.user_addons import check_user_addons
 from mlops_infra.model.checks.versions import check_versions
@@ -43,6 +44,7 @@ def check(cluster: Cluster, document: Mapping[str, Any], *, today: date) -> Iter
     yield from check_ml(cluster)
     yield from check_user_addons(cluster)
     yield from check_access(cluster)
+    yield from check_teams(cluster)
     yield from added_later(check_kubeadm(cluster))
     yield from added_later(check_fields(cluster))
     yield from added_later(check_kubelet(cluster))
@@ -166,12 +168,14 @@ _ML_NAMESPACES = ("mlops-ml", "cnpg-system", "kueue-system")
 
 def check_access(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Operators must not have access to namespaces of the platform."""
-    for index, name in enumerate(cluster.access.operator_namespaces):
+    named: dict[Keys, str] = {("teams", index, "name"): name for index, name in enumerate(cluster.team_names)}
+    named |= {("access", "operator_namespaces", at): name for at, name in enumerate(cluster.access.operator_namespaces)}
+    for keys, name in named.items():
         if name.startswith(PLATFORM_NAMESPACES) or name in _ML_NAMESPACES:
             message = f"`{name}` is a namespace of the platform: operators could take the permissions of its components"
             hint = "use a namespace for your own applications"
             later = name.startswith("central-") or name in _ML_NAMESPACES
-            yield ConfigFinding(("access", "operator_namespaces", index), message, hint, later=later)
+            yield ConfigFinding(keys, message, hint, later=later and keys[0] == "access")
 
 
 def check_containerd(value: Any, keys: Keys) -> Iterator[ConfigFinding]:

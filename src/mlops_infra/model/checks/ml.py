@@ -12,17 +12,17 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
 
-__all__ = ["check_ml", "check_store", "outdated_store"]
+__all__ = ["BUCKET", "check_ml", "check_store", "outdated_store"]
 
 _SUPPORTED = ("1.34", "1.35", "1.36")
 """The Kubernetes of CloudNativePG 1.30 (its page "Supported releases")."""
 _IMAGE_GC = "imageGCHighThresholdPercent"
-_BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
+BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 """The rules of Amazon S3, which Garage follows. Buckets of a site's own store may be older than these."""
 
 
 def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
-    ml, teams = cluster.ml, cluster.access.operator_namespaces
+    ml, teams = cluster.ml, cluster.user_namespaces
     for team in (name for name in ml.shares if name not in teams):
         yield ConfigFinding(("ml", "shares", team), f"{team} has no queue", "add it to `access.operator_namespaces`")
     if ml.queue and not teams:
@@ -33,7 +33,7 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
     for index, name in enumerate(ml.buckets):
         if name in OWN_BUCKETS:
             yield ConfigFinding(("ml", "buckets", index), f"the platform uses the bucket {name}", "choose another name")
-        elif not _BUCKET.fullmatch(name):
+        elif not BUCKET.fullmatch(name):
             hint = "use 3 to 63 lower-case letters, digits, `.` and `-`"
             yield ConfigFinding(("ml", "buckets", index), f"the object store refuses the name {name}", hint)
     if ml.password.value is not None and len(ml.password.value) < 12:
