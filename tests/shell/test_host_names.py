@@ -18,10 +18,10 @@ DOMAIN = "ml.example.org"
 BACKEND = {"service": {"name": "web", "port": {"number": 80}}}
 
 
-def cluster(controller):
+def cluster(controller, **more):
     hosts = {"masters": [{"name": "m1", "address": "10.0.0.1"}]}
     parts = {"ingress": {"domain": DOMAIN, "controller": controller}, "ml": {"tracking": True}}
-    return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **parts})
+    return Cluster.model_validate({"name": "site", "ssh": {"user": "o"}, "hosts": hosts, **parts | more})
 
 
 def ingress(host="shop.example.org", path="/api", namespace="apps", spec=(), **annotations):
@@ -98,6 +98,38 @@ def test_the_api_refuses_what_doctor_reports(master, controller):
     master.run(f"{kubectl} -n apps delete ingress old --wait=false")
     master.run(patch + """'[{"op": "remove", "path": "/metadata/finalizers"}]'""")
     assert master.run(f"{kubectl} -n apps get ingress -o name") == ""
+
+
+@pytest.mark.parametrize("parts", [{}, {"ml": {}, "monitoring": {"enabled": False}}])
+def test_a_team_has_its_own_names_and_no_others(master, parts):
+    kubectl, own = start_api_server(master), f"vision.{DOMAIN}"
+    made = cluster("nginx", teams=[{"name": "vision"}, {"name": "speech"}], **parts)
+    accepted = [
+        ingress(own, namespace="vision", spec={"tls": [{"hosts": [own]}]}),
+        ingress(f"a-b-{own}", namespace="vision", canary="true"),
+        ingress(f"tele{own}"),
+    ]
+    refused = [
+        *(ingress(host, namespace=name) for host in (own, f"a-{own}", f"*.{DOMAIN}") for name in ("apps", "speech")),
+        *(ingress(host, "/", "vision") for host in ("", f"tele{own}", f"{own}.net", f"*.{own}")),
+        ingress(server_alias=own.upper()),
+        ingress(spec={"tls": [{"hosts": [own]}]}),
+        ingress(own, namespace="vision", server_alias=f"~{own}|"),
+        ingress(own, namespace="vision", spec={"defaultBackend": BACKEND}),
+        ingress(own, namespace="vision", spec={"tls": [{"hosts": [f"speech.{DOMAIN}"]}]}),
+    ]
+
+    def error(manifest, option="--dry-run=server"):
+        return master.exchange(f"printf %s {shlex.quote(json.dumps(manifest))} | {kubectl} create {option} -f -").stderr
+
+    master.run(f"for name in apps vision speech; do {kubectl} create namespace $name; done")
+    assert [error(one, "") for one in policy_objects(made)] == ["", ""]
+    for _ in range(60):
+        if error(refused[0]):
+            break
+        time.sleep(0.5)
+    assert [(error(one), claims(made, Object(one))) for one in accepted] == [("", [])] * len(accepted)
+    assert [one for one in refused if not ("is forbidden" in error(one) and claims(made, Object(one)))] == []
 
 
 def test_the_ca_signs_only_servers_below_the_domain_and_is_kept(master):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.ingress.reserved import claims, reserved_hosts
+from mlops_infra.addons.ingress.reserved import claims, has_policy
 from mlops_infra.core import Absent, ApiObject
 from mlops_infra.doctor.check import (
     NO_API,
@@ -87,12 +87,12 @@ def _hides_clients(cluster: Cluster) -> bool:
     "ingress.names",
     Severity.ERROR,
     scope="cluster",
-    api=lambda cluster: frozenset({INGRESSES} if reserved_hosts(cluster) else ()),
+    api=lambda cluster: frozenset({INGRESSES} if has_policy(cluster) else ()),
 )
 def _names(view: View, _: str) -> Verdict:
     """Do only the platform's Ingresses claim its host names? An admission policy reserves the names of Grafana, MLflow
     and the other services below `ingress.domain`. Reports Ingresses that claimed one before it was reserved."""
-    if not reserved_hosts(view.cluster):
+    if not has_policy(view.cluster):
         return OK
     listed = view.api(INGRESSES)
     if listed is None or isinstance(listed, Absent):
@@ -103,7 +103,7 @@ def _names(view: View, _: str) -> Verdict:
     first = next(iter(found))
     return Finding(
         f"{f'the Ingress {first.full_name}' if len(found) == 1 else f'{len(found)} Ingresses'} can get requests for "
-        "the platform's host names, with their passwords",
+        "reserved host names, with their passwords",
         first_lines([f"{one.full_name}: {', '.join(claimed)}" for one, claimed in found.items()], 6),
         "the API refuses such Ingresses only while they are created or changed",
         kubectl(view.a_master, f"-n {first.namespace} delete ingress {first.name}"),
