@@ -21,10 +21,12 @@ app = group("access")
 @app.command(epilog="Example:  mlops-infra access kubeconfig --role operator --for ada --expires 12h")
 def kubeconfig(
     ctx: typer.Context,
+    *,
     name: str = typer.Option(..., "--for", metavar="NAME", help="The person or pipeline that gets it."),
-    role: Literal["viewer", "operator"] = typer.Option(
-        "viewer", "--role", help="viewer reads everything but Secrets; operator deploys in operator_namespaces."
+    role: Literal["viewer", "operator"] | None = typer.Option(
+        None, "--role", help="viewer reads all but Secrets; operator deploys. Default: viewer; with --team, operator."
     ),
+    team: str | None = typer.Option(None, "--team", metavar="NAME", help="Give the role only in this one of `teams`."),
     expires: str = typer.Option("30d", "--expires", metavar="SPAN", help="How long it is valid: 10m to 365d."),
     out_file: Path | None = typer.Option(None, "--out", metavar="FILE", help="The file to write (0600)."),
 ) -> int:
@@ -42,7 +44,10 @@ def kubeconfig(
     from mlops_infra.ui.access import granted_shape, granted_text
     from mlops_infra.ui.terminal import as_text, silent
 
-    options, kind = options_of(ctx), GrantAccess(name, role, parse_span(expires), out_file)
+    if team == "":  # an unset variable in a script must not widen the grant
+        raise UsageError("--team is empty", remedy="Give the name of one of `teams` in cluster.yaml.")
+    role = role or ("operator" if team else "viewer")
+    options, kind = options_of(ctx), GrantAccess(name, role, parse_span(expires), out_file, team or "")
     terminal = flow.terminal_of(options, {Grant: silent, Granted: as_text(granted_text)})
     with open_platform(Request(options.config, options.lab), terminal.ask_secret) as platform:
         done = change(platform, terminal, kind)

@@ -1,4 +1,4 @@
-"""`ml apply|status|restore|migrate`."""
+"""`ml apply|status|restore|migrate|delete-team-data`."""
 
 from __future__ import annotations
 
@@ -90,3 +90,29 @@ def migrate(
         done = change(platform, terminal, Migrate()).converged
     terminal.out.answer(up_shape(UpResult(done)))
     return done.exit_code
+
+
+@app.command("delete-team-data", epilog="Example:  mlops-infra ml delete-team-data speech")
+def delete_team_data(
+    ctx: typer.Context, team: str = typer.Argument(..., metavar="TEAM", help="A team that has left cluster.yaml.")
+) -> int:
+    """Delete the namespace, bucket, workspace and caches of a former team.
+
+    Shows what is lost, and asks. Its grants are revoked. Its folder on the NAS stays. After an interruption run it
+    again.
+    """
+    from mlops_infra.addons.ml.former_team import DeleteTeamData, TeamData, TeamDataDeleted
+    from mlops_infra.addons.ml.view import team_data_text, team_deleted_text
+    from mlops_infra.app.change import change
+    from mlops_infra.app.platform import open_platform
+    from mlops_infra.ui.terminal import as_text
+
+    options = options_of(ctx)
+    if options.limit:
+        raise UsageError("--limit is not possible: the data is on several nodes")
+    views = {TeamData: as_text(team_data_text), TeamDataDeleted: as_text(team_deleted_text)}
+    terminal = flow.terminal_of(options, views)
+    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
+        done = change(platform, terminal, DeleteTeamData(team), word=team)
+    terminal.out.answer({"team": done.team, "deleted": list(done.parts)})
+    return ExitCode.DONE

@@ -7,15 +7,17 @@ A viewer can read what Kubernetes' role `view` allows (no Secrets), and objects 
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
-from mlops_infra.core import API, Phase, Step, StepId
+from mlops_infra.core import API, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.objects import config_map
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.first_master import seed_of
 from mlops_infra.resources import ApiObjects, Namespaces
 
-__all__ = ["FOR_VIEWERS", "OPERATOR", "VIEWER", "access_phase"]
+__all__ = ["FOR_VIEWERS", "OPERATOR", "VIEWER", "access_phase", "team_record", "team_role"]
 
 NAME = "access"
 VIEWER = "mlops-infra:viewer"
@@ -34,14 +36,31 @@ _OUTSIDE_NAMESPACES: tuple[tuple[str, tuple[str, ...]], ...] = (
     ("metrics.k8s.io", ("nodes", "pods")),
     ("metallb.io", ("*",)),
 )
+_FOR_TEAMS = [
+    {"apiGroups": [""], "resources": ["nodes"], "verbs": ["get", "list"]},
+    {"apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["mlops-queue", "mlops-usage"], "verbs": ["get"]},
+]
+_PARTING = "the team's grants stop working; its pods and data stay until `mlops-infra ml delete-team-data NAME`"
+
+
+def team_role(team: str, role: str = "member") -> str:
+    """`member` is bound in the whole cluster; `viewer` or `operator` in the team's namespace."""
+    return f"mlops-infra:team:{team}:{role}"
+
+
+def team_record(team: str) -> str:
+    """The ConfigMap in kube-system which outlasts a team, and shows that the data with its name is a team's."""
+    return f"mlops-infra-team-{team}"
 
 
 def access_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """One step at the API, as soon as the first master is ready."""
-    resources = (
-        ApiObjects("roles for users", _roles(), inventory="access"),
+    records = tuple(config_map(team_record(name), "kube-system", {"team": name}) for name in cluster.team_names)
+    resources: tuple[Resource, ...] = (
+        ApiObjects("roles for users", (*_roles(), *_team_roles(cluster)), inventory="access", parting=_PARTING),
+        *([ApiObjects("records of teams", records)] if records else []),
         # No inventory, so that a namespace is not deleted when it is removed from the list.
-        Namespaces("operators' namespaces", cluster.access.operator_namespaces, cluster.access.pod_security),
+        Namespaces("operators' namespaces", cluster.user_namespaces, cluster.access.pod_security),
     )
     step = Step(NAME, API, resources, needs=frozenset({StepId("control-plane", seed_of(cluster, context))}))
     return Phase(NAME, "Roles for users", (step,))
@@ -55,6 +74,16 @@ def _roles() -> tuple[dict[str, Any], ...]:
         _cluster_role("mlops-infra:viewer:platform", labels | FOR_VIEWERS, rules=_rules()),
         _cluster_role(VIEWER, labels, aggregationRule={"clusterRoleSelectors": gathered}),
     )
+
+
+def _team_roles(cluster: Cluster) -> Iterator[dict[str, Any]]:
+    """Each team has its own copies of `view` and `edit`, so that its grants lose their rights when it leaves."""
+    labels = {"app.kubernetes.io/managed-by": "mlops-infra"}
+    for team in cluster.team_names:
+        yield _cluster_role(team_role(team), labels, rules=_FOR_TEAMS)
+        for role, original in (("viewer", "view"), ("operator", OPERATOR)):
+            gathered = [{"matchLabels": {f"{_RBAC}/aggregate-to-{original}": "true"}}]
+            yield _cluster_role(team_role(team, role), labels, aggregationRule={"clusterRoleSelectors": gathered})
 
 
 def _cluster_role(name: str, labels: dict[str, str], **content: Any) -> dict[str, Any]:

@@ -37,7 +37,7 @@ def register_text(register: Register, style: Style) -> str:
         return "Only the administrator has access. To grant access: `mlops-infra access kubeconfig --for NAME`"
     rows: list[Sequence[str]] = [("NAME", "ROLE", "ID", "STATE", "EXPIRES (UTC)", "NAMESPACES", "GRANTED BY")]
     for one in register.grants:
-        namespaces = ", ".join(one.namespaces)
+        namespaces = f"team {one.team}" if one.team else ", ".join(one.namespaces)
         rows.append((one.name, one.role, one.id, _state(one, register.at), _at(one.expires), namespaces, one.issued_by))
     lines = table(rows, style)
     lines += [
@@ -45,10 +45,22 @@ def register_text(register: Register, style: Style) -> str:
         for one in register.grants
         if one.is_partly_revoked
     ]
+    lines += [
+        f"{style.warn('warning:')} {doubt}: mlops-infra access revoke {one.id}"
+        for one in register.grants
+        if (doubt := _doubt(one, register.teams))
+    ]
     lines += ["", style.strong("What can be revoked")]
     lines += [f"  {text}" for text in REVOCABLE]
     lines += [style.strong("What cannot be revoked")]
     return "\n".join([*lines, *(f"  {text}" for text in NOT_REVOCABLE)])
+
+
+def _doubt(one: Grant, teams: Sequence[str]) -> str:
+    if one.team and one.team not in teams:
+        return f"the team {one.team} has left cluster.yaml, so `up` suspends the grant of {one.name}. To end it"
+    taken = [name for name in one.namespaces if name in teams and not one.team]
+    return f"{one.name} can deploy in {', '.join(taken)} by a grant from before the team" if taken else ""
 
 
 def register_shape(register: Register) -> dict[str, Any]:
@@ -64,6 +76,7 @@ def register_shape(register: Register) -> dict[str, Any]:
 def granted_text(done: Granted, style: Style) -> str:
     one = done.grant
     where = f", and can deploy in {', '.join(one.namespaces)}" if one.namespaces else ""
+    where = f", in the team {one.team}" if one.team else where
     article = "an" if one.role[0] in "aeiou" else "a"
     lines = [
         f"{style.strong(one.name)} is {article} {one.role} until {_at(one.expires)} UTC{where}.",
@@ -137,6 +150,7 @@ def _shape(one: Grant) -> dict[str, Any]:
         "expires": one.expires.isoformat(),
         "issued_by": one.issued_by,
         "namespaces": list(one.namespaces),
+        **({"team": one.team} if one.team else {}),
     }
 
 

@@ -11,6 +11,7 @@ import time
 from contextlib import suppress
 
 import boto3
+import buckets
 import dump
 import garage
 import logins
@@ -57,10 +58,10 @@ class Store:
     """Three instances, and what the API would say about their pods and the grants."""
 
     def __init__(self, directory):
-        self.directory, self.processes, self.grants, self.memory = directory, {}, {}, {}
+        self.directory, self.processes, self.grants, self.memory, self.noted = directory, {}, {}, {}, {}
         self.network = f"127.{random.randrange(1, 255)}.{random.randrange(255)}"
         self.settings = {"garage": {"garage": 3}, "store": "garage", "limit": 2**30, "logins": ["s3"]}
-        self.settings |= {"own_buckets": ["mlflow", "images"], "buckets": ["datasets"]}
+        self.settings |= {"own_buckets": ["mlflow", "images"], "buckets": ["datasets"], "teams": [], "quotas": {}}
 
     def start(self, number):
         home, host = self.directory / str(number), f"{self.network}.{number + 1}"
@@ -91,6 +92,9 @@ class Store:
             for n in range(3)
         ]
 
+    def get(self, _):
+        return {"data": self.noted}
+
     def delete(self, path):
         del self.grants[path.rpartition("-")[2]]
 
@@ -108,9 +112,9 @@ class Store:
         until(lambda: self.watch() or garage.working(self, "garage"))
         until(lambda: logins.set_up(self, self.settings) or True)
 
-    def grant(self, name, role, seconds=3600):
+    def grant(self, name, role, seconds=3600, team=""):
         key = {"id": f"GK{random.getrandbits(96):024x}", "secret": "cd" * 32}
-        self.grants[name] = f"{name} {int(time.time()) + seconds} {role} {name} - - {key['id']} {key['secret']}"
+        self.grants[name] = f"{name} {int(time.time()) + seconds} {role} {name} - - {key['id']} {key['secret']} {team}"
         logins.update(self, self.settings)
         return self.client(key)
 
@@ -203,6 +207,31 @@ def test_each_key_opens_its_own_buckets_and_follows_its_grant(store):
     until(lambda: rights(ada) == rights(bob) == [""] * 3, 10)
     store.grant("late", "viewer", seconds=-1)
     assert set(store.grants) == {"ada", "bob"}
+
+
+def test_a_team_has_a_bucket_with_a_quota_which_stays_until_it_is_deleted(store):
+    store.settings |= {"teams": ["vision", "speech"], "quotas": {"speech": 2**20}}
+    store.set_up()
+    sam, big = store.grant("sam", "operator", team="speech"), {"Bucket": "speech", "Key": "a", "Body": bytes(2**21)}
+    until(lambda: [may(sam, name) for name in ("speech", "vision", "datasets")] == ["rw", "", "rw"], 10)
+    with pytest.raises(ClientError, match="quota"):
+        sam.put_object(**big)
+    store.noted["quotas"] = "off"
+    store.watch()
+    sam.put_object(**big)
+    for key in ("a b+c%41", "ü/<&>?#~", "x//../y/", "\x01"):
+        sam.put_object(Bucket="speech", Key=key, Body=b"x")
+    sam.create_multipart_upload(Bucket="speech", Key="unfinished")
+    with pytest.raises(SystemExit, match="in use"):
+        buckets.delete(store, store.settings, "speech")
+
+    for teams, expected in ((["vision"], ""), (["vision", "speech"], "rwrw"), (["vision"], "")):
+        store.settings["teams"] = teams
+        logins.update(store, store.settings)
+        until(lambda expected=expected: may(sam, "speech") + may(sam, "datasets") == expected, 10)
+    for _ in range(2):
+        buckets.delete(store, store.settings, "speech")
+    assert garage.working(store, "garage").buckets().keys() == {"mlflow", "images", "datasets", "vision"}
 
 
 def test_all_buckets_together_stay_within_the_limit_and_a_full_disk_stops_writes(store, monkeypatch):

@@ -29,6 +29,9 @@ def refusals(cluster: Cluster, api: Facts, rotate: Collection[str] = ()) -> Iter
                 yield PreflightFinding("", "refuse", brief, "it cannot be changed", f"set `storage.class: {kind}`")
     if fault := outdated_store(cluster):
         yield PreflightFinding("", "warn", fault, "", "mlops-infra ml migrate")
+    if cluster.teams and SEAWEEDFS in cluster.ml_stores:
+        remedy = "remove `teams` from cluster.yaml, run `mlops-infra ml migrate`, and add them again"
+        yield PreflightFinding("", "refuse", "SeaweedFS cannot keep teams apart", "a key can read all buckets", remedy)
     if ROOT in rotate and SEAWEEDFS in cluster.ml_stores:
         cause = "instances of SeaweedFS with different secrets cannot talk to each other"
         yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated yet", cause, "mlops-infra ml migrate")

@@ -47,6 +47,8 @@ def _settings(stores: Stores) -> Manifest:
         "limit": int(quantity(ml.volume)),
         "own_buckets": list(OWN_BUCKETS),
         "buckets": list(ml.buckets),
+        "teams": list(cluster.team_names),
+        "quotas": {team.name: int(quantity(team.storage)) for team in cluster.teams if team.storage},
     }
 
 

@@ -10,7 +10,7 @@ from mlops_infra.addons.ml.shared import NAMESPACE, Stores
 from mlops_infra.addons.ml.tool import LOGIN_LABEL
 from mlops_infra.phases.addon.objects import Manifest, secret
 
-__all__ = ["Login", "serving_login"]
+__all__ = ["Login", "serving_login", "user_name"]
 
 _NEVER = "32503680000"
 """The year 3000."""
@@ -27,6 +27,7 @@ class Login(NamedTuple):
     password_hash: str
     access_key: str
     secret_key: str
+    team: str = ""
 
     @classmethod
     def of(cls, stored: Mapping[str, Any]) -> Login:
@@ -34,7 +35,7 @@ class Login(NamedTuple):
 
     @property
     def person(self) -> str:
-        return self.user.removesuffix(f"+{self.id}")
+        return self.user.partition("+")[0]
 
     @property
     def is_of_a_grant(self) -> bool:
@@ -42,19 +43,27 @@ class Login(NamedTuple):
 
     @property
     def for_mlflow(self) -> dict[str, str]:
-        return {"MLFLOW_TRACKING_USERNAME": self.user, "MLFLOW_TRACKING_PASSWORD": self.password}
+        workspace = {"MLFLOW_WORKSPACE": self.team} if self.team else {}
+        return {"MLFLOW_TRACKING_USERNAME": self.user, "MLFLOW_TRACKING_PASSWORD": self.password, **workspace}
 
     @property
     def for_s3(self) -> dict[str, str]:
         return {"AWS_ACCESS_KEY_ID": self.access_key, "AWS_SECRET_ACCESS_KEY": self.secret_key}
 
     def secret(self) -> Manifest:
-        stored = secret(f"login-{self.id}", NAMESPACE, {"login": " ".join(self)})
+        stored = secret(f"login-{self.id}", NAMESPACE, {"login": " ".join(self).rstrip()})
         stored["metadata"]["labels"] = {LOGIN_LABEL: self.id}
         return stored
 
 
-def serving_login(stores: Stores) -> Login:
-    """The login of served models. It only reads, and belongs to no person."""
-    id_, password = stores.derived("serving", "id")[:8], stores.derived("serving")[:48]
-    return Login(id_, _NEVER, "viewer", f"served-models+{id_}", password, "-", *stores.key("served models"))
+def user_name(person: str, team: str, id_: str) -> str:
+    """templates/workspaces.py reads the team from it, so a member is confined from the moment that it exists."""
+    return "+".join(filter(None, (person, team, id_)))
+
+
+def serving_login(stores: Stores, team: str = "") -> Login:
+    """The login of a team's served models, or of those outside the teams. It only reads, and belongs to no person."""
+    of = f" of {team}" if team else ""
+    id_, password = stores.derived(f"serving{of}", "id")[:8], stores.derived(f"serving{of}")[:48]
+    user = user_name("served-models", team, id_)
+    return Login(id_, _NEVER, "viewer", user, password, "-", *stores.key(f"served models{of}"), team)

@@ -12,7 +12,7 @@ from typing import Any
 
 from mlops_infra.addons.capabilities import Logins
 from mlops_infra.addons.ingress.authority import ingress_ca
-from mlops_infra.addons.ml.login import Login
+from mlops_infra.addons.ml.login import Login, user_name
 from mlops_infra.addons.ml.registry import password_hash
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, STATE, public_host
 from mlops_infra.addons.ml.stores import StoreAdmin
@@ -47,7 +47,7 @@ def grant_of(stored: Mapping[str, Any]) -> Grant | None:
     except (KeyError, ValueError, TypeError):
         return None
     return (
-        Grant(login.id, login.person, login.role, expires, issued, is_partly_revoked=True)
+        Grant(login.id, login.person, login.role, expires, issued, is_partly_revoked=True, team=login.team)
         if login.is_of_a_grant
         else None
     )
@@ -60,23 +60,25 @@ def files_of(cluster: Cluster, kubeconfig: Path) -> tuple[Path, ...]:
 
 def _files(cluster: Cluster, kubeconfig: Path) -> dict[str, Path]:
     """The variables, the platform's CA if it has one, and the settings of the AWS clients; by their endings."""
-    ml = cluster.ml
-    wanted = {".env": True, ".ca.crt": not cluster.ingress.tls, ".aws": ml.has_object_store and bool(ml.buckets)}
+    ml, has_buckets = cluster.ml, bool(cluster.ml.buckets or cluster.teams)
+    wanted = {".env": True, ".ca.crt": not cluster.ingress.tls, ".aws": ml.has_object_store and has_buckets}
     endings = (ending for ending, is_wanted in wanted.items() if is_wanted and ml.has_stores)
     return {ending: kubeconfig.with_name(kubeconfig.name + ending) for ending in endings}
 
 
 def add_logins(platform: Platform, grant: Grant, kubeconfig: Path) -> Logins:
     """Raises InfraError if they cannot be stored."""
-    cluster, user = platform.cluster, f"{grant.name}+{grant.id}"
+    cluster, user = platform.cluster, user_name(grant.name, grant.team, grant.id)
     password, key, secret_key = secrets.token_hex(24), f"GK{secrets.token_hex(12)}", secrets.token_hex(32)
     expires = str(int(grant.expires.timestamp()))
-    login = Login(grant.id, expires, grant.role, user, password, password_hash(password), key, secret_key)
+    login = Login(grant.id, expires, grant.role, user, password, password_hash(password), key, secret_key, grant.team)
     stored = login.secret()
     failure = InfraError(
         f"{grant.name} has a kubeconfig, but no logins for the ML services",
         remedy=f"mlops-infra access revoke {grant.id} && mlops-infra ml apply, then run this again.",
     )
+    if grant.team and grant.team not in (admin := StoreAdmin(platform, failure.brief, failure.remedy)).teams():
+        raise admin.error(f"they do not know the team {grant.team} yet")
     at_api(
         platform.context, platform.transport, f"printf %s {quote(json.dumps(stored))} | kubectl create -f -", failure
     )

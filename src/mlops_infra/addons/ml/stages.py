@@ -104,7 +104,8 @@ def _stored(stores: Stores) -> Iterator[Manifest]:
     yield from object_store_objects(stores) if ml.has_object_store else ()
     yield from dump_objects(stores) if has_dump(stores.cluster) else ()
     yield from (node_login(stores),) if ml.registry else ()
-    yield from (serving_login(stores).secret(),) if stores.cluster.workbench.enabled else ()
+    if stores.cluster.workbench.enabled:
+        yield from (serving_login(stores, team).secret() for team in ("", *stores.cluster.team_names))
 
 
 def _served(stores: Stores) -> Iterator[Manifest]:

@@ -93,7 +93,7 @@ def _services(cluster: Cluster, api: Facts, streaming: Streaming | None) -> Iter
         ("registry", ml.registry, REGISTRY, f"https://{public_host(cluster, 'registry')}"),
         ("object store", ml.has_object_store, servers_of(cluster.ml_store), f"https://{public_host(cluster, 's3')}"),
         ("PostgreSQL", ml.has_database, CLUSTER, f"primary: {primary}" if primary else ""),
-        ("queue", ml.queue, KUEUE, f"for {', '.join(cluster.access.operator_namespaces)}"),
+        ("queue", ml.queue, KUEUE, f"for {', '.join(cluster.user_namespaces)}"),
     ):
         if is_on:
             spec = (api.value(probe) or {}).get("spec") or {}

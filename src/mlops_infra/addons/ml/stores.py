@@ -97,6 +97,11 @@ class StoreAdmin:
         except (ValueError, KeyError, TypeError):
             raise self.error(f"the answer to `kubectl get {' '.join(words)}` is no list: {said[:200]!r}") from None
 
+    def teams(self) -> tuple[str, ...]:
+        """The teams that the last `up` has told the keeper of."""
+        found = self.items("configmaps", "--field-selector=metadata.name=keeper")
+        return tuple(team for one in found for team in json.loads(one["data"]["settings.json"]).get("teams", ()))
+
     def state(self) -> StoreState:
         noted, volumes, ready = dict[str, str](), dict[str, str](), dict[str, tuple[str, ...]]()
         for raw in self.items("configmaps,persistentvolumeclaims,pods"):

@@ -19,6 +19,7 @@ _LOGINS = f"""\
 database_uri = {_DATABASE}
 admin_username = admin
 default_permission = READ
+grant_default_workspace_access = true
 auth_cache_ttl_seconds = 5
 """
 """Without its cache every request would look its user up in the database."""

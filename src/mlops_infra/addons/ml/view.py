@@ -6,6 +6,7 @@ from dataclasses import asdict
 from typing import Any
 
 from mlops_infra.addons.ml.drill import MlDrill
+from mlops_infra.addons.ml.former_team import TeamData, TeamDataDeleted
 from mlops_infra.addons.ml.migrate import Migration, OldData, OldDataDeleted
 from mlops_infra.addons.ml.restore import MlRestore
 from mlops_infra.addons.ml.status import MlState, Service
@@ -22,6 +23,8 @@ __all__ = [
     "restore_text",
     "state_shape",
     "state_text",
+    "team_data_text",
+    "team_deleted_text",
 ]
 
 _STORES = {SEAWEEDFS: "SeaweedFS", SINGLE_GARAGE: "Garage with one copy", GARAGE: "Garage with three copies"}
@@ -112,3 +115,14 @@ def _state(service: Service) -> str:
 def _asks(job: QueuedJob) -> str:
     amounts = (f"{amount_text(name, amount)} {name}" for name, amount in job.requests.items())
     return ", ".join((f"{job.pods} pod{'s' * (job.pods != 1)}", *amounts))
+
+
+def team_data_text(planned: TeamData, style: Style) -> str:
+    lines = [f"{style.warn('This deletes for good')} what the team {planned.team} has: {', '.join(planned.parts)}."]
+    lines += [f"The grant of {one.name} ({one.id}) is revoked." for one in planned.revocation.grants]
+    return "\n".join(lines)
+
+
+def team_deleted_text(done: TeamDataDeleted, style: Style) -> str:
+    left = "Its folder on the NAS (`ml.shared`), its images in the registry and earlier backups stay."
+    return f"The data of {style.strong(done.team)} is deleted.\n{left}"

@@ -19,11 +19,11 @@ from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kubeconfig import certified_name, server_url, store
 from mlops_infra.app.site.ssh_targets import targets_of
-from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
-from mlops_infra.phases.access import OPERATOR, VIEWER
+from mlops_infra.phases.access import OPERATOR, VIEWER, team_role
 from mlops_infra.render import render, to_yaml
 from mlops_infra.resources import ENFORCE
 from mlops_infra.transport import Session, Transport
@@ -64,11 +64,23 @@ class Revoked:
     """With the logins of the ML services."""
 
 
-def new_grant(cluster: Cluster, name: str, role: Role, span: timedelta) -> Grant:
+def new_grant(cluster: Cluster, name: str, role: Role, span: timedelta, team: str = "") -> Grant:
     """The grant to ask the cluster for, with an id of its own. Raises UsageError for an invalid name."""
     now, by = datetime.now(UTC), f"{getpass.getuser()}@{socket.gethostname()}"
     namespaces = cluster.access.operator_namespaces if role == "operator" else ()
-    return Grant(secrets.token_hex(4), valid_name(name), role, now + span, now, by, namespaces)
+    if team:
+        if team not in cluster.team_names:
+            remedy = (
+                f"Add it to `teams` and run `mlops-infra up`. The teams: {', '.join(cluster.team_names) or 'none'}."
+            )
+            raise UsageError(f"--team {team}: cluster.yaml has no such team", remedy=remedy)
+        namespaces = (team,)
+    return Grant(secrets.token_hex(4), valid_name(name), role, now + span, now, by, namespaces, team=team)
+
+
+def _roles(grant: Grant) -> tuple[str, str]:
+    """Its role in the whole cluster, and that in its namespaces."""
+    return (team_role(grant.team), team_role(grant.team, grant.role)) if grant.team else (VIEWER, OPERATOR)
 
 
 def grant(context: SiteContext, transport: Transport, requested: Grant, *, out: Path | None = None) -> Granted:
@@ -89,7 +101,7 @@ def grant(context: SiteContext, transport: Transport, requested: Grant, *, out: 
     # The bindings come last: a certificate that is lost before that has no rights.
     store(_kubeconfig(cluster, granted, key, certificate, ca), path)
     try:
-        documents = "\n".join(json.dumps(one) for one in bindings(granted, VIEWER, OPERATOR))
+        documents = "\n".join(json.dumps(one) for one in bindings(granted, *_roles(granted)))
         server = context.cluster.host_named(master).own_api_server
         _run(
             transport.connect(targets_of(context)[master]),
@@ -99,7 +111,7 @@ def grant(context: SiteContext, transport: Transport, requested: Grant, *, out: 
         path.unlink(missing_ok=True)
         raise
     shorter = granted.expires < requested.expires - _BACKDATED
-    open_namespaces = tuple(name for kind, name in reported if kind == "open")
+    open_namespaces = tuple(name for kind, name in reported if kind == "open" and granted.role == "operator")
     return Granted(granted, path, server_url(cluster), shorter, open=open_namespaces)
 
 
@@ -110,8 +122,8 @@ def revoke(
 
     `keep_listed`: leaves a binding without a user for each grant, so that it can be revoked again.
     """
-    pairs = [(g.id, g.user) for g in grants]
-    cluster_wide = (next(iter(bindings(g, VIEWER, OPERATOR))) for g in grants if keep_listed)
+    pairs = [(g.id, g.user, f"--namespace={g.team}" if g.team else "--all-namespaces") for g in grants]
+    cluster_wide = (next(iter(bindings(g, *_roles(g)))) for g in grants if keep_listed)
     records = [json.dumps(binding | {"subjects": []}) for binding in cluster_wide]
     reported: list[tuple[str, str]] = []
     _on_a_master(
@@ -164,7 +176,7 @@ def _sign_script(grant: Grant, server: str, request: bytes) -> str:
     return render(
         "access/sign.sh.j2",
         server=server,
-        role=VIEWER,
+        role=_roles(grant)[0],
         namespaces=grant.namespaces,
         request=f"mlops-infra-access-{grant.id}",
         enforce=ENFORCE.replace(".", "\\."),

@@ -29,6 +29,7 @@ class GrantAccess(PlatformChange[Grant, Granted]):
     role: Role
     span: timedelta
     out: Path | None = None
+    team: str = ""
     question: str = ""
 
     def plan(self, platform: Platform) -> Grant:
@@ -38,7 +39,7 @@ class GrantAccess(PlatformChange[Grant, Granted]):
         # A file of an earlier release still loads with such a namespace.
         for wrong in check_access(platform.cluster) if self.role == "operator" else ():
             raise InfraError(wrong.message, remedy="Remove it from `access.operator_namespaces` in cluster.yaml.")
-        return new_grant(platform.cluster, self.name, self.role, self.span)
+        return new_grant(platform.cluster, self.name, self.role, self.span, self.team)
 
     def refuse(self, planned: Grant) -> None:
         del planned

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
@@ -64,9 +64,10 @@ class Grant:
     issued: datetime
     issued_by: str = ""
     namespaces: tuple[str, ...] = ()
-    """The namespaces in which an operator may deploy."""
+    """The namespaces in which an operator may deploy, or that of the team."""
     is_partly_revoked: bool = False
     """It has no rights at the API anymore, but its logins for the ML services may still work."""
+    team: str = ""
 
     @property
     def user(self) -> str:
@@ -80,7 +81,7 @@ class Grant:
         """The value of the annotation."""
         return json.dumps(
             {"for": self.name, "role": self.role, "expires": _stamp(self.expires), "issued": _stamp(self.issued),
-             "by": self.issued_by}
+             "by": self.issued_by, **({"team": self.team} if self.team else {})}
         )  # fmt: skip
 
 
@@ -91,13 +92,15 @@ class Register:
     grants: tuple[Grant, ...]
     at: datetime
     addons: tuple[GrantsLogins, ...] = ()
+    teams: tuple[str, ...] = ()
+    """Those in cluster.yaml."""
 
 
 def read_register(platform: Platform) -> Register:
     """Reads the grants from the API. Raises InfraError if no API server responds."""
     with platform.engine_over(host.name for host in platform.cluster.hosts.masters) as engine:
         observation = engine.observe({API: PROBES})
-    return register_of(observation, datetime.now(UTC))
+    return replace(register_of(observation, datetime.now(UTC)), teams=platform.cluster.team_names)
 
 
 def register_of(observation: Observation, now: datetime) -> Register:
@@ -168,9 +171,9 @@ def _grant(binding: Mapping[str, Any], namespaces: tuple[str, ...]) -> Grant | N
     try:
         note = json.loads(binding["metadata"]["annotations"][LABEL])
         expires, issued = (datetime.fromisoformat(note[key].replace("Z", "+00:00")) for key in ("expires", "issued"))
-        by = str(note.get("by", ""))
+        by, team = str(note.get("by", "")), str(note.get("team", ""))
         name, role, is_empty = str(note["for"]), str(note["role"]), not binding.get("subjects")
-        return Grant(_id(binding), name, role, expires, issued, by, namespaces, is_partly_revoked=is_empty)
+        return Grant(_id(binding), name, role, expires, issued, by, namespaces, is_partly_revoked=is_empty, team=team)
     except (KeyError, ValueError, TypeError, AttributeError):
         return None
 

@@ -8,21 +8,37 @@ import time
 import urllib.request
 
 PASSWORD = os.environ["MLFLOW_AUTH_ADMIN_PASSWORD"]
-ROLE = "mlops-infra-operator"
+TEAMS = os.environ.get("TEAMS", "").split()
+KINDS = ("experiment", "registered_model", "prompt")
+OPERATOR = dict.fromkeys(KINDS, "MANAGE")
+TEAM_ROLES = {
+    "viewer": dict.fromkeys((*KINDS, "scorer"), "READ"),
+    "operator": OPERATOR | {"scorer": "READ", "workspace": "USE"},
+}
+"""USE allows new experiments and models. With MANAGE on its workspace a member could create users."""
 LOCK = 7_102_026
 """Any number that all replicas agree on."""
 
 
-def request(method: str, path: str, body: bytes | None = None) -> bytes:
+def request(method: str, path: str, body: bytes | None = None, team: str = "", timeout: int = 60) -> bytes:
     login = base64.b64encode(f"admin:{PASSWORD}".encode()).decode()
-    headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json"}
+    headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json", "X-MLFLOW-WORKSPACE": team}
     asked = urllib.request.Request(f"http://localhost:5000/api/{path}", body, headers, method=method)
-    with urllib.request.urlopen(asked, timeout=60) as answer:  # noqa: S310 - a constant scheme
+    with urllib.request.urlopen(asked, timeout=timeout) as answer:  # noqa: S310 - a constant scheme
         return answer.read()
 
 
 def call(method: str, path: str, **fields: object) -> dict:
     return json.loads(request(method, path, json.dumps(fields).encode() if fields else None) or "{}")
+
+
+def workspaces() -> list[str]:
+    """Those of present and former teams."""
+    import sqlalchemy
+
+    engine = sqlalchemy.create_engine(os.environ["MLFLOW_BACKEND_STORE_URI"], poolclass=sqlalchemy.NullPool)
+    with engine.connect() as database:
+        return list(database.scalars(sqlalchemy.text("SELECT name FROM workspaces WHERE name != 'default'")))
 
 
 def prepare() -> None:
@@ -44,10 +60,19 @@ def prepare() -> None:
         if not store.has_user("admin"):
             store.create_user("admin", PASSWORD, is_admin=True)
         store.update_user("admin", PASSWORD)
-        role = next((one for one in store.list_roles() if one.name == ROLE), None) or store.create_role(ROLE, "default")
-        has = {one.resource_type for one in store.list_role_permissions(role.id)}
-        for kind in {"experiment", "registered_model", "prompt"} - has:
-            store.add_role_permission(role.id, kind, "*", "MANAGE")
+        for team in set(TEAMS) - set(workspaces()):
+            lock.execute(sqlalchemy.text("INSERT INTO workspaces (name) VALUES (:team)"), {"team": team})
+        if TEAMS:
+            # Otherwise new experiments outside the teams would get another folder than MLflow's own uploads use.
+            same = "UPDATE workspaces SET default_artifact_root = 'mlflow-artifacts:/' WHERE name = 'default'"
+            lock.execute(sqlalchemy.text(same))
+        present = {(one.name, one.workspace): one for one in store.list_roles()}
+        for workspace, roles in {"default": {"operator": OPERATOR}, **dict.fromkeys(TEAMS, TEAM_ROLES)}.items():
+            for name, rights in roles.items():
+                key = (f"mlops-infra-{name}", workspace)
+                role = present.get(key) or store.create_role(*key)
+                for kind in rights.keys() - {one.resource_type for one in store.list_role_permissions(role.id)}:
+                    store.add_role_permission(role.id, kind, "*", rights[kind])
 
 
 def smoke() -> None:
@@ -67,8 +92,22 @@ def collect() -> None:
     """Removes deleted runs, models and experiments for good, with their artifacts."""
     login = {"URI": "http://localhost:5000", "USERNAME": "admin", "PASSWORD": PASSWORD}
     os.environ.update({f"MLFLOW_TRACKING_{name}": value for name, value in login.items()})
-    os.execvp("mlflow", ["mlflow", "gc", "--backend-store-uri", os.environ["MLFLOW_BACKEND_STORE_URI"]])  # noqa: S606
+    options = [
+        "--backend-store-uri",
+        os.environ["MLFLOW_BACKEND_STORE_URI"],
+        *["--all-workspaces"] * bool(workspaces()),
+    ]
+    os.execvp("mlflow", ["mlflow", "gc", *options])  # noqa: S606
+
+
+def forget(team: str) -> None:
+    """Deletes the workspace of a former team. Its artifacts go first: without the workspace nothing reaches them."""
+    if team in TEAMS:
+        sys.exit(f"MLflow still has the team {team}: mlops-infra up")
+    if team in workspaces():
+        request("DELETE", f"2.0/mlflow-artifacts/artifacts/workspaces/{team}", team=team, timeout=86400)
+        request("DELETE", f"3.0/mlflow/workspaces/{team}?mode=CASCADE", timeout=86400)
 
 
 if __name__ == "__main__":
-    {"prepare": prepare, "smoke": smoke, "collect": collect}[sys.argv[1]]()
+    {"prepare": prepare, "smoke": smoke, "collect": collect, "forget": forget}[sys.argv[1]](*sys.argv[2:])

@@ -10,11 +10,18 @@ from mlflow.exceptions import MlflowException
 from mlflow.protos.databricks_pb2 import PERMISSION_DENIED
 from mlflow.server import handlers
 from mlflow.store.artifact.artifact_repository_registry import _artifact_repository_registry as repositories
+from mlflow.utils.workspace_context import get_request_workspace
 
 INDIRECT = ("mlflow-artifacts", "models", "runs")
 """Schemes that lead to another location, which is checked in turn."""
 PROMPTS = ("dummy-source", "prompt-template")
 """What clients give as the source of a prompt, which has no files."""
+
+
+def is_in_workspace(path: str) -> bool:
+    """Whether the request may open this part of MLflow's folder. Where MLflow opens all of it, it checks each path."""
+    first, second, *_ = *(part for part in path.split("/") if part not in ("", ".")), "", ""
+    return not first or (second if first == "workspaces" else "default") == (get_request_workspace() or "default")
 
 
 def confine(destination: str) -> None:
@@ -35,6 +42,8 @@ def confine(destination: str) -> None:
         is_inside = f"{artifact_uri}/".startswith(folder) and ".." not in artifact_uri.split("/")
         if not is_inside and urlparse(artifact_uri).scheme not in INDIRECT:
             raise MlflowException(f"This server opens only its own artifacts, not {artifact_uri}.", PERMISSION_DENIED)
+        if is_inside and not is_in_workspace(artifact_uri[len(folder) :]):
+            raise MlflowException(f"{artifact_uri} belongs to another workspace.", PERMISSION_DENIED)
         return repository(artifact_uri, *others, **named)
 
     store.create_experiment = create_in_own_folder

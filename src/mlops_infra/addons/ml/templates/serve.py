@@ -23,6 +23,7 @@ def serve(port: str, destination: str) -> None:
     import places
     import uploads
     import uvicorn
+    import workspaces
     from mlflow import server
     from mlflow.server.auth import sqlalchemy_store as users
 
@@ -32,6 +33,9 @@ def serve(port: str, destination: str) -> None:
     preparation.join()
     if preparation.exitcode:
         sys.exit("MLflow's database could not be prepared")
+    # Also after the last team has left: without workspaces MLflow does not start on a database that has some.
+    if admin.workspaces():
+        workspaces.switch_on()
     server.handlers.initialize_backend_stores()
     places.confine(destination)
     uploads.explain_refusals()
@@ -39,7 +43,7 @@ def serve(port: str, destination: str) -> None:
     # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
     users.check_password_hash = functools.lru_cache(256)(users.check_password_hash)
     uvicorn.run(
-        downloads.create_app(),
+        workspaces.confined(downloads.create_app()),
         host="0.0.0.0",  # noqa: S104 - in the pod
         port=int(port),
         log_config=str(server._UVICORN_LOG_CONFIG),

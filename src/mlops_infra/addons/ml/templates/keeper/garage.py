@@ -154,22 +154,34 @@ def bytes_in(bucket: Object) -> int:
     return bucket["bytes"] + bucket["unfinishedMultipartUploadBytes"]
 
 
-def quotas(buckets: dict[str, Object], members: list[Object], limit: int) -> dict[str, int]:
-    """The quotas that have to change. Garage has them only for single buckets, so each is offered all that is left."""
+def quotas(buckets: dict[str, Object], members: list[Object], limit: int, caps: dict[str, int]) -> dict[str, int]:
+    """The quotas that have to change. Garage has them only for single buckets, so each is offered all that is left,
+    up to its entry in `caps`."""
     used = {name: bytes_in(one) for name, one in buckets.items()}
     on_disk = disk_room(members, RESERVE)
     room = min(limit - sum(used.values()), limit if on_disk is None else on_disk)
     wanted = {name: max(one["bytes"], used[name] + room) for name, one in buckets.items()}
+    wanted |= {name: min(cap, wanted[name]) for name, cap in caps.items() if name in wanted}
     return {
         name: size
         for name, size in wanted.items()
-        if (has := buckets[name]["quotas"]["maxSize"]) is None or abs(has - size) > max(room, 0) // 50
+        if (has := buckets[name]["quotas"]["maxSize"]) is None
+        or abs(has - size) > max(room, 0) // 50
+        or (name in caps and has != size)
     }
 
 
-def limit_buckets(garage: Garage, members: list[Object], limit: int) -> dict[str, Object]:
+def caps_of(api: Api, settings: Object, store: str) -> dict[str, int]:
+    """The quotas of teams. A store that is being filled has none: a quota may be lower than what its bucket has."""
+    if not settings["quotas"] or store != settings["store"]:
+        return {}
+    noted = (api.get(path_of("configmaps/state")) or {}).get("data", {})
+    return {} if noted.get("quotas") == "off" else settings["quotas"]
+
+
+def limit_buckets(garage: Garage, members: list[Object], limit: int, caps: dict[str, int]) -> dict[str, Object]:
     buckets = garage.buckets()
-    for name, size in quotas(buckets, members, limit).items():
+    for name, size in quotas(buckets, members, limit, caps).items():
         garage("UpdateBucket", {"quotas": {"maxSize": size, "maxObjects": None}}, id=buckets[name]["id"])
     return buckets
 
@@ -220,7 +232,7 @@ def watch(api: Api, settings: Object, memory: Object) -> None:
             logins.s3_keys(api, settings | {"garage": {store: size}})
             print(f"{store}: {'a disk is nearly full, so no key writes' if full else 'keys can write'}", flush=True)
             seen["full"] = full
-        buckets = limit_buckets(garage, members, settings["limit"])
+        buckets = limit_buckets(garage, members, settings["limit"], caps_of(api, settings, store))
         if full or time.monotonic() > seen.get("cleaning", 0):
             for one in (one for one in buckets.values() if one["unfinishedUploads"]):
                 garage("CleanupIncompleteUploads", {"bucketId": one["id"], "olderThanSecs": 60 if full else 86400})
@@ -250,9 +262,9 @@ def create_buckets(api: Api, settings: Object) -> None:
     """Creates the buckets that are missing, with their quotas."""
     for store in settings["garage"]:
         garage = working(api, store)
-        for name in set(settings["own_buckets"] + settings["buckets"]) - garage.buckets().keys():
+        for name in set(settings["own_buckets"] + settings["buckets"] + settings["teams"]) - garage.buckets().keys():
             garage("CreateBucket", {"globalAlias": name})
-        limit_buckets(garage, garage.members(), settings["limit"])
+        limit_buckets(garage, garage.members(), settings["limit"], caps_of(api, settings, store))
 
 
 def still_fetching(garage: Garage, nodes: set[str]) -> int:

@@ -20,7 +20,6 @@ from kube import NAMESPACE, Api, Object, RequestError, address, is_ready, path_o
 
 LABEL = "mlops-infra-login"
 MLFLOW = f"http://mlflow.{NAMESPACE}:5000"
-ROLE = "mlops-infra-operator"
 GRANTED = re.compile(r".+\+[0-9a-f]{8}")
 """MLflow's users of `mlops-infra access`. Others are left alone."""
 OURS = "mlops-infra "
@@ -39,6 +38,7 @@ class Grant:
     hash: str = field(repr=False)
     access_key: str
     secret_key: str = field(repr=False)
+    team: str = ""
 
     @property
     def is_valid(self) -> bool:
@@ -55,6 +55,11 @@ class Key:
     buckets: list[str] | None
     writes: bool = True
     expires: int = 0
+
+
+def in_force(grants: list[Grant], settings: Object) -> list[Grant]:
+    """The grants of a team that has left cluster.yaml rest until it returns."""
+    return [one for one in grants if one.is_valid and (not one.team or one.team in settings["teams"])]
 
 
 def text_of(secret: Object, key: str) -> str:
@@ -113,10 +118,9 @@ def until_accepted(api: Api, pod: Object, login: dict[str, str]) -> None:
 
 def s3(api: Api, settings: Object, grants: list[Grant], *, retires: bool = True) -> None:
     keys = [Key(**one) for one in json.loads(os.environ["S3_KEYS"])]
-    keys += (
-        Key(one.user, one.access_key, one.secret_key, settings["buckets"], one.role == "operator", int(one.expires))
-        for one in grants
-    )
+    for one in grants:
+        opened = settings["buckets"] + ([one.team] if one.team else [])
+        keys.append(Key(one.user, one.access_key, one.secret_key, opened, one.role == "operator", int(one.expires)))
     for store in settings["garage"]:
         garage = working(api, store)
         present = {one["id"]: one for one in garage("ListKeys")}
@@ -171,14 +175,17 @@ def mlflow(_: Api, __: Object, grants: list[Grant]) -> None:
     gone = [name for name in present - {one.user for one in grants} if GRANTED.fullmatch(name)]
     for name in gone:
         call("DELETE", "2.0/mlflow/users/delete", username=name)
-    roles = call("GET", "3.0/mlflow/roles/list?workspace=default")["roles"]
-    operators = next(one["id"] for one in roles if one["name"] == ROLE)
+    roles = {(one["workspace"], one["name"]): one["id"] for one in call("GET", "3.0/mlflow/roles/list")["roles"]}
     for grant in grants:
+        # Outside the teams a viewer needs no role.
+        role = roles.get((grant.team or "default", f"mlops-infra-{grant.role}"))
+        if role is None and (grant.team or grant.role == "operator"):
+            raise RequestError(f"MLflow has no role for {grant.user} yet: mlops-infra ml apply")
         if grant.user not in present:
             call("POST", "2.0/mlflow/users/create", username=grant.user, password=grant.password)
         has = call("GET", f"3.0/mlflow/users/roles/list?username={quote(grant.user)}").get("roles", ())
-        if grant.role == "operator" and all(one["id"] != operators for one in has):
-            call("POST", "3.0/mlflow/roles/assign", username=grant.user, role_id=operators)
+        if role is not None and all(one["id"] != role for one in has):
+            call("POST", "3.0/mlflow/roles/assign", username=grant.user, role_id=role)
     if gone:
         time.sleep(5)  # the replicas have cached their passwords
 
@@ -189,7 +196,7 @@ def mlflow(_: Api, __: Object, grants: list[Grant]) -> None:
 def s3_keys(api: Api, settings: Object) -> None:
     """Adds the keys of the object store. Those from before a rotation stay: the services still use them."""
     with all_grants(api) as grants:
-        s3(api, settings, [one for one in grants if one.is_valid], retires=False)
+        s3(api, settings, in_force(grants, settings), retires=False)
 
 
 def set_up(api: Api, settings: Object) -> None:
@@ -198,13 +205,13 @@ def set_up(api: Api, settings: Object) -> None:
     s3_keys(api, settings)
     if "registry" in settings["logins"]:
         with all_grants(api) as grants:
-            registry(api, settings, [one for one in grants if one.is_valid])
+            registry(api, settings, in_force(grants, settings))
 
 
 def update(api: Api, settings: Object) -> None:
     """Updates all services, also if one of them is down, and then deletes the Secrets of expired grants."""
     with all_grants(api) as grants:
-        valid, failures = [one for one in grants if one.is_valid], []
+        valid, failures = in_force(grants, settings), []
         for name in settings["logins"]:
             try:
                 {"registry": registry, "s3": s3, "mlflow": mlflow}[name](api, settings, valid)
@@ -212,5 +219,5 @@ def update(api: Api, settings: Object) -> None:
                 failures.append(f"the logins are not up to date in {name}: {error}")
         if failures:
             sys.exit("\n".join(failures))
-        for grant in (one for one in grants if one not in valid):
+        for grant in (one for one in grants if one not in valid and not one.is_valid):
             api.delete(path_of(f"secrets/login-{grant.id}"))

@@ -1,0 +1,96 @@
+"""`ml delete-team-data`: deletes what a team has left behind."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from shlex import join
+
+from mlops_infra.addons.ml.shared import DATABASE
+from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
+from mlops_infra.app.access.listing import read_register
+from mlops_infra.app.access.revoke import Revocation, Revoke
+from mlops_infra.app.change import Person, PlatformChange
+from mlops_infra.app.platform import Platform
+from mlops_infra.app.site.ssh_targets import targets_of
+from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
+from mlops_infra.phases.access import team_record, team_role
+
+__all__ = ["DeleteTeamData", "TeamData", "TeamDataDeleted"]
+
+_CACHE = "/var/lib/mlops-infra/cache"
+
+
+@dataclass(frozen=True, slots=True)
+class TeamData:
+    """`parts`: what is deleted."""
+
+    team: str
+    parts: tuple[str, ...]
+    revocation: Revocation
+
+
+@dataclass(frozen=True, slots=True)
+class TeamDataDeleted:
+    team: str
+    parts: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
+    team: str
+    question: str = "Delete all of it?"
+
+    def plan(self, platform: Platform) -> TeamData:
+        self._check(platform)
+        ml, register = platform.cluster.ml, read_register(platform)
+        grants = tuple(one for one in register.grants if one.team == self.team)
+        parts = ("namespace", "volumes", "caches", *["bucket"] * ml.has_object_store, *["workspace"] * ml.tracking)
+        return TeamData(self.team, parts, Revocation(grants, register.at, register.addons))
+
+    def apply(self, platform: Platform, person: Person, planned: TeamData) -> TeamDataDeleted:
+        team = self.team
+        admin = StoreAdmin(platform, f"The data of {team} was not deleted completely", "Run the same command again.")
+        with platform.locked(list(platform.record().members)):
+            self._check(platform)
+            # They would work again for a new team with this name.
+            if problem := Revoke().apply(platform, person, planned.revocation).problem:
+                raise problem
+            person.note("· deleting the namespace")
+            admin.delete("namespace", team)
+            admin.delete("persistentvolumes", "-l", f"mlops/team={team}")
+            if "workspace" in planned.parts:
+                person.note("· deleting the workspace")
+                admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", "forget", team, deadline=LONGEST)
+            if "bucket" in planned.parts:
+                person.note("· deleting the bucket")
+                admin.tool("keeper", "buckets", "delete", team, deadline=LONGEST)
+            person.note("· deleting the caches")
+            script = join(("rm", "-rf", "--one-file-system", f"{_CACHE}/{team}")).encode()
+            for node in platform.cluster.nodes:
+                session = platform.transport.connect(targets_of(platform.context)[node.name])
+                if (reply := session.exchange(SCRIPT_COMMAND, script, deadline=LONGEST)).rc:
+                    raise admin.error(f"{node.name}: {reply.stderr.strip()[-600:]}")
+            # Last, so that an interrupted run can be repeated.
+            admin.delete("configmap", team_record(team), "-n", "kube-system")
+        return TeamDataDeleted(team, planned.parts)
+
+    def _check(self, platform: Platform) -> None:
+        """Raises unless this was a team, nothing uses its name, and all of its data can be reached."""
+        team, cluster, ml = self.team, platform.cluster, platform.cluster.ml
+        if team in (*cluster.user_namespaces, *ml.buckets):
+            remedy = "Remove it there, run `mlops-infra up`, and then this command."
+            raise UsageError(f"cluster.yaml still has {team} as a team, a namespace or a bucket", remedy=remedy)
+        admin = StoreAdmin(platform, "Nothing was deleted: the cluster cannot be read", "mlops-infra doctor")
+        names = admin.kubectl("get", "configmaps,clusterroles", "-n", "kube-system", "-o", "name").split()
+        present = {name.partition("/")[2] for name in names}
+        known = {name.removeprefix(team_record("")) for name in present if name.startswith(team_record(""))}
+        if team not in known:
+            former = ", ".join(sorted(known - set(cluster.team_names))) or "none"
+            raise UsageError(f"No team {team} has left data", remedy=f"Name one of the former teams: {former}.")
+        if team_role(team) in present or team in admin.teams():
+            raise InfraError(f"Nothing was deleted: the cluster still serves the team {team}", remedy="mlops-infra up")
+        state = admin.state()
+        if (state.claims_of(DATABASE) and not ml.tracking) or (state.claims_of(state.store) and not ml.has_stores):
+            remedy = "Set `ml.tracking: true`, run `mlops-infra up`, and then this command."
+            raise InfraError("Nothing was deleted: ML stores that are switched off may have its data", remedy=remedy)
