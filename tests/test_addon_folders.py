@@ -104,6 +104,6 @@ def test_the_architecture_page_shows_the_real_tree():
 @pytest.mark.parametrize("addon", addons(), ids=FOLDERS)
 def test_its_checks_images_and_dashboards_can_be_read(addon):
     assert addon.checks.CHECKS.keys() <= {check.id for check in CHECKS}, "CHECKS names a check that does not exist"
-    assert addon_images(addon.folder.name, Versions())
+    assert addon_images(addon.folder.name, Versions()) or not addon.release["images"]
     for board in addon.all_dashboards() if isinstance(addon, IsMonitored) else ():
         assert board["title"] in board_json(board)

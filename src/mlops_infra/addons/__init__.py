@@ -23,6 +23,7 @@ FOLDERS = (
     "gpu",
     "ml",
     "queue",
+    "shared",
     "workbench",
 )
 """In the order of installation."""

@@ -28,6 +28,7 @@ _INGRESS = frozenset({"ingress", "lb", "client-address", "masters"})
 """HAProxy and the controller must agree on the PROXY protocol, and the masters renew the certificate."""
 _MONITORING = _INGRESS | {"monitoring", "storage"}
 """Its pages are behind the ingress controller. A part with alerts or dashboards needs these phases too."""
+_SHARED = frozenset({"shared", "shared-hosts"})
 
 PARTS = {
     "hosts": Part(frozenset({"hosts", "runtime"})),
@@ -42,9 +43,10 @@ PARTS = {
     "monitoring": Part(_MONITORING, ("nodes",)),
     "logging": Part(_MONITORING | {"logging", "journals"}),
     "gpu": Part(_MONITORING | {"gpu", "gpu-hosts"}, ("nodes",)),
-    "ml": Part(_MONITORING | {"ml", "ml-hosts", "queue", "workbench", "access", "volumes"}),
+    "ml": Part(_MONITORING | {"ml", "ml-hosts", "queue", "workbench", "hosts", *_SHARED, "access", "volumes"}),
     "queue": Part(_MONITORING | {"queue", "access"}, status_of="ml"),
-    "workbench": Part(_MONITORING | {"workbench", "hosts", "ml", "ml-hosts", "access"}, status_of="ml"),
+    "shared": Part(_MONITORING | _SHARED | {"access"}, status_of="ml"),
+    "workbench": Part(_MONITORING | _SHARED | {"workbench", "hosts", "ml", "ml-hosts", "access"}, status_of="ml"),
     "addons": Part(frozenset({"addons"}), ("nodes",)),
     "access": Part(frozenset({"access"}), ("nodes",)),
     "security": Part(frozenset({"access", "firewall", "firewall-kept", "record"}), ("nodes",)),

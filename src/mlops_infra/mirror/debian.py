@@ -43,7 +43,7 @@ HOST_PACKAGES = (
     # packages that the platform installs
     "haproxy", "keepalived", "chrony", "conntrack", "socat", "iptables", "nftables", "ethtool", "ebtables",
     "curl", "openssl", "gpgv", "age", "logrotate", "jq", "rsync", "ipvsadm", "ipset", "libseccomp2", "netcat-openbsd",
-    "prometheus-node-exporter", "restic",
+    "prometheus-node-exporter", "restic", "nfs-common",
     # tools for benchmarks and users
     "python3-minimal", "python3-apt", "less", "unattended-upgrades",
 )  # fmt: skip

@@ -187,6 +187,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "gpu.xid": [lambda: with_gpu("xid NVRM: Xid (PCI:0000:01:00): 79, pid=7\n")],
     "gpu.cdi": [lambda: with_gpu("stale /usr/lib/libcuda.so.1 no longer exists\n")],
     "gpu.plugin": [lambda: with_gpu("", allocatable=1)],
+    "shared.folder": [lambda: Platform(cluster=cluster_of(ml={"shared": {"path": "/mnt/ml"}}))],
     "addons.state": [with_broken_addon],
     "api.deprecated": [lambda: watched([], [{"removed_release": "1.32"}])],
 }

@@ -68,6 +68,7 @@ SETTINGS: Mapping[str, dict[str, Any]] = {
     "mirrors.credentials": {"mirrors": {"apt": APT, "credentials": {"10.0.0.9": {"user": "u", "password": VALUE}}}},
     "mirrors.registries": {"mirrors": {"registries": {"docker.io": "http://10.0.0.9:5000"}}},
     "logging": {"logging": {"store": "victorialogs"}},
+    "ml.shared": {"ml": {"shared": {"nfs": "nas.example.org:/ml"}}},
     "monitoring.dashboards": {"monitoring": {**WATCH, "dashboards": ["own.json"]}},
     "monitoring.receivers": {"monitoring": {**WATCH, "receivers": [RECEIVER]}},
     "monitoring.rules": {"monitoring": {**WATCH, "rules": ["own.yaml"]}},
@@ -132,7 +133,7 @@ OFF: Mapping[str, dict[str, Any]] = {
 
 STAYS = (
     "host.extra_packages", "host.modules", "hosts.labels", "hosts.taints", "kubeadm.cert_sans", "kubeadm.etcd_args",
-    "kubeadm.extra_volumes", "lb.ingress.proxy_protocol", "hosts.gpu", "addons", "ml", "workbench",
+    "kubeadm.extra_volumes", "lb.ingress.proxy_protocol", "hosts.gpu", "addons", "ml", "workbench", "teams",
 )  # fmt: skip
 """What a host or the cluster keeps, at least for a while: the page about resources gives the reasons."""
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, Literal
+from typing import Annotated, Literal, Self
 
-from pydantic import Field, PrivateAttr
+from pydantic import Field, PrivateAttr, model_validator
 
 from mlops_infra.model.sections.backup import S3Destination
 from mlops_infra.model.sections.base import FileName, Port, Section
@@ -13,7 +13,17 @@ from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.units import Size, Span
 from mlops_infra.model.sections.values import AnyText, Bucket, HostOrAddress, NamespaceName, example, matches
 
-__all__ = ["GARAGE", "OWN_BUCKETS", "SEAWEEDFS", "SINGLE_GARAGE", "STORE_NAMES", "Database", "Ml", "RunningStore"]
+__all__ = [
+    "GARAGE",
+    "OWN_BUCKETS",
+    "SEAWEEDFS",
+    "SINGLE_GARAGE",
+    "STORE_NAMES",
+    "Database",
+    "Ml",
+    "RunningStore",
+    "Shared",
+]
 
 OWN_BUCKETS = ("mlflow", "images")
 """Of MLflow's artifacts and of the registry; in a site's own bucket they are folders."""
@@ -24,6 +34,16 @@ _SqlName = Annotated[
     str, matches(r".{1,255}", "a name in PostgreSQL"), example("mlflow"), AnyText("reaches libpq through a Secret")
 ]
 """Quoted names may have any character. Poolers and clouds add their own parts, as in `mlflow@server`."""
+_NAME = r"(/(?!\.\.?(/|$))[A-Za-z0-9._@+-]+)"
+_Folder = Annotated[str, matches(rf"{_NAME}+/?", "an absolute path such as `/mnt/ml`"), example("/mnt/ml")]
+_Export = Annotated[
+    str,
+    matches(
+        rf"([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:]+\]):(?=/){_NAME}*/?",
+        "an export such as `nas.example.com:/export/ml`",
+    ),
+    example("nas.example.com:/export/ml"),
+]
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +69,25 @@ class Database(Section):
     password: SecretSource
     ca_file: FileName | None = None
     """With this CA certificate TLS is required and verified. Without it TLS is used if the server offers it."""
+
+
+class Shared(Section):
+    """The site's storage for `/shared`: either `nfs` or `path`. Each team gets a folder in it."""
+
+    nfs: _Export | None = None
+    """An export of the site's NAS, which `up` mounts on every node that runs pods."""
+    path: _Folder | None = None
+    """A folder on storage that the site has mounted on every node that runs pods."""
+
+    @model_validator(mode="after")
+    def _has_one_kind(self) -> Self:
+        if (self.nfs is None) == (self.path is None):
+            raise ValueError("the shared folder needs either `nfs` or `path`")
+        return self
+
+    @property
+    def source(self) -> str:
+        return self.nfs or self.path or ""
 
 
 class Ml(Section):
@@ -81,6 +120,8 @@ class Ml(Section):
     """The site's own PostgreSQL, instead of the one that `up` installs. No data is moved when this changes."""
     s3: S3Destination | None = None
     """The site's own bucket for artifacts and images, instead of the object store that `up` installs."""
+    shared: Shared | None = None
+    """`/shared`, the same folder in all runs and notebooks of a team. mlops-infra never moves or deletes its files."""
 
     _running: RunningStore = PrivateAttr(RunningStore())
 
