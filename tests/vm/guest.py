@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from vm.guest_disk import ADDRESS, GATEWAY, PREFIX, USER, cache, new_root, pack
@@ -39,6 +39,8 @@ EMULATION = Processor(
     "mitigations=off init_on_alloc=0 norandmaps nowatchdog cryptomgr.notests",
     10,
 )
+ON_TIME = replace(EMULATION, kernel_options=EMULATION.kernel_options.partition(" ")[2], slowness=3)
+"""Emulation with the real clock, for tests without Kubernetes that wait for time limits to pass."""
 _BOOT_SECONDS = 120
 _NETWORK = f"""\
 ip link set lo up
@@ -127,14 +129,16 @@ def ended(process: subprocess.Popen) -> Iterator[subprocess.Popen]:
 
 
 @contextlib.contextmanager
-def running(name: str, logs: Path, fill: Callable[[Path], None] = lambda _: None) -> Iterator[Guest]:
+def running(
+    name: str, logs: Path, fill: Callable[[Path], None] = lambda _: None, emulation: Processor = EMULATION
+) -> Iterator[Guest]:
     """A new guest that has booted. `fill` adds files to its root directory first."""
     with _scratch(name) as directory, _network() as namespace:
         fill(new_root(directory))
         pack(directory)
         guest = Guest(directory, logs, namespace)
         # KVM can be missing, and in a nested machine it can be there without working.
-        for guest.processor in (KVM, EMULATION):
+        for guest.processor in (KVM, emulation):
             with ended(_start(guest)) as qemu:
                 if _boots(guest, qemu):
                     assert guest("systemctl is-system-running --wait || systemctl --failed") == "running\n"

@@ -20,7 +20,7 @@ ADDRESS, GATEWAY, PREFIX = "10.77.0.10", "10.77.0.1", 24
 _SERVER = (
     "apparmor", "ca-certificates", "dbus", "initramfs-tools", "libpam-systemd", "linux-image-amd64",
     "linux-sysctl-defaults", "login", "openssh-server", "passwd", "procps", "python3", "sudo", "systemd-resolved",
-    "systemd-sysv", "systemd-timesyncd", "udev",
+    "systemd-sysv", "systemd-timesyncd", "udev", "nfs-kernel-server",
 )  # fmt: skip
 # An emulated processor takes long to unpack the usual initramfs with all drivers.
 _SMALL_INITRAMFS = """\
@@ -41,7 +41,7 @@ chroot . mkswap --quiet /swapfile
 printf '[Match]\\nName=en*\\n[Network]\\nAddress={ADDRESS}/{PREFIX}\\nGateway={GATEWAY}\\nDNS={GATEWAY}\\n' \\
   >etc/systemd/network/wired.network
 chroot . systemctl --quiet enable systemd-networkd
-chroot . systemctl --quiet disable docker-registry
+chroot . systemctl --quiet disable docker-registry nfs-server nfs-blkmap
 chroot . useradd --create-home --shell /bin/bash {USER}
 echo '{USER} ALL=(ALL) NOPASSWD:ALL' >etc/sudoers.d/{USER}
 install -D -m 644 /dev/null var/lib/systemd/linger/{USER}
