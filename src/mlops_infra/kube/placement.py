@@ -7,17 +7,15 @@ does not know preemption, spread constraints and host ports.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from enum import Enum
-from typing import Any
 
+from mlops_infra.kube.fit import matches, required_affinity
 from mlops_infra.kube.node import Node
-from mlops_infra.kube.objects import all_hold, quantity, selects
+from mlops_infra.kube.objects import quantity, selects
 from mlops_infra.kube.pod import Pod
 
-__all__ = ["Stranded", "matches", "stranded"]
-
-_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+__all__ = ["Stranded", "stranded"]
 
 
 class Stranded(Enum):
@@ -46,30 +44,8 @@ def stranded(evicted: Iterable[Pod], nodes: Sequence[Node], pods: Iterable[Pod])
     return found
 
 
-def matches(pod: Pod, node: Node) -> bool:
-    """Whether the pod's node selector, node affinity and tolerations allow the node."""
-    terms: Any = _affinity(pod, "nodeAffinity").get("nodeSelectorTerms") or ({},)
-    fields = {"metadata.name": node.name}
-    taints = (taint for taint in node.spec.get("taints") or () if taint["effect"] != "PreferNoSchedule")
-    return (
-        (pod.spec.get("nodeSelector") or {}).items() <= node.labels.items()
-        and any(
-            all_hold(term.get("matchExpressions") or (), node.labels)
-            and all_hold(term.get("matchFields") or (), fields)
-            for term in terms
-        )
-        and all(any(_tolerates(one, taint) for one in pod.spec.get("tolerations") or ()) for taint in taints)
-    )
-
-
-def _tolerates(toleration: Mapping[str, str], taint: Mapping[str, str]) -> bool:
-    return all(toleration.get(key) in (None, "", taint[key]) for key in ("key", "effect")) and (
-        toleration.get("operator") == "Exists" or toleration.get("value", "") == taint.get("value", "")
-    )
-
-
 def _repelled(pod: Pod, neighbours: Iterable[Pod]) -> bool:
-    selectors = [term.get("labelSelector") for term in _affinity(pod, "podAntiAffinity")]
+    selectors = [term.get("labelSelector") for term in required_affinity(pod, "podAntiAffinity")]
     return any(
         selects(one, other.labels) for other in neighbours if other.namespace == pod.namespace for one in selectors
     )
@@ -80,7 +56,3 @@ def _fits(pod: Pod, node: Node, neighbours: Sequence[Pod]) -> bool:
         sum(one.requests(name) for one in (pod, *neighbours)) <= quantity(node.allocatable.get(name, 0))
         for name in pod.requested
     )
-
-
-def _affinity(pod: Pod, kind: str) -> Any:
-    return ((pod.spec.get("affinity") or {}).get(kind) or {}).get(_REQUIRED) or {}

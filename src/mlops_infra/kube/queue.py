@@ -2,22 +2,22 @@
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
+import re
+from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any
 
+from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, used_on_nodes
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
-from mlops_infra.kube.placement import matches
 from mlops_infra.kube.pod import Pod
 
 __all__ = ["QueuedJob", "amount_text", "queued_jobs", "why_no_room", "why_not_running"]
 
 _Objects = Iterable[Mapping[str, Any]]
 _NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
-Amounts = Mapping[str, Decimal]
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,30 +33,36 @@ class QueuedJob:
 
 
 def queued_jobs(
-    workloads: _Objects, local_queues: _Objects, pods: _Objects, all_nodes: _Objects
+    workloads: _Objects,
+    local_queues: _Objects,
+    pods: _Objects,
+    all_nodes: _Objects,
+    *,
+    used: Mapping[str, Amounts] | None = None,
 ) -> tuple[QueuedJob, ...]:
-    """The Jobs of these Workloads of Kueue, the oldest first."""
+    """The Jobs of these Workloads of Kueue, the oldest first. `used` is for a caller who cannot see all pods."""
     queues = {one.full_name for one in map(Object, local_queues)}
     nodes = [node for node in map(Node, all_nodes) if node.is_ready and not node.is_cordoned]
     of_job: dict[str, list[Pod]] = defaultdict(list)
-    used: dict[str, Counter[str]] = defaultdict(Counter)
-    for pod in map(Pod, pods):
+    seen = [Pod(one) for one in pods]
+    used = used or used_on_nodes(seen)
+    for pod in seen:
         if pod.kind == "Job":
             of_job[pod.workload].append(pod)
-        if not pod.has_ended:
-            used[pod.node].update({"pods": 1, **_requests(pod)})
     found = []
     for one in map(Object, workloads):
-        if _holds(one, "Finished"):
+        if holds(one, "Finished"):
             continue
         name = next((owner["name"] for owner in one.metadata.get("ownerReferences", ())), one.name)
         # A Job has one set of pods.
         count, template = one.spec["podSets"][0]["count"], Pod(one.spec["podSets"][0]["template"])
-        if _holds(one, "Admitted"):
+        if holds(one, "Admitted"):
             reason = why_not_running(one.namespace, name, of_job[f"{one.namespace}/{name}"])
         else:
             reason = _why_held(one, name, queues) or why_no_room(template, count, nodes, used) or _last_answer(one)
-        total = {resource: float(amount * count) for resource, amount in _requests(template).items()}
+            if holds(one, "Evicted") and (evicted := one.conditions["Evicted"])["reason"] == "Preempted":
+                reason = f"{evicted['message']}; {reason}"
+        total = {resource: float(amount * count) for resource, amount in requests_of(template).items()}
         found.append(QueuedJob(one.namespace, name, one.metadata["creationTimestamp"], count, total, reason))
     return tuple(sorted(found, key=lambda job: job.since))
 
@@ -66,26 +72,6 @@ def amount_text(resource: str, amount: float | Decimal) -> str:
     if resource not in ("memory", "ephemeral-storage") and not resource.startswith("hugepages-"):
         return f"{float(amount):g}"
     return f"{round(float(amount) / 2**30, 1):g} GiB" if amount >= 2**30 else f"{amount / 2**20:.0f} MiB"
-
-
-def _holds(workload: Object, condition: str) -> bool:
-    return bool(workload.conditions.get(condition, {}).get("status") == "True")
-
-
-def _requests(pod: Pod) -> Amounts:
-    """What a pod or a template requests. A limit without a request is a request."""
-
-    def of(container: Mapping[str, Any]) -> Counter[str]:
-        size = container.get("resources") or {}
-        asked: dict[str, Any] = {**size.get("limits", {}), **size.get("requests", {})}
-        return Counter({name: quantity(amount) for name, amount in asked.items()})
-
-    first = pod.spec.get("initContainers") or ()
-    sidecars = [one for one in first if one.get("restartPolicy") == "Always"]
-    total: Any = sum(map(of, (*pod.spec["containers"], *sidecars)), Counter())
-    for one in first:
-        total |= of(one)
-    return dict(total)
 
 
 def why_not_running(namespace: str, job: str, pods: Sequence[Pod]) -> str:
@@ -129,7 +115,7 @@ def _why_held(workload: Object, job: str, queues: set[str]) -> str:
         why = "its pods were not ready in time too often" if is_given_up else "it was deactivated"
         return f"{why}, so it is not tried again; delete the Job and create it again"
     again = (workload.status.get("requeueState") or {}).get("requeueAt")
-    if again and not _holds(workload, "Requeued"):
+    if again and not holds(workload, "Requeued"):
         return f"its pods were not ready in time; it is tried again at {again[11:16]} UTC"
     return ""
 
@@ -139,7 +125,7 @@ def why_no_room(pod: Pod, count: int, nodes: Iterable[Node], used: Mapping[str, 
     allowed = [node for node in nodes if matches(pod, node)]
     if not allowed:
         return "no node in service matches its node selector, affinity, tolerations and volumes"
-    asked = {**_requests(pod), "pods": Decimal(1)}
+    asked = {**requests_of(pod), "pods": Decimal(1)}
     whole = [{name: quantity(node.allocatable.get(name, 0)) for name in asked} for node in allowed]
     free = [
         {name: max(amount - used.get(node.name, {}).get(name, 0), Decimal(0)) for name, amount in has.items()}
@@ -173,4 +159,6 @@ def _named(resource: str, amount: Decimal) -> str:
 
 def _last_answer(workload: Object) -> str:
     message = workload.conditions.get("QuotaReserved", {}).get("message")
+    if re.search("insufficient (unused )?quota for nvidia", message or ""):
+        return "it would borrow GPUs while a team waits for its guaranteed ones"
     return f"Kueue has found no room for it: {message}" if message else "Kueue has not considered it yet"

@@ -183,6 +183,7 @@ def test_a_job_requests_what_it_has_only_limits_for():
     containers = [{}, {"resources": {"limits": {GPU: "1", "cpu": "4"}, "requests": {"cpu": "1"}}}]
     spec = {"containers": containers, "initContainers": [{"resources": {"limits": {"memory": "1Gi"}}}]}
     assert changes(Api(), "jobs", {"spec": {"template": {"spec": spec}}}) == {
+        "/spec/template/metadata": {"annotations": {"mlops/person": "ada"}},
         "/spec/template/spec/containers/1/resources/requests": {GPU: "1", "cpu": "1"},
         "/spec/template/spec/initContainers/0/resources/requests": {"memory": "1Gi"},
     }
@@ -230,7 +231,8 @@ class Api:
 
 
 def reviewed(api, resource, one):
-    return sidecar.review(api, {"uid": "1", "namespace": "apps", "resource": {"resource": resource}, "object": one})
+    asked = {"uid": "1", "namespace": "apps", "resource": {"resource": resource}, "object": {"metadata": {}} | one}
+    return sidecar.review(api, asked | {"userInfo": {"username": "ada:0123abcd"}}, {"grace": 0, "guarantees": {}})
 
 
 def changes(*arguments):

@@ -11,3 +11,9 @@ graphs:
   - {title: Free for objects, unit: bytes, queries: {
       '{{node}}': 'max by (node) (garage_local_disk_avail{volume="data"})'}}
   - {title: S3 requests, unit: reqps, queries: {all: 'sum(rate({__name__=~"(garage_)?api_s3_request_counter.*"}[5m]))'}}
+  - {title: GPU hours of the last day by team, unit: short, queries: {
+      '{{team}} held': 'sum by (team) (increase(mlops_gpu_held_seconds_total[1d])) / 3600',
+      '{{team}} used': 'sum by (team) (increase(mlops_gpu_used_seconds_total[1d])) / 3600'}}
+  - {title: GPU hours of the last day by person, unit: short, queries: {
+      '{{team}}/{{person}} held': 'sum by (team, person) (increase(mlops_gpu_held_seconds_total[1d])) / 3600',
+      '{{team}}/{{person}} used': 'sum by (team, person) (increase(mlops_gpu_used_seconds_total[1d])) / 3600'}}

@@ -1,21 +1,31 @@
-"""The add-on `queue`: Jobs of the operators' namespaces start when all their pods fit, in the order of fair shares."""
+"""The add-on `queue`: Jobs of operators and teams start when all their pods fit, in the order of fair shares."""
 
 from __future__ import annotations
 
-from mlops_infra.addons.capabilities import IsMonitored
-from mlops_infra.addons.queue.kueue import KUEUE, QUOTA, kueue_objects
+from collections.abc import Iterable
+from typing import TYPE_CHECKING, Any
+
+from mlops_infra.addons.capabilities import GuardsPlans, IsMonitored
+from mlops_infra.addons.gpu.host import resource_of
+from mlops_infra.addons.queue.kueue import KUEUE, QUOTA, guaranteed_resource, kueue_objects
 from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
-from mlops_infra.core import Resource
+from mlops_infra.core import Facts, Plan, Probe, Resource
+from mlops_infra.kube.node import NODES
+from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.shared import addon_resources, until_accepted
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import ApiObjects
+
+if TYPE_CHECKING:
+    from mlops_infra.app.scope import Request
 
 __all__ = ["ADDON"]
 
 
-class Queue(IsMonitored):
+class Queue(GuardsPlans, IsMonitored):
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
         return ("queue",) * cluster.ml.queue
 
@@ -26,8 +36,21 @@ class Queue(IsMonitored):
         if not is_on:
             return ApiObjects("queues", (), inventory="queues", parting="Jobs that wait stay suspended"), *kueue
         queues = manifests("queue/queues", cluster, quota=QUOTA)
+        queues += manifests("queue/teams", cluster, gpu=guaranteed_resource(cluster)) if cluster.teams else ()
         applied = ApiObjects("queues", queues, inventory="queues", before=(until_accepted(queues[1]),))
         return JobsWithoutRequests(), *kueue, applied, StuckJobs()
+
+    def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
+        return (NODES,) if cluster.teams else ()
+
+    def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
+        gpu, promised = guaranteed_resource(cluster), sum(team.gpus for team in cluster.teams)
+        nodes = map(Object, api.value(NODES) or ()) if promised else ()
+        counts = {node.name: quantity(node.status.get("capacity", {}).get(gpu, 0)) for node in nodes}
+        is_known = all(counts.get(host.name) for host in cluster.nodes if host.gpu and resource_of(host) == gpu)
+        if is_known and promised > (present := sum(counts.values())):
+            brief = f"the teams are guaranteed {promised} GPUs, and the nodes have {present}"
+            yield PreflightFinding("", "warn", brief, "", "lower `gpus` in `teams`")
 
 
 ADDON = Queue(

@@ -18,7 +18,7 @@ __all__ = ["CHECKS", "smoke_tests"]
 
 
 def _job_test(smoke: Smoke) -> SmokeCheck:
-    title, team = "a Job passes the queue", smoke.cluster.access.operator_namespaces[0]
+    title, team = "a Job passes the queue", smoke.cluster.user_namespaces[0]
     template = {"spec": python_pod("smoke", "pass")["spec"]}
     spec = {"template": template, "ttlSecondsAfterFinished": 60, "backoffLimit": 0}
     job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"generateName": "mlops-infra-smoke-"}, "spec": spec}

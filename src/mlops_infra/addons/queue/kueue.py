@@ -9,8 +9,11 @@ from __future__ import annotations
 import json
 import string
 from collections.abc import Iterator
+from pathlib import Path
 
+from mlops_infra.addons.gpu.host import resource_of
 from mlops_infra.core import ApiList, ApiObject
+from mlops_infra.kube import fit, guarantees, objects
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.addon.manifests import brief_documents, manifests, pinned_files
@@ -19,7 +22,17 @@ from mlops_infra.phases.addon.placement import LEASE_SECONDS, RENEW_SECONDS, on_
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render.loader import plain_templates
 
-__all__ = ["GROUP", "KUEUE", "QUEUED_PODS", "QUOTA", "VERSION", "WORKLOADS", "kueue_objects"]
+__all__ = [
+    "GROUP",
+    "KUEUE",
+    "QUEUED_PODS",
+    "QUOTA",
+    "VERSION",
+    "WORKLOADS",
+    "guaranteed_resource",
+    "kueue_objects",
+    "preemption_grace",
+]
 
 KUEUE = ApiObject("apps/v1", "Deployment", "kueue-controller-manager", "kueue-system")
 GROUP, VERSION = "kueue.x-k8s.io", "v1beta2"
@@ -32,6 +45,7 @@ QUOTA = {"cpu": "80k", "memory": "625Ti", "nvidia.com/gpu": "10k", "nvidia.com/g
 The proportions decide the fair shares: one GPU counts as 8 CPUs or 64 GiB. With a quota for `pods`, a Job that
 requests nothing crashes Kueue 0.17.8.
 """
+_METRICS_PORT = 9445
 _SERVICE = {"name": "kueue-webhook-service", "namespace": KUEUE.namespace}
 _CONVERTED = ("localqueues", "clusterqueues", "workloads", "cohorts", "multikueueclusters")
 """Kueue does not start before it has put its CA into the conversion of these (pkg/util/cert)."""
@@ -41,13 +55,40 @@ def kueue_objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ..
     modules = plain_templates("queue/sidecar", ".py") | {"kube": plain_templates("ml/keeper", ".py")["kube"]}
     files = {f"{module}.py": text for module, text in modules.items()}
     files["config.yaml"] = "".join(f"{key}: {json.dumps(value)}\n" for key, value in _settings(cluster).items())
-    *others, workload = manifests("queue/kueue", cluster, files=files, upstream=list(_upstream(cluster, context)))
+    files["settings.json"] = json.dumps(_sidecar_settings(cluster), indent=1)
+    for module in (objects, fit, guarantees):
+        files[f"{module.__name__}.py"] = Path(str(module.__file__)).read_text("utf-8")
+    paths = [{"key": name, "path": name.replace(".", "/", name.count(".") - 1)} for name in files]
+    values = {"files": files, "paths": paths, "metrics_port": _METRICS_PORT}
+    *others, workload = manifests("queue/kueue", cluster, upstream=list(_upstream(cluster, context)), **values)
     on_masters(cluster, workload)
     return *others, workload
 
 
+def guaranteed_resource(cluster: Cluster) -> str:
+    """What `teams[].gpus` counts: whole GPUs, unless all of them are time-sliced."""
+    return min((resource_of(host) for host in cluster.nodes if host.gpu), default="nvidia.com/gpu")
+
+
+def preemption_grace(cluster: Cluster) -> int:
+    """The seconds that a Job with GPUs has after SIGTERM, so that a team waits at most two minutes. 0: no limit."""
+    return 90 if any(team.gpus for team in cluster.teams) else 0
+
+
+def _sidecar_settings(cluster: Cluster) -> Manifest:
+    return {
+        "gpu": guaranteed_resource(cluster),
+        "guarantees": {team.name: team.gpus for team in cluster.teams},
+        "weights": {name: cluster.ml.shares.get(name, 1) for name in cluster.user_namespaces},
+        "slices": {host.name: host.gpu.share for host in cluster.nodes if host.gpu and host.gpu.share > 1},
+        "grace": preemption_grace(cluster),
+        "is_monitored": cluster.has_monitoring,
+        "metrics_port": _METRICS_PORT,
+    }
+
+
 def _teams(cluster: Cluster) -> Manifest:
-    names = sorted(cluster.access.operator_namespaces)
+    names = sorted(cluster.user_namespaces)
     return {"matchExpressions": [{"key": "kubernetes.io/metadata.name", "operator": "In", "values": names}]}
 
 

@@ -4,10 +4,15 @@ Kueue reserves room for each pod on a node, and would pin the pod there. But it 
 spread constraints and host ports, so a pinned pod may never start.
 """
 
+import re
 from collections.abc import Iterator
 from urllib.parse import quote
 
 from kube import Api, Object
+
+from mlops_infra.kube.fit import requests_of, reserved_nodes
+from mlops_infra.kube.guarantees import PERSON
+from mlops_infra.kube.objects import Object as View
 
 KUEUE = "/apis/kueue.x-k8s.io/v1beta2"
 GATE = "kueue.x-k8s.io/topology"
@@ -27,7 +32,7 @@ def unpin(api: Api, namespace: str, pod: Object) -> list[Object]:
         return []
     name = quote(notes["kueue.x-k8s.io/workload"], safe="")
     workload = api.get(f"{KUEUE}/namespaces/{namespace}/workloads/{name}")
-    nodes = [node for _, node in sorted(_reserved(workload or {}))]
+    nodes = [node for _, node in sorted(reserved_nodes(View(workload or {})))]
     affinity = spec.get("affinity", {})
     # Kueue fills all nodes but one. The second term has kube-scheduler do the same, so that both see the same room.
     for group in filter(None, (nodes, nodes[1:])):
@@ -51,6 +56,21 @@ def request_limits(_: Api, __: str, job: Object) -> list[Object]:
             limits, requests = (container.get("resources", {}).get(key) or {} for key in ("limits", "requests"))
             if limits.keys() - requests.keys():
                 patch.append(_set(f"/spec/template/spec/{kind}/{index}/resources/requests", limits | requests))
+    return patch
+
+
+def prepare_job(job: Object, user: str, settings: Object) -> list[Object]:
+    """The JSON patch that notes who has created a Job with GPUs, and lets it return borrowed ones in time."""
+    template = job["spec"]["template"]
+    if not any(name.startswith("nvidia.com/") for name in requests_of(View(template))):
+        return []
+    about, person = template.get("metadata") or {}, re.sub(r":[0-9a-f]{8}$", "", user).rpartition(":")[2]
+    patch = [_set("/spec/template/metadata", about | {"annotations": {PERSON: person} | about.get("annotations", {})})]
+    if (grace := settings["grace"]) and template["spec"].get("terminationGracePeriodSeconds", 0) > grace:
+        patch.append(_set("/spec/template/spec/terminationGracePeriodSeconds", grace))
+    if job["metadata"].get("namespace") in settings["guarantees"]:
+        # This class exempts its pods from the quota of what is not queued.
+        patch.append(_set("/spec/template/spec/priorityClassName", "mlops-queued"))
     return patch
 
 
@@ -104,17 +124,6 @@ def _node_terms(api: Api, namespace: str, spec: Object) -> Iterator[list[Object]
         volume = api.get(f"/api/v1/persistentvolumes/{name}") if name else None
         if volume and "nodeAffinity" in volume["spec"]:
             yield volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]
-
-
-def _reserved(workload: Object) -> Iterator[tuple[int, str]]:
-    """The number of pods and the host name of each node in a Workload's topology assignment."""
-    for pods in workload.get("status", {}).get("admission", {}).get("podSetAssignments", ()):
-        for part in pods.get("topologyAssignment", {}).get("slices", ()):
-            level, counts = part["valuesPerLevel"][-1], part["podCounts"]
-            names = level.get("individual") or {"roots": [level["universal"]]}
-            for index, root in enumerate(names["roots"]):
-                count = counts["individual"][index] if "individual" in counts else counts["universal"]
-                yield count, names.get("prefix", "") + root + names.get("suffix", "")
 
 
 def _set(path: str, value: object) -> Object:

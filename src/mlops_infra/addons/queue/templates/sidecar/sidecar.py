@@ -1,4 +1,5 @@
 """Kueue's sidecar: serves placement.py's webhooks, and tells Kueue of freed room, moved volumes and failed indexes.
+Beside the replica that leads, it also runs teams.py and usage.py.
 
 Arguments: the port, the directory of Kueue's certificate, and the name of the root Cohort.
 """
@@ -19,12 +20,15 @@ from pathlib import Path
 from typing import Any
 
 from kube import ACCOUNT, Api, Object, RequestError, address, request
-from placement import KUEUE, complete, has_moved, request_limits, unpin
+from placement import KUEUE, complete, has_moved, prepare_job, request_limits, unpin
+from teams import Teams
+from usage import Usage
+
+from mlops_infra.kube.objects import Object as View
 
 WEBHOOKS = {"jobs": request_limits, "pods": unpin, "workloads": complete}
-_OTHER_PODS = (
-    "/api/v1/pods?labelSelector=%21kueue.x-k8s.io/podset&fieldSelector=status.phase!=Succeeded,status.phase!=Failed"
-)
+_PODS = "/api/v1/pods?fieldSelector=status.phase!=Succeeded,status.phase!=Failed"
+_OTHER_PODS = f"{_PODS}&labelSelector=%21kueue.x-k8s.io/podset"
 """The pods outside the queue that hold room. A watch reports one that ends as deleted."""
 _WATCH_SECONDS = 4
 _ROUNDS_PER_LIST = 5
@@ -32,13 +36,15 @@ _ROUNDS_PER_LIST = 5
 log = logging.getLogger("sidecar")
 
 
-def review(api: Api, asked: Object) -> Object:
+def review(api: Api, asked: Object, settings: Object) -> Object:
     """The response to the request of an AdmissionReview."""
     try:
         patch = WEBHOOKS[asked["resource"]["resource"]](api, asked["namespace"], asked["object"])
     except RequestError as error:
         # The Job controller and Kueue try again.
         return {"uid": asked["uid"], "allowed": False, "status": {"code": 500, "message": str(error)}}
+    if asked["resource"]["resource"] == "jobs":
+        patch += prepare_job(asked["object"], asked["userInfo"]["username"], settings)
     encoded = base64.b64encode(json.dumps(patch).encode()).decode()
     return {"uid": asked["uid"], "allowed": True, "patchType": "JSONPatch", "patch": encoded}
 
@@ -100,6 +106,25 @@ def watch(since: str) -> set[str]:
     return {json.loads(line)["type"] for line in request("GET", url, headers=headers, timeout=15).splitlines()}
 
 
+def watch_gpus(teams: Teams, usage: Usage) -> None:
+    api = Api()
+    while True:
+        start = time.monotonic()
+        try:
+            lease = api.get("/apis/coordination.k8s.io/v1/namespaces/kueue-system/leases/kueue.x-k8s.io")
+            if lease and lease["spec"].get("holderIdentity", "").startswith(f"{socket.gethostname()}_"):
+                # The pods first: one whose Workload is not listed counts as outside the queue.
+                pods = [View(one) for one in api.call("GET", _PODS)["items"]]
+                teams.watch(api, [View(one) for one in api.items(f"{KUEUE}/workloads")], pods)
+                usage.watch(api, pods)
+        except RequestError as error:
+            log.warning("%s", error)
+        except Exception:  # One odd object must not take the webhooks down.
+            log.exception("the GPUs were not checked")
+        # Long lists are read less often.
+        time.sleep(min(max(_WATCH_SECONDS, 10 * (time.monotonic() - start)), 15))
+
+
 class Handler(BaseHTTPRequestHandler):
     timeout = 30
 
@@ -109,7 +134,11 @@ class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         asked = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         self._answer(
-            {"apiVersion": asked["apiVersion"], "kind": asked["kind"], "response": review(Api(), asked["request"])}
+            {
+                "apiVersion": asked["apiVersion"],
+                "kind": asked["kind"],
+                "response": review(Api(), asked["request"], self.server.settings),
+            }
         )
 
     def _answer(self, document: Object) -> None:
@@ -124,14 +153,24 @@ class Handler(BaseHTTPRequestHandler):
         """Only errors are logged."""
 
 
+class Metrics(BaseHTTPRequestHandler):
+    timeout, log_request = Handler.timeout, Handler.log_request
+
+    def do_GET(self) -> None:
+        self.send_response(200)
+        self.send_header("Content-Type", "text/plain; version=0.0.4")
+        self.end_headers()
+        self.wfile.write("".join(f"{name} {value}\n" for name, value in [*self.server.usage.totals.items()]).encode())
+
+
 class Server(ThreadingHTTPServer):
     address_family = socket.AF_INET6 if socket.has_dualstack_ipv6() else socket.AF_INET
     # The Job controller creates up to 500 pods at once.
     request_queue_size = 512
 
-    def __init__(self, port: int, certificates: Path) -> None:
+    def __init__(self, port: int, certificates: Path, settings: Object) -> None:
         super().__init__(("", port), Handler)
-        self.certificates = certificates
+        self.certificates, self.settings = certificates, settings
 
     def finish_request(self, connection: Any, client_address: Any) -> None:
         # Read for each connection: Kueue writes the certificate after the pod has started, and renews it.
@@ -149,7 +188,12 @@ def main(port: str, certificates: str, cohort: str) -> None:
     logging.basicConfig(format="%(asctime)s %(message)s")
     # Process 1 ignores signals that it does not handle.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-    threading.Thread(target=Server(int(port), Path(certificates)).serve_forever, daemon=True).start()
+    settings = json.loads(Path(__file__).with_name("settings.json").read_text())
+    metrics = ThreadingHTTPServer(("", settings["metrics_port"]), Metrics)
+    metrics.usage = Usage(settings)
+    for server in (Server(int(port), Path(certificates), settings), metrics):
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+    threading.Thread(target=watch_gpus, args=(Teams(settings), metrics.usage), daemon=True).start()
     since = ""
     for turn in itertools.count():
         try:

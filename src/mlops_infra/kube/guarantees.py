@@ -1,0 +1,186 @@
+"""Guaranteed GPUs: who has them, who borrows, and which Jobs must return theirs. Kueue's sidecar runs this.
+
+Kueue's own preemption knows nothing of served models, and stops any Job of a queue that borrows only CPUs.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Literal
+
+from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_nodes
+from mlops_infra.kube.objects import Object, quantity
+
+__all__ = ["PERSON", "Consumer", "Shares", "person_of"]
+
+PERSON = "mlops/person"
+"""The annotation of a pod with the name of who has started it."""
+_WORKLOAD = "kueue.x-k8s.io/workload"
+
+
+def person_of(pod: Object) -> str:
+    return re.sub(r"[^\w.@-]", "_", pod.annotations.get(PERSON, ""), flags=re.ASCII)[:54] or "unknown"
+
+
+@dataclass(eq=False)
+class Consumer:
+    """A Job in the queue, whose `source` is its Workload, or a pod outside it, which counts as served."""
+
+    source: Object
+    template: Object
+    count: int
+    state: Literal["waiting", "guaranteed", "borrowed", "served"]
+    pods: list[Object] = field(default_factory=list)
+    gpus: int = 0
+
+    def __post_init__(self) -> None:
+        self.team, self.uid = self.source.namespace, str(self.source.metadata["uid"])
+        self.size: Amounts = {"pods": Decimal(1), **requests_of(self.template)}
+        admitted = self.state != "waiting" and self.source.conditions.get("QuotaReserved", {}).get("lastTransitionTime")
+        self.since: str = admitted or self.source.metadata["creationTimestamp"]
+        self.rank = (-self.source.spec.get("priority", 0), self.since, self.source.name)
+
+    def nodes(self, *, as_reserved: bool) -> list[str]:
+        """The node of each pod. kube-scheduler may have chosen another one than Kueue has reserved."""
+        if as_reserved and self.state != "served":
+            return [node for count, node in reserved_nodes(self.source) for _ in range(count)]
+        return [pod.spec["nodeName"] for pod in self.pods if pod.spec.get("nodeName")]
+
+    @property
+    def without_room(self) -> int:
+        """The number of its pods for which kube-scheduler has found no room."""
+        return sum("Insufficient" in pod.conditions.get("PodScheduled", {}).get("message", "") for pod in self.pods)
+
+
+def _consumers(workloads: Iterable[Object], pods: Iterable[Object]) -> Iterator[Consumer]:
+    """Pods that are terminating count as gone: nothing more has to be stopped for their room."""
+    of_workload = defaultdict[str, list[Object]](list)
+    for pod in (one for one in pods if "deletionTimestamp" not in one.metadata):
+        of_workload[f"{pod.namespace}/{pod.annotations.get(_WORKLOAD, '')}"].append(pod)
+    for one in workloads:
+        own, (asked, *_) = of_workload.pop(one.full_name, []), one.spec["podSets"]
+        done = sum(each["count"] for each in one.status.get("reclaimablePods", ()))
+        is_delayed = "requeueAt" in (one.status.get("requeueState") or {}) and not holds(one, "Requeued")
+        if holds(one, "Finished"):
+            continue
+        if "admission" in one.status and not holds(one, "Evicted"):
+            count = min(one.status["admission"]["podSetAssignments"][0]["count"], asked["count"] - done)
+            yield Consumer(one, Object(asked["template"]), count, "borrowed", own)
+        elif one.spec.get("active", True) and one.spec.get("queueName") == "default" and not is_delayed:
+            count = min(asked.get("minCount", asked["count"]), asked["count"] - done)
+            yield Consumer(one, Object(asked["template"]), count, "waiting")
+    yield from (Consumer(pod, pod, 1, "served", [pod]) for others in of_workload.values() for pod in others)
+
+
+class Shares:
+    """The GPUs at one moment. `gpu` is the name of their resource, and `pods` are those that have not ended."""
+
+    def __init__(
+        self, gpu: str, guarantees: Mapping[str, int], workloads: Iterable[Object], pods: Iterable[Object]
+    ) -> None:
+        self.gpu, self.guarantees = gpu, Counter(guarantees)
+        self.all = sorted(_consumers(workloads, pods), key=lambda one: one.rank)
+        for one in self.all:
+            one.gpus = int(one.size.get(gpu, 0)) * one.count
+        left = self.for_jobs()
+        for job in self.with_gpus("borrowed"):
+            if job.gpus <= left[job.team]:
+                job.state = "guaranteed"
+                left[job.team] -= job.gpus
+
+    def with_gpus(self, *states: str) -> list[Consumer]:
+        return [one for one in self.all if one.gpus and one.state in states]
+
+    def for_jobs(self) -> Counter[str]:
+        """The guaranteed GPUs that the served models of each team leave."""
+        return self.guarantees - _by_team(self.with_gpus("served"))
+
+    def next_in_line(self, weights: Mapping[str, int]) -> Iterator[Consumer]:
+        """The waiting Jobs in the order in which they would start if all fitted."""
+        held, lines = (
+            _by_team(self.with_gpus("served", "guaranteed", "borrowed")),
+            defaultdict[str, list[Consumer]](list),
+        )
+        for job in self.with_gpus("waiting"):
+            lines[job.team].append(job)
+
+        def turn(job: Consumer) -> tuple[float, str]:
+            return max(held[job.team] + job.gpus - self.guarantees[job.team], 0) / weights.get(job.team, 1), job.since
+
+        while heads := [line[0] for line in lines.values() if line]:
+            yield (job := lines[min(heads, key=turn).team].pop(0))
+            held[job.team] += job.gpus
+
+    def reclaims(self, nodes: Iterable[Object], given_up: Collection[str] = ()) -> dict[Consumer, list[Consumer]]:
+        """Who waits for guaranteed GPUs and can get them, each with the Jobs that must stop for that."""
+        usable = [node for node in nodes if node.is_ready and not node.spec.get("unschedulable")]
+        running, found = [one for one in self.all if one.state != "waiting"], dict[Consumer, list[Consumer]]()
+        room, left = _Room(self.gpu, usable, running, as_reserved=False), self.guarantees.copy()
+        # A served pod is beyond the guarantee only if that was lowered.
+        for one in sorted(self.with_gpus("served", "guaranteed"), key=lambda one: one.without_room):
+            left[one.team] -= one.gpus
+            is_due = one.without_room and left[one.team] >= 0 and one.uid not in given_up
+            if is_due and (stopped := room.take(one, one.without_room)) is not None:
+                found[one] = stopped
+        left -= _by_team(self.with_gpus("borrowed"))
+        gone = {job for stopped in found.values() for job in stopped}
+        room = _Room(self.gpu, usable, [one for one in running if one not in gone], as_reserved=True)
+        for job in self.with_gpus("waiting"):
+            is_due = job.gpus <= left[job.team] and job.uid not in given_up
+            if is_due and (stopped := room.take(job, job.count)) is not None:
+                found[job] = stopped
+                left[job.team] -= job.gpus
+        return found
+
+
+def _by_team(consumers: Iterable[Consumer]) -> Counter[str]:
+    return Counter(one.team for one in consumers for _ in range(one.gpus))
+
+
+class _Room:
+    """What is free on each node, as Kueue or as kube-scheduler sees it."""
+
+    def __init__(self, gpu: str, nodes: Sequence[Object], running: Sequence[Consumer], *, as_reserved: bool) -> None:
+        self._gpu, self._nodes, self._free = gpu, nodes, defaultdict[tuple[str, str], Decimal](Decimal)
+        for node in nodes:
+            self._free |= {(node.name, name): quantity(has) for name, has in node.status["allocatable"].items()}
+        self._places = {one: one.nodes(as_reserved=as_reserved) for one in running}
+        self._borrowers = [one for one in running if one.gpus and one.state == "borrowed"]
+        for one in running:
+            self._add(one, self._places[one], -1)
+
+    def take(self, claimant: Consumer, count: int) -> list[Consumer] | None:
+        """Reserves room for so many pods, and returns the borrowers that lose theirs. None if that would not help."""
+        allowed = [node.name for node in self._nodes if matches(claimant.template, node)]
+        borrowed, stopped = _by_team(self._borrowers), []
+        for job in self._borrowers:
+            self._add(job, self._places[job], 1)
+        is_possible = len(self._slots(claimant, allowed)) >= count
+        # Each gets its room back unless that is needed: first the team that borrows least, and its most urgent Job.
+        for job in sorted(self._borrowers, key=lambda job: (borrowed[job.team], job.team, job.rank)):
+            self._add(job, self._places[job], -1)
+            if is_possible and len(self._slots(claimant, allowed)) < count:
+                self._add(job, self._places[job], 1)
+                self._borrowers.remove(job)
+                stopped.append(job)
+        if not is_possible:
+            return None
+        self._add(claimant, self._slots(claimant, allowed)[:count], -1)
+        return stopped
+
+    def _slots(self, one: Consumer, nodes: Iterable[str]) -> list[str]:
+        """A node's name for each pod that fits on it. Full nodes come first, as with Kueue."""
+        return [
+            node
+            for node in sorted(nodes, key=lambda node: self._free[node, self._gpu])
+            for _ in range(int(min(self._free[node, name] // amount for name, amount in one.size.items())))
+        ]
+
+    def _add(self, one: Consumer, nodes: Iterable[str], sign: int) -> None:
+        for node in nodes:
+            for name, amount in one.size.items():
+                self._free[node, name] += sign * amount
