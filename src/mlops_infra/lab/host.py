@@ -18,7 +18,7 @@ from mlops_infra.lab import disk, network
 from mlops_infra.lab.cgroup import Hierarchies, Tally
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.keys import ensure_host_keys
-from mlops_infra.lab.paths import NAMESPACE_PREFIX, host_directory
+from mlops_infra.lab.paths import NAMESPACE_PREFIX, NAS, host_directory
 from mlops_infra.lab.rootfs import rootfs_path
 from mlops_infra.lab.shell import run, succeeds
 from mlops_infra.lab.twin import TwinHost
@@ -168,6 +168,9 @@ def boot(host: TwinHost, hierarchies: Hierarchies) -> None:
     The bridge must exist. The container keeps running after this process: it has a separate session and cgroups.
     """
     network.connect(host)
+    if host.nas:
+        NAS.mkdir(exist_ok=True)
+        NAS.chmod(0o755)
     _cut_mark(host.name).unlink(missing_ok=True)
     directories = hierarchies.create(host.name)
     log = host_directory(host.name) / "console.log"
@@ -209,6 +212,7 @@ def _nspawn(host: TwinHost) -> list[str]:
         "--system-call-filter=@known @privileged @keyring bpf",  # runc needs keyring and bpf
         *(f"--bind={disk.bound(host.name, part)}:/var/lib/{part}" for part in disk.BOUND),
         "--bind=/dev/kmsg",
+        *([f"--bind={NAS}:{host.nas}"] if host.nas else ()),
         # kubeadm reads the configuration of the kernel, which Debian and Ubuntu keep only in /boot.
         *(f"--bind-ro={path}" for path in Path("/boot").glob(f"config-{os.uname().release}")),
         "SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1",  # an argument of init: Debian 13 refuses cgroup v1 without it

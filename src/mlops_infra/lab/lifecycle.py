@@ -7,6 +7,7 @@ import shutil
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
 from ruamel.yaml import YAML
@@ -18,12 +19,12 @@ from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.gpu import install_driver
 from mlops_infra.lab.overlay import make_overlay
-from mlops_infra.lab.paths import HOSTS, STATE
+from mlops_infra.lab.paths import HOSTS, NAS, STATE
 from mlops_infra.lab.requirements import COMPILER, PROGRAMS, install_missing, missing_packages, need_programs, need_root
 from mlops_infra.lab.rootfs import ensure_rootfs
 from mlops_infra.lab.state import LabState
 from mlops_infra.lab.status import current, other_lab
-from mlops_infra.lab.twin import Twin, TwinHost, make_twin
+from mlops_infra.lab.twin import Twin, TwinHost, make_twin, nas_path
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS, MirrorPlan
 from mlops_infra.model.cluster import Cluster
@@ -80,6 +81,8 @@ def up(
         _write_overlay(cluster, lab.twin, site.overlay, upgraded_to(site.overlay) if found else {})
         hierarchies = discover()
         power_on([one for one in lab.twin.hosts if host.leader(one.name, hierarchies) is None], lab, hierarchies, emit)
+        if nas := nas_path(cluster):
+            _note(emit, f"{NAS} is a stand-in for a NAS: hosts mount it at {nas} when they are powered on")
         if mirror:
             # Disabled components may be enabled later in a running lab.
             plan = MirrorPlan.of(cluster).with_components(*OPTIONAL_COMPONENTS)
@@ -116,7 +119,7 @@ def _merge(found: LabState | None, cluster: Cluster, config: Path, debian12: Seq
                 cause=f"{', '.join(before[one.name].addresses)} in the lab, {', '.join(one.addresses)} in cluster.yaml",
                 remedy="mlops-infra lab down, then mlops-infra lab up",
             )
-    kept = tuple(before.pop(one.name, one) for one in twin.hosts)
+    kept = tuple(replace(before.pop(one.name, one), nas=one.nas) for one in twin.hosts)
     bridge = tuple(dict.fromkeys((*(found.twin.bridge if found else ()), *twin.bridge)))
     merged = Twin(twin.name, bridge, kept + tuple(before.values()))
     return LabState(config, merged)

@@ -9,7 +9,7 @@ from typing import Any
 
 from mlops_infra.addons import addons
 from mlops_infra.lab.builds.prebuilt import prebuilt
-from mlops_infra.lab.twin import Twin
+from mlops_infra.lab.twin import Twin, nas_path
 from mlops_infra.model.cluster import Cluster
 
 __all__ = ["APT_PORT", "REGISTRIES", "REGISTRY_PORT", "make_overlay"]
@@ -100,6 +100,8 @@ def make_overlay(
     }
     if cluster.workbench.enabled:
         overlay["workbench"] = {"package_index": f"{http}/python", "hf_endpoint": f"{http}/huggingface"}
+    if cluster.ml.shared and cluster.ml.shared.nfs:
+        overlay["ml"] = {"shared": {"nfs": None, "path": nas_path(cluster)}}
     return overlay
 
 

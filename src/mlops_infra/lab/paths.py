@@ -16,6 +16,7 @@ __all__ = [
     "LOCK",
     "MIRROR_CGROUP",
     "NAMESPACE_PREFIX",
+    "NAS",
     "NETWORK_NAMESPACE",
     "STATE",
     "STATE_FILE",
@@ -40,6 +41,8 @@ STATE = Path(f"/var/lib/mlops-infra-lab{_INSTANCE}")
 """The disks of hosts and the state file. Owned by root, removed by `lab down`. A machine can have one lab."""
 STATE_FILE = STATE / "lab.json"
 HOSTS = STATE / "hosts"
+NAS = STATE / "nas-stand-in"
+"""All hosts mount this directory as the storage of `ml.shared`."""
 LOCK = Path(f"/run/lock/mlops-infra-lab{_INSTANCE}.lock")
 _LINK_NAME_LENGTH = 15  # IFNAMSIZ - 1
 

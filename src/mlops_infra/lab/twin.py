@@ -13,7 +13,7 @@ from mlops_infra.lab.rootfs import DEBIAN_12, DEBIAN_13
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 
-__all__ = ["Twin", "TwinHost", "make_twin"]
+__all__ = ["Twin", "TwinHost", "make_twin", "nas_path"]
 
 _DEFAULT_INTERFACE = "eth0"  # MetalLB ignores interfaces named veth*
 
@@ -29,6 +29,8 @@ class TwinHost:
     ssh_user: str
     ssh_port: int
     codename: str
+    nas: str = ""
+    """Where it mounts the stand-in for a NAS; empty without `ml.shared`."""
 
     @property
     def address(self) -> str:
@@ -91,6 +93,11 @@ def make_twin(cluster: Cluster, *, debian12: Sequence[str] | None = None) -> Twi
     )
     _check_unique(hosts)
     return Twin(cluster.name, tuple(bridges.values()), hosts)
+
+
+def nas_path(cluster: Cluster) -> str:
+    """The lab does not reach the site's NAS, so an export becomes a path too."""
+    return (cluster.ml.shared.path or "/mnt/nas-stand-in") if cluster.ml.shared else ""
 
 
 def _debian12(cluster: Cluster, names: Sequence[str] | None) -> frozenset[str]:
@@ -156,6 +163,7 @@ def _host(cluster: Cluster, host: Host, networks: Sequence[str], bridges: dict[s
         ssh_user=host.ssh.user or cluster.ssh.user,
         ssh_port=host.ssh.port or cluster.ssh.port,
         codename=codename,
+        nas=nas_path(cluster),
     )
 
 
