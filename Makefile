@@ -70,7 +70,7 @@ test-vm: root setup  ## The lab and `up` on a Debian guest with its own kernel, 
 	pytest --durations=10 tests/vm
 
 test-ml: root setup $(VENV)/.go  ## The ML services and their examples in the lab: a part of test-full. Needs root.
-	$(MAKE) --no-print-directory packages PACKAGES='buildah chromium postgresql'
+	$(MAKE) --no-print-directory packages PACKAGES='buildah chromium postgresql rsync'
 	pytest --durations=10 tests/lab/test_ml*.py
 
 test-init: root setup $(VENV)/.go  ## The platform that `init --ml` writes, and an ordinary week on it. Needs root.

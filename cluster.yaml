@@ -197,11 +197,16 @@ ml:
   password: {generate: true}      # of MLflow's admin
   # database: {address: db.example.com, name: mlflow, user: mlflow, password: {env: MLOPS_ML_DATABASE}}   # instead of ours
   # s3: {endpoint: "https://s3.example.com", bucket: ml, access_key: {env: MLOPS_ML_KEY}, secret_key: {env: MLOPS_ML_SECRET}}
+  # shared: {nfs: "nas.example.com:/export/ml"}   # for /shared; or {path: /mnt/ml}, which all workers mount
+
+# Teams with their own namespace, bucket, workspace in MLflow and guaranteed GPUs (docs/how-to/teams.md).
+teams: []
+#  - {name: vision, gpus: 4, storage: 50Gi}
 
 # The commands `mlops run`, `notebook` and `serve` (docs/how-to/run.md). They need ml.tracking.
 workbench:
   enabled: false
-  cache_size: 30Gi                # of packages and models, on each node for each namespace
+  cache_size: 30Gi                # of packages, models and data sets, on each node for each namespace
   # package_index: https://pypi.example.com/simple
   # hf_endpoint: https://hub.example.com
   # ca_file: site-ca.crt

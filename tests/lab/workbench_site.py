@@ -39,7 +39,18 @@ class Member:
 
     def start(self, *words, **streams):
         """Starts any program on this person's machine."""
-        inside = [sys.executable, "-c", MAIN, "lab", "run", "--name=wine", "--name=chat", "--name=shop", "--"]
+        inside = [
+            sys.executable,
+            "-c",
+            MAIN,
+            "lab",
+            "run",
+            "--name=wine",
+            "--name=chat",
+            "--name=shop",
+            "--name=shop-vision",
+            "--",
+        ]
         env = program_on_path(self.lab) | {"MLOPS_HOME": str(self.home), "TOKEN": "s3cr3t-of-the-shell"}
         streams = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE} | streams
         return subprocess.Popen([*inside, *map(str, words)], env=env, cwd=self.folder, text=True, **streams)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import shlex
 from dataclasses import asdict
@@ -85,6 +86,8 @@ def run(
         None, "--nodes", min=1, metavar="N", help="Copies that start together, for torchrun."
     ),
     time: str | None = shared.TIME,
+    priority: shared.Priority | None = shared.PRIORITY,
+    data: list[str] = shared.DATA,
     env: list[str] = shared.ENV,
     secret: list[str] = shared.SECRET,
     packages: list[str] = shared.WITH,
@@ -104,10 +107,13 @@ def run(
 
     Example:  mlops run --gpus 1 -- python train.py --epochs 3
     """
-    sizes: dict[str, Any] = shared.sizes(gpus, cpus, memory, time) | ({"nodes": nodes} if nodes else {})
+    sizes: dict[str, Any] = shared.sizes(gpus, cpus, memory, time, priority) | ({"nodes": nodes} if nodes else {})
     around = shared.surroundings(env, secret, image, python, packages)
+    around["data"] = shared.data_sets(data)
     if again and (command or packages or experiment or any(around.values())):
-        raise UsageError("--again repeats a run as it was", remedy="Change only its GPUs, CPUs, memory, nodes or time.")
+        raise UsageError(
+            "--again repeats a run as it was", remedy="Change only its GPUs, CPUs, memory, nodes, time or priority."
+        )
     if command and command[0].endswith(".py") and "/" not in command[0] and Path(command[0]).is_file():
         raise UsageError(f"{command[0]} is no command", remedy=f"Put `python` before it: python {shlex.join(command)}")
     if not again and not command:
@@ -138,6 +144,8 @@ def notebook(
     memory: str | None = shared.MEMORY,
     time: str | None = shared.TIME,
     idle: str = typer.Option("1h", "--idle", metavar="SPAN", help="It ends after this time without use."),
+    priority: shared.Priority | None = shared.PRIORITY,
+    data: list[str] = shared.DATA,
     env: list[str] = shared.ENV,
     secret: list[str] = shared.SECRET,
     packages: list[str] = shared.WITH,
@@ -154,7 +162,10 @@ def notebook(
 
     `mlops pull` brings your changes home.
     """
-    fields = shared.sizes(gpus, cpus, memory, time) | shared.surroundings(env, secret, image, python, packages)
+    fields = shared.sizes(gpus, cpus, memory, time, priority) | shared.surroundings(
+        env, secret, image, python, packages
+    )
+    fields["data"] = shared.data_sets(data)
     if id_ and (any(fields.values()) or packages or detach or dry_run):
         raise UsageError("A notebook that runs cannot be changed", remedy=f"mlops notebook {id_}")
     from mlops_infra.client.attached import announce, open_notebook
@@ -227,7 +238,9 @@ def serve(
     from mlops_infra.client.submit import Submission
 
     model = what[0].removeprefix("models:/").replace("@", "/").partition("/")[0]
+    session, screen = _session(), Screen(as_json=as_json)
     serving = Serving(
+        person=session.login.person,
         name=endpoints.name_for(name or model, is_derived=not name),
         port=port or endpoints.MODEL_PORT,
         health=health and f"/{health.lstrip('/')}",
@@ -237,7 +250,6 @@ def serve(
         trial=shared.seconds_of(canary, "--canary"),
         start_timeout=shared.seconds_of(start_timeout, "--start-timeout"),
     )
-    session, screen = _session(), Screen(as_json=as_json)
     asked = Recipe(kind="release", command=what, experiment="mlops-endpoints", **fields)
     if is_model:
         new = endpoints.of_model(session, what[0], serving.name, asked, packages)
@@ -258,16 +270,61 @@ def serve(
 
 @app.command()
 def ps(
-    all_: bool = typer.Option(False, "--all", "-a", help="Also the runs that have finished or failed in the last day."),
+    all_: bool = typer.Option(
+        False, "--all", "-a", help="Also the ended runs of the last day, and the GPUs of all teams."
+    ),
     as_json: bool = shared.JSON,
 ) -> None:
     """List runs, notebooks and endpoints, and say why a run waits."""
-    from mlops_infra.client.runs import list_runs
+    from mlops_infra.client.gpus import gpu_queue
+    from mlops_infra.client.runs import own_jobs, with_reasons
     from mlops_infra.client.serve import list_endpoints
 
     session = _session()
-    runs = [one for one in list_runs(session) if all_ or not one.has_ended]
-    Screen(as_json=as_json).listing(runs, list_endpoints(session))
+    jobs = own_jobs(session)
+    runs = [one for one in with_reasons(session, jobs) if all_ or not one.has_ended]
+    Screen(as_json=as_json).listing(runs, list_endpoints(session), gpu_queue(session, jobs) if all_ else None)
+
+
+@app.command()
+def usage(
+    days: int = typer.Option(30, "--days", min=1, max=400, help="Today (in UTC) and the days before it."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Show the GPU hours of each team and person: held, and really used."""
+    from mlops_infra.client.gpus import gpu_hours
+
+    Screen(as_json=as_json).usage(*gpu_hours(_session(), days))
+
+
+@app.command()
+def ssh(
+    id_: str = typer.Argument(..., metavar="ID"),
+    command: list[str] | None = typer.Argument(None, metavar="[-- COMMAND...]"),
+    rank: int = typer.Option(0, "--rank", min=0, metavar="N", help="Which copy of a run with --nodes."),
+    config: bool = typer.Option(False, "--config", help="Add a host to ~/.ssh/config, for scp, rsync and editors."),
+    stdio: str = typer.Option("", "--stdio", hidden=True),
+    as_json: bool = shared.JSON,
+) -> int:
+    """Open a shell in a run or notebook.
+
+    Example:  mlops ssh ID -- nvidia-smi
+    """
+    if command if config else as_json:
+        raise UsageError("--config takes no command" if config else "--json needs --config")
+    from mlops_infra.client import ssh as secure_shell
+    from mlops_infra.client.runs import find_run
+
+    if stdio:
+        os.environ["MLOPS_NAMESPACE"], _, os.environ["MLOPS_HOME"] = stdio.partition(":")
+    session, screen = _session(), Screen(as_json=as_json)
+    target = secure_shell.Target(session, find_run(session, id_), rank)
+    if config:
+        file, host = target.add_to_config(), target.host
+        screen.answer({"host": host, "config": str(file)}, f"{file} now has the host {host}. Try: ssh {host}")
+        return 0
+    pod = target.pod(screen.say)
+    return target.pass_through(pod) if stdio else target.open(command or [])
 
 
 @app.command()

@@ -37,6 +37,10 @@ class Login:
     expires: str
     variables: dict[str, str] = field(repr=False)
 
+    @property
+    def team(self) -> str:
+        return self.variables.get("MLFLOW_WORKSPACE", "")
+
     def refuse_expired(self) -> None:
         if datetime.fromisoformat(self.expires) < datetime.now(UTC):
             raise ConfigError(f"The grant of {self.person} expired on {self.expires[:10]}", remedy=NEW_GRANT)

@@ -19,6 +19,8 @@ SETTINGS = "mlops-workbench"
 """The ConfigMap that `up` puts into each namespace."""
 ABOUT = "mlops/about"
 """The annotation of a Job with what `mlops ps` shows."""
+TOOLS = "mlops-tools"
+"""The claim with the programs for `mlops ssh`."""
 GRACE = 240
 """The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
 _RETRIES = 20
@@ -32,7 +34,7 @@ until [ -e {_CONTROL}/start ]; do sleep 0.05; done
 exec >{_CONTROL}/output 2>&1
 "$@" &
 program=$!
-tenths={GRACE * 5} others=$program
+tenths=$((MLOPS_GRACE_SECONDS * 10)) others=$program
 [ $$ != 1 ] || others=-1
 trap ': >{_CONTROL}/stopped' TERM
 wait $program; code=$?
@@ -50,7 +52,7 @@ exit $code
 
 SIGTERM goes to the program, and then to what it leaves behind, such as the Python of a shell script."""
 _VARIABLES = {
-    # torch asks for the user's name, and this user ID has none in /etc/passwd.
+    # torch asks for the user's name, and a replica's user ID has none in /etc/passwd.
     "USER": "mlops",
     "HOME": "/work",
     "PYTHONUNBUFFERED": "1",
@@ -88,6 +90,9 @@ class Recipe:
     nodes: int = 1
     seconds: int = 0
     idle: int = 0
+    priority: str = "normal"
+    data: dict[str, str] = field(default_factory=dict)
+    """Addresses in S3, by the folder that shows them."""
     env: dict[str, str] = field(default_factory=dict)
     secrets: list[str] = field(default_factory=list)
     experiment: str = ""
@@ -200,6 +205,18 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
     return {"metadata": {"labels": dict(labels), "annotations": {}}, "spec": spec}
 
 
+def _mount_folders(spec: Json, program: Json, recipe: Recipe, settings: Json) -> None:
+    """Only the program gets them, so the agent never saves what a link in outputs/ to one of them leads to."""
+    mounts, claims = program["volumeMounts"], settings.get("claims", {})
+    spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in claims)
+    mounts += ({"name": name, "mountPath": path} for name, path in claims.items())
+    mounts += [{"name": "site", "mountPath": "/etc/passwd", "subPath": "passwd"}] * (TOOLS in claims)
+    mounts += (
+        {"name": "cache", "mountPath": path, "subPathExpr": f"views/$(MLOPS_POD)/{number}", "readOnly": True}
+        for number, path in enumerate(recipe.data)
+    )
+
+
 def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) -> Json:
     """The Job of a run. `about` has its id, its person and its place in MLflow; `release` is for `pod.release`."""
     name, image, site = (
@@ -214,11 +231,21 @@ def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) ->
     tags = {"mlops.id": about["id"], **{key: value for key, value in recipe.tags.items() if ".git." in key}}
     env = site | {"MLOPS_RUN": about["id"], "MLFLOW_RUN_CONTEXT": json.dumps(tags)}
     env |= {"MLFLOW_EXPERIMENT_ID": about["experiment_id"]} if "MLFLOW_EXPERIMENT_NAME" not in recipe.env else {}
+    grace = (recipe.gpus and not release and settings.get("gpu_grace")) or GRACE
+    env["MLOPS_GRACE_SECONDS"] = str(min(GRACE // 2, grace - 30))
     program = container(
-        "program", recipe.image or image, ["sh", "-c", _PROGRAM, "sh", *recipe.command], env | recipe.env, name
+        "program",
+        recipe.image or image,
+        ["sh", "-c", _PROGRAM, "sh", *recipe.command],
+        env | recipe.env,
+        name,
+        MLOPS_POD="metadata.name",
     )
     program["resources"] = resources(recipe, gpu, 0.5, "1Gi")
     template = pod({ID: about["id"]}, [agent] if release else [agent, program], has_gpus=bool(recipe.gpus))
+    template["spec"]["terminationGracePeriodSeconds"] = grace
+    if not release:
+        _mount_folders(template["spec"], program, recipe, settings)
     run = asdict(recipe) | about | release | {"cache_size": settings["cache_size"]}
     template["metadata"]["annotations"]["mlops/run"] = json.dumps(run)
     file = {"path": "run.json", "fieldRef": {"fieldPath": "metadata.annotations['mlops/run']"}}
@@ -234,6 +261,8 @@ def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) ->
         "template": template,
     }
     whole = made("Job", name, {ID: about["id"], **release.get("labels", {})}, spec=spec)
+    if recipe.priority != "normal":
+        whole["metadata"]["labels"]["kueue.x-k8s.io/priority-class"] = f"mlops-{recipe.priority}"
     shown = {
         "kind": recipe.kind,
         "nodes": recipe.nodes,

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import math
 import re
-from typing import Any
+from pathlib import PurePosixPath
+from typing import Any, Literal
 
 import typer
 
@@ -29,8 +30,17 @@ IMAGE = typer.Option("", "--image", metavar="IMAGE", help="Use this image, and i
 EXPERIMENT = typer.Option(
     "", "--experiment", metavar="NAME", help="In MLflow. Default: the script's, or the project's name."
 )
+DATA = typer.Option(
+    [], "--data", metavar="s3://BUCKET/PATH:FOLDER", help="A read-only folder from the node's cache (repeatable)."
+)
+Priority = Literal["low", "normal", "high"]
+PRIORITY = typer.Option(None, "--priority", help="Its place among your team's runs. Default: normal.")
 DETACH = typer.Option(False, "--detach", "-d", help="Print the id, and return at once.")
 DRY_RUN = typer.Option(False, "--dry-run", help="Print the Kubernetes objects, and start nothing.")
+
+
+_TAKEN = "/work /cache /shared /opt/mlops /tmp /etc /dev /proc /sys /usr /bin /sbin /lib /lib64 /run /var/run"
+"""The folders of a pod that cannot have a data set."""
 
 
 def seconds_of(text: str, option: str) -> int:
@@ -41,7 +51,9 @@ def seconds_of(text: str, option: str) -> int:
     return seconds
 
 
-def sizes(gpus: int | None, cpus: float | None, memory: str | None, time: str | None = None) -> dict[str, Any]:
+def sizes(
+    gpus: int | None, cpus: float | None, memory: str | None, time: str | None = None, priority: str | None = None
+) -> dict[str, Any]:
     """The fields of a recipe that these options set."""
     if cpus is not None and math.isnan(cpus):
         raise UsageError("--cpus takes a number")
@@ -52,11 +64,27 @@ def sizes(gpus: int | None, cpus: float | None, memory: str | None, time: str | 
         memory = f"{mebibytes}Mi" if mebibytes % 1024 else f"{mebibytes // 1024}Gi"
     given = {
         "gpus": gpus,
+        "priority": priority,
         "cpus": cpus,
         "memory": memory,
         "seconds": None if time is None else seconds_of(time, "--time"),
     }
     return {name: value for name, value in given.items() if value is not None}
+
+
+def data_sets(given: list[str]) -> dict[str, str]:
+    """The addresses of `--data`, by their folders."""
+    found: dict[str, str] = {}
+    for text in given:
+        if not (parts := re.fullmatch(r"(s3://[\w.-]+(?:/.*)?):(/[^/:][^:]*)", text, re.ASCII)) or "/.." in parts[2]:
+            remedy = "Write it as s3://datasets/images:/data, with an absolute path after the colon."
+            raise UsageError(f"--data {text} does not name objects and a folder", remedy=remedy)
+        folder = PurePosixPath(parts[2])
+        for other in map(PurePosixPath, (*_TAKEN.split(), *found)):
+            if folder.is_relative_to(other) or other.is_relative_to(folder):
+                raise UsageError(f"--data {text} collides with {other}", remedy="Choose a folder such as /data/NAME.")
+        found[str(folder)] = parts[1].rstrip("/")
+    return found
 
 
 def surroundings(env: list[str], secrets: list[str], image: str, python: str, packages: list[str]) -> dict[str, Any]:

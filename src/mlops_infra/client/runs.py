@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
+from decimal import Decimal
 
 from mlops_infra.client.objects import ABOUT, GRACE
 from mlops_infra.client.pod.job import ID, RESULT, conditions, has_ended
@@ -74,15 +75,16 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
     runs = [run_of(job) for job in jobs]
     if not (waiting := [job for job, run in zip(jobs, runs, strict=True) if run.state == "waiting"]):
         return runs
-    pods = session.items("pods", everywhere=True, fieldSelector=_UNFINISHED)
-    own = [
-        pod for pod in map(Pod, pods) if pod.namespace == session.namespace and "deletionTimestamp" not in pod.metadata
-    ]
+    pods = session.items("pods", fieldSelector=_UNFINISHED)
+    own = [pod for pod in map(Pod, pods) if "deletionTimestamp" not in pod.metadata]
     reasons = {}
     if any(job["spec"].get("suspend") for job in waiting):
         only = f"kueue.x-k8s.io/job-uid={waiting[0]['metadata']['uid']}" if len(waiting) == 1 else ""
         queue = session.items("workloads", only), session.items("localqueues")
-        reasons = {one.name: one.reason for one in queued_jobs(*queue, pods, session.items("nodes", everywhere=True))}
+        nodes, used = session.items("nodes", namespace=""), session.published("mlops-queue").get("used", {})
+        used = {node: {name: Decimal(amount) for name, amount in used[node].items()} for node in used}
+        reasons = {one.name: one.reason for one in queued_jobs(*queue, pods, nodes, used=used)}
+    reasons |= _mount_failures(session, own)
 
     def explained(run: Run) -> Run:
         why = reasons.get(run.job) or why_not_running(
@@ -94,10 +96,26 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
     return [explained(run) if run.state == "waiting" else run for run in runs]
 
 
-def list_runs(session: Session) -> list[Run]:
-    """The runs that have a Job, the oldest first."""
+def _mount_failures(session: Session, pods: Sequence[Pod]) -> dict[str, str]:
+    """By Job, why its pod's node cannot mount a volume. Only events tell that."""
+    unmounted = {
+        pod.name: pod for pod in pods if pod.conditions.get("PodReadyToStartContainers", {}).get("status") == "False"
+    }
+    found = {}
+    for event in session.items("events", fieldSelector="reason=FailedMount") if unmounted else ():
+        if (pod := unmounted.get(event["involvedObject"]["name"])) and "mlops-shared" in event["message"]:
+            found[pod.owner] = (
+                f"/shared is not available on {pod.node}; ask who runs the platform for `mlops-infra doctor`"
+            )
+        elif pod:
+            found.setdefault(pod.owner, f"{pod.node} cannot mount a volume: {event['message']}")
+    return found
+
+
+def own_jobs(session: Session) -> list[Json]:
+    """The Jobs of `mlops` in the namespace, the oldest first."""
     jobs = [job for job in session.items("jobs", ID) if ABOUT in job["metadata"].get("annotations", {})]
-    return sorted(with_reasons(session, jobs), key=lambda run: run.submitted)
+    return sorted(jobs, key=lambda job: job["metadata"]["creationTimestamp"])
 
 
 def model_version(session: Session, uri: str) -> Json:
@@ -126,7 +144,7 @@ def find_run(session: Session, name: str) -> Run:
     if re.fullmatch(r"[0-9a-f]{32}", name):
         name = tags_of(tracking.get("runs/get", run_id=name)["run"]).get("mlops.id", "")
     if re.fullmatch(r"[0-9a-f]{8}", name):
-        for job in session.items("jobs", f"{ID}={name}", everywhere=True):
+        for job in session.items("jobs", f"{ID}={name}", namespace=session.login.team):
             if (namespace := job["metadata"]["namespace"]) != session.namespace:
                 raise InfraError(f"{asked} is in another namespace", remedy=f"export MLOPS_NAMESPACE={namespace}")
             return run_of(job)
@@ -142,7 +160,7 @@ def find_run(session: Session, name: str) -> Run:
 
 
 def stop(session: Session, run: Run) -> Run:
-    """The program gets SIGTERM, and what it writes in the next two minutes is still saved."""
+    """The program gets SIGTERM, and what it writes before it ends is still saved."""
     if run.has_ended:
         return run
     session.api("DELETE", f"jobs/{run.job}", propagationPolicy="Background")

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
 
 if TYPE_CHECKING:
+    from mlops_infra.client.gpus import Hours
     from mlops_infra.client.runs import Run
     from mlops_infra.client.serve import Endpoint
 
@@ -56,7 +57,7 @@ class Screen:
         elif text:
             write(sys.stdout, f"{text}\n", str)
 
-    def listing(self, runs: Sequence[Run], endpoints: Sequence[Endpoint]) -> None:
+    def listing(self, runs: Sequence[Run], endpoints: Sequence[Endpoint], gpus: dict[str, Any] | None = None) -> None:
         style = style_for(sys.stdout)
         rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]
         for run in runs:
@@ -68,9 +69,38 @@ class Screen:
         served += [
             (one.name, f"{one.ready}/{one.replicas}", one.url, one.version, _short(one.serves)) for one in endpoints
         ]
-        tables = ["\n".join(table(one, style)) for one in (rows, served) if one[1:]]
-        shape = {"runs": [asdict(one) for one in runs], "endpoints": [asdict(one) for one in endpoints]}
+        parts: list[Sequence[Sequence[str]]] = [rows, served, *_gpu_tables(gpus or {})]
+        tables = ["\n".join(table(one, style)) for one in parts if one[1:]]
+        shape = {"runs": [asdict(one) for one in runs], "endpoints": [asdict(one) for one in endpoints], **(gpus or {})}
         self.answer(shape, "\n\n".join(tables) or "Nothing runs. `mlops ps --all` has the runs of the last day too.")
+
+    def usage(self, since: str, hours: Sequence[Hours]) -> None:
+        rows = [("TEAM", "PERSON", "HELD", "USED", "LOAD")]
+        for one in hours:
+            used = (f"{one.used:.2f}", f"{one.used / one.measured:.0%}") if one.measured else ("not measured", "")
+            rows.append((one.team, one.person or "(all)", f"{one.held:.2f}", *used))
+        text = "\n".join((f"GPU hours since {since}:", *table(rows, style_for(sys.stdout))))
+        shape = {
+            "since": since,
+            "teams": [
+                {key: value for key, value in asdict(one).items() if key != "person"} for one in hours if not one.person
+            ],
+            "people": [asdict(one) for one in hours if one.person],
+        }
+        self.answer(shape, text if hours else f"No GPU hours were counted since {since}.")
+
+
+def _gpu_tables(gpus: dict[str, Any]) -> tuple[list[tuple[str, ...]], ...]:
+    queue, states = gpus.get("queue", ()), ("served", "guaranteed", "borrowed")
+    teams: list[tuple[str, ...]] = [("TEAM", "GUARANTEED GPUS", "IN USE")]
+    for team, guaranteed in gpus.get("guarantees", {}).items():
+        in_use = sum(one["gpus"] for one in queue if one["team"] == team and one["state"] in states)
+        teams.append((team, str(guaranteed), str(in_use)))
+    rows: list[tuple[str, ...]] = [("TEAM", "PERSON", "GPUS", "STATE", "ID")]
+    for one in queue:
+        state = f"waiting, place {one['place']}" if one["place"] else one["state"] if teams[1:] else "running"
+        rows.append((one["team"], one["person"], str(one["gpus"]), state, one["id"] or ""))
+    return teams, rows
 
 
 def _short(text: str) -> str:

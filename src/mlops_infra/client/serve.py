@@ -18,10 +18,12 @@ from mlops_infra.client.pod.tracking import artifact_path
 from mlops_infra.client.pod.web import Json
 from mlops_infra.client.project import needs_of, python_named
 from mlops_infra.client.runs import Run, model_version, run_of, stop, wait_until_saved
-from mlops_infra.client.serving_objects import ENDPOINT, SERVES, Serving, release_of
+from mlops_infra.client.serving_objects import ENDPOINT, SERVES, Serving, release_of, subdomain
 from mlops_infra.client.session import ExistsError, Session
 from mlops_infra.client.submit import Submission
 from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.kube.objects import quantity
+from mlops_infra.kube.pod import Pod
 
 MODEL_PORT = 8080
 SERVER_PACKAGES = ("mlflow-skinny", "numpy", "pandas")
@@ -78,7 +80,9 @@ def plan_release(submission: Submission, asked: Serving) -> Json:
     release = release_of(asked, submission.recipe, submission.id, "", settings=session.settings, gpu=submission.gpu)
     ingress, running = release["serving"]["ingresses"], session.api("GET", f"deployments/serve-{asked.name}")
     host = ingress["spec"]["rules"][0]["host"]
-    for other in session.items("ingresses", everywhere=True):
+    if len(host.partition(".")[0]) > 63:
+        raise UsageError(f"{host} is too long for a host name", remedy="Choose a shorter --name.")
+    for other in session.items("ingresses", namespace=session.login.team):
         about = other["metadata"]
         is_ours = (about["namespace"], about.get("labels", {}).get(ENDPOINT)) == (session.namespace, asked.name)
         if not is_ours and any(rule.get("host") == host for rule in other["spec"].get("rules", ())):
@@ -90,8 +94,31 @@ def plan_release(submission: Submission, asked: Serving) -> Json:
     for run in _releases(session, asked.name):
         raise InfraError(f"{run.person} is releasing {asked.name}", remedy=f"Wait for it: mlops logs -f {run.id}")
     submission.refuse_impossible(release["serving"]["deployments"]["spec"]["template"], asked.replicas + bool(running))
+    _refuse_borrowing(submission, asked, running)
     submission.draft(release)
     return release
+
+
+def _refuse_borrowing(submission: Submission, asked: Serving, running: Json | None) -> None:
+    """Raises InfraError if the replicas, and one more during a release, exceed the team's guaranteed GPUs."""
+    session, each, key = submission.session, submission.recipe.gpus, f"requests.{submission.gpu}"
+    quota = (each and session.api("GET", "resourcequotas/guaranteed-gpus")) or {"status": {}}
+    if key not in quota["status"].get("used", {}):
+        return
+    guaranteed, served = (int(quantity(quota["status"][part][key])) for part in ("hard", "used"))
+    old, count = (
+        (int(Pod(running["spec"]["template"]).requests(submission.gpu)), running["status"].get("replicas", 0))
+        if running
+        else (0, 0)
+    )
+    # The first new replica starts beside all old ones, and the last beside one.
+    most = max(old * count + each, each * count + old, each * asked.replicas)
+    if most > (left := guaranteed - served + old * count):
+        raise InfraError(
+            f"This needs {most} of the team's {guaranteed} guaranteed GPUs, and its other models leave {max(left, 0)}",
+            cause="Served models never borrow GPUs." + " A new version starts before the old one ends." * bool(running),
+            remedy=f"Use fewer --replicas, or first end an endpoint: mlops stop {asked.name if running else 'NAME'}",
+        )
 
 
 def start_release(submission: Submission, asked: Serving) -> Run:
@@ -213,4 +240,6 @@ def _endpoint(session: Session, deployment: Json) -> Endpoint:
 
 def _url(session: Session, name: str) -> str:
     """It has the domain and the port of MLflow's."""
-    return session.login.variables["MLFLOW_TRACKING_URI"].replace("//mlflow.", f"//{name}.", 1)
+    return session.login.variables["MLFLOW_TRACKING_URI"].replace(
+        "//mlflow.", f"//{subdomain(name, session.login.team)}.", 1
+    )

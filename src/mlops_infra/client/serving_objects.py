@@ -18,6 +18,7 @@ from mlops_infra.client.objects import (
 from mlops_infra.client.pod.environment import CODE, SITE, WORK
 from mlops_infra.client.pod.release import GATEWAY_PORT, METRICS_PORT, STORED, VERSION
 from mlops_infra.client.pod.web import Json
+from mlops_infra.kube.guarantees import PERSON
 
 ENDPOINT, SERVES = "mlops/endpoint", "mlops/serves"
 """The label of all objects of an endpoint, and the annotation of its pods that says what they serve."""
@@ -37,6 +38,7 @@ class Serving:
     """The options of `mlops serve`. `trial` and `start_timeout` are seconds."""
 
     name: str
+    person: str
     port: int
     health: str
     is_public: bool
@@ -46,9 +48,14 @@ class Serving:
     start_timeout: int
 
 
+def subdomain(name: str, team: str) -> str:
+    """The platform's certificate covers only one level below its domain."""
+    return f"{name}-{team}" if team else name
+
+
 def release_of(asked: Serving, recipe: Recipe, version: str, stored: str, *, settings: Json, gpu: str) -> Json:
     """What `pod.release` needs. `stored` is the path for the version's archive."""
-    own, host = {ENDPOINT: asked.name}, f"{asked.name}.{settings['domain']}"
+    own, host = {ENDPOINT: asked.name}, f"{subdomain(asked.name, settings.get('team', ''))}.{settings['domain']}"
 
     def served(name: str, replicas: int, nginx: dict[str, str]) -> list[Json]:
         selected = {"app.kubernetes.io/name": name}
@@ -122,5 +129,10 @@ def _template(asked: Serving, recipe: Recipe, labels: dict[str, str], stored: st
         "shareProcessNamespace": True,
     }
     scraped = {"prometheus.io/scrape": "true", "prometheus.io/port": str(METRICS_PORT)}
-    template["metadata"]["annotations"] = {STORED: stored, SERVES: recipe.tags["mlops.command"], **scraped}
+    template["metadata"]["annotations"] = {
+        STORED: stored,
+        SERVES: recipe.tags["mlops.command"],
+        PERSON: asked.person,
+        **scraped,
+    }
     return template

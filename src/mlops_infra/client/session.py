@@ -52,11 +52,14 @@ class Session:
     def settings(self) -> Json:
         """What `up` has stored for this namespace."""
         found = self.api("GET", f"configmaps/{SETTINGS}") if self.namespace else None
-        if found is None:
+        if found is None or not self._is_for_login(found):
             spaces = ", ".join(self._namespaces())
             enable = "Ask who runs the platform to set `workbench.enabled: true` in cluster.yaml."
             brief = f"The namespace {self.namespace} is not set up" if spaces else "The platform is not set up"
-            raise InfraError(f"{brief} for `mlops`", remedy=f"Log in with --namespace: {spaces}" if spaces else enable)
+            raise InfraError(
+                f"{brief} for `mlops` with this grant",
+                remedy=f"Log in with --namespace: {spaces}" if spaces else enable,
+            )
         return dict(json.loads(found["data"]["settings.json"]))
 
     def verified(self) -> Login:
@@ -69,9 +72,12 @@ class Session:
     def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]:
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
-    def api(self, method: str, what: str, body: object = None, *, everywhere: bool = False, **query: object) -> Any:
-        """A request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist. Raises InfraError."""
-        path = path_of("" if everywhere else self.namespace, what)
+    def api(self, method: str, what: str, body: object = None, *, namespace: str | None = None, **query: object) -> Any:
+        """A request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist. Raises InfraError.
+
+        An empty `namespace` stands for all of them.
+        """
+        path = path_of(self.namespace if namespace is None else namespace, what)
         try:
             answer = self.start(self._request(method, path, body, query)).result()
         except kr8s.ServerError as error:
@@ -89,9 +95,21 @@ class Session:
             raise InfraError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
         raise (ExistsError if answer.status_code == 409 else InfraError)("The platform refuses this", details=message)
 
-    def items(self, kind: str, labels: str = "", *, everywhere: bool = False, **query: object) -> list[Json]:
-        found = self.api("GET", kind, None, everywhere=everywhere, labelSelector=labels, **query)
+    def items(self, kind: str, labels: str = "", *, namespace: str | None = None, **query: object) -> list[Json]:
+        found = self.api("GET", kind, None, namespace=namespace, labelSelector=labels, **query)
         return list(found["items"]) if found else []
+
+    def published(self, name: str) -> Json:
+        """What Kueue's sidecar has put into this ConfigMap."""
+        found = self.api("GET", f"configmaps/{name}", namespace="kueue-system")
+        return dict(json.loads(found["data"]["json"])) if found else {}
+
+    def execute(self, pod: str, container: str, command: str) -> Any:
+        """A context with the WebSocket of a new process in a pod."""
+        asked = {"container": container, "command": command, "stdin": "true", "stdout": "true", "stderr": "true"}
+        # ssh notices a dead connection itself. During a large copy a ping would be answered too late.
+        options = {"params": asked, "subprotocols": ["v5.channel.k8s.io"], "keepalive_ping_interval_seconds": None}
+        return self._client.open_websocket(namespace=self.namespace, url=f"pods/{pod}/exec", **options)
 
     @asynccontextmanager
     async def connect(self, pod: str, port: int) -> AsyncIterator[Tunnel]:
@@ -113,8 +131,11 @@ class Session:
                 return answer
 
     def _namespaces(self) -> list[str]:
-        found = self.items("configmaps", everywhere=True, fieldSelector=f"metadata.name={SETTINGS}")
-        return [one["metadata"]["namespace"] for one in found]
+        found = self.items("configmaps", namespace=self.login.team, fieldSelector=f"metadata.name={SETTINGS}")
+        return [one["metadata"]["namespace"] for one in found if self._is_for_login(one)]
+
+    def _is_for_login(self, settings: Json) -> bool:
+        return bool(json.loads(settings["data"]["settings.json"]).get("team", "") == self.login.team)
 
     def _unreachable(self, details: str) -> UnreachableError:
         brief = f"The Kubernetes API of {self.login.platform} does not answer"

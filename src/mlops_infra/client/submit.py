@@ -18,7 +18,10 @@ from functools import cached_property
 from pathlib import Path
 
 from mlops_infra.client import objects
+from mlops_infra.client.gpus import refuse_without_queue
 from mlops_infra.client.objects import Recipe, made
+from mlops_infra.client.pod.job import RunError
+from mlops_infra.client.pod.source import Source
 from mlops_infra.client.pod.tracking import artifact_path
 from mlops_infra.client.pod.web import Json, RequestError
 from mlops_infra.client.project import dependencies, own_experiment, python_named
@@ -86,7 +89,7 @@ class Submission:
     @cached_property
     def nodes(self) -> list[Node]:
         """All nodes as they are when they work: one that is down or in maintenance may return."""
-        found = self.session.items("nodes", everywhere=True)
+        found = self.session.items("nodes", namespace="")
         for spec in (one["spec"] for one in found):
             spec["taints"] = [one for one in spec.get("taints", ()) if not one["key"].startswith("node.kubernetes.io/")]
         return [Node(one) for one in found]
@@ -111,6 +114,9 @@ class Submission:
         """The Job, without its place in MLflow. Raises InfraError if the platform would not take or start it."""
         about = {"id": self.id, "person": self.session.login.person, "run": "", "experiment_id": "", "artifacts": ""}
         job = objects.job(self.recipe, about, self.session.settings, self.gpu, release or {})
+        if self.recipe.priority != "normal":
+            refuse_without_queue(self.session, "--priority orders the queue")
+        self._check_data()
         self.refuse_impossible(job["spec"]["template"], self.recipe.nodes)
         # This also tells a viewer, before anything is written.
         self.session.api(
@@ -165,6 +171,20 @@ class Submission:
                     tracking.end(about["run"], "KILLED")
                 raise
 
+    def _check_data(self) -> None:
+        """Finds a wrong name before the run has waited for its GPUs. Only the pod may reach another store."""
+        variables = self.session.login.variables
+        is_elsewhere = any(name.startswith("AWS_") for name in (*self.recipe.env, *self.recipe.secrets))
+        for url in () if is_elsewhere else self.recipe.data.values():
+            if "AWS_ENDPOINT_URL" not in variables:
+                remedy = "Add --env AWS_ENDPOINT_URL=… --secret AWS_ACCESS_KEY_ID --secret AWS_SECRET_ACCESS_KEY"
+                raise UsageError(f"Your grant has no key for {url}", remedy=remedy)
+            try:
+                with suppress(RequestError):
+                    next(Source(url, variables, patience=0).files(page=1))
+            except RunError as error:
+                raise InfraError(error.args[0].rstrip("."), remedy=error.args[1]) from None
+
     def _store_code(self) -> None:
         if self.archive and not self.session.tracking.entries(posixpath.dirname(self.recipe.code)):
             self.session.tracking.upload(self.recipe.code, self.archive)
@@ -176,6 +196,7 @@ class Submission:
     def _record(self) -> Json:
         recipe, person = self.recipe, self.session.login.person
         sizes = {name: getattr(recipe, name) for name in ("gpus", "cpus", "memory", "nodes", "image", "code", "kind")}
+        sizes["data"] = " ".join(f"{url}:{folder}" for folder, url in recipe.data.items())
         tags = {"mlops.id": self.id, "mlflow.user": person, **recipe.tags}
         tags |= {f"mlops.{name}": str(value) for name, value in sizes.items() if value}
         listed = [{"key": key, "value": value[:5000]} for key, value in tags.items()]

@@ -11,6 +11,8 @@ from urllib.parse import urlsplit
 from mlops_infra.addons.capabilities import HasInputs, IsMonitored, RunsOnHosts
 from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
+from mlops_infra.addons.queue.kueue import preemption_grace
+from mlops_infra.addons.workbench.host import CACHE, TOOLS, node_resources
 from mlops_infra.core import API, Resource, Shell, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
@@ -19,12 +21,17 @@ from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
-from mlops_infra.resources import ApiObjects, Directory, kubectl_prelude
+from mlops_infra.resources import ApiObjects, kubectl_prelude
 
 __all__ = ["ADDON"]
 
 _CA = "workbench.ca_file"
-_CACHE = "/var/lib/mlops-infra/cache"
+_USERS = """\
+root:x:0:0::/root:/bin/sh
+mlops::1000:1000::/work:/opt/mlops/shell
+nobody:x:65534:65534::/nonexistent:/usr/sbin/nologin
+"""
+"""The /etc/passwd of a run. sshd refuses a user that is not in it."""
 _FREE_VOLUMES = """\
 released=$(kubectl get pv -l mlops/cache -o 'jsonpath={.items[?(@.status.phase=="Released")].metadata.name}')
 for name in $released; do kubectl delete pv "$name"; done
@@ -94,25 +101,32 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored):
         return (ApiObjects("workbench", objects, inventory=self.name, before=before, parting=parting),)
 
     def host_resources(self, phase: str, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
-        if phase != "hosts" or not self.is_on(cluster):
-            return ()
-        # The pods' user ID has no name on the hosts. The parent keeps the hosts' users out.
-        teams = (Directory(f"{_CACHE}/{team}", 0o777) for team in cluster.access.operator_namespaces)
-        return Directory(_CACHE, 0o700), *teams
+        return node_resources(cluster) if phase == "hosts" and self.is_on(cluster) else ()
 
     def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
-        settings = {
-            "image": self.images(cluster)[0],
-            "domain": cluster.ingress.domain,
-            "cache_size": size_of(cluster.workbench.cache_size),
-            "variables": _variables(cluster),
-        }
-        login = serving_login(Stores(cluster, context))
-        variables = login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
-        files = {"settings.json": json.dumps(settings, indent=1), "ca.crt": context.texts.get(_CA, "")}
-        shared = {"files": files, "login": variables, "rights": _RIGHTS}
-        for team in cluster.access.operator_namespaces:
-            yield from manifests("workbench/team", cluster, team=team, cache=f"{_CACHE}/{team}", **shared)
+        for name in cluster.user_namespaces:
+            team = name if name in cluster.team_names else ""
+            settings = {
+                "team": team,
+                "image": self.images(cluster)[0],
+                "domain": cluster.ingress.domain,
+                "cache_size": size_of(cluster.workbench.cache_size),
+                "variables": _variables(cluster),
+                "claims": {"mlops-tools": "/opt/mlops"} | ({"mlops-shared": "/shared"} if cluster.ml.shared else {}),
+                "has_queue": cluster.ml.queue,
+                "gpu_grace": preemption_grace(cluster),
+            }
+            login = serving_login(Stores(cluster, context), team)
+            variables = login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
+            files = {
+                "settings.json": json.dumps(settings, indent=1),
+                "ca.crt": context.texts.get(_CA, ""),
+                "passwd": _USERS,
+            }
+            folders = {"mlops-cache": f"{CACHE}/{name}", "mlops-tools": TOOLS}
+            yield from manifests(
+                "workbench/team", cluster, team=name, folders=folders, files=files, login=variables, rights=_RIGHTS
+            )
 
 
 ADDON = Workbench(

@@ -19,6 +19,7 @@ from pathlib import Path
 from threading import Event, Thread
 
 from . import cache, environment
+from .data import DataSets
 from .environment import CODE, CONTROL, DRIVER, SITE, WORK
 from .idle import IdleWatch
 from .job import (
@@ -35,6 +36,7 @@ from .job import (
 from .log import Log
 from .outputs import Outputs
 from .release import Release
+from .source import Source
 from .tracking import EXIT_CODE, Tracking, log_name, tags_of
 from .web import Json, RequestError
 
@@ -52,7 +54,7 @@ class Agent:
         self.run, self.job, self.log = run, Job(run), Log(CONTROL / "log")
         self.tracking = Tracking(os.environ, patience=300)
         self.outputs: Outputs | None = None
-        self.logs = ""
+        self.logs, self.view = "", cache.view_of(self.job.pod_name)
         self.pruning = Thread(target=cache.prune, args=(run["cache_size"],), daemon=True)
         signal.signal(signal.SIGTERM, lambda *_: self.job.stopping.set())
         signal.signal(signal.SIGIO, signal.SIG_IGN)
@@ -87,6 +89,7 @@ class Agent:
         if code := tags_of(record.result()["run"]).get(EXIT_CODE):
             return int(code)
         prefix = self.install(is_resolved="requirements.lock" in stored) if run["needs"] else None
+        self.provide_data()
         self.pruning.start()
         if run["kind"] == "release":
             Release(run, self.job, self.tracking, self.log).roll_out()
@@ -133,6 +136,11 @@ class Agent:
         environment.install_local(locked, prefix, folder)
         return prefix
 
+    def provide_data(self) -> None:
+        sets = DataSets(self.run["cache_size"], self.log.say, self.job.stopping)
+        for number, url in enumerate(self.run["data"].values()):
+            sets.provide(Source(url, os.environ, patience=300), self.view / str(number))
+
     def start_script(self, prefix: Path | None, first: str, *, is_new: bool) -> str:
         """What the program's container reads before it starts the program."""
         group = {"MASTER_ADDR": first, "MASTER_PORT": 29500, "NODE_RANK": self.job.rank, "NNODES": self.job.size}
@@ -142,7 +150,7 @@ class Agent:
         # MLflow would fail a second process that logs another value for a parameter.
         if self.run["is_continued"] and is_new and self.job.rank == "0":
             values["MLFLOW_RUN_ID"] = self.run["run"]
-        lines = [f"cd {shlex.quote(str(CODE / self.run['folder']))}"]
+        lines = [f"cd {shlex.quote(str(CODE / self.run['folder']))}", "umask 002"]
         if prefix:
             values |= {"VIRTUAL_ENV": prefix, "UV_PROJECT_ENVIRONMENT": prefix, "UV_NO_SYNC": 1}
             lines.append(f'export PATH="{SITE}/bin:{prefix}/bin:$PATH"')

@@ -7,6 +7,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from .environment import CONTROL
 from .log import Log
 from .web import RequestError, Server
 
@@ -21,10 +22,11 @@ class IdleWatch:
         self._since = time.monotonic()
 
     def check(self) -> None:
-        """A running cell, output in a terminal and a changed file are use. Without an answer nothing is decided."""
+        """A running cell, output in a terminal, a changed file and SSH are use. Without an answer nothing changes."""
         with suppress(RequestError, OSError):
             sessions = [*self._jupyter.call("GET", "kernels"), *self._jupyter.call("GET", "terminals")]
-            changed = max((path.lstat().st_mtime for path in self._folder.rglob("*")), default=0)
+            paths = (*self._folder.rglob("*"), *CONTROL.glob("ssh"))
+            changed = max((path.lstat().st_mtime for path in paths), default=0)
             activity = changed, [one["last_activity"] for one in sessions]
             if activity != self._activity or any(one.get("execution_state") == "busy" for one in sessions):
                 self._activity, self._since = activity, time.monotonic()

@@ -25,6 +25,7 @@ GROUPS = {
     "ingresses": "networking.k8s.io/v1",
     "horizontalpodautoscalers": "autoscaling/v2",
     "poddisruptionbudgets": "policy/v1",
+    "selfsubjectaccessreviews": "authorization.k8s.io/v1",
     "workloads": "kueue.x-k8s.io/v1beta2",
     "localqueues": "kueue.x-k8s.io/v1beta2",
 }

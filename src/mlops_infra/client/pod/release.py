@@ -185,11 +185,10 @@ class Release:
                 return
             self._check_pods(name)
             states = (one for pod in self._new_pods(name) for one in pod["status"].get("conditions", ()))
-            if (why := next((one["message"] for one in states if one.get("reason") == "Unschedulable"), "")) not in (
-                "",
-                said,
-            ):
-                self.log.say(f"a replica waits for a node: {(said := why)}")
+            why = next((one["message"] for one in states if one.get("reason") == "Unschedulable"), "")
+            why = why or conditions(deployment).get("ReplicaFailure", {}).get("message", "")
+            if why not in ("", said):
+                self.log.say(f"a replica waits: {(said := why)}")
             if seconds > self.run["start_timeout"]:
                 raise self._refused(name, f"it was not ready in {self.run['start_timeout']} s (--start-timeout). {why}")
 

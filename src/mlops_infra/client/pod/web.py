@@ -7,16 +7,18 @@ import json
 import shutil
 import ssl
 import time
+from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
 Json = dict[str, Any]
+_Answer = TypeVar("_Answer")
 
 
 class RequestError(Exception):
@@ -25,6 +27,19 @@ class RequestError(Exception):
     def __init__(self, url: str, status: int, message: str) -> None:
         super().__init__(f"{url}: {message}")
         self.url, self.status, self.message = url, status, message
+
+
+def repeated(request: Callable[[], _Answer], patience: float) -> _Answer:
+    """Repeats a request for so many seconds after its first failure, unless the server refuses it."""
+    end = 0.0
+    while True:
+        try:
+            return request()
+        except RequestError as error:
+            end = end or time.monotonic() + patience
+            if (0 < error.status < 500 and error.status != 429) or time.monotonic() >= end:
+                raise
+        time.sleep(2)
 
 
 @dataclass
@@ -54,15 +69,7 @@ class Server:
         self, method: str, path: str, body: bytes | Path | None = None, kind: str = "", to: Path | None = None
     ) -> bytes:
         """Returns the answer, or writes it `to` a file. Raises RequestError."""
-        end = 0.0
-        while True:
-            try:
-                return self._once(method, path, body, kind or "application/octet-stream", to)
-            except RequestError as error:
-                end = end or time.monotonic() + self.patience
-                if (0 < error.status < 500 and error.status != 429) or time.monotonic() >= end:
-                    raise
-            time.sleep(2)
+        return repeated(lambda: self._once(method, path, body, kind or "application/octet-stream", to), self.patience)
 
     def _once(self, method: str, path: str, body: bytes | Path | None, kind: str, to: Path | None) -> bytes:
         headers = {"Authorization": self.authorization, "Content-Type": kind}

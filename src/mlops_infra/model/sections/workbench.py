@@ -10,7 +10,7 @@ __all__ = ["Workbench"]
 
 
 class Workbench(Section):
-    """`mlops run`, `notebook` and `serve` in `access.operator_namespaces`. Their pods also get `host.http_proxy`."""
+    """`mlops run`, `notebook` and `serve` for operators and teams. Their pods also get `host.http_proxy`."""
 
     enabled: bool = False
     """It needs `ml.tracking`."""
@@ -21,4 +21,4 @@ class Workbench(Section):
     ca_file: FileName | None = None
     """The CA certificates that pods trust instead of the public ones, for an index or a proxy with the site's CA."""
     cache_size: Size = "30Gi"
-    """The limit for the packages and models that a node caches for one namespace, in /var/lib/mlops-infra/cache."""
+    """The limit for packages, models and data that a node caches for one namespace, in /var/lib/mlops-infra/cache."""

@@ -109,7 +109,7 @@ def watch(since: str) -> set[str]:
 def watch_gpus(teams: Teams, usage: Usage) -> None:
     api = Api()
     while True:
-        start = time.monotonic()
+        start = time.thread_time()
         try:
             lease = api.get("/apis/coordination.k8s.io/v1/namespaces/kueue-system/leases/kueue.x-k8s.io")
             if lease and lease["spec"].get("holderIdentity", "").startswith(f"{socket.gethostname()}_"):
@@ -122,7 +122,7 @@ def watch_gpus(teams: Teams, usage: Usage) -> None:
         except Exception:  # One odd object must not take the webhooks down.
             log.exception("the GPUs were not checked")
         # Long lists are read less often.
-        time.sleep(min(max(_WATCH_SECONDS, 10 * (time.monotonic() - start)), 15))
+        time.sleep(min(max(_WATCH_SECONDS, 20 * (time.thread_time() - start)), 10))
 
 
 class Handler(BaseHTTPRequestHandler):

@@ -1,0 +1,42 @@
+"""What the pods of `mlops` mount from their node: the caches, and the programs for `mlops ssh`."""
+
+from __future__ import annotations
+
+from mlops_infra.core import Resource
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.render import plain_templates
+from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
+
+__all__ = ["CACHE", "TOOLS", "node_resources"]
+
+CACHE = "/var/lib/mlops-infra/cache"
+_MOUNT, _SCRIPTS, _UNIT = "/run/mlops-infra-tools", "/usr/local/lib/mlops-infra/tools", "mlops-infra-tools.service"
+TOOLS = f"{_MOUNT}/tools"
+_SERVICE = f"""\
+# Written by mlops-infra.
+[Unit]
+Description=sshd and rsync for the pods of mlops
+Before=kubelet.service
+
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart={_SCRIPTS}/copy {_MOUNT}
+ExecStopPost=-umount --lazy {_MOUNT}
+
+[Install]
+WantedBy=multi-user.target
+"""
+
+
+def node_resources(cluster: Cluster) -> tuple[Resource, ...]:
+    restart, scripts = restart_unit(_UNIT), plain_templates("workbench/tools", ".sh")
+    return (
+        # The pods' user ID has no name on the hosts. The parent keeps the hosts' users out.
+        Directory(CACHE, 0o700),
+        *(Directory(f"{CACHE}/{team}", 0o777) for team in cluster.user_namespaces),
+        Packages("rsync", {"rsync": None}, notifies=(restart,)),
+        *(File(f"{_SCRIPTS}/{name}", text, mode=0o755, notifies=(restart,)) for name, text in scripts.items()),
+        File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),
+        UnitState(_UNIT, enabled=True, active=True),
+    )

@@ -1,0 +1,55 @@
+"""Who holds GPUs, who is next, and who has used how many. Kueue's sidecar publishes this for all teams."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from itertools import count
+
+from mlops_infra.client.pod.job import ID
+from mlops_infra.client.pod.web import Json
+from mlops_infra.client.session import Session
+from mlops_infra.errors import InfraError
+
+
+@dataclass(frozen=True, slots=True)
+class Hours:
+    """GPU hours. `used` is weighted by the GPUs' load, which was known for `measured` of the `held` hours."""
+
+    team: str
+    person: str
+    held: float
+    measured: float
+    used: float
+
+
+def gpu_queue(session: Session, jobs: Sequence[Json]) -> Json:
+    """The fields `guarantees` and `queue` of `mlops ps --all`. Only runs among `jobs` get their id."""
+    board, places = session.published("mlops-queue"), count(1)
+    ids = {job["metadata"]["uid"]: job["metadata"]["labels"][ID] for job in jobs}
+    for one in (queue := board.get("queue", [])):
+        one.update(id=ids.get(one.pop("job")), place=next(places) if one["state"] == "waiting" else None)
+    return {"guarantees": board.get("guarantees", {}), "queue": queue}
+
+
+def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:
+    """The first day, and the sums since then. A row without a person is that of the whole team."""
+    refuse_without_queue(session, "GPU hours are counted by the queue")
+    since, found = f"{datetime.now(UTC) - timedelta(days - 1):%Y-%m-%d}", defaultdict(list)
+    for day, rows in session.published("mlops-usage").items():
+        for name, seconds in rows.items() if day >= since else ():
+            team, person = name.split("/")
+            found[team, ""].append(seconds)
+            found[team, person].append(seconds)
+    return since, [
+        Hours(*key, *(round(sum(column) / 3600, 4) for column in zip(*found[key], strict=True)))
+        for key in sorted(found)
+    ]
+
+
+def refuse_without_queue(session: Session, why: str) -> None:
+    if not session.settings.get("has_queue"):
+        remedy = "Ask who runs the platform for `ml.queue: true` and `mlops-infra up`."
+        raise InfraError(f"{why}, which this platform lacks", remedy=remedy)

@@ -1,0 +1,135 @@
+"""Data sets in the node's cache.
+
+Each version of an object is one file. A pod sees hard links to these, so a later run cannot change what it reads.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import posixpath
+import shutil
+import time
+from collections.abc import Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from threading import Event
+
+from . import cache
+from .job import RunError, StoppedError
+from .s3 import Entry
+from .source import Source
+from .web import RequestError
+
+_CONNECTIONS, _ATTEMPTS = 8, 3
+_RESERVE = 0.2
+"""The part of the disk that stays free. With less the object store takes no uploads, and then pods are evicted."""
+_REMEDY = "Choose a part of it, read it from S3 in your program, or ask who runs the platform for "
+
+
+def _text(size: float) -> str:
+    return f"{size / 2**30:.1f} GiB" if size >= 2**30 else f"{size / 2**20:.1f} MiB"
+
+
+@dataclass(frozen=True)
+class DataSets:
+    """`limit` is the size of the cache."""
+
+    limit: int
+    say: Callable[[str], None]
+    stopping: Event
+    root: Path = cache.CACHE
+
+    def provide(self, source: Source, view: Path) -> None:
+        """Fills `view` with the objects as they are now."""
+        with cache.entry("data", f"{source.bucket.url} {source.url}", self.root) as folder:
+            (files := folder / "files").mkdir(parents=True, exist_ok=True)
+            for _ in range(_ATTEMPTS):
+                listed = dict(source.files())
+                folders = _folders(source, listed)
+                versions = {path: _version(one) for path, one in listed.items() if posixpath.basename(path)}
+                if self._update(source, files, {version: listed[path] for path, version in versions.items()}):
+                    break
+            else:
+                raise RunError(f"{source.url} keeps changing while it is fetched.", "Wait until its upload has ended.")
+            for name in folders:
+                (view / name).mkdir(parents=True, exist_ok=True)
+            for path, version in versions.items():
+                os.link(f"{files}/{version}", f"{view}/{path}")
+
+    def _update(self, source: Source, files: Path, wanted: Mapping[str, Entry]) -> bool:
+        """Returns False if an object has changed since it was listed."""
+        missing = dict(wanted)
+        for file in list(os.scandir(files)):
+            # After a power cut or a broken download a file is too short.
+            if file.name in wanted and file.stat().st_size == wanted[file.name].size:
+                del missing[file.name]
+            else:
+                Path(file).unlink()
+        if not missing:
+            return True
+        if (whole := sum(one.size for one in wanted.values())) > self.limit:
+            brief = f"{source.url} has {_text(whole)}, and a node caches at most {_text(self.limit)}."
+            raise RunError(brief, f"{_REMEDY}a larger `workbench.cache_size`.")
+        self._make_room(source, size := sum(one.size for one in missing.values()))
+        self.say(f"fetching {len(missing)} of the {len(wanted)} files of {source.url} ({_text(size)})")
+
+        def fetch(version: str) -> bool:
+            if self.stopping.is_set():
+                raise StoppedError
+            try:
+                with os.fdopen(os.open(files / version, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o444), "wb") as file:
+                    source.bucket.read(missing[version], file)
+            except RequestError as error:
+                (files / version).unlink()
+                if error.status not in (404, 412):
+                    raise
+                return False
+            return True
+
+        fetched, said = 0, time.monotonic()
+        with ThreadPoolExecutor(_CONNECTIONS) as pool:
+            for is_fetched in pool.map(fetch, missing):
+                fetched += is_fetched
+                if time.monotonic() - said > 30:
+                    self.say(f"{fetched} of {len(missing)} files are fetched")
+                    said = time.monotonic()
+        return fetched == len(missing)
+
+    def _make_room(self, source: Source, size: int) -> None:
+        def room() -> int:
+            disk = shutil.disk_usage(self.root)
+            return int(disk.free - disk.total * _RESERVE)
+
+        cache.shrink(min(self.limit, cache.size_of(self.root) + room()) - size, self.root)
+        if size > max(room(), 0):
+            brief = f"{source.url} needs {_text(size)} more, and this node has room for {_text(max(room(), 0))}."
+            raise RunError(brief, f"{_REMEDY}disk space.")
+
+
+def _version(entry: Entry) -> str:
+    return hashlib.sha256(f"{entry.etag} {entry.key}".encode()).hexdigest()[:32]
+
+
+def _folders(source: Source, listed: Mapping[str, Entry]) -> set[str]:
+    """All folders of these paths. Raises RunError for a key that a file system cannot have."""
+    folders = {""}
+    for path in listed:
+        *parents, name = parts = path.split("/")
+        is_long = len(path) > 63 and max(len(one.encode()) for one in parts) > 255
+        if (
+            "" in parents
+            or "." in parts
+            or ".." in parts
+            or "\0" in path
+            or is_long
+            or (not name and listed[path].size)
+        ):
+            raise RunError(f"The object {path!r} in {source.url} cannot be a file.", "Rename it with `aws s3 mv`.")
+        while (parent := "/".join(parents)) not in folders:
+            folders.add(parent)
+            parents.pop()
+    for path in folders & listed.keys() - {""}:
+        raise RunError(f"{path!r} in {source.url} is both an object and a folder.", "Rename it with `aws s3 mv`.")
+    return folders
