@@ -12,7 +12,7 @@ import threading
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cache, partial
 from itertools import pairwise
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -50,8 +50,17 @@ def mlflow(path, timeout=60, **fields):
     return json.loads(request(MLFLOW, "POST" if fields else "GET", f"/api/2.0/mlflow/{path}", body, timeout=timeout)[1])
 
 
+@cache
+def experiment():
+    """A team has no default experiment."""
+    if "MLFLOW_WORKSPACE" not in E:
+        return "0"
+    found = mlflow("experiments/search", max_results=1, filter="name = 'client'").get("experiments")
+    return (found[0] if found else mlflow("experiments/create", name="client"))["experiment_id"]
+
+
 def artifact(run):
-    return f"/api/2.0/mlflow-artifacts/artifacts/0/{run}/artifacts/weights"
+    return f"/api/2.0/mlflow-artifacts/artifacts/{experiment()}/{run}/artifacts/weights"
 
 
 def content_of(name):
@@ -61,7 +70,7 @@ def content_of(name):
 def log_run(acknowledged, timeout=60):
     """Appends each write that was confirmed."""
     now = int(time.time() * 1000)
-    run = mlflow("runs/create", timeout, experiment_id="0", start_time=now)["run"]["info"]["run_id"]
+    run = mlflow("runs/create", timeout, experiment_id=experiment(), start_time=now)["run"]["info"]["run_id"]
     acknowledged.append(["run", run])
     mlflow("runs/log-metric", timeout, run_id=run, key="loss", value=0.5, timestamp=now)
     acknowledged.append(["metric", run])

@@ -11,9 +11,11 @@ import os
 import ssl
 import subprocess
 import sys
+import time
 import urllib.error
 import urllib.request
 from contextlib import suppress
+from functools import partial
 
 import boto3
 from botocore import UNSIGNED
@@ -25,6 +27,8 @@ MLFLOW = E["MLFLOW_TRACKING_URI"]
 REGISTRY = E.get("REGISTRY_URL") or MLFLOW.replace("mlflow.", "registry.")
 TRUST = ssl.create_default_context(cafile=E.get("AWS_CA_BUNDLE"))
 S3 = boto3.client("s3", config=Config(signature_version="s3v4" if "AWS_ACCESS_KEY_ID" in E else UNSIGNED))
+TEAM = E.get("MLFLOW_WORKSPACE", "")
+HOME = TEAM or "apps"
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 KUBECTL_REFUSALS = ("forbidden", "Forbidden", "You must be logged in", "Unauthorized")
 
@@ -37,22 +41,24 @@ def new_name():
     return f"roles-{os.urandom(4).hex()}"
 
 
-def kubectl(*words):
-    done = subprocess.run(["kubectl", *words], capture_output=True, text=True, check=False)
+def kubectl(*words, text=None):
+    done = subprocess.run(["kubectl", *words], input=text, capture_output=True, text=True, check=False)
     if done.returncode:
         raise (RefusedError if any(word in done.stderr for word in KUBECTL_REFUSALS) else OSError)(done.stderr)
+    return done.stdout
 
 
 def create(*words, namespace="apps"):
     kubectl("-n", namespace, *words, "--dry-run=server")
 
 
-def ingress(host, *options):
-    create("create", "ingress", "roles", f"--rule={host}/api*=none:80", *options)
+def ingress(host, *options, namespace=HOME):
+    create("create", "ingress", "roles", f"--rule={host}/api*=none:80", *options, namespace=namespace)
 
 
-def http(method, url, body=None, kind="application/json"):
+def http(method, url, body=None, kind="application/json", workspace=""):
     headers = {"Content-Type": kind, "Accept": f"{MANIFEST}, */*"}
+    headers |= {"X-MLFLOW-WORKSPACE": workspace} if workspace else {}
     if user := E.get("MLFLOW_TRACKING_USERNAME"):
         login = base64.b64encode(f"{user}:{E['MLFLOW_TRACKING_PASSWORD']}".encode()).decode()
         headers["Authorization"] = f"Basic {login}"
@@ -62,7 +68,9 @@ def http(method, url, body=None, kind="application/json"):
             return answer.headers, answer.read()
     except urllib.error.HTTPError as error:
         text = error.read().decode()
-        is_refusal = error.code in (401, 403) or "Invalid model version source" in text
+        # What is in another workspace does not exist. The column of its owner shows that it is there.
+        is_hidden = "RESOURCE_DOES_NOT_EXIST" in text
+        is_refusal = error.code in (401, 403) or "Invalid model version source" in text or is_hidden
         raise (RefusedError if is_refusal else OSError)(f"{error.code} {text}") from None
 
 
@@ -102,8 +110,9 @@ def push():
 
 def prepare():
     data = experiment_with_run()
-    S3.put_object(Bucket="datasets", Key="roles/theirs", Body=b"theirs")
-    return data | {"model": register(f"mlflow-artifacts:/{data['folder']}", run_id=data["run"]), "image": push()}
+    S3.put_object(Bucket=TEAM or "datasets", Key="roles/theirs", Body=b"theirs")
+    source = f"mlflow-artifacts:/{TEAM and f'workspaces/{TEAM}/'}{data['folder']}"
+    return data | {"model": register(source, run_id=data["run"]), "image": push()}
 
 
 def actions(domain, theirs):
@@ -117,9 +126,10 @@ def actions(domain, theirs):
     deployment = ("create", "deployment", "roles", "--image=none")
     return {
         "list the pods of all namespaces": [lambda: kubectl("get", "pods", "-A")],
+        "list the nodes": [lambda: kubectl("get", "nodes")],
         "deploy in the operators' namespaces": [lambda: create(*deployment)],
         "read Secrets there": [lambda: kubectl("-n", "apps", "get", "secrets")],
-        "start a privileged pod there": [lambda: create("run", "roles", "--image=none", "--privileged")],
+        "start a privileged pod": [lambda: create("run", "roles", "--image=none", "--privileged", namespace=HOME)],
         "deploy in the platform's namespaces": [lambda: create(*deployment, namespace="mlops-ml")],
         "read the Secrets of the ML services": [lambda: kubectl("-n", "mlops-ml", "get", "secrets")],
         "claim a free host name": [lambda: ingress(f"roles.{domain}")],
@@ -130,7 +140,7 @@ def actions(domain, theirs):
             lambda: ingress(f"*.{domain}"),
             lambda: ingress(f"roles.{domain}", alias),
         ],
-        "read all runs and artifacts": [
+        "read the runs and artifacts of others": [
             lambda: http("GET", f"{MLFLOW}/api/2.0/mlflow/runs/get?run_id={run}"),
             lambda: http("GET", artifact(weights)),
             lambda: http("GET", f"{MLFLOW}/model-versions/get-artifact?name={theirs['model']}&version=1&path=weights"),
@@ -182,6 +192,80 @@ def actions(domain, theirs):
     }
 
 
+def shown(word, method, url, fields=None, **options):
+    """A search refuses by leaving things out."""
+    if word not in http(method, url, fields and json.dumps(fields).encode(), **options)[1].decode():
+        raise RefusedError
+
+
+def claim_volume(volume):
+    spec = {"accessModes": ["ReadWriteMany"], "resources": {"requests": {"storage": "1Gi"}}, "storageClassName": ""}
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": (name := new_name())}}
+    claim["spec"] = spec | {"volumeName": volume}
+    kubectl("-n", HOME, "create", "--validate=false", "-f-", text=json.dumps(claim))
+    try:
+        for _ in range(60):
+            if "already bound" in kubectl("-n", HOME, "get", "events", f"--field-selector=involvedObject.name={name}"):
+                raise RefusedError
+            time.sleep(0.5)
+    finally:
+        kubectl("-n", HOME, "delete", "pvc", name, "--wait=false")
+
+
+def store(bucket, size):
+    """First one byte: a refusal may close the connection while a large upload still sends."""
+    for one in (1, size):
+        S3.put_object(Bucket=bucket, Key="roles/mine", Body=bytes(one))
+        S3.delete_object(Bucket=bucket, Key="roles/mine")
+
+
+def team_actions(domain, team, theirs):
+    """The rows about one team. Requests to MLflow are made with and without the name of its workspace."""
+    run, model, experiment, api = theirs["run"], theirs["model"], theirs["experiment"], f"{MLFLOW}/ajax-api/2.0/mlflow"
+    folders = (theirs["folder"], f"workspaces/{team}/{theirs['folder']}")
+    query = {"query": f'{{mlflowGetRun(input: {{runId: "{run}"}}) {{run {{info {{artifactUri}}}}}}}}'}
+
+    def both(function, *requests):
+        return [partial(function, *one, workspace=name) for one in requests for name in ("", team)]
+
+    found = {
+        "read the logs": [lambda: kubectl("-n", team, "logs", "roles")],
+        "read the Secrets": [lambda: kubectl("-n", team, "get", "secrets")],
+        "deploy in the namespace": [lambda: create("create", "deployment", "roles", "--image=none", namespace=team)],
+        "claim the host names": [partial(ingress, f"{name}.{domain}") for name in (team, f"roles-{team}")],
+        "read the runs": both(
+            shown,
+            (run, "GET", f"{api}/runs/get?run_id={run}"),
+            (run, "POST", f"{api}/runs/search", {"experiment_ids": [experiment]}),
+            (folders[0], "POST", f"{MLFLOW}/graphql", query),
+        ),
+        "read the artifacts": both(
+            partial(shown, "weights", "GET"),
+            *([artifact(f"{one}/weights")] for one in folders),
+            *([f"{artifact('')[:-1]}?path={one}"] for one in folders),
+            [f"{MLFLOW}/get-artifact?run_id={run}&path=weights"],
+        ),
+        "write and delete the artifacts": both(
+            http, *((method, artifact(f"{one}/more"), b"{}") for one in folders for method in ("PUT", "DELETE"))
+        ),
+        "read the models": both(
+            shown,
+            (model, "GET", f"{api}/registered-models/search?max_results=1000"),
+            ("weights", "GET", f"{MLFLOW}/model-versions/get-artifact?name={model}&version=1&path=weights"),
+        ),
+        "register a model from the files": [
+            partial(register, source, run_id=run) for source in (f"runs:/{run}/a", f"mlflow-artifacts:/{folders[1]}")
+        ],
+        "read the bucket": [lambda: S3.get_object(Bucket=team, Key="roles/theirs")["Body"].read(100)],
+        "write to the bucket": [lambda: store(team, 1)],
+    }
+    if team == "speech":
+        found["exceed the quota"] = [lambda: store(team, 51 * 2**20)]
+    else:
+        found["claim the cache volume"] = [lambda: claim_volume(f"mlops-cache-{team}")]
+    return {f"{action} of `{team}`": attempts for action, attempts in found.items()}
+
+
 def outcome(attempt):
     try:
         with suppress(RefusedError):
@@ -199,6 +283,8 @@ def outcome(attempt):
 def rights(domain, theirs):
     """Each attempt is made three times, so that several replicas answer."""
     found = actions(domain, json.loads(theirs))
+    for team, data in json.loads(theirs).get("teams", {}).items():
+        found |= team_actions(domain, team, data)
     return {name: " | ".join(sorted({outcome(one) for one in found[name] * 3})) for name in found}
 
 

@@ -6,7 +6,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from ml_site import EXAMPLES, HOSTS, User, ml_platform, program_on_path
+from failure_site import configure
+from ml_site import EXAMPLES, HOSTS, User, ml_platform, program_on_path, up
 from workbench_site import serves_wine
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
@@ -42,6 +43,17 @@ def test_a_grant_writes_and_reads_until_it_is_revoked(lab, tmp_path):
 def test_the_example_trains_and_serves(lab):
     subprocess.run([EXAMPLES / "train-and-serve/demo.sh"], env=program_on_path(lab), check=True)
     assert serves_wine(lab)
+
+
+def test_a_team_has_its_own_workspace(lab, tmp_path):
+    configure(lab.config, teams=[{"name": "speech"}])
+    up(lab)
+    member, file = User.granted(lab, "sam", "operator", "--team", "speech"), tmp_path / "written.json"
+    written = member.does("write", "team")
+    file.write_text(json.dumps(written))
+    assert member.does("lost", file) == []
+    # The last one is an object in `ml.buckets`, which all share.
+    assert User.granted(lab, "other").does("lost", file) == written[:-1]
 
 
 @pytest.mark.parametrize(("store_dies", "outcome"), [(False, "whole"), (True, "broken off")])

@@ -7,7 +7,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
-from ml_site import DOMAIN, EXAMPLES, User, ml_platform
+from failure_site import configure
+from ml_site import DOMAIN, EXAMPLES, User, keeper, ml_platform, running_lab, up
 from platform_lab import wait_for
 from ruamel.yaml import YAML
 
@@ -47,7 +48,7 @@ def listed(lab, user):
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("roles")) as made:
+    with ml_platform(tmp_path_factory.mktemp("roles"), workbench={"enabled": True}) as made:
         yield made
 
 
@@ -58,14 +59,52 @@ def expiring(lab):
 
 
 @pytest.fixture(scope="module")
-def theirs(expiring):
+def before_teams(expiring):
     """The data of another user. Making it also shows that the grant worked before it expired."""
     return client(expiring, "prepare")
 
 
 @pytest.fixture(scope="module")
+def theirs(lab, before_teams):
+    """Adds two teams, and their data."""
+    if not running_lab():
+        configure(lab.config, teams=[{"name": "vision"}, {"name": "speech", "storage": "50Mi"}])
+        up(lab)
+    teams = {}
+    for team in ("vision", "speech"):
+        teams[team] = json.loads(client(User.granted(lab, "owner", "operator", "--team", team), "prepare"))
+        # A pod that no node takes has an empty log.
+        lab.kubectl(f"""-n {team} run roles --image=none --overrides='{{"spec": {{"schedulerName": "none"}}}}'""")
+    yield json.dumps(json.loads(before_teams) | {"teams": teams})
+    for team in teams:
+        lab.kubectl(f"-n {team} delete pod roles")
+
+
+@pytest.fixture(scope="module")
 def viewer(lab):
     return User.granted(lab, "bob@example.org", "viewer")
+
+
+@pytest.mark.parametrize("role", ["viewer", "operator"])
+def test_before_the_first_team(lab, before_teams, role):
+    cells = {action: cell for action, cell in column(role).items() if not action.endswith(("`speech`", "`vision`"))}
+    assert rights(User.granted(lab, "early", role), before_teams) == cells
+
+
+@pytest.mark.parametrize("role", ["viewer", "operator"])
+def test_a_member_of_a_team(lab, theirs, role):
+    member = User.granted(lab, "member", role, "--team", "speech")
+    assert rights(member, theirs) == column(f"{role} of `speech`")
+    lab.json("access", "revoke", member.id, "--yes")
+    assert rights(member, theirs) == column("revoked")
+
+
+def test_a_member_uses_the_client_of_mlflow(lab, theirs):
+    lines = User.granted(lab, "quick", "operator", "--team", "speech").variables.read_text().splitlines()
+    login = [line for line in lines if any(f"_{word}=" in line for word in ("USERNAME", "PASSWORD", "WORKSPACE"))]
+    program = shlex.quote(CLIENT.with_name("team_client.py").read_text())
+    script = "\n".join((*login, f"MLFLOW_TRACKING_URI={INSIDE['MLFLOW_TRACKING_URI']} python -c {program}"))
+    lab.kubectl(f"-n mlops-ml exec -qi deployment/mlflow -- sh <<'END'\n{script}\nEND\n")
 
 
 def test_a_viewer(viewer, theirs):
@@ -116,6 +155,24 @@ def test_a_grant_of_which_only_the_logins_are_left_can_be_revoked(lab, theirs):
     lab.json("access", "revoke", "half", "--yes")
     assert listed(lab, operator) is None
     assert rights(operator, theirs) == column("revoked")
+
+
+def test_a_team_that_leaves_keeps_its_data_until_it_is_deleted(lab, tmp_path):
+    others = YAML(typ="safe").load(lab.config).get("teams", [])
+    configure(lab.config, teams=[*others, {"name": "third"}])
+    up(lab)
+    member, file = User.granted(lab, "sam", "operator", "--team", "third"), tmp_path / "written.json"
+    file.write_text(json.dumps(written := member.does("write", "team")))
+    client(member, "prepare")
+
+    configure(lab.config, teams=others)
+    up(lab)
+    assert member.does("lost", file) == written and "Forbidden" in member.run("kubectl", "get", "pods").stderr
+    assert "third" in keeper(lab, "list(store.buckets())")
+
+    lab.json("ml", "delete-team-data", "third", "--yes")
+    assert "third" not in keeper(lab, "list(store.buckets())") and "third" not in lab.kubectl("get namespaces,pv")
+    assert "third" not in lab.on("worker-1", "ls /var/lib/mlops-infra/cache") and listed(lab, member) is None
 
 
 def test_an_expired_grant(lab, expiring, theirs):
