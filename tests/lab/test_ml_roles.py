@@ -166,6 +166,10 @@ def test_a_team_that_leaves_keeps_its_data_until_it_is_deleted(lab, tmp_path):
     client(member, "prepare")
 
     configure(lab.config, teams=others)
+    member.kubectl("create", "job", "busy", "--image=none")
+    wait_for(lambda: member.kubectl("get", "pods", "-o", "name"))
+    assert "while its Jobs run" in lab.run("--lab", "up", "--yes").stderr
+    member.kubectl("delete", "job", "busy", "--cascade=foreground")
     up(lab)
     assert member.does("lost", file) == written and "Forbidden" in member.run("kubectl", "get", "pods").stderr
     assert "third" in keeper(lab, "list(store.buckets())")

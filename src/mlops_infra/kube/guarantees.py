@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
+from itertools import combinations, islice
 from typing import Literal
 
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_nodes
@@ -19,6 +20,7 @@ __all__ = ["PERSON", "Consumer", "Shares", "person_of"]
 
 PERSON = "mlops/person"
 """The annotation of a pod with the name of who has started it."""
+_MOST_SWAPS = 50
 _WORKLOAD = "kueue.x-k8s.io/workload"
 
 
@@ -86,11 +88,12 @@ class Shares:
         self.all = sorted(_consumers(workloads, pods), key=lambda one: one.rank)
         for one in self.all:
             one.gpus = int(one.size.get(gpu, 0)) * one.count
-        left = self.for_jobs()
-        for job in self.with_gpus("borrowed"):
-            if job.gpus <= left[job.team]:
+        for team, gpus in self.for_jobs().items():
+            jobs = [job for job in self.with_gpus("borrowed") if job.team == team]
+            # A small urgent Job must not turn a large one that was there first into a borrower.
+            choices = (_covered(order, {team: gpus}) for order in (jobs, sorted(jobs, key=lambda job: job.since)))
+            for job in max(choices, key=lambda covered: _by_team(covered).total()):
                 job.state = "guaranteed"
-                left[job.team] -= job.gpus
 
     def with_gpus(self, *states: str) -> list[Consumer]:
         return [one for one in self.all if one.gpus and one.state in states]
@@ -141,6 +144,16 @@ def _by_team(consumers: Iterable[Consumer]) -> Counter[str]:
     return Counter(one.team for one in consumers for _ in range(one.gpus))
 
 
+def _covered(jobs: Iterable[Consumer], gpus: Mapping[str, int]) -> list[Consumer]:
+    """The Jobs that fit into their team's GPUs, taken in this order."""
+    left, found = Counter(gpus), []
+    for job in jobs:
+        if job.gpus <= left[job.team]:
+            left[job.team] -= job.gpus
+            found.append(job)
+    return found
+
+
 class _Room:
     """What is free on each node, as Kueue or as kube-scheduler sees it."""
 
@@ -150,27 +163,45 @@ class _Room:
             self._free |= {(node.name, name): quantity(has) for name, has in node.status["allocatable"].items()}
         self._places = {one: one.nodes(as_reserved=as_reserved) for one in running}
         self._borrowers = [one for one in running if one.gpus and one.state == "borrowed"]
+        self._guaranteed = [one for one in running if one.state == "guaranteed" and not one.without_room]
         for one in running:
             self._add(one, self._places[one], -1)
 
     def take(self, claimant: Consumer, count: int) -> list[Consumer] | None:
         """Reserves room for so many pods, and returns the borrowers that lose theirs. None if that would not help."""
         allowed = [node.name for node in self._nodes if matches(claimant.template, node)]
-        borrowed, stopped = _by_team(self._borrowers), []
-        for job in self._borrowers:
-            self._add(job, self._places[job], 1)
-        is_possible = len(self._slots(claimant, allowed)) >= count
-        # Each gets its room back unless that is needed: first the team that borrows least, and its most urgent Job.
-        for job in sorted(self._borrowers, key=lambda job: (borrowed[job.team], job.team, job.rank)):
-            self._add(job, self._places[job], -1)
-            if is_possible and len(self._slots(claimant, allowed)) < count:
+        for guaranteed, borrowers in self._swaps(allowed, count):
+            for job in borrowers:
                 self._add(job, self._places[job], 1)
-                self._borrowers.remove(job)
-                stopped.append(job)
-        if not is_possible:
-            return None
-        self._add(claimant, self._slots(claimant, allowed)[:count], -1)
-        return stopped
+            is_possible, borrowed, stopped = len(self._slots(claimant, allowed)) >= count, _by_team(borrowers), []
+            # Each gets its room back unless that is needed: first the team that borrows least, and its most urgent Job.
+            for job in sorted(borrowers, key=lambda job: (borrowed[job.team], job.team, job.rank)):
+                self._add(job, self._places[job], -1)
+                if is_possible and len(self._slots(claimant, allowed)) < count:
+                    self._add(job, self._places[job], 1)
+                    stopped.append(job)
+            if is_possible:
+                self._guaranteed, self._borrowers = guaranteed, [job for job in borrowers if job not in stopped]
+                self._add(claimant, self._slots(claimant, allowed)[:count], -1)
+                return stopped
+        return None
+
+    def _swaps(self, allowed: Iterable[str], count: int) -> Iterator[tuple[list[Consumer], list[Consumer]]]:
+        """The guaranteed Jobs and the borrowers: as they are, and then with the guarantees moved off some nodes.
+
+        Otherwise a team could hold all nodes, with one guaranteed Job on each.
+        """
+        yield self._guaranteed, self._borrowers
+        jobs, kept, borrowed = self._guaranteed + self._borrowers, _by_team(self._guaranteed), _by_team(self._borrowers)
+        nodes = sorted(
+            {node for job in self._guaranteed if borrowed[job.team] for node in self._places[job]} & {*allowed}
+        )
+        for cleared in islice(
+            (set(some) for size in range(count) for some in combinations(nodes, size + 1)), _MOST_SWAPS
+        ):
+            guaranteed = _covered(sorted(jobs, key=lambda job: not cleared.isdisjoint(self._places[job])), kept)
+            if _by_team(guaranteed) == kept:
+                yield guaranteed, [job for job in jobs if job not in guaranteed]
 
     def _slots(self, one: Consumer, nodes: Iterable[str]) -> list[str]:
         """A node's name for each pod that fits on it. Full nodes come first, as with Kueue."""

@@ -66,8 +66,16 @@ CASES = {
     "nobody stops for a borrower": (FULL + job("vision/new", 1, count=3) + job("apps/x", 1, priority=100), {}),
     "nobody stops if it fits": (FULL[:-2] + job("vision/new", 1), {"new": []}),
     "nobody stops in vain": (FULL + job("vision/new", 1, cpu=9), {}),
-    "a guaranteed Job keeps the wanted node": (FULL + job("vision/new", 1, nodeSelector={"is": "a"}), {}),
-    "a Job without GPUs stays": (FULL + job("apps/cpus", 0, "b", cpu=6) + job("vision/new", 1, cpu=4), {}),
+    "a guaranteed Job keeps the wanted node": (FULL[:-2] + job("vision/new", 1, nodeSelector={"is": "a"}), {}),
+    "a team cannot hold all nodes with one guaranteed Job on each": (
+        [one for name in ("a1", "b1", "a2", "b2") for one in job(f"speech/{name}", 1, name[0])] + job("vision/new", 2),
+        {"new": ["a1", "a2"]},
+    ),
+    "a small urgent Job does not cost a large one its guarantee": (
+        job("speech/large", 2, "a") + job("speech/urgent", 1, "b", priority=100) + job("vision/new", 2),
+        {"new": ["urgent"]},
+    ),
+    "a Job without GPUs stays": (FULL[:-2] + job("apps/cpus", 0, "b", cpu=6) + job("vision/new", 1, cpu=4), {}),
     "low priority borrows first": (
         job("speech/old", 2, "a", priority=-100) + job("speech/young", 2, "b") + job("vision/new", 1),
         {"new": ["old"]},

@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.capabilities import GuardsPlans, IsMonitored
 from mlops_infra.addons.gpu.host import resource_of
-from mlops_infra.addons.queue.kueue import KUEUE, QUOTA, guaranteed_resource, kueue_objects
+from mlops_infra.addons.queue.kueue import KUEUE, QUOTA, WORKLOADS, guaranteed_resource, kueue_objects
 from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.core import Facts, Plan, Probe, Resource
+from mlops_infra.kube.fit import holds
 from mlops_infra.kube.node import NODES
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.model.cluster import Cluster
@@ -44,6 +45,15 @@ class Queue(GuardsPlans, IsMonitored):
         return (NODES,) if cluster.teams else ()
 
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
+        deleted = {title for step in plan.steps for change in step.changes for title in change.deletes}
+        workloads = map(Object, api.value(WORKLOADS) or ()) if self.is_on(cluster) and deleted else ()
+        for name in sorted(
+            {one.namespace for one in workloads if holds(one, "Admitted") and not holds(one, "Finished")}
+        ):
+            if f"ClusterQueue {name}" in deleted:
+                brief, cause = f"{name} would leave the queue while its Jobs run", "Kueue would never free their GPUs"
+                remedy = f"wait until they have ended, or stop them: kubectl -n {name} delete jobs --all"
+                yield PreflightFinding("", "refuse", brief, cause, remedy)
         gpu, promised = guaranteed_resource(cluster), sum(team.gpus for team in cluster.teams)
         nodes = map(Object, api.value(NODES) or ()) if promised else ()
         counts = {node.name: quantity(node.status.get("capacity", {}).get(gpu, 0)) for node in nodes}

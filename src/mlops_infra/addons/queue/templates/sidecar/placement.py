@@ -64,8 +64,11 @@ def prepare_job(job: Object, user: str, settings: Object) -> list[Object]:
     template = job["spec"]["template"]
     if not any(name.startswith("nvidia.com/") for name in requests_of(View(template))):
         return []
-    about, person = template.get("metadata") or {}, re.sub(r":[0-9a-f]{8}$", "", user).rpartition(":")[2]
-    patch = [_set("/spec/template/metadata", about | {"annotations": {PERSON: person} | about.get("annotations", {})})]
+    about, granted = template.get("metadata") or {}, re.fullmatch(r"([^:]+):[0-9a-f]{8}", user)
+    notes = about.get("annotations", {})
+    # A CronJob and a restore create Jobs for somebody else.
+    person = granted[1] if granted else notes.get(PERSON) or user.rpartition(":")[2]
+    patch = [_set("/spec/template/metadata", about | {"annotations": notes | {PERSON: person}})]
     if (grace := settings["grace"]) and template["spec"].get("terminationGracePeriodSeconds", 0) > grace:
         patch.append(_set("/spec/template/spec/terminationGracePeriodSeconds", grace))
     if job["metadata"].get("namespace") in settings["guarantees"]:

@@ -13,6 +13,7 @@ from mlops_infra.kube.guarantees import Consumer, Shares, person_of
 from mlops_infra.kube.objects import Object as View
 
 CONFIG_MAPS = "/api/v1/namespaces/kueue-system/configmaps"
+_JOB = "kueue.x-k8s.io/job-uid"
 _PATIENCE, _PAUSE = 180, 1800
 """Seconds. Who has not started by then lacks something else, such as a volume, and stops nobody for a while."""
 log = logging.getLogger("sidecar")
@@ -35,20 +36,21 @@ class Teams:
 
     def watch(self, api: Api, workloads: list[View], pods: list[View]) -> None:
         shares = Shares(self.settings["gpu"], self.settings["guarantees"], workloads, pods)
-        if shares.guarantees:
-            self.reclaim(api, shares)
+        due = self.reclaim(api, shares) if shares.guarantees else []
         running = shares.with_gpus("served", "guaranteed", "borrowed")
         # A ConfigMap holds 1 MiB.
         listed = (*running, *islice(shares.next_in_line(self.settings["weights"]), 1000))
         queue = [
             {"team": one.team, "person": person_of(one.template), "gpus": one.gpus, "state": one.state}
-            | {"job": one.source.labels.get("kueue.x-k8s.io/job-uid", "")}
+            | {"job": one.source.labels.get(_JOB, "")}
             for one in listed
         ]
         board = {"guarantees": shares.guarantees, "queue": queue, "used": used_on_nodes(pods)}
+        board["due"] = [one.source.labels.get(_JOB, "") for one in due]
         publish(api, "mlops-queue", api.get(f"{CONFIG_MAPS}/mlops-queue"), board)
 
-    def reclaim(self, api: Api, shares: Shares) -> None:
+    def reclaim(self, api: Api, shares: Shares) -> list[Consumer]:
+        """Returns those for whom room is made."""
         now, waiting = time.monotonic(), {one.uid for one in shares.all if one.state == "waiting" or one.without_room}
         given_up = {uid: at for uid, at in self.claims.items() if uid in waiting and _PATIENCE < now - at < _PAUSE}
         found = shares.reclaims(map(View, api.items("/api/v1/nodes")), given_up)
@@ -59,6 +61,7 @@ class Teams:
                 preempt(api, job, claimant)
         recent = {uid: at for uid, at in self.claims.items() if now - at <= _PATIENCE}
         self.claims = given_up | {one.uid: recent.get(one.uid, now) for one in found}
+        return list(found)
 
     def set_quotas(self, api: Api, shares: Shares, *, may_borrow: bool) -> None:
         """Each namespace has a Cohort of its own, whose quota `up` leaves alone."""
