@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from failure_site import configure
 from ml_site import EXAMPLES, HOSTS, User, ml_platform, program_on_path, up
-from workbench_site import serves_wine
+from workbench_site import Member, serves_wine
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
 
@@ -54,6 +54,15 @@ def test_a_team_has_its_own_workspace(lab, tmp_path):
     assert member.does("lost", file) == []
     # The last one is an object in `ml.buckets`, which all share.
     assert User.granted(lab, "other").does("lost", file) == written[:-1]
+
+
+def test_a_member_has_data_and_a_shell(lab):
+    sam = Member.logged_in(lab, "sam", "operator", "--team", "speech")
+    sam.write("fill.py", "import boto3; boto3.client('s3').put_object(Bucket='speech', Key='set/a b', Body=b'hello')")
+    sam.shell("python fill.py")
+    id_ = sam("run", "--detach", "--cpus=0.1", "--data=s3://speech/set:/data", "sleep", "300").stdout.strip()
+    assert sam("ssh", id_, "--", "cat", "/data/a b", timeout=200).stdout == "hello"
+    sam("stop", id_)
 
 
 @pytest.mark.parametrize(("store_dies", "outcome"), [(False, "whole"), (True, "broken off")])

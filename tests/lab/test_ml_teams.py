@@ -6,7 +6,8 @@ import subprocess
 import time
 
 import pytest
-from ml_site import ml_platform, series
+from failure_site import configure, vault
+from ml_site import LB, WORKERS, ml_platform, series, up, wait_until_healthy
 from platform_lab import wait_for
 from workbench_site import WITH_GPUS, Member
 
@@ -42,7 +43,8 @@ FILL = """
 """
 READ = """
     import json, pathlib
-    print(json.dumps({str(one)[6:]: one.read_text() for one in pathlib.Path("/data").rglob("*") if one.is_file()}))
+    files = sorted(one for one in pathlib.Path("/data").rglob("*") if one.is_file())
+    print(json.dumps({str(one)[6:]: one.read_text() for one in files}))
 """
 
 
@@ -141,9 +143,9 @@ def test_a_served_model_gets_its_gpu_and_never_borrows(lab, ada, sam, record_pro
         deaf = start(ada, "--nodes=2", "--gpus=1", "sh", "-c", "trap '' TERM; echo deaf; sleep 900")
         ada.until_logged(deaf, "deaf")
         began = time.time()
-        record_property(
-            "seconds until the GPUs were back", int(sam("run", "--gpus=1", "date", "+%s", timeout=240).stdout) - began
-        )
+        back = sam("run", "--gpus=1", "date", "+%s", timeout=240)
+        assert "guaranteed GPUs are being freed" in back.stderr
+        record_property("seconds until the GPUs were back", int(back.stdout) - began)
         assert lab.kubectl("-n vision get pods -l mlops/endpoint -o name") == replicas
     finally:
         ada("stop", "shop", "--yes")
@@ -204,7 +206,7 @@ def test_openssh_works_and_keeps_a_notebook_awake(lab, ada, sam):
             rsync -e "ssh $own" $host:/tmp/first second
             scp -O $own second $host:/tmp/third
             ssh $own $host cat /tmp/third | cmp - sent
-            ssh $own -tt $host tty
+            ssh $own -tt $host ls -l /proc/self/fd/0
             (printf 'GET /api HTTP/1.0\\r\\n\\r\\n'; sleep 10) | ssh $own -W 127.0.0.1:8888 $host
         """
         said = ada.shell(script, timeout=200)
@@ -213,3 +215,23 @@ def test_openssh_works_and_keeps_a_notebook_awake(lab, ada, sam):
         assert shell.communicate("echo still here", timeout=60)[0] == "still here\n"
     until(ada, id_, "finished")
     assert "has ended" in ada("ssh", id_, rc=1).stderr
+
+
+def test_a_backup_brings_a_team_back_to_bare_hosts(lab, ada, sam):
+    ada.write("fill.py", FILL)
+    ada.shell("""python fill.py '{"kept/file": "kept"}'""")
+    id_ = ada.json("run", "--data=s3://vision/kept:/data", "cp", "/data/file", "/shared/kept")["id"]
+    configure(lab.config, backup={"copies": [vault(lab.on, address=LB)], "volumes": {"enabled": True}})
+    lab("lab", "up", "--yes", timeout=900)  # The mirror gets rclone.
+    up(lab)
+    hours = ada.json("usage")
+    lab.json("backup", "volumes")
+    lab.json("backup", "etcd")
+    assert lab.json("backup", "drill", timeout=900)["ml"]["missing"] == []
+    lab("lab", "reset", "master-1", *WORKERS, "--yes", timeout=600)
+    done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
+    assert done.get("smoke", {}).get("ok"), done
+    wait_until_healthy(lab)
+    assert ada.json("usage") == hours and "fetching" in ada("logs", id_).stdout
+    again = ada("run", "--gpus=1", "--data=s3://vision/kept:/data", "cat", "/data/file", "/shared/kept")
+    assert again.stdout.endswith("keptkept") and "No run" in sam("logs", id_, rc=1).stderr

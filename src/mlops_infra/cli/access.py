@@ -23,8 +23,8 @@ def kubeconfig(
     ctx: typer.Context,
     *,
     name: str = typer.Option(..., "--for", metavar="NAME", help="The person or pipeline that gets it."),
-    role: Literal["viewer", "operator"] | None = typer.Option(
-        None, "--role", help="viewer reads all but Secrets; operator deploys. Default: viewer; with --team, operator."
+    role: Literal["viewer", "operator"] = typer.Option(
+        "viewer", "--role", help="viewer reads all but Secrets; operator deploys, and is the default with --team."
     ),
     team: str | None = typer.Option(None, "--team", metavar="NAME", help="Give the role only in this one of `teams`."),
     expires: str = typer.Option("30d", "--expires", metavar="SPAN", help="How long it is valid: 10m to 365d."),
@@ -46,7 +46,8 @@ def kubeconfig(
 
     if team == "":  # an unset variable in a script must not widen the grant
         raise UsageError("--team is empty", remedy="Give the name of one of `teams` in cluster.yaml.")
-    role = role or ("operator" if team else "viewer")
+    if team and (source := ctx.get_parameter_source("role")) and source.name == "DEFAULT":
+        role = "operator"
     options, kind = options_of(ctx), GrantAccess(name, role, parse_span(expires), out_file, team or "")
     terminal = flow.terminal_of(options, {Grant: silent, Granted: as_text(granted_text)})
     with open_platform(Request(options.config, options.lab), terminal.ask_secret) as platform:

@@ -17,7 +17,7 @@ app = group("ml")
 
 @app.command(epilog="Examples:  mlops-infra ml status  |  mlops-infra ml status --json")
 def status(ctx: typer.Context) -> int:
-    """Show addresses, health and space, and which Jobs wait for what.
+    """Show addresses, health, space, and why Jobs wait.
 
     Changes nothing. Exit codes: 0 all instances are ready, 2 some are not, 4 no API server responds.
     """
@@ -30,7 +30,7 @@ def status(ctx: typer.Context) -> int:
 
 @app.command(epilog="Example:  mlops-infra backup restore-volume mlops-ml/dump && mlops-infra ml restore")
 def restore(ctx: typer.Context) -> int:
-    """Replace the database and all objects by their last backup.
+    """Replace the database and all objects by their backup.
 
     Shows the time of the backup, and asks. After an interruption run it again. Exit codes: as `up`.
     """
@@ -61,7 +61,7 @@ def migrate(
     delete_old_data: bool = typer.Option(False, "--delete-old-data", help="Delete the volumes of the replaced store."),
     abort: bool = typer.Option(False, "--abort", help="Remove the new store of an unfinished migration."),
 ) -> int:
-    """Move objects from SeaweedFS to Garage, or from one copy to three.
+    """Move objects to Garage, or from one copy to three.
 
     Copies while the services run. Then S3 is closed, every object is compared, and the new store takes over. The old
     data stays until you delete it. After an interruption run it again. Exit codes: as `up`.
@@ -96,7 +96,7 @@ def migrate(
 def delete_team_data(
     ctx: typer.Context, team: str = typer.Argument(..., metavar="TEAM", help="A team that has left cluster.yaml.")
 ) -> int:
-    """Delete the namespace, bucket, workspace and caches of a former team.
+    """Delete a former team's namespace, bucket and workspace.
 
     Shows what is lost, and asks. Its grants are revoked. Its folder on the NAS stays. After an interruption run it
     again.

@@ -43,10 +43,14 @@ PARTS = {
     "monitoring": Part(_MONITORING, ("nodes",)),
     "logging": Part(_MONITORING | {"logging", "journals"}),
     "gpu": Part(_MONITORING | {"gpu", "gpu-hosts"}, ("nodes",)),
-    "ml": Part(_MONITORING | {"ml", "ml-hosts", "queue", "workbench", "hosts", *_SHARED, "access", "volumes"}),
+    "ml": Part(
+        _MONITORING | {"ml", "ml-hosts", "queue", "workbench", "workbench-hosts", *_SHARED, "access", "volumes"}
+    ),
     "queue": Part(_MONITORING | {"queue", "access"}, status_of="ml"),
     "shared": Part(_MONITORING | _SHARED | {"access"}, status_of="ml"),
-    "workbench": Part(_MONITORING | _SHARED | {"workbench", "hosts", "ml", "ml-hosts", "access"}, status_of="ml"),
+    "workbench": Part(
+        _MONITORING | _SHARED | {"workbench", "workbench-hosts", "ml", "ml-hosts", "access"}, status_of="ml"
+    ),
     "addons": Part(frozenset({"addons"}), ("nodes",)),
     "access": Part(frozenset({"access"}), ("nodes",)),
     "security": Part(frozenset({"access", "firewall", "firewall-kept", "record"}), ("nodes",)),

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from mlops_infra.client.main import main
+import signal
 
 if __name__ == "__main__":
+    # Ctrl-C also reaches ssh's ProxyCommand, perhaps during these imports.
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
+    from mlops_infra.client.main import main
+
     main()

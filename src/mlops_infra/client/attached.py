@@ -54,7 +54,9 @@ def _how_to_return(run: Run) -> str:
 def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> None:
     page = f"{session.tracking.server.url}/#/experiments/{run.experiment_id}/runs/{run.run}"
     screen.say(f"{run.kind} {run.id}, in MLflow at\n{page}")
-    if datetime.fromisoformat(expires := session.login.expires) < datetime.now(UTC) + timedelta(days=7):
+    if run.kind != "release" and datetime.fromisoformat(expires := session.login.expires) < datetime.now(
+        UTC
+    ) + timedelta(days=7):
         screen.say(f"your grant expires on {expires[:10]} at {expires[11:16]} UTC; a run saves nothing after that")
     if detach:
         screen.say(_how_to_return(run))

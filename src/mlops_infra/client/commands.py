@@ -7,16 +7,14 @@ import secrets
 import shlex
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import typer
 
 from mlops_infra.client import options as shared
+from mlops_infra.client import serve_commands
 from mlops_infra.client.screen import Screen
 from mlops_infra.errors import Declined, UsageError
-
-if TYPE_CHECKING:
-    from mlops_infra.client.session import Session
 
 app = typer.Typer(
     help="Train and serve models on your team's platform, from the project in the current folder.",
@@ -25,20 +23,7 @@ app = typer.Typer(
     no_args_is_help=True,
     context_settings={"help_option_names": ["-h", "--help"]},
 )
-
-
-def _session() -> Session:
-    from mlops_infra.client.login import current
-    from mlops_infra.client.session import Session
-
-    return Session(current())
-
-
-def _show_objects(screen: Screen, *objects: dict[str, Any]) -> int:
-    from mlops_infra.render.yaml import to_yaml
-
-    screen.answer({"objects": objects}, "---\n".join(map(to_yaml, objects)).rstrip())
-    return 0
+app.add_typer(serve_commands.app)
 
 
 @app.command()
@@ -124,11 +109,12 @@ def run(
     from mlops_infra.client.runs import run_of
     from mlops_infra.client.submit import Submission
 
-    session, screen = _session(), Screen(as_json=as_json)
+    session, screen = shared.session(), Screen(as_json=as_json)
     asked = Recipe(command=command or [], experiment=experiment, **sizes, **around)
     new = Submission.again(session, again, sizes) if again else Submission.of_tree(session, asked, packages, screen.say)
     if dry_run:
-        return _show_objects(screen, new.draft())
+        screen.objects(new.draft())
+        return 0
     started, screen.has_ranks = run_of(new.start()), new.recipe.nodes > 1
     announce(session, screen, started, detach=detach)
     return (
@@ -175,97 +161,17 @@ def notebook(
     from mlops_infra.client.submit import Submission
 
     fields |= {"idle": shared.seconds_of(idle, "--idle"), "tags": {"mlops.command": "notebook"}}
-    session, screen, listener = _session(), Screen(as_json=as_json), listen(port)
+    session, screen, listener = shared.session(), Screen(as_json=as_json), listen(port)
     if id_:
         return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
     asked = Recipe(kind="notebook", command=COMMAND, experiment=experiment, **fields)
     new = Submission.of_tree(session, asked, [*PACKAGES, *packages], screen.say)
     if dry_run:
-        return _show_objects(screen, new.draft())
+        screen.objects(new.draft())
+        return 0
     started = run_of(new.start(more_secrets={"JUPYTER_TOKEN": secrets.token_hex(24)}))
     announce(session, screen, started, detach=detach)
     return 0 if detach else open_notebook(session, screen, started, listener, browser=browser)
-
-
-@app.command()
-def serve(
-    what: list[str] = typer.Argument(..., metavar="MODEL | -- COMMAND..."),
-    name: str = typer.Option(
-        "", "--name", metavar="NAME", help="The start of its host name. Default: the model's name."
-    ),
-    port: int = typer.Option(0, "--port", min=0, max=65535, show_default=False, help="Where the command listens."),
-    health: str = typer.Option(
-        "", "--health", metavar="PATH", help="It is ready when this path answers. Default: its port."
-    ),
-    public: bool = typer.Option(False, "--public", help="Ask callers for no key."),
-    replicas: int = typer.Option(2, "--replicas", min=1, help="The least number of replicas."),
-    max_replicas: int | None = typer.Option(
-        None, "--max-replicas", min=1, help="Default: twice as many; with GPUs, as many."
-    ),
-    canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="The longest trial of a new version."),
-    start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="The time to become ready."),
-    gpus: int | None = shared.GPUS,
-    cpus: float | None = shared.CPUS,
-    memory: str | None = shared.MEMORY,
-    env: list[str] = shared.ENV,
-    secret: list[str] = shared.SECRET,
-    packages: list[str] = shared.WITH,
-    python: str = shared.PYTHON,
-    image: str = shared.IMAGE,
-    detach: bool = shared.DETACH,
-    dry_run: bool = shared.DRY_RUN,
-    as_json: bool = shared.JSON,
-) -> int:
-    """Serve a model of MLflow, or this project's own server, over HTTPS.
-
-    A new version gets a tenth of the requests first, and is turned down if they fail.
-
-    \b
-    Examples:  mlops serve models:/wine@champion
-               mlops serve --name shop --port 8000 -- uvicorn app:app
-    """
-    fields = shared.sizes(gpus, cpus, memory) | shared.surroundings(env, secret, image, python, packages)
-    is_model = len(what) == 1 and what[0].startswith("models:")
-    if (port or health) if is_model else not (name and port):
-        raise UsageError("Give models:/NAME@ALIAS, or else --name, --port and a command", remedy="mlops serve --help")
-    if (most := max_replicas or replicas * (1 if gpus else 2)) < replicas:
-        raise UsageError(f"--max-replicas is below the {replicas} of --replicas")
-    from mlops_infra.client import serve as endpoints
-    from mlops_infra.client.attached import announce, conclude, follow
-    from mlops_infra.client.follow import Follower
-    from mlops_infra.client.objects import Recipe
-    from mlops_infra.client.serving_objects import Serving
-    from mlops_infra.client.submit import Submission
-
-    model = what[0].removeprefix("models:/").replace("@", "/").partition("/")[0]
-    session, screen = _session(), Screen(as_json=as_json)
-    serving = Serving(
-        person=session.login.person,
-        name=endpoints.name_for(name or model, is_derived=not name),
-        port=port or endpoints.MODEL_PORT,
-        health=health and f"/{health.lstrip('/')}",
-        is_public=public,
-        replicas=replicas,
-        max_replicas=most,
-        trial=shared.seconds_of(canary, "--canary"),
-        start_timeout=shared.seconds_of(start_timeout, "--start-timeout"),
-    )
-    asked = Recipe(kind="release", command=what, experiment="mlops-endpoints", **fields)
-    if is_model:
-        new = endpoints.of_model(session, what[0], serving.name, asked, packages)
-    else:
-        new = Submission.of_tree(session, asked, packages, screen.say)
-    if dry_run:
-        return _show_objects(screen, *endpoints.plan_release(new, serving)["serving"].values())
-    started = endpoints.start_release(new, serving)
-    announce(session, screen, started, detach=detach)
-    if detach:
-        return 0
-    if (ended := follow(Follower(session, started, screen.log, screen.say), screen)).state != "finished":
-        return conclude(session, screen, ended)
-    served, curl = endpoints.endpoint_named(session, serving.name), endpoints.curl_line(session, new.recipe, serving)
-    screen.answer({**asdict(served), "curl": curl}, f"{served.url} serves {served.serves}. To call it:\n{curl}")
-    return 0
 
 
 @app.command()
@@ -280,7 +186,7 @@ def ps(
     from mlops_infra.client.runs import own_jobs, with_reasons
     from mlops_infra.client.serve import list_endpoints
 
-    session = _session()
+    session = shared.session()
     jobs = own_jobs(session)
     runs = [one for one in with_reasons(session, jobs) if all_ or not one.has_ended]
     Screen(as_json=as_json).listing(runs, list_endpoints(session), gpu_queue(session, jobs) if all_ else None)
@@ -291,10 +197,10 @@ def usage(
     days: int = typer.Option(30, "--days", min=1, max=400, help="Today (in UTC) and the days before it."),
     as_json: bool = shared.JSON,
 ) -> None:
-    """Show the GPU hours of each team and person: held, and really used."""
+    """Show held and used GPU hours, by team and person."""
     from mlops_infra.client.gpus import gpu_hours
 
-    Screen(as_json=as_json).usage(*gpu_hours(_session(), days))
+    Screen(as_json=as_json).usage(*gpu_hours(shared.session(), days))
 
 
 @app.command()
@@ -317,14 +223,14 @@ def ssh(
 
     if stdio:
         os.environ["MLOPS_NAMESPACE"], _, os.environ["MLOPS_HOME"] = stdio.partition(":")
-    session, screen = _session(), Screen(as_json=as_json)
+    session, screen = shared.session(), Screen(as_json=as_json)
     target = secure_shell.Target(session, find_run(session, id_), rank)
     if config:
         file, host = target.add_to_config(), target.host
         screen.answer({"host": host, "config": str(file)}, f"{file} now has the host {host}. Try: ssh {host}")
         return 0
     pod = target.pod(screen.say)
-    return target.pass_through(pod) if stdio else target.open(command or [])
+    return target.pass_through(pod) if stdio else target.open(command or [], screen.say)
 
 
 @app.command()
@@ -339,7 +245,7 @@ def logs(
     from mlops_infra.client.runs import find_run
     from mlops_infra.client.serve import list_endpoints, replica_logs
 
-    session, screen = _session(), Screen(as_json=as_json)
+    session, screen = shared.session(), Screen(as_json=as_json)
     if name in (one.name for one in list_endpoints(session)):
         if follows:
             raise UsageError("Only the log of a run can be followed", remedy=f"mlops logs {name}")
@@ -373,7 +279,7 @@ def pull(
     from mlops_infra.client.pull import pull as fetch
     from mlops_infra.client.runs import find_run
 
-    session = _session()
+    session = shared.session()
     files = [str(path) for path in fetch(session, find_run(session, id_), to, overwrite=overwrite)]
     Screen(as_json=as_json).answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
 
@@ -388,7 +294,7 @@ def stop(
     from mlops_infra.client import runs
     from mlops_infra.client.serve import list_endpoints, remove
 
-    session, screen = _session(), Screen(as_json=as_json)
+    session, screen = shared.session(), Screen(as_json=as_json)
     endpoints = [one.name for one in list_endpoints(session) if one.name in names]
     found = [runs.find_run(session, name) for name in names if name not in endpoints]
     serious = [f"the endpoint {name} with its key" for name in endpoints]
@@ -404,26 +310,3 @@ def stop(
         states[name] = "removed"
     runs.wait_until_saved(session, found, screen.say)
     screen.answer(states, "\n".join(f"{name}: {state}" for name, state in states.items()))
-
-
-@app.command()
-def rollback(name: str = typer.Argument(..., metavar="ENDPOINT"), as_json: bool = shared.JSON) -> None:
-    """Serve the previous version of an endpoint again."""
-    from mlops_infra.client.serve import roll_back
-
-    screen = Screen(as_json=as_json)
-    served = roll_back(_session(), name, screen.say)
-    screen.answer(asdict(served), f"{served.url} serves {served.serves} (version {served.version}).")
-
-
-@app.command()
-def key(
-    name: str = typer.Argument(..., metavar="ENDPOINT"),
-    header: bool = typer.Option(False, "--header", help="As the HTTP header, for `curl -H @-`."),
-    as_json: bool = shared.JSON,
-) -> None:
-    """Print the key that the callers of an endpoint need."""
-    from mlops_infra.client.serve import key_of
-
-    found = key_of(_session(), name)
-    Screen(as_json=as_json).answer({"key": found}, f"Authorization: Bearer {found}" if header else found)

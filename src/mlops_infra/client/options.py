@@ -5,11 +5,14 @@ from __future__ import annotations
 import math
 import re
 from pathlib import PurePosixPath
-from typing import Any, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 import typer
 
 from mlops_infra.errors import UsageError
+
+if TYPE_CHECKING:
+    from mlops_infra.client.session import Session
 
 JSON = typer.Option(False, "--json", help="Print the result as JSON, and all else to standard error.")
 GPUS = typer.Option(None, "--gpus", min=0, metavar="N", help="GPUs for each copy of the program.")
@@ -96,3 +99,11 @@ def surroundings(env: list[str], secrets: list[str], image: str, python: str, pa
     if not all(re.fullmatch(r"[A-Za-z_]\w*", one, re.ASCII) for one in secrets):
         raise UsageError("--secret takes only the name of a variable", remedy="export NAME=…, then use --secret NAME.")
     return {"env": dict(one.split("=", 1) for one in env), "secrets": secrets, "image": image, "python": python}
+
+
+def session() -> Session:
+    """That of the stored login. Its imports would slow the help down."""
+    from mlops_infra.client.login import current
+    from mlops_infra.client.session import Session
+
+    return Session(current())

@@ -77,21 +77,27 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
         return runs
     pods = session.items("pods", fieldSelector=_UNFINISHED)
     own = [pod for pod in map(Pod, pods) if "deletionTimestamp" not in pod.metadata]
-    reasons = {}
+    reasons, board = {}, session.published("mlops-queue")
     if any(job["spec"].get("suspend") for job in waiting):
         only = f"kueue.x-k8s.io/job-uid={waiting[0]['metadata']['uid']}" if len(waiting) == 1 else ""
         queue = session.items("workloads", only), session.items("localqueues")
-        nodes, used = session.items("nodes", namespace=""), session.published("mlops-queue").get("used", {})
+        nodes, used = session.items("nodes", namespace=""), board.get("used", {})
         used = {node: {name: Decimal(amount) for name, amount in used[node].items()} for node in used}
         reasons = {one.name: one.reason for one in queued_jobs(*queue, pods, nodes, used=used)}
+    for about in (job["metadata"] for job in waiting if job["metadata"]["uid"] in board.get("due", ())):
+        reasons[about["name"]] = "its guaranteed GPUs are being freed, which takes up to two minutes"
     reasons |= _mount_failures(session, own)
 
     def explained(run: Run) -> Run:
         why = reasons.get(run.job) or why_not_running(
             session.namespace, run.job, [p for p in own if p.owner == run.job]
         )
-        # The rest is a command of kubectl.
-        return replace(run, reason=why.partition("; if that lasts")[0], state="waiting" if why else "running")
+        # The rest is a command of kubectl, or Kueue's count of the nodes.
+        return replace(
+            run,
+            reason=re.split("; if that lasts|: couldn't assign flavors to pod set main: topology", why)[0],
+            state="waiting" if why else "running",
+        )
 
     return [explained(run) if run.state == "waiting" else run for run in runs]
 

@@ -57,6 +57,11 @@ class Screen:
         elif text:
             write(sys.stdout, f"{text}\n", str)
 
+    def objects(self, *objects: dict[str, Any]) -> None:
+        from mlops_infra.render.yaml import to_yaml
+
+        self.answer({"objects": objects}, "---\n".join(map(to_yaml, objects)).rstrip())
+
     def listing(self, runs: Sequence[Run], endpoints: Sequence[Endpoint], gpus: dict[str, Any] | None = None) -> None:
         style = style_for(sys.stdout)
         rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]

@@ -64,14 +64,17 @@ class Target:
                 say(f"waiting: {(said := run.reason)}")
             time.sleep(2)
 
-    def open(self, command: Sequence[str]) -> int:
+    def open(self, command: Sequence[str], say: Callable[[str], None]) -> int:
         """Runs this machine's ssh. One word is a line for the shell; several are a command with its arguments."""
         if not (program := shutil.which("ssh")):
             raise InfraError("ssh is not installed", remedy="Install OpenSSH's client, such as openssh-client.")
         line = [shlex.join(command)] if len(command) > 1 else command
         terminal = ["-t"] * (sys.stdin.isatty() and sys.stdout.isatty())
         options = (f"-o{one}" for one in self._options())
-        return subprocess.call([program, "-F", "none", *options, *terminal, "--", self.host, *line])
+        code = subprocess.call([program, "-F", "none", *options, *terminal, "--", self.host, *line])
+        if code == 255 and (state := find_run(self.session, self.run.id).state) != "running":
+            say(f"the state of {self.run.id} is now: {state}")
+        return code
 
     def add_to_config(self) -> Path:
         """Writes the entry into a file that ~/.ssh/config includes, and deletes those of runs that have ended."""

@@ -70,7 +70,7 @@ def test_without_a_node_for_pods_no_add_on_is_changed_or_waited_for(more: dict[s
     cluster = site(hosts={"masters": [MASTER]}, **LOGS, **more)
     plan, findings = planned(installed(**LOGS), cluster)
     assert plan.is_empty and not findings
-    waits = [phase.name for phase in install_phases(cluster, CONTEXT) if phase.name.endswith("-ready")]
+    waits = [phase.name for phase in install_phases(cluster, CONTEXT) if phase.name.endswith("-ready") and phase.steps]
     assert waits == ["network-ready"]
 
 

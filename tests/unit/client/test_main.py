@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from mlops_infra.client import commands, options
+from mlops_infra.client import options
 from mlops_infra.client.main import run
 from mlops_infra.client.pod.web import RequestError
 
@@ -60,7 +60,7 @@ def test_failures_of_mlflow_have_a_remedy(monkeypatch, capsys, status, text, cod
     def stand_in_session():
         raise RequestError("https://mlflow.invalid", status, text)
 
-    monkeypatch.setattr(commands, "_session", stand_in_session)
+    monkeypatch.setattr(options, "session", stand_in_session)
     assert run(["ps", "--json"]) == code
     assert remedy in json.loads(capsys.readouterr().out)["error"]["remedy"]
 

@@ -34,6 +34,7 @@ ELSEWHERE = {
     "ExtraVolume.path",  # on masters
     "BackupSettings.directory",  # written to
     "SshDestination.directory",  # on another host
+    "Shared.path",  # on workers
     "Storage.path",  # on workers
     "Mirrors.files",  # a URL
     "ScrapeJob.path",  # of a URL

@@ -7,6 +7,7 @@ from shlex import join
 
 from mlops_infra.addons.ml.shared import DATABASE
 from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
+from mlops_infra.addons.workbench.host import CACHE
 from mlops_infra.app.access.listing import read_register
 from mlops_infra.app.access.revoke import Revocation, Revoke
 from mlops_infra.app.change import Person, PlatformChange
@@ -17,8 +18,6 @@ from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.access import team_record, team_role
 
 __all__ = ["DeleteTeamData", "TeamData", "TeamDataDeleted"]
-
-_CACHE = "/var/lib/mlops-infra/cache"
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +65,7 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
                 person.note("· deleting the bucket")
                 admin.tool("keeper", "buckets", "delete", team, deadline=LONGEST)
             person.note("· deleting the caches")
-            script = join(("rm", "-rf", "--one-file-system", f"{_CACHE}/{team}")).encode()
+            script = join(("rm", "-rf", "--one-file-system", f"{CACHE}/{team}")).encode()
             for node in platform.cluster.nodes:
                 session = platform.transport.connect(targets_of(platform.context)[node.name])
                 if (reply := session.exchange(SCRIPT_COMMAND, script, deadline=LONGEST)).rc:

@@ -2,28 +2,25 @@
 
 from __future__ import annotations
 
-import hashlib
-import hmac
 import http.client
 import re
 import socket
 import ssl
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
-from datetime import UTC, datetime
 from functools import partial
 from urllib.parse import quote, urlsplit
 
 import pg8000.native
 
 from mlops_infra.addons.ml.shared import Stores
+from mlops_infra.client.pod.s3 import signed
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
 __all__ = ["login_findings"]
 
 Connect = Callable[[str, int], socket.socket]
-_NO_BODY = hashlib.sha256().hexdigest()
 _MAY_CREATE = "SELECT coalesce(has_schema_privilege(current_schema(), 'CREATE'), false)"
 _WRONG_S3 = re.compile("InvalidAccessKeyId|SignatureDoesNotMatch|NoSuchBucket|Invalid signature|No such key")
 """The last two are Garage's messages: its code for a wrong login is AccessDenied, as for a missing right."""
@@ -81,7 +78,7 @@ def _s3(connect: Connect, login: Mapping[str, str], bucket: str, prefix: str, ca
         connection.sock = connect(host, url.port or (443 if is_tls else 80))
         if is_tls:
             connection.sock = _trusting(ca).wrap_socket(connection.sock, server_hostname=host)
-        connection.request("GET", f"{path}?{query}", headers=_signed(login, url.netloc, path, query))
+        connection.request("GET", f"{path}?{query}", headers=signed(login, url.netloc, path, query))
         response = connection.getresponse()
         text = response.read(2**16).decode(errors="replace")
     if "<ListBucketResult" not in text:
@@ -95,18 +92,3 @@ def _trusting(ca: str | None) -> ssl.SSLContext:
     # Python 3.13 refuses certificates that libpq and Go accept.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
-
-
-def _signed(login: Mapping[str, str], host: str, path: str, query: str) -> dict[str, str]:
-    """The headers of a GET with AWS Signature Version 4. boto3 is optional, and cannot use a given socket."""
-    moment = f"{datetime.now(UTC):%Y%m%dT%H%M%SZ}"
-    scope = f"{moment[:8]}/{login['AWS_DEFAULT_REGION']}/s3/aws4_request"
-    headers = {"host": host, "x-amz-content-sha256": _NO_BODY, "x-amz-date": moment}
-    names = ";".join(headers)
-    request = "\n".join(("GET", path, query, *map(":".join, headers.items()), "", names, _NO_BODY))
-    text = "\n".join(("AWS4-HMAC-SHA256", moment, scope, hashlib.sha256(request.encode()).hexdigest()))
-    key = f"AWS4{login['AWS_SECRET_ACCESS_KEY']}".encode()
-    for part in (*scope.split("/"), text):
-        key = hmac.digest(key, part.encode(), "sha256")
-    fields = f"Credential={login['AWS_ACCESS_KEY_ID']}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
-    return headers | {"Authorization": f"AWS4-HMAC-SHA256 {fields}"}

@@ -7,24 +7,18 @@ from collections.abc import Callable, Iterable
 from mlops_infra.addons.capabilities import IsMonitored, OnHost, RunsOnHosts
 from mlops_infra.addons.shared.host import NFS_CLIENT, hosts_phase, ready_phase
 from mlops_infra.addons.shared.report import LINKS, MEMBER
-from mlops_infra.core import API, Phase, Resource, Shell, StepId
+from mlops_infra.core import API, Phase, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.manifests import manifests
+from mlops_infra.phases.addon.team_volumes import free_released_volumes
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.resources import ApiObjects, kubectl_prelude
+from mlops_infra.resources import ApiObjects
 
 __all__ = ["ADDON"]
 
 _GROUP = {"pv.beta.kubernetes.io/gid": str(MEMBER)}
 """The kubelet adds this group to every pod with the volume, whatever its user is."""
-_FREE_VOLUMES = """\
-released=$(kubectl get pv -l mlops/shared -o 'jsonpath={.items[?(@.status.phase=="Released")].metadata.name}')
-for name in $released; do
-  kubectl patch pv "$name" --type=merge -p '{"spec": {"claimRef": {"uid": null, "resourceVersion": null}}}'
-done
-"""
-"""A volume whose claim was deleted takes no new one. It stays reserved for the same name and namespace."""
 
 
 class SharedFolder(RunsOnHosts, IsMonitored):
@@ -40,7 +34,7 @@ class SharedFolder(RunsOnHosts, IsMonitored):
     def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
         is_used = self.is_installed(cluster) and cluster.user_namespaces
         objects = manifests("shared/claims", cluster, links=LINKS, group=_GROUP) if is_used else ()
-        before = (Shell("free the volumes of deleted claims", kubectl_prelude() + _FREE_VOLUMES, 120),)
+        before = (free_released_volumes(),)
         return (ApiObjects("shared folder", objects, inventory=self.name, before=before, parting="the files stay"),)
 
     def on_host(self, cluster: Cluster, host: Host) -> OnHost:

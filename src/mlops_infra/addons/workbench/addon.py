@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -12,16 +12,17 @@ from mlops_infra.addons.capabilities import HasInputs, IsMonitored, RunsOnHosts
 from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
-from mlops_infra.addons.workbench.host import CACHE, TOOLS, node_resources
-from mlops_infra.core import API, Resource, Shell, StepId
+from mlops_infra.addons.workbench.host import CACHE, TOOLS, hosts_phase
+from mlops_infra.core import API, Phase, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
+from mlops_infra.phases.addon.team_volumes import free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
-from mlops_infra.resources import ApiObjects, kubectl_prelude
+from mlops_infra.resources import ApiObjects
 
 __all__ = ["ADDON"]
 
@@ -32,11 +33,6 @@ mlops::1000:1000::/work:/opt/mlops/shell
 nobody:x:65534:65534::/nonexistent:/usr/sbin/nologin
 """
 """The /etc/passwd of a run. sshd refuses a user that is not in it."""
-_FREE_VOLUMES = """\
-released=$(kubectl get pv -l mlops/cache -o 'jsonpath={.items[?(@.status.phase=="Released")].metadata.name}')
-for name in $released; do kubectl delete pv "$name"; done
-"""
-"""A volume whose claim was deleted takes no new one. Its files stay."""
 
 
 def _rule(group: str, resources: str, verbs: str) -> Manifest:
@@ -96,12 +92,12 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored):
 
     def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
         objects = tuple(self._objects(cluster, context)) if self.is_installed(cluster) else ()
-        before = (Shell("free the volumes of deleted claims", kubectl_prelude() + _FREE_VOLUMES, 120),)
+        before = (free_released_volumes(),)
         parting = "runs lose their results, and served models cannot start new replicas"
         return (ApiObjects("workbench", objects, inventory=self.name, before=before, parting=parting),)
 
-    def host_resources(self, phase: str, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
-        return node_resources(cluster) if phase == "hosts" and self.is_on(cluster) else ()
+    def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
+        yield hosts_phase
 
     def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
         for name in cluster.user_namespaces:

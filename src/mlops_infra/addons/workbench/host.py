@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from mlops_infra.core import Resource
+from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import plain_templates
 from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["CACHE", "TOOLS", "node_resources"]
+__all__ = ["CACHE", "TOOLS", "hosts_phase"]
 
 CACHE = "/var/lib/mlops-infra/cache"
 _MOUNT, _SCRIPTS, _UNIT = "/run/mlops-infra-tools", "/usr/local/lib/mlops-infra/tools", "mlops-infra-tools.service"
@@ -29,7 +30,13 @@ WantedBy=multi-user.target
 """
 
 
-def node_resources(cluster: Cluster) -> tuple[Resource, ...]:
+def hosts_phase(cluster: Cluster, _: PhaseContext) -> Phase:
+    name, nodes = "workbench-hosts", cluster.pod_nodes if cluster.workbench.enabled else ()
+    steps = (Step(name, one.name, _resources(cluster), needs=frozenset({StepId("hosts", one.name)})) for one in nodes)
+    return Phase(name, "Workbench on nodes", tuple(steps), FailurePolicy(1.0))
+
+
+def _resources(cluster: Cluster) -> tuple[Resource, ...]:
     restart, scripts = restart_unit(_UNIT), plain_templates("workbench/tools", ".sh")
     return (
         # The pods' user ID has no name on the hosts. The parent keeps the hosts' users out.

@@ -12,7 +12,7 @@ from mlops_infra.app.access.grant import Granted, grant, new_grant
 from mlops_infra.app.access.listing import Grant, Role
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
-from mlops_infra.errors import InfraError
+from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.model.checks.cluster import check_access
 
 __all__ = ["GrantAccess"]
@@ -50,7 +50,13 @@ class GrantAccess(PlatformChange[Grant, Granted]):
         del person
         done = grant(platform.context, platform.transport, planned, out=self.out)
         stores = (addon.logins for addon in having(GrantsLogins, platform.cluster))
-        return replace(done, logins=tuple(one.add_logins(platform, done.grant, done.path) for one in stores))
+        try:
+            return replace(done, logins=tuple(one.add_logins(platform, done.grant, done.path) for one in stores))
+        except UnreachableError as error:
+            remedy = f"mlops-infra access revoke {done.grant.id}, delete {done.path}, and run this again."
+            raise UnreachableError(
+                f"{self.name} has a grant without logins: {error.brief}", details=error.details, remedy=remedy
+            ) from error
 
 
 def _refuse_existing(path: Path) -> None:

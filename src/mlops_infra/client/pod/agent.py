@@ -132,7 +132,7 @@ class Agent:
         else:
             # In a notebook people install more packages, so its environment is its own.
             key = sys.version + environment.shared_part(locked) + run["id"] * (run["kind"] == "notebook")
-            prefix = cache.environment_for(key, install)
+            prefix = cache.environment_for(key, install, say=self.log.say)
         environment.install_local(locked, prefix, folder)
         return prefix
 

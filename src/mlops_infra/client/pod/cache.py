@@ -12,6 +12,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from threading import Timer
 
 CACHE = Path("/cache")
 VIEWS = "views"
@@ -32,11 +33,13 @@ def _lock(path: Path, how: int) -> int:
 
 
 @contextmanager
-def entry(kind: str, key: str, cache: Path = CACHE) -> Iterator[Path]:
+def entry(kind: str, key: str, cache: Path, say: Callable[[str], None]) -> Iterator[Path]:
     """The folder for this key. One pod fills it at a time, and none deletes it while this process runs."""
     name = hashlib.sha256(key.encode()).hexdigest()[:20]
     _lock(cache / "locks" / name, fcntl.LOCK_SH)
+    (notice := Timer(5, say, ["waiting while another run on this node fetches the same files"])).start()
     filling = _lock(cache / "locks" / f"{name}.install", fcntl.LOCK_EX)
+    notice.cancel()
     try:
         yield cache / kind / name
         (cache / kind / name / "used").touch()
@@ -44,8 +47,10 @@ def entry(kind: str, key: str, cache: Path = CACHE) -> Iterator[Path]:
         os.close(filling)
 
 
-def environment_for(key: str, install: Callable[[Path], None], cache: Path = CACHE) -> Path:
-    with entry("environments", key, cache) as environment:
+def environment_for(
+    key: str, install: Callable[[Path], None], cache: Path = CACHE, say: Callable[[str], None] = print
+) -> Path:
+    with entry("environments", key, cache, say) as environment:
         if not (environment / "used").exists():
             shutil.rmtree(environment, ignore_errors=True)
             install(environment)

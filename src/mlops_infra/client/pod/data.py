@@ -43,7 +43,7 @@ class DataSets:
 
     def provide(self, source: Source, view: Path) -> None:
         """Fills `view` with the objects as they are now."""
-        with cache.entry("data", f"{source.bucket.url} {source.url}", self.root) as folder:
+        with cache.entry("data", f"{source.bucket.url} {source.url}", self.root, self.say) as folder:
             (files := folder / "files").mkdir(parents=True, exist_ok=True)
             for _ in range(_ATTEMPTS):
                 listed = dict(source.files())
@@ -102,7 +102,10 @@ class DataSets:
             disk = shutil.disk_usage(self.root)
             return int(disk.free - disk.total * _RESERVE)
 
-        cache.shrink(min(self.limit, cache.size_of(self.root) + room()) - size, self.root)
+        # Measuring the cache takes time, so with enough room it is pruned while the program runs.
+        (self.root / "checked").unlink(missing_ok=True)
+        if size > room() and (rest := min(self.limit, cache.size_of(self.root) + room()) - size) >= 0:
+            cache.shrink(rest, self.root)
         if size > max(room(), 0):
             brief = f"{source.url} needs {_text(size)} more, and this node has room for {_text(max(room(), 0))}."
             raise RunError(brief, f"{_REMEDY}disk space.")

@@ -24,7 +24,9 @@ BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.
 def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
     ml, teams = cluster.ml, cluster.user_namespaces
     for team in (name for name in ml.shares if name not in teams):
-        yield ConfigFinding(("ml", "shares", team), f"{team} has no queue", "add it to `access.operator_namespaces`")
+        yield ConfigFinding(
+            ("ml", "shares", team), f"{team} has no queue", "add it to `teams` or `access.operator_namespaces`"
+        )
     if ml.queue and not teams:
         yield ConfigFinding(("ml", "queue"), "no namespace would use it", "set `access.operator_namespaces`")
     if cluster.workbench.enabled and not (ml.tracking and teams):

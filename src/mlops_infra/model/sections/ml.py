@@ -98,7 +98,7 @@ class Ml(Section):
     registry: bool = False
     """A registry for images at `registry.<ingress.domain>`. All nodes can pull from it."""
     queue: bool = False
-    """Kueue: Jobs in `access.operator_namespaces` wait until all their pods fit."""
+    """Kueue: Jobs of operators and teams wait until all their pods fit."""
     shares: dict[NamespaceName, Annotated[int, Field(ge=1, le=1000)]] = Field(default_factory=dict)
     """The weights of these namespaces when Jobs of several wait. Default: 1 each."""
     job_start_timeout: Span = "30m"
