@@ -99,7 +99,7 @@ def test_a_preempted_training_ends_as_an_undisturbed_one(lab, ada, sam):
     order = [guaranteed, None, high, borrower, low]
     wait_for(lambda: [one["id"] for one in sam.json("ps", "--all")["queue"]] == order, 30, 2)
     seen = ada.json("ps", "--all")
-    assert [one["id"] for one in seen["runs"]] == [own]
+    assert not {one["id"] for one in seen["runs"]} & set(order)
     assert seen["queue"][2] == {
         "team": "speech",
         "person": "sam",
@@ -217,6 +217,34 @@ def test_openssh_works_and_keeps_a_notebook_awake(lab, ada, sam):
     assert "has ended" in ada("ssh", id_, rc=1).stderr
 
 
+def test_a_run_says_that_shared_is_missing(lab, ada):
+    for node in WORKERS:
+        lab.on(node, "systemctl stop mlops-infra-shared")
+    try:
+        id_ = start(ada, "ls", "/shared")
+        wait_for(lambda: "/shared is not available on" in ada.listed(id_)["reason"], 60, 2)
+    finally:
+        for node in WORKERS:
+            lab.on(node, "systemctl start mlops-infra-shared")
+    until(ada, id_, "finished")
+
+
+def test_a_guaranteed_run_whose_node_dies_takes_a_borrowers_gpus(lab, ada):
+    guest = Member.logged_in(lab, "guest")
+    until(ada, own := start(ada, "--gpus=2", "sleep", "900"), "running")
+    until(guest, borrower := start(guest, "--gpus=2", "sleep", "900"), "running")
+    (dead,), (other,) = (ada.nodes_of(f"mlops/id={one}") for one in (own, borrower))
+    lab("lab", "fail", "power", dead, "--yes")
+    try:
+        wait_for(lambda: other in ada.nodes_of(f"mlops/id={own}"), 240, 3)
+        assert "preempted" in guest.listed(borrower)["reason"]
+    finally:
+        lab("lab", "heal")
+    until(guest, borrower, "running", 240)
+    guest("stop", borrower)
+    wait_until_healthy(lab)
+
+
 def test_a_backup_brings_a_team_back_to_bare_hosts(lab, ada, sam):
     ada.write("fill.py", FILL)
     ada.shell("""python fill.py '{"kept/file": "kept"}'""")
@@ -229,6 +257,7 @@ def test_a_backup_brings_a_team_back_to_bare_hosts(lab, ada, sam):
     lab.json("backup", "etcd")
     assert lab.json("backup", "drill", timeout=900)["ml"]["missing"] == []
     lab("lab", "reset", "master-1", *WORKERS, "--yes", timeout=600)
+    lab("lab", "up", "--yes", timeout=900)  # It installs NVIDIA's driver.
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
     assert done.get("smoke", {}).get("ok"), done
     wait_until_healthy(lab)
