@@ -32,7 +32,11 @@ FILL = f"""
 
 
 def main() -> int:
-    settings = {"workbench": {"enabled": True}, "monitoring": {"enabled": False}, "ml": {"registry": False}}
+    settings = {
+        "workbench": {"enabled": True},
+        "monitoring": {"enabled": False},
+        "ml": {"registry": False, "queue": False},
+    }
     with (
         tempfile.TemporaryDirectory() as folder,
         ml_platform(Path(folder), hosts={"workers": HOSTS["workers"][:1]}, **settings) as lab,
