@@ -71,7 +71,8 @@ class Twin:
         raise LabError(f"the lab has no host {name}", cause=f"its hosts are {names}", remedy="mlops-infra lab status")
 
     def as_data(self) -> dict[str, Any]:
-        return asdict(self)
+        # Earlier releases use this lab too, and refuse a key that they do not know.
+        return asdict(self, dict_factory=lambda pairs: dict(pair for pair in pairs if pair != ("nas", "")))
 
     @classmethod
     def from_data(cls, data: dict[str, Any]) -> Twin:
