@@ -181,6 +181,8 @@ class _Room:
                     self._add(job, self._places[job], 1)
                     stopped.append(job)
             if is_possible:
+                for job in (*guaranteed, *borrowers):
+                    job.state = "guaranteed" if job in guaranteed else "borrowed"
                 self._guaranteed, self._borrowers = guaranteed, [job for job in borrowers if job not in stopped]
                 self._add(claimant, self._slots(claimant, allowed)[:count], -1)
                 return stopped

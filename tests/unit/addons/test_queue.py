@@ -2,6 +2,7 @@
 
 import base64
 import json
+from types import SimpleNamespace
 
 import placement
 import pytest
@@ -10,6 +11,7 @@ from kube import RequestError
 
 from mlops_infra.addons.ml.status import MlState
 from mlops_infra.addons.ml.view import state_text
+from mlops_infra.addons.queue.addon import _busy_queues
 from mlops_infra.addons.queue.jobs import QUEUES, jobs_in
 from mlops_infra.addons.queue.kueue import QUEUED_PODS, QUOTA, WORKLOADS, _other_resources
 from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
@@ -321,3 +323,17 @@ def test_a_job_with_a_failed_index_counts_as_started(holds, failed, is_marked):
     api = Api({"jobs/train": {"status": {"failedIndexes": failed}}})
     sidecar.mark_started(api, [one])
     assert [path.partition("/workloads/")[2] for path in api.patched] == ["job-train-1/status"] * is_marked
+
+
+@pytest.mark.parametrize(
+    ("answer", "refusals"),
+    [
+        ((workload({}),), []),
+        ((workload({}, conditions=[{"type": "Admitted", "status": "True"}]),), [" while its Jobs run"]),
+        (Unknown("timeout"), [", and its Jobs cannot be read"]),
+    ],
+)
+def test_a_namespace_leaves_the_queue_only_if_no_job_runs(answer, refusals):
+    plan = SimpleNamespace(steps=[SimpleNamespace(changes=[SimpleNamespace(deletes=["ClusterQueue apps"])])])
+    found = _busy_queues(plan, Facts({WORKLOADS: answer}))
+    assert [one.brief.removeprefix("apps would leave the queue") for one in found] == refusals

@@ -104,6 +104,13 @@ def test_who_is_preempted(objects, expected):
     assert {one.uid: [job.uid for job in stopped] for one, stopped in found.items()} == expected
 
 
+def test_a_guarantee_that_has_moved_for_a_model_holds_against_a_job():
+    objects = [one for name in ("a1", "b1", "a2", "b2") for one in job(f"speech/{name}", 1, name[0])]
+    objects += pod("vision/model", 2) + job("vision/new", 1, nodeSelector={"is": "b"})
+    found = Shares(GPU, {"speech": 2, "vision": 3}, *split(objects)).reclaims(map(Object, NODES))
+    assert [job.uid for stopped in found.values() for job in stopped] == ["a1", "a2"]
+
+
 def test_a_priority_orders_only_its_own_team():
     waiting = job("speech/first", 1) + job("speech/urgent", 1, priority=100) + job("vision/idle", 1, priority=-100)
     assert [one.uid for one in shares(FULL + waiting).next_in_line({})] == ["idle", "urgent", "first"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.capabilities import GuardsPlans, IsMonitored
@@ -45,15 +45,7 @@ class Queue(GuardsPlans, IsMonitored):
         return (NODES,) if cluster.teams else ()
 
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
-        deleted = {title for step in plan.steps for change in step.changes for title in change.deletes}
-        workloads = map(Object, api.value(WORKLOADS) or ()) if self.is_on(cluster) and deleted else ()
-        for name in sorted(
-            {one.namespace for one in workloads if holds(one, "Admitted") and not holds(one, "Finished")}
-        ):
-            if f"ClusterQueue {name}" in deleted:
-                brief, cause = f"{name} would leave the queue while its Jobs run", "Kueue would never free their GPUs"
-                remedy = f"wait until they have ended, or stop them: kubectl -n {name} delete jobs --all"
-                yield PreflightFinding("", "refuse", brief, cause, remedy)
+        yield from _busy_queues(plan, api) if self.is_on(cluster) else ()
         gpu, promised = guaranteed_resource(cluster), sum(team.gpus for team in cluster.teams)
         nodes = map(Object, api.value(NODES) or ()) if promised else ()
         counts = {node.name: quantity(node.status.get("capacity", {}).get(gpu, 0)) for node in nodes}
@@ -61,6 +53,23 @@ class Queue(GuardsPlans, IsMonitored):
         if is_known and promised > (present := sum(counts.values())):
             brief = f"the teams are guaranteed {promised} GPUs, and the nodes have {present}"
             yield PreflightFinding("", "warn", brief, "", "lower `gpus` in `teams`")
+
+
+def _busy_queues(plan: Plan, api: Facts) -> Iterator[PreflightFinding]:
+    """Refuses to delete the queue of a namespace whose Jobs run."""
+    deleted = (title for step in plan.steps for change in step.changes for title in change.deletes)
+    for name in (title.split()[1] for title in deleted if title.startswith("ClusterQueue ")):
+        workloads, brief = api.value(WORKLOADS), f"{name} would leave the queue"
+        if workloads is None:
+            yield PreflightFinding("", "refuse", f"{brief}, and its Jobs cannot be read", "", "mlops-infra doctor")
+        elif any(
+            one.namespace == name and holds(one, "Admitted") and not holds(one, "Finished")
+            for one in map(Object, workloads)
+        ):
+            remedy = f"wait until they have ended, or stop them: kubectl -n {name} delete jobs --all"
+            yield PreflightFinding(
+                "", "refuse", f"{brief} while its Jobs run", "Kueue would never free their GPUs", remedy
+            )
 
 
 ADDON = Queue(
