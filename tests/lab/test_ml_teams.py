@@ -144,7 +144,7 @@ def test_a_served_model_gets_its_gpu_and_never_borrows(lab, ada, sam, record_pro
         ada.until_logged(deaf, "deaf")
         began = time.time()
         back = sam("run", "--gpus=1", "date", "+%s", timeout=240)
-        assert "guaranteed GPUs are being freed" in back.stderr
+        assert "guaranteed GPUs are free or being freed" in back.stderr
         record_property("seconds until the GPUs were back", int(back.stdout) - began)
         assert lab.kubectl("-n vision get pods -l mlops/endpoint -o name") == replicas
     finally:

@@ -27,6 +27,11 @@ def home() -> Path:
     return Path(os.environ.get("MLOPS_HOME") or typer.get_app_dir("mlops")).absolute()
 
 
+def ca_copy() -> Path:
+    """The platform's CA at a path that the next login keeps, for commands that people save."""
+    return home() / "platform-ca.crt"
+
+
 @dataclass(frozen=True, slots=True)
 class Login:
     """`variables` are those of kubectl, MLflow and the AWS clients. A viewer may have no namespace."""
@@ -69,6 +74,8 @@ def log_in(file: Path, namespace: str, ca: Path | None, verify: Callable[[Login]
     except BaseException:
         shutil.rmtree(folder)
         raise
+    if trusted := login.variables.get("MLFLOW_TRACKING_SERVER_CERT_PATH"):
+        shutil.copyfile(trusted, ca_copy())
     for earlier in home().glob("grant-*/api.key"):
         if earlier.parent != folder:
             shutil.rmtree(earlier.parent)

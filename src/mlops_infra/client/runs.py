@@ -85,7 +85,7 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
         used = {node: {name: Decimal(amount) for name, amount in used[node].items()} for node in used}
         reasons = {one.name: one.reason for one in queued_jobs(*queue, pods, nodes, used=used)}
     for about in (job["metadata"] for job in waiting if job["metadata"]["uid"] in board.get("due", ())):
-        reasons[about["name"]] = "its guaranteed GPUs are being freed, which takes up to two minutes"
+        reasons[about["name"]] = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
     reasons |= _mount_failures(session, own)
 
     def explained(run: Run) -> Run:

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 
+from mlops_infra.client.login import ca_copy
 from mlops_infra.client.objects import Recipe, made, own_program
 from mlops_infra.client.pod.release import PREVIOUS, STORED, VERSION, is_rolled_out, switch
 from mlops_infra.client.pod.tracking import artifact_path
@@ -144,7 +145,7 @@ def curl_line(session: Session, recipe: Recipe, asked: Serving) -> str:
         example = json.dumps(json.loads(tracking.download(f"{recipe.model}/serving_input_example.json")))
         if len(example) < 2000:
             path, body = "/invocations", f" -H 'Content-Type: application/json' -d {shlex.quote(example)}"
-    ca = f" --cacert {shlex.quote(tracking.server.ca_file)}" if tracking.server.ca_file else ""
+    ca = f" --cacert {shlex.quote(str(ca_copy()))}" if tracking.server.ca_file else ""
     curl = "curl" if asked.is_public else f"mlops key --header {asked.name} | curl -H @-"
     return f"{curl}{ca} {shlex.quote(url + path)}{body}"
 

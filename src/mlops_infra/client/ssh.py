@@ -12,12 +12,14 @@ import sys
 import tempfile
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.client.login import NEW_GRANT, home
 from mlops_infra.client.objects import TOOLS
 from mlops_infra.client.pod.job import ID, RANK, is_leaving, state_of
+from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.runs import Run, find_run, own_jobs, run_of, with_reasons
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
@@ -72,8 +74,9 @@ class Target:
         terminal = ["-t"] * (sys.stdin.isatty() and sys.stdout.isatty())
         options = (f"-o{one}" for one in self._options())
         code = subprocess.call([program, "-F", "none", *options, *terminal, "--", self.host, *line])
-        if code == 255 and (state := find_run(self.session, self.run.id).state) != "running":
-            say(f"the state of {self.run.id} is now: {state}")
+        with suppress(InfraError, RequestError):
+            if code == 255 and (state := find_run(self.session, self.run.id).state) != "running":
+                say(f"the state of {self.run.id} is now: {state}")
         return code
 
     def add_to_config(self) -> Path:

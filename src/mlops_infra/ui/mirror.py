@@ -53,7 +53,7 @@ def show_added(layout: MirrorLayout, *, as_json: bool) -> None:
     if as_json:
         write_json(sys.stdout, {"directory": str(layout.root), "python": list(python), "models": list(models)})
     else:
-        write(sys.stdout, f"{layout.root}\n{_added(python, models)}")
+        write(sys.stdout, f"{layout.root} now has in all:\n{_added(python, models)}")
 
 
 def _added(python: tuple[str, ...], models: tuple[str, ...]) -> str:

@@ -57,7 +57,7 @@ _UNIT, _SCRIPT = "mlops-infra-gpu.service", "/usr/local/lib/mlops-infra/mlops-in
 _SERVICE = f"""\
 # Written by mlops-infra.
 [Unit]
-Description=Metrics of the graphics cards
+Description=Metrics of the GPUs
 
 [Service]
 ExecStart={_SCRIPT} {TEXTFILES}/gpu.prom

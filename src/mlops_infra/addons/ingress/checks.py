@@ -38,7 +38,7 @@ def _node_ports(view: View, services: tuple[Item, ...]) -> Verdict:
     `lb.ingress`."""
     ours = next((s for s in services if name_of(s) == _INGRESS), None)
     if view.cluster.ingress.controller == "none" or ours is None:
-        return Skipped("the ingress controller is not installed, or is not ours")
+        return Skipped("mlops-infra has installed no ingress controller")
     ports = view.cluster.lb.ingress
     wanted = {"http": ports.http_node_port, "https": ports.https_node_port}
     has = {str(p.get("name")): p.get("nodePort") for p in ours.get("spec", {}).get("ports") or ()}
@@ -63,7 +63,7 @@ def _proxy_protocol(view: View, _: str) -> Verdict:
     if config is None:
         return NO_API
     if isinstance(config, Absent) or view.cluster.ingress.controller != "nginx" or not view.cluster.hosts.lb:
-        return Skipped("the ingress controller or the load balancer is not ours")
+        return Skipped("mlops-infra does not manage the ingress controller or the load balancer")
     if (config.get("data") or {}).get("use-proxy-protocol") != "true":
         return OK
     return Finding(

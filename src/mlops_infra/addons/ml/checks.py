@@ -57,7 +57,7 @@ def _instances(store: ApiObject, what: str, cluster: Cluster, api: Facts) -> Fin
         return None
     status = found.get("status") or {}
     effect = "one more failure stops writes" if ready * 2 > wanted else "it takes no writes"
-    cause = "there are fewer nodes for pods than instances" if len(cluster.pod_nodes) < wanted else ""
+    cause = "there are fewer schedulable nodes than instances" if len(cluster.pod_nodes) < wanted else ""
     evidence = ": ".join(filter(None, (status.get("phase"), status.get("phaseReason"))))
     return Finding(f"{what} has {ready} of {wanted} instances: {effect}", evidence, cause, "mlops-infra ml status")
 

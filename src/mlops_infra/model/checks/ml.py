@@ -28,9 +28,9 @@ def check_ml(cluster: Cluster) -> Iterator[ConfigFinding]:
             ("ml", "shares", team), f"{team} has no queue", "add it to `teams` or `access.operator_namespaces`"
         )
     if ml.queue and not teams:
-        yield ConfigFinding(("ml", "queue"), "no namespace would use it", "set `access.operator_namespaces`")
+        yield ConfigFinding(("ml", "queue"), "no namespace would use it", "set `teams` or `access.operator_namespaces`")
     if cluster.workbench.enabled and not (ml.tracking and teams):
-        hint = "set `access.operator_namespaces`" if ml.tracking else "set `ml.tracking: true`"
+        hint = "set `teams` or `access.operator_namespaces`" if ml.tracking else "set `ml.tracking: true`"
         yield ConfigFinding(("workbench", "enabled"), "`mlops` needs MLflow, and a namespace for its runs", hint)
     for index, name in enumerate(ml.buckets):
         if name in OWN_BUCKETS:
@@ -82,7 +82,7 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield ConfigFinding(keys, "its data needs volumes", "set `storage.class`, or `ml.database` and `ml.s3`")
     if cluster.ml_replicas == 1:
         message = "ML data has one copy: it is unavailable while its node is down, and lost with its disk"
-        yield ConfigFinding(keys, message, "three nodes for pods get three copies and a failover", warning=True)
+        yield ConfigFinding(keys, message, "three schedulable nodes get three copies and a failover", warning=True)
     elif nodes == 1:
         yield ConfigFinding(("ml", "replicas"), "no two of three instances can run on one node", "add workers")
     elif nodes == 2:
