@@ -75,7 +75,7 @@ def log_in(file: Path, namespace: str, ca: Path | None, verify: Callable[[Login]
         shutil.rmtree(folder)
         raise
     if trusted := login.variables.get("MLFLOW_TRACKING_SERVER_CERT_PATH"):
-        shutil.copyfile(trusted, ca_copy())
+        shutil.copy(trusted, ca_copy())
     for earlier in home().glob("grant-*/api.key"):
         if earlier.parent != folder:
             shutil.rmtree(earlier.parent)
