@@ -1,0 +1,229 @@
+"""The stored format of a folder: a list of its entries, and packs that hold the contents of its files.
+
+A pack is an object that is named by the SHA-256 of its content. It holds many small files, or a part of a large one.
+
+    ARTIFACTS/snapshots/RANK-GENERATION.json.gz    the list of a run's copy; each new pod begins a generation
+    ARTIFACTS/snapshots/packs-RANK/DIGEST          its packs
+    EXPERIMENT/code/DIGEST.json.gz                 the list of a working tree
+    EXPERIMENT/code/DIGEST                         its packs
+
+MLflow's server gets a copy of this file, so it imports nothing of its package.
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import posixpath
+import re
+import zlib
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+FORMAT = 1
+SNAPSHOTS = "snapshots"
+"""The folder among a run's artifacts."""
+LIST_SUFFIX = ".json.gz"
+PACK_SIZE = 16 * 2**20
+"""The most bytes in one pack."""
+FILE, FOLDER, LINK = "file", "folder", "link"
+_LIST_NAME = re.compile(r"(\d+)-(\d+)\.json\.gz")
+_DIGEST = re.compile(r"[0-9a-f]{64}")
+_LARGEST_LIST = 2**29
+_ELSEWHERE = "project-files"
+
+
+class FormatError(ValueError):
+    """A stored list or pack is damaged, or has a format that this release does not know."""
+
+
+class Piece(NamedTuple):
+    """A range of bytes in a pack."""
+
+    pack: str
+    start: int
+    size: int
+
+
+class Entry(NamedTuple):
+    """A file, folder or link. `is_partial` marks what the program was still writing when it was killed."""
+
+    kind: str
+    mode: int
+    mtime_ns: int
+    pieces: tuple[Piece, ...] = ()
+    target: str = ""
+    is_partial: bool = False
+
+    @property
+    def size(self) -> int:
+        return sum(piece.size for piece in self.pieces)
+
+
+class Stored(NamedTuple):
+    """An entry with the rank of the copy whose packs hold its content."""
+
+    rank: int
+    entry: Entry
+
+
+@dataclass(frozen=True)
+class Snapshot:
+    """The list of a folder at one moment. Paths are relative to the top of the project."""
+
+    entries: dict[str, Entry] = field(default_factory=dict)
+    packs: dict[str, int] = field(default_factory=dict)
+    """The size of each pack that the entries use."""
+    deleted: tuple[str, ...] = ()
+    """The paths of the code that the program has deleted."""
+    left_out: dict[str, str] = field(default_factory=dict)
+    """By path, why it is not kept although it is whole."""
+    lost: dict[str, str] = field(default_factory=dict)
+    """By path, why it could not be read."""
+    folder: str = "."
+    """Where the program was started."""
+    outputs: str = "."
+    """The folder whose content is shown at the top: `outputs` for a run, and the whole project for a notebook."""
+    time: float = 0
+    is_last: bool = False
+    """Whether it was taken after the program had ended."""
+
+    def to_bytes(self) -> bytes:
+        """The same snapshot always gives the same bytes."""
+        numbers = {pack: number for number, pack in enumerate(sorted(self.packs))}
+        entries = {}
+        for path, entry in self.entries.items():
+            pieces = [(numbers[piece.pack], piece.start, piece.size) for piece in entry.pieces]
+            entries[path] = (entry.kind, entry.mode, entry.mtime_ns, pieces, entry.target, entry.is_partial)
+        fields = {**vars(self), "format": FORMAT, "entries": entries, "packs": sorted(self.packs.items())}
+        return gzip.compress(json.dumps(fields, sort_keys=True, separators=(",", ":")).encode(), 3, mtime=0)
+
+    @classmethod
+    def from_bytes(cls, content: bytes) -> Snapshot:
+        """Reads a list. Raises FormatError, also for a path that would lead out of the folder."""
+        try:
+            fields = json.loads(zlib.decompressobj(wbits=31).decompress(content, _LARGEST_LIST))
+            if (found := fields.pop("format")) != FORMAT:
+                raise FormatError(f"the list has the format {found}, which needs a newer `mlops`")
+            packs = [(str(pack), int(size)) for pack, size in fields.pop("packs")]
+            entries = {path: _entry(values, packs) for path, values in fields.pop("entries").items()}
+            snapshot = cls(entries=entries, packs=dict(packs), deleted=tuple(fields.pop("deleted")), **fields)
+            snapshot._check()
+        except FormatError:
+            raise
+        except (zlib.error, ValueError, TypeError, LookupError, AttributeError) as error:
+            raise FormatError(f"the list is damaged ({error})") from None
+        return snapshot
+
+    def _check(self) -> None:
+        if not all(map(_DIGEST.fullmatch, self.packs)):
+            raise ValueError("a pack has no digest as its name")
+        for path in (*self.entries, *self.deleted):
+            if "\0" in path or {"", ".", ".."} & set(path.split("/")):
+                raise ValueError(f"it has the path {path!r}")
+        for folder in {parent for path in self.entries for parent in parents_of(path)}:
+            if folder in self.entries and self.entries[folder].kind != FOLDER:
+                raise ValueError(f"{folder!r} has entries, but is no folder")
+
+
+def _entry(values: list[Any], packs: list[tuple[str, int]]) -> Entry:
+    kind, mode, mtime_ns, ranges, target, is_partial = values
+    if kind not in (FILE, FOLDER, LINK):
+        raise ValueError(f"an entry has the kind {kind!r}")
+    pieces = []
+    for number, start, size in ranges:
+        pack, pack_size = packs[number]
+        if not 0 <= start <= start + size <= pack_size:
+            raise ValueError("a file reaches beyond its pack")
+        pieces.append(Piece(pack, int(start), int(size)))
+    return Entry(kind, int(mode) & 0o777, int(mtime_ns), tuple(pieces), str(target), bool(is_partial))
+
+
+def parents_of(path: str) -> Iterator[str]:
+    """Yields the folders above a path, the innermost first, and without the top."""
+    while path := path.rpartition("/")[0]:
+        yield path
+
+
+def is_inside(path: str, folder: str) -> bool:
+    """Whether the path is this folder, or lies below it. The top is `.`."""
+    return folder in (".", path) or path.startswith(f"{folder}/")
+
+
+def list_name(rank: int, generation: int) -> str:
+    return f"{rank}-{generation}{LIST_SUFFIX}"
+
+
+def packs_name(rank: int) -> str:
+    return f"packs-{rank}"
+
+
+def generations(names: Iterable[str]) -> dict[int, list[int]]:
+    """The generations of each rank among the names in the folder SNAPSHOTS. The last one is the one that counts."""
+    found: dict[int, list[int]] = {}
+    for rank, generation in sorted((int(name[1]), int(name[2])) for name in map(_LIST_NAME.fullmatch, names) if name):
+        found.setdefault(rank, []).append(generation)
+    return found
+
+
+def collides(path: str, entry: Entry, others: Mapping[str, Stored]) -> bool:
+    """Whether something among `others` has this path, or is no folder although the path leads through it."""
+    if path in others and not entry.kind == others[path].entry.kind == FOLDER:
+        return True
+    return any(parent in others and others[parent].entry.kind != FOLDER for parent in parents_of(path))
+
+
+def shown(snapshots: Mapping[int, Snapshot]) -> dict[str, Stored]:
+    """The results of all copies of a run, by the paths with which `mlops pull` and MLflow show them.
+
+    Where two copies have different files with one path, that of the higher rank is below `rank-N`.
+    """
+    merged: dict[str, Stored] = {}
+    for rank, snapshot in sorted(snapshots.items()):
+        for path, entry in _shown_entries(snapshot).items():
+            if path in merged and _is_same(merged[path].entry, entry):
+                continue
+            name = path
+            while collides(name, entry, merged):
+                name = f"rank-{rank}/{path}" if name == path else f"_{name}"
+            merged[name] = Stored(rank, entry)
+    return merged
+
+
+def _is_same(first: Entry, second: Entry) -> bool:
+    return (first.kind, first.pieces, first.target) == (second.kind, second.pieces, second.target)
+
+
+def _shown_entries(snapshot: Snapshot) -> dict[str, Entry]:
+    """What was in `outputs/` is at the top, and so is what was beside it, unless that would take a name twice."""
+    start = f"{snapshot.outputs}/"
+    taken = {path[len(start) :].partition("/")[0] for path in snapshot.entries if path.startswith(start)}
+    elsewhere = _ELSEWHERE
+    while elsewhere in taken:
+        elsewhere = f"_{elsewhere}"
+    taken.add(elsewhere)
+
+    def name_of(path: str) -> str:
+        if snapshot.outputs == ".":
+            return path
+        if is_inside(path, snapshot.outputs):
+            return path[len(start) :]
+        name = path.removeprefix(f"{snapshot.folder}/")
+        if is_inside(path, snapshot.folder) and name.partition("/")[0] not in taken:
+            return name
+        return f"{elsewhere}/{path}"
+
+    found = {}
+    for path, entry in sorted(snapshot.entries.items()):
+        if is_inside(snapshot.outputs, path):
+            continue
+        name = name_of(path)
+        target = posixpath.normpath(posixpath.join(posixpath.dirname(path), entry.target))
+        if entry.kind == LINK and target in snapshot.entries and not is_inside(snapshot.outputs, target):
+            # The link and its target may have moved apart.
+            moved = posixpath.relpath(f"/{name_of(target)}", f"/{posixpath.dirname(name)}")
+            found[name] = entry._replace(target=moved)
+        else:
+            found[name] = entry
+    return found
