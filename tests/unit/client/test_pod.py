@@ -2,7 +2,6 @@
 
 import ast
 import os
-import shutil
 import signal
 import socket
 import sys
@@ -13,13 +12,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from mlops_infra.client.pod import cache, log, outputs
+from mlops_infra.client.pod import log, outputs
 from mlops_infra.client.pod.environment import check_driver, shared_part
 from mlops_infra.client.pod.job import RunError
 from mlops_infra.client.pod.release import is_bad, refuses_callers
 from mlops_infra.client.pod.web import RequestError
-
-SIZE = 2**20
 
 
 @pytest.mark.parametrize("file", sorted(Path(log.__file__).parent.glob("*.py")), ids=lambda file: file.name)
@@ -106,34 +103,6 @@ def test_an_open_log_is_saved_but_half_a_checkpoint_is_not(kept, store):
         assert store == {"out/old": b"whole", "out/log": b"aa"}
     kept.save()
     assert store["out/old"] == b"aa"
-
-
-def test_an_environment_is_installed_again_only_after_a_failure(tmp_path):
-    def fail(folder):
-        (folder / "half").mkdir(parents=True)
-        raise RunError("failed", "")
-
-    with pytest.raises(RunError):
-        cache.environment_for("a", fail, tmp_path)
-    made = cache.environment_for("a", Path.mkdir, tmp_path)
-    assert cache.environment_for("a", fail, tmp_path) == made != cache.environment_for("b", Path.mkdir, tmp_path)
-    assert not (made / "half").exists()
-
-
-@pytest.mark.parametrize(("limit", "gone"), [(9, 0), (4.8, 1), (3.8, 2), (0, 3)])
-def test_the_cache_loses_its_oldest_unused_parts(write, monkeypatch, limit, gone):
-    stand_in_uv = write({"uv": Path(shutil.which("true"))}, "bin")
-    monkeypatch.setenv("PATH", str(stand_in_uv), prepend=os.pathsep)
-    busy = cache.environment_for("a", lambda folder: folder.mkdir(parents=True), root := write({})) / "used"
-    old = ["environments/z/used", "huggingface/hub/models--old/a", "environments/a/used"]
-    names = [busy, *old, "huggingface/hub/models--new/a"]
-    write({name: os.urandom(SIZE) for name in names})
-    (starting := root / "huggingface/hub/models--starting").mkdir()
-    for used, name in enumerate([busy, *old], 1):
-        os.utime(root / name, (used, used))
-    cache.prune(int(limit * SIZE), root)
-    cache.prune(0, root)  # It has just been checked.
-    assert [name for name in (*names, starting) if not (root / name).exists()] == old[:gone]
 
 
 def test_only_the_last_part_of_a_log_is_saved_again(tmp_path, store, monkeypatch, capfd):
