@@ -6,11 +6,14 @@ To store the list of a release, run this file with that release installed: pytho
 import contextlib
 import enum
 import importlib
+import importlib.util
 import inspect
 import io
 import json
 import re
 from pathlib import Path
+
+import typer
 
 import mlops_infra
 from mlops_infra.cli import main
@@ -72,8 +75,18 @@ def python_lines(module_name, names=None):
             yield from (f"{path}({parameter}=)" for parameter in inspect.signature(value).parameters)
 
 
+def client_lines():
+    """The commands, options and variables of `mlops`. The first releases do not have that command."""
+    if importlib.util.find_spec("mlops_infra.client") is None:
+        return
+    commands = importlib.import_module("mlops_infra.client.commands")
+    yield from command_lines("mlops", typer.main.get_command(commands.app))
+    for file in Path(commands.__file__).parent.rglob("*.py"):
+        yield from (f"variable {name}" for name in re.findall(r'"(MLOPS_\w+)"', file.read_text("utf-8")))
+
+
 def surface():
-    lines = {*command_lines("mlops-infra", main.command_tree())}
+    lines = {*command_lines("mlops-infra", main.command_tree()), *client_lines()}
     for name, entry in main.COMMANDS.items():
         lines |= {*command_lines(name, main.load(entry))}
     schema = printed("config", "schema")
