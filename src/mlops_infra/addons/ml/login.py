@@ -10,10 +10,12 @@ from mlops_infra.addons.ml.shared import NAMESPACE, Stores
 from mlops_infra.addons.ml.tool import LOGIN_LABEL
 from mlops_infra.phases.addon.objects import Manifest, secret
 
-__all__ = ["Login", "serving_login", "user_name"]
+__all__ = ["Login", "node_keeper_login", "serving_login", "user_name"]
 
 _NEVER = "32503680000"
 """The year 3000."""
+_NONE = "-"
+"""In place of the hash or the key of a login that does not open the registry or the object store."""
 
 
 class Login(NamedTuple):
@@ -42,6 +44,10 @@ class Login(NamedTuple):
         return self.expires != _NEVER
 
     @property
+    def opens_s3(self) -> bool:
+        return self.access_key != _NONE
+
+    @property
     def for_mlflow(self) -> dict[str, str]:
         workspace = {"MLFLOW_WORKSPACE": self.team} if self.team else {}
         return {"MLFLOW_TRACKING_USERNAME": self.user, "MLFLOW_TRACKING_PASSWORD": self.password, **workspace}
@@ -66,4 +72,10 @@ def serving_login(stores: Stores, team: str = "") -> Login:
     of = f" of {team}" if team else ""
     id_, password = stores.derived(f"serving{of}", "id")[:8], stores.derived(f"serving{of}")[:48]
     user = user_name("served-models", team, id_)
-    return Login(id_, _NEVER, "viewer", user, password, "-", *stores.key(f"served models{of}"), team)
+    return Login(id_, _NEVER, "viewer", user, password, _NONE, *stores.key(f"served models{of}"), team)
+
+
+def node_keeper_login(stores: Stores, team: str = "") -> Login:
+    """The login with which nodes save the results that runs have left on them. It opens only one MLflow workspace."""
+    id_, password = stores.derived("node keeper", team, "id")[:8], stores.derived("node keeper", team)[:48]
+    return Login(id_, _NEVER, "operator", user_name("node-keeper", team, id_), password, _NONE, _NONE, _NONE, team)

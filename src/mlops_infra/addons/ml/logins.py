@@ -40,7 +40,7 @@ _RETRIED = "The masters try again every five minutes. To see what is wrong: mlop
 
 
 def grant_of(stored: Mapping[str, Any]) -> Grant | None:
-    """The grant that a Secret belongs to. None for that of served models, and for other content with our label."""
+    """The grant that a Secret belongs to. None for the platform's own logins, and for other content with our label."""
     try:
         login, issued = Login.of(stored), datetime.fromisoformat(stored["metadata"]["creationTimestamp"])
         expires = datetime.fromtimestamp(int(login.expires), UTC)
@@ -129,7 +129,7 @@ def remove_logins(platform: Platform, grants: Iterable[Grant]) -> InfraError | N
 def keys_of_seaweedfs(admin: StoreAdmin) -> tuple[str, ...]:
     """The users whose S3 keys were made by a release that had only SeaweedFS. Raises InfraError."""
     logins = map(Login.of, admin.items("secrets", "-l", LOGIN_LABEL))
-    return tuple(sorted({one.person for one in logins if not one.access_key.startswith("GK")}))
+    return tuple(sorted({one.person for one in logins if one.opens_s3 and not one.access_key.startswith("GK")}))
 
 
 def _update(platform: Platform, before: str, brief: str) -> InfraError | None:

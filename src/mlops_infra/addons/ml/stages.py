@@ -10,7 +10,7 @@ from mlops_infra.addons.ingress.names import until_ingresses_are_accepted
 from mlops_infra.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects, operator_objects
 from mlops_infra.addons.ml.dump import dump_objects
 from mlops_infra.addons.ml.keeper import keeper_objects
-from mlops_infra.addons.ml.login import serving_login
+from mlops_infra.addons.ml.login import node_keeper_login, serving_login
 from mlops_infra.addons.ml.object_store import object_store_objects, servers_of
 from mlops_infra.addons.ml.registry import node_login, registry_objects
 from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump
@@ -72,7 +72,9 @@ class _ToolRun:
 def stages(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     """All resources at the API. What is switched off is deleted in the opposite order."""
     stores, is_on = Stores(cluster, context), cluster.ml.has_stores and bool(cluster.pod_nodes)
-    base = [never_deleted(namespace(NAMESPACE, privileged=GARAGE in cluster.ml_stores))] if is_on else []
+    # The node keeper of the workbench mounts the caches from its host.
+    uses_hosts = GARAGE in cluster.ml_stores or cluster.workbench.enabled
+    base = [never_deleted(namespace(NAMESPACE, privileged=uses_hosts))] if is_on else []
     base += operator_objects(stores) if is_on and cluster.ml.has_database else []
     title = "ML namespace and operator"
     _, *waits = addon_resources(title, base, inventory="ml", meanwhile=MOUNT_CERTIFICATE)
@@ -105,7 +107,9 @@ def _stored(stores: Stores) -> Iterator[Manifest]:
     yield from dump_objects(stores) if has_dump(stores.cluster) else ()
     yield from (node_login(stores),) if ml.registry else ()
     if stores.cluster.workbench.enabled:
-        yield from (serving_login(stores, team).secret() for team in ("", *stores.cluster.team_names))
+        for team in ("", *stores.cluster.team_names):
+            yield serving_login(stores, team).secret()
+            yield node_keeper_login(stores, team).secret()
 
 
 def _served(stores: Stores) -> Iterator[Manifest]:

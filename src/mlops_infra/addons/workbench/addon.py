@@ -1,4 +1,4 @@
-"""The add-on `workbench`: the settings, caches and accounts that the command `mlops` uses. It runs no pod."""
+"""The add-on `workbench`: the settings, caches and accounts that the command `mlops` uses, and the node keeper."""
 
 from __future__ import annotations
 
@@ -12,8 +12,9 @@ from mlops_infra.addons.capabilities import HasInputs, IsMonitored, RunsOnHosts
 from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
-from mlops_infra.addons.workbench.host import CACHE, TOOLS, hosts_phase
-from mlops_infra.core import API, Phase, Resource, StepId
+from mlops_infra.addons.workbench.host import CACHE, HOSTS_PHASE, TOOLS, hosts_phase
+from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
+from mlops_infra.core import API, ApiObject, Phase, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.units import size_of
@@ -22,7 +23,7 @@ from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.team_volumes import free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
-from mlops_infra.resources import ApiObjects
+from mlops_infra.resources import ApiObjects, ApiReady
 
 __all__ = ["ADDON"]
 
@@ -48,7 +49,7 @@ _ENDPOINT = {
     "policy": "poddisruptionbudgets",
 }
 _RIGHTS = {
-    "mlops-run": _OWN_JOB,
+    "mlops-run": [*_OWN_JOB, UNSAVED_RULE],
     "mlops-release": [
         *_OWN_JOB,
         *(_rule(group, kind, "get create patch delete") for group, kind in _ENDPOINT.items()),
@@ -62,7 +63,7 @@ _RIGHTS = {
 def _variables(cluster: Cluster) -> dict[str, str]:
     """What all pods of `mlops` get."""
     own, mlflow, s3 = cluster.workbench, f"mlflow.{NAMESPACE}", f"s3.{NAMESPACE}"
-    found = {"MLFLOW_TRACKING_URI": f"http://{mlflow}:5000", "MLFLOW_HTTP_REQUEST_TIMEOUT": "3600"}
+    found = {"MLFLOW_TRACKING_URI": TRACKING_URI, "MLFLOW_HTTP_REQUEST_TIMEOUT": "3600"}
     if cluster.ml.has_object_store:
         found |= {"AWS_ENDPOINT_URL": f"http://{s3}:{S3_PORT}", "AWS_DEFAULT_REGION": REGION}
     if index := own.package_index:
@@ -88,13 +89,22 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored):
         return replace(context, texts={**context.texts, _CA: referenced_text(base, name, _CA)}) if name else context
 
     def after(self, cluster: Cluster) -> Iterable[StepId]:
-        return (StepId("access", API),)
+        yield StepId("access", API)
+        if self.is_on(cluster):
+            # The node keeper needs the namespace of the ML services, and the folders on its node.
+            yield StepId("ml", API)
+            yield from (StepId(HOSTS_PHASE, node.name) for node in cluster.pod_nodes)
+
+    def listed(self, cluster: Cluster) -> Iterable[tuple[str, str, ApiObject]]:
+        return [(NODE_KEEPER.name, "", NODE_KEEPER)] if self.is_installed(cluster) else []
 
     def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
         objects = tuple(self._objects(cluster, context)) if self.is_installed(cluster) else ()
         before = (free_released_volumes(),)
         parting = "runs lose their results, and served models cannot start new replicas"
-        return (ApiObjects("workbench", objects, inventory=self.name, before=before, parting=parting),)
+        declared = ApiObjects("workbench", objects, inventory=self.name, before=before, parting=parting)
+        keepers = tuple(made for made in objects if made["kind"] == NODE_KEEPER.kind)
+        return (declared, ApiReady("node keeper", keepers)) if keepers else (declared,)
 
     def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
         yield hosts_phase
@@ -111,6 +121,7 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored):
                 "claims": {"mlops-tools": "/opt/mlops"} | ({"mlops-shared": "/shared"} if cluster.ml.shared else {}),
                 "has_queue": cluster.ml.queue,
                 "gpu_grace": preemption_grace(cluster),
+                "has_node_keeper": True,
             }
             login = serving_login(Stores(cluster, context), team)
             variables = login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
@@ -123,8 +134,14 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored):
             yield from manifests(
                 "workbench/team", cluster, team=name, folders=folders, files=files, login=variables, rights=_RIGHTS
             )
+        yield from node_keeper_objects(Stores(cluster, context))
 
 
 ADDON = Workbench(
-    name="workbench", title="Workbench", namespace=NAMESPACE, workloads={}, switch=("workbench.enabled", "false")
+    name="workbench",
+    title="Workbench",
+    namespace=NAMESPACE,
+    workloads={},
+    switch=("workbench.enabled", "false"),
+    logs={NODE_KEEPER.name: f"{NAMESPACE}_{NODE_KEEPER.name}-*/*"},
 )

@@ -8,9 +8,12 @@ from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import plain_templates
 from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["CACHE", "TOOLS", "hosts_phase"]
+__all__ = ["CACHE", "HOSTS_PHASE", "REPORTS", "TOOLS", "hosts_phase"]
 
 CACHE = "/var/lib/mlops-infra/cache"
+REPORTS = f"{CACHE}/.node-keeper"
+"""Where the node keeper writes what it has measured. No run can reach it, and no namespace has such a name."""
+HOSTS_PHASE = "workbench-hosts"
 _MOUNT, _SCRIPTS, _UNIT = "/run/mlops-infra-tools", "/usr/local/lib/mlops-infra/tools", "mlops-infra-tools.service"
 TOOLS = f"{_MOUNT}/tools"
 _SERVICE = f"""\
@@ -31,7 +34,7 @@ WantedBy=multi-user.target
 
 
 def hosts_phase(cluster: Cluster, _: PhaseContext) -> Phase:
-    name, nodes = "workbench-hosts", cluster.pod_nodes if cluster.workbench.enabled else ()
+    name, nodes = HOSTS_PHASE, cluster.pod_nodes if cluster.workbench.enabled else ()
     steps = (Step(name, one.name, _resources(cluster), needs=frozenset({StepId("hosts", one.name)})) for one in nodes)
     return Phase(name, "Workbench on nodes", tuple(steps), FailurePolicy(1.0))
 
@@ -42,6 +45,7 @@ def _resources(cluster: Cluster) -> tuple[Resource, ...]:
         # The pods' user ID has no name on the hosts. The parent keeps the hosts' users out.
         Directory(CACHE, 0o700),
         *(Directory(f"{CACHE}/{team}", 0o777) for team in cluster.user_namespaces),
+        Directory(REPORTS, 0o777),
         Packages("rsync", {"rsync": None}, notifies=(restart,)),
         *(File(f"{_SCRIPTS}/{name}", text, mode=0o755, notifies=(restart,)) for name, text in scripts.items()),
         File(f"/etc/systemd/system/{_UNIT}", _SERVICE, notifies=(daemon_reload(), restart)),

@@ -24,6 +24,8 @@ GRANTED = re.compile(r".+\+[0-9a-f]{8}")
 """MLflow's users of `mlops-infra access`. Others are left alone."""
 OURS = "mlops-infra "
 """The start of the names of our keys in Garage. Others are left alone."""
+NONE = "-"
+"""In place of the hash or the key of a login that does not open the registry or the object store."""
 
 
 @dataclass(frozen=True)
@@ -83,7 +85,8 @@ def all_grants(api: Api) -> Iterator[list[Grant]]:
 
 def registry(api: Api, _: Object, grants: list[Grant]) -> None:
     nodes = api.call("GET", path_of("secrets/registry-nodes"))
-    lines = [text_of(nodes, "htpasswd"), *(f"{one.user}:{one.hash}" for one in grants if one.role == "operator")]
+    pushers = [grant for grant in grants if grant.role == "operator" and grant.hash != NONE]
+    lines = [text_of(nodes, "htpasswd"), *(f"{grant.user}:{grant.hash}" for grant in pushers)]
     # A user that only this list has, with the password of the nodes. A pod that accepts it has read the list.
     witness = f"list-{hashlib.sha256(repr(lines).encode()).hexdigest()[:16]}"
     lines.append(f"{witness}:{lines[0].partition(':')[2]}")
@@ -119,6 +122,8 @@ def until_accepted(api: Api, pod: Object, login: dict[str, str]) -> None:
 def s3(api: Api, settings: Object, grants: list[Grant], *, retires: bool = True) -> None:
     keys = [Key(**one) for one in json.loads(os.environ["S3_KEYS"])]
     for one in grants:
+        if one.access_key == NONE:
+            continue
         opened = settings["buckets"] + ([one.team] if one.team else [])
         keys.append(Key(one.user, one.access_key, one.secret_key, opened, one.role == "operator", int(one.expires)))
     for store in settings["garage"]:
