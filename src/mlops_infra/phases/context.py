@@ -19,13 +19,13 @@ default directory of Debian's package, and not below /var/lib/mlops-infra, which
 class AptKey:
     """A repository's signing key: `source` is an https URL, or a path relative to cluster.yaml.
 
-    `fingerprint` is 40 hex digits, or None where the user pins none for their own mirror. `renewed_at` is a second URL
+    `fingerprint` is 40 hex digits, or None where the user pins none for their own mirror. `renewed_at` has other URLs
     of the same key, for the time when the copy at `source` has expired.
     """
 
     source: str
     fingerprint: str | None
-    renewed_at: str | None = None
+    renewed_at: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,8 +38,14 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.releases.data import releases
 from mlops_infra.phases.context import AptKey, PhaseContext
-from mlops_infra.phases.host.distribution import DistributionRepository, docker_repository, kubernetes_repository
+from mlops_infra.phases.host.distribution import (
+    DistributionRepository,
+    docker_repository,
+    kubernetes_key,
+    kubernetes_repository,
+)
 from mlops_infra.phases.host.openpgp import public_keys
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.repositories import APT_POLICY, repository_findings
@@ -157,7 +163,7 @@ def test_findings_about_public_repositories_have_their_own_remedies(
     expired, _ = findings(cluster, kubernetes_repository("1.31", SIGNER.public_key(PAST)))
     (docker,) = findings(cluster, docker_repository(SIGNER.public_key()))
     assert "a minor after 1.31" in signature.remedy
-    assert "a newer minor" in expired.remedy
+    assert "minor" not in expired.remedy, "their copies were tried"
     for found in (signature, expired, docker):
         assert "mlops-infra mirror build --from upstream" in found.remedy
     assert set(asked) == {
@@ -254,7 +260,7 @@ def published(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, byte
     return documents
 
 
-KEY = AptKey("https://one.example/key", SIGNER.fingerprint, renewed_at="https://two.example/key")
+KEY = AptKey("https://one.example/key", SIGNER.fingerprint, renewed_at=("https://two.example/key",))
 FUTURE, LATER = datetime(2096, 1, 1, tzinfo=UTC), datetime(2097, 1, 1, tzinfo=UTC)
 
 
@@ -295,8 +301,42 @@ def test_an_expired_copy_is_fetched_again_at_once_and_also_where_the_renewed_one
 ) -> None:
     published[KEY.source] = SIGNER.public_key(PAST)
     assert expiry(tmp_path) == PAST, "it is returned: hosts that need no packages go on"
-    published[str(KEY.renewed_at)] = SIGNER.public_key(FUTURE)
+    published[KEY.renewed_at[0]] = SIGNER.public_key(FUTURE)
     assert expiry(tmp_path) == FUTURE
+
+
+NEWEST = int([*releases().kubernetes][-1].split(".")[1])
+
+
+@pytest.mark.parametrize(
+    ("own", "renewed"),
+    [
+        (NEWEST - 1, f"stable:/v1.{NEWEST}"),
+        (NEWEST - 1, f"stable:/v1.{NEWEST + 1}"),
+        (NEWEST - 1, f"stable:/v1.{NEWEST + 2}"),
+        (NEWEST - 1, f"prerelease:/v1.{NEWEST + 1}"),
+        (NEWEST, f"stable:/v1.{NEWEST - 2}"),
+        (NEWEST + 3, f"stable:/v1.{NEWEST + 4}"),
+    ],
+)
+def test_the_key_of_kubernetes_is_found_in_whichever_repository_has_renewed_it(
+    published: dict[str, bytes], tmp_path: Path, own: int, renewed: str
+) -> None:
+    key = replace(kubernetes_key(f"1.{own}"), fingerprint=SIGNER.fingerprint)
+    assert key.source == f"https://pkgs.k8s.io/core:/stable:/v1.{own}/deb/Release.key"
+    published |= dict.fromkeys((key.source, *key.renewed_at), SIGNER.public_key(PAST))
+    published[f"https://pkgs.k8s.io/core:/{renewed}/deb/Release.key"] = SIGNER.public_key(FUTURE)
+    assert public_keys(signing_key(key, tmp_path))[0].expires == FUTURE
+
+
+def test_places_without_the_pinned_key_do_not_hide_its_renewal(published: dict[str, bytes], tmp_path: Path) -> None:
+    key = replace(KEY, renewed_at=tuple(f"https://{name}.example/key" for name in ("gone", "page", "other", "good")))
+    published[key.source] = SIGNER.public_key(PAST)
+    published["https://page.example/key"] = b"<html>no such repository</html>"
+    published["https://other.example/key"] = Signer().public_key(LATER)
+    assert public_keys(signing_key(key, tmp_path))[0].expires == PAST
+    published["https://good.example/key"] = SIGNER.public_key(FUTURE)
+    assert public_keys(signing_key(key, tmp_path))[0].expires == FUTURE
 
 
 def test_without_any_copy_the_reason_is_reported(published: dict[str, bytes], tmp_path: Path) -> None:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 
 from mlops_infra.cache import cache_directory
@@ -79,10 +79,18 @@ def _newest(key: AptKey, stored: bytes | None) -> bytes:
         if not copies:
             raise
     if key.renewed_at and all(_is_expired(copy) for copy in copies):
-        with contextlib.suppress(InfraError):
-            renewed = _download(key.renewed_at, _SHORT_DEADLINE)
-            copies.append(check_key(renewed, key.fingerprint, key.renewed_at))
+        # All at once: behind a firewall each would take its whole deadline, in every run.
+        with ThreadPoolExecutor(len(key.renewed_at)) as pool:
+            copies += filter(None, pool.map(partial(_other_copy, key), key.renewed_at))
     return max(copies, key=_expiry)
+
+
+def _other_copy(key: AptKey, url: str) -> bytes | None:
+    """The copy at this URL, or None where it cannot be fetched or is not the pinned key."""
+    try:
+        return check_key(_download(url, _SHORT_DEADLINE), key.fingerprint, url)
+    except InfraError:
+        return None
 
 
 def _key_file(key: AptKey, base: Path) -> bytes:

@@ -49,10 +49,17 @@ DOCKER_KEY = AptKey("https://download.docker.com/linux/debian/gpg", DOCKER_FINGE
 
 
 def kubernetes_key(minor: str) -> AptKey:
-    """One key signs the repositories of all minors. When its expiry is extended, only the repositories of supported
-    minors get the new copy (kubernetes/release#3818), so the newest minor has the copy that is valid longest."""
-    urls = [f"https://pkgs.k8s.io/core:/stable:/v{m}/deb/Release.key" for m in (minor, [*releases().kubernetes][-1])]
-    return AptKey(urls[0], KUBERNETES_FINGERPRINT, renewed_at=urls[1])
+    """The key that signs the repositories of all minors.
+
+    When its expiry is extended, a repository gets the new copy only with its next packages (kubernetes/release#3818).
+    So the first to have it can be any of the three supported minors, a later one than this program knows, or the
+    release candidates of the next.
+    """
+    newest = max(int(known.split(".")[1]) for known in (minor, *releases().kubernetes))
+    others = [f"stable:/v1.{number}" for number in range(newest + 2, newest - 3, -1) if f"1.{number}" != minor]
+    repositories = (f"stable:/v{minor}", *others, f"prerelease:/v1.{newest + 1}")
+    source, *renewed_at = (f"https://pkgs.k8s.io/core:/{repository}/deb/Release.key" for repository in repositories)
+    return AptKey(source, KUBERNETES_FINGERPRINT, renewed_at=tuple(renewed_at))
 
 
 _DEBIAN_ARCH = {"x86_64": "amd64", "amd64": "amd64", "aarch64": "arm64", "arm64": "arm64"}

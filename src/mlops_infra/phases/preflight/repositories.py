@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from mlops_infra.core import Facts, Package, Phase, Plan, PlannedStep, PutFile, Stat, System, SystemFact
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.data import minor_of, parse_version, releases
+from mlops_infra.model.releases.data import parse_version, releases
 from mlops_infra.model.sections.versions import tested_with
 from mlops_infra.phases.host.distribution import DistributionRepository, oldest_containerd
 from mlops_infra.phases.host.openpgp import PublicKey, public_keys, signature_versions
@@ -56,7 +56,7 @@ def repository_findings(
             elif all(key.is_expired(now + _SOON) for key in keys):
                 brief = f"the signing key of {repository.uri} expires on {keys[0].expires:%Y-%m-%d}"
                 cause = "unless it is renewed, apt installs nothing from there afterwards"
-                yield PreflightFinding(step.host, "warn", brief, cause, _for_key(cluster, repository))
+                yield PreflightFinding(step.host, "warn", brief, cause, _for_key(cluster))
             if _refuses_version_3(system) and _is_signed_with_version_3(fetch(_release_url(repository))):
                 has_policy = facts[step.host].value(APT_POLICY) is not None
                 yield _version_3(cluster, step.host, repository, has_policy=has_policy)
@@ -96,12 +96,11 @@ def _is_signed_with_version_3(document: bytes | None) -> bool:
         return False
 
 
-def _for_key(cluster: Cluster, repository: AptRepository) -> str:
-    """The remedy for a key that expires."""
+def _for_key(cluster: Cluster) -> str:
+    """The remedy for a key that expires. Another minor of Kubernetes is none: all have the same key."""
     if cluster.mirrors.apt:
         return "extend the key at the mirror and replace `key_file`, or build a new mirror: mlops-infra mirror build"
-    has_newer = repository.name == "kubernetes" and minor_of(cluster.versions.kubernetes) != releases().upgrade_to
-    return "set `versions.kubernetes` to a newer minor, or " * has_newer + _MIRROR
+    return _MIRROR
 
 
 def _expired(cluster: Cluster, host: str, repository: AptRepository, key: PublicKey) -> PreflightFinding:
@@ -110,7 +109,7 @@ def _expired(cluster: Cluster, host: str, repository: AptRepository, key: Public
         "refuse",
         f"apt refuses {repository.uri}: its signing key expired on {key.expires:%Y-%m-%d}",
         "apt accepts no signature of an expired key, and no renewed copy of this key was found",
-        _for_key(cluster, repository),
+        _for_key(cluster),
     )
 
 
