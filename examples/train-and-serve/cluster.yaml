@@ -35,7 +35,7 @@ kubelet:
     imageGCLowThresholdPercent: 60
 containerd: {max_open_files: 1048576}
 monitoring: {replicas: 2, login: {enabled: true}, grafana: {volume: 1Gi}}
-backup: {volumes: {enabled: true}}
+backup: {schedule: {enabled: true}, volumes: {enabled: true}}
 logging: {store: victorialogs}
 security: {encrypt_secrets: true}
 metallb: {pool: [10.119.42.100-10.119.42.110]}

@@ -497,7 +497,7 @@ def test_an_inventory_becomes_a_valid_cluster(
     if "  lb:" in expected:
         expected += [*["lb:"] * ("lb:" not in expected), "  ingress: {proxy_protocol: true}"]
     expected += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
-    assert written == [*expected, "backup:", "  volumes: {enabled: true}"]
+    assert written == [*expected, "backup:", "  schedule: {enabled: true}", "  volumes: {enabled: true}"]
     said = capsys.readouterr().err
     assert [note for note in case.notes if said.count(note) != 1] == []
     assert said.count(str(inventory.parent)) == len(case.notes)

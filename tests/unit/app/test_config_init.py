@@ -108,6 +108,25 @@ def test_masters_without_workers_run_the_applications(count: int) -> None:
     assert len(load_text(text, Path("cluster.yaml")).cluster.pod_nodes) == count
 
 
+@pytest.mark.parametrize("has_destination", [False, True])
+@pytest.mark.parametrize("has_schedule", [False, True])
+def test_ml_data_is_warned_about_until_it_has_a_scheduled_backup(has_destination: bool, has_schedule: bool) -> None:
+    text = compose(answers(ml="ml.example.org"))
+    if has_destination:
+        text = text.replace("# copies:", "copies:")
+    if not has_schedule:
+        text = text.replace("  schedule: {enabled: true}\n", "")
+    loaded = load_text(text, Path("cluster.yaml"))
+    assert loaded.cluster.backup.schedule.enabled == has_schedule
+    hints = [warning.hint for warning in loaded.warnings if "in no backup" in warning.message]
+    if not has_destination:
+        assert hints == ["add a destination to `backup.copies`"]
+    elif not has_schedule:
+        assert hints == ["set `backup.schedule.enabled: true`, then run `mlops-infra up`"]
+    else:
+        assert hints == []
+
+
 def test_a_file_with_the_ml_services_gets_no_warning_but_about_backups(tmp_path):
     workers = [NewHost(f"w{n}", f"10.0.0.2{n}") for n in (1, 2, 3)]
     given = answers(workers=workers, ml="ml.example.org", gpus=["w1", "10.0.0.23"])

@@ -203,8 +203,11 @@ def compose(answers: Answers) -> str:
     lines += ["monitoring:", "  replicas: 2", "  login: {enabled: true}", "  grafana: {volume: 1Gi}"]
     no_receiver = "  # receivers: [{name: team, slack: {url: {env: SLACK_URL}}}]   # without one, no alert is sent"
     lines += [f"  receivers: [{_flow(a.receiver)}]" if a.receiver else no_receiver, ""]
-    lines += ["# All volumes but those of metrics and logs are backed up, once `copies` has a destination."]
-    lines += ["backup:", "  volumes: {enabled: true}"]
+    lines += [
+        "# Each night etcd is backed up. So are all volumes but those of metrics and logs, once `copies` has a",
+        "# destination.",
+    ]
+    lines += ["backup:", "  schedule: {enabled: true}", "  volumes: {enabled: true}"]
     copy = {"name": "vault", "s3": a.backup_s3 or {"bucket": "backups", **S3_KEYS}}
     lines += [f"  {'' if a.backup_s3 else '# '}copies: [{_flow(copy)}]", ""]
     lines += ["# Your own Helm charts and manifests.", "# addons: [{name: team, manifests: manifests/}]", ""]
