@@ -232,6 +232,7 @@ host:
 # Additional configuration of the components, merged into the generated one. Values given here take precedence.
 containerd:
   config: {}
+  # allow_signals: true           # for running nodes with Ubuntu 26.04: see `mlops-infra explain cri.signals`
 kubelet:
   config: {}                      # for instance {maxPods: 200}
   extra_args: {}

@@ -43,10 +43,10 @@ _OWN = _listed("""
     cp.manifest cert.expiry api.san cp.flags platform.half pki.keys etcd.member etcd.quorum etcd.members etcd.alarm
     etcd.size etcd.version etcd.leader etcd.lag etcd.space etcd.consistency api.server api.none lb.config lb.haproxy
     lb.backends lb.workers lb.vip svc.externalips api.lb cp.controllers cp.leader node.ready node.pressure
-    node.cordoned node.orphan node.network node.address kubelet.skew cri.version kubelet.csr dns.loop svc.kubeproxy
-    dns.cluster net.mtu net.routes net.vxlan dns.service api.endpoints dns.answer lb.ingress addons.state
-    extensions.broken storage.claims pods.image pods.crash pods.pending pods.terminating pods.oom pdb.overlap
-    pdb.blocked rbac.anonymous node.devices plan.drift cluster.config backup.age backup.volumes
+    node.cordoned node.orphan node.network node.address kubelet.skew cri.version cri.signals kubelet.csr dns.loop
+    svc.kubeproxy dns.cluster net.mtu net.routes net.vxlan dns.service api.endpoints dns.answer lb.ingress
+    addons.state extensions.broken storage.claims pods.image pods.crash pods.pending pods.terminating pods.oom
+    pdb.overlap pdb.blocked rbac.anonymous node.devices plan.drift cluster.config backup.age backup.volumes
 """)
 _ADVICE = _listed("""
     backup.none backup.local backup.key backup.unsaved node.maintenance version.eol file.warnings lb.single

@@ -69,6 +69,12 @@ done </proc/mounts
 for f in /var/lib/dpkg/updates/[0-9]*; do [ ! -e "$f" ] || { printf 'dpkg\t%s\n' "$f"; break; }; done
 sed -n -E -e '/^Package: /h' -e '/^Status: .* (unpacked|half-installed|half-configured)$/{g;s/^Package: //;p;}' \
   /var/lib/dpkg/status 2>/dev/null | report half
+restriction=/proc/sys/kernel/apparmor_restrict_unprivileged_unconfined
+if [ -e $restriction ]; then
+  { cat $restriction 2>/dev/null || echo unreadable; } | report restriction
+  printf '%s\n' /proc/[0-9]*/attr/apparmor/current | xargs grep -lsF 'cri-containerd.apparmor.d//&' | wc -l |
+    report stacked
+fi
 [ ! -e /run/reboot-required ] || printf 'reboot\tyes\n'
 [ -e /run/systemd/container ] || for f in /boot/vmlinuz-[0-9]*; do
   [ ! -e "$f" ] || printf 'kernel\t%s\n' "${f#/boot/vmlinuz-}"

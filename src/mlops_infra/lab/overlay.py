@@ -33,6 +33,7 @@ _SHARED_SYSCTLS = (
     "fs.file-max",
     "fs.inotify.max_user_instances",
     "fs.inotify.max_user_watches",
+    "kernel.apparmor_restrict_unprivileged_unconfined",
     "kernel.keys.root_maxbytes",
     "kernel.keys.root_maxkeys",
     "kernel.panic",

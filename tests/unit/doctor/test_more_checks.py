@@ -34,6 +34,7 @@ from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import Severity
 from mlops_infra.doctor.checks.net import RESTART_FLANNEL
+from mlops_infra.phases.host.container_signals import RESTRICTION
 
 POOL = {"metallb": {"pool": ["10.0.0.100-10.0.0.101"]}}
 WATCHED: dict[str, Any] = {"monitoring": {"enabled": True, "receivers": []}}
@@ -108,10 +109,17 @@ def both(s: Platform, key: str, value: str) -> None:
         s.say(name, p.MACHINE, key, value)
 
 
+def restricted(s: Platform, value: str = "1", stacked: int = 0) -> None:
+    """Gives w1 a kernel of Ubuntu with this restriction, and so many processes with a stacked label."""
+    s.say("w1", p.MACHINE, "restriction", value)
+    s.say("w1", p.MACHINE, "stacked", str(stacked))
+
+
 DEB = "/etc/apt/sources.list.d/{}.list:deb https://pkgs.k8s.io/core:/stable:/v{}/deb/ /"
 NODES = ("m1", "m2", "m3", "w1", "w2")
 
 MORE: list[Case] = [
+    ("cri.signals", "w1", restricted, "set `containerd.allow_signals: true` in cluster.yaml, then mlops-infra up"),
     ("host.os", "w1", lambda s: system(s, "w1", os_version="10"), "mlops-infra up --limit w1"),
     ("host.os", "w1", lambda s: system(s, "w1", arch="riscv64"), "install one of"),
     ("host.resources", "m1", lambda s: system(s, "m1", cpus=1), "give m1 more"),
@@ -509,6 +517,42 @@ def test_containerd_1_is_reported_where_kubernetes_no_longer_supports_it(
     versions(sick, "w1", kubeletVersion=kubelet, containerRuntimeVersion="containerd://1.7.27")
     briefs = [f.finding.brief for f in sick.findings if f.check == "cri.version"]
     assert briefs == (["containerd 1.7.27 is too old for Kubernetes 1.38"] if too_old else [])
+
+
+@pytest.mark.parametrize(
+    ("containerd", "value", "stacked", "severities"),
+    [
+        ("2.3.6", "1", 0, [Severity.WARNING]),
+        ("2.3.6", "1", 7, [Severity.ERROR]),
+        ("2.3.6", "0", 7, [Severity.ERROR]),
+        ("2.3.6", "0", 0, []),
+        ("2.3.8", "1", 7, []),
+        ("2.3.8-0ubuntu1", "1", 7, []),
+    ],
+)
+def test_blocked_signals_are_found_until_the_containers_have_started_again(
+    sick: Platform, containerd: str, value: str, stacked: int, severities: list[Severity]
+) -> None:
+    versions(sick, "w1", containerRuntimeVersion=f"containerd://{containerd}")
+    restricted(sick, value, stacked)
+    found = [diagnosed for diagnosed in sick.findings if diagnosed.check == "cri.signals"]
+    assert [diagnosed.severity for diagnosed in found] == severities
+    for diagnosed in found:
+        assert ("allow_signals" in diagnosed.finding.remedy) == (value == "1")
+        assert ("reboot" in diagnosed.finding.remedy) == bool(stacked)
+
+
+def test_a_restriction_that_cannot_be_read_is_not_called_absent(sick: Platform) -> None:
+    restricted(sick, "unreadable")
+    assert "cri.signals" in {skipped.check for skipped in sick.diagnosis().skipped}
+
+
+def test_hosts_that_share_a_kernel_are_judged_by_their_processes() -> None:
+    shared = Platform(cluster=cluster_of(host={"skip_sysctls": [RESTRICTION.key]}))
+    restricted(shared)
+    assert shared.findings == ()
+    restricted(shared, stacked=1)
+    assert f"remove {RESTRICTION.key}" in shared.only.finding.remedy
 
 
 def test_the_age_of_leases_is_measured_by_the_masters_clock(sick: Platform) -> None:

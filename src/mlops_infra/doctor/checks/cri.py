@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, on_host
-from mlops_infra.doctor.evidence.needs import kubelet_needs
+from mlops_infra.doctor.evidence.machine import machine_lines, machine_numbers
+from mlops_infra.doctor.evidence.needs import kubelet_needs, machine_needs
 from mlops_infra.doctor.evidence.nodes import NO_NODE, node_info, version_numbers
 from mlops_infra.doctor.evidence.plan_changes import brief_of, changes_of, evidence_of
 from mlops_infra.doctor.evidence.units import unit_finding
@@ -13,6 +14,7 @@ from mlops_infra.doctor.probes import CONTAINERD, kubelet, output_of, parse_json
 from mlops_infra.doctor.probes import NODES as LISTED
 from mlops_infra.doctor.view import View
 from mlops_infra.model.releases.data import releases
+from mlops_infra.phases.host.container_signals import RESTRICTION, blocks_signals
 from mlops_infra.phases.kubeadm.releases import pause_image
 
 _CONFIG_FILES = (r"^file:/etc/containerd/", r"^file:/etc/crictl\.yaml$", r"^(file|missing):.*containerd\.service\.d/")
@@ -138,3 +140,49 @@ def _version(view: View, host: str) -> Verdict:
         "containerd was not upgraded, or comes from another repository",
         f"mlops-infra up --limit {host}",
     )
+
+
+@Check.named("cri.signals", Severity.WARNING, roles=NODES, needs=machine_needs, api=api_probes(LISTED))
+def _signals(view: View, host: str) -> Verdict:
+    """Can the processes of a container signal each other? With Ubuntu 26.04's
+    `kernel.apparmor_restrict_unprivileged_unconfined=1`, the AppArmor profile of containerd before 2.3.8 and 2.4.3
+    forbids it. Runs then cannot stop in an orderly way, and others report that PostgreSQL hangs; that was not
+    reproduced with mlops-infra. It is an error if running processes are affected."""
+    restriction = machine_lines(view, host, "restriction")
+    if restriction is None:
+        return Skipped("the host did not report its kernel settings")
+    runtime = str((node_info(view, host) or {}).get("containerRuntimeVersion", ""))
+    version = ".".join(map(str, version_numbers(runtime.removeprefix("containerd://"))[:3]))
+    version = version or view.cluster.versions.containerd
+    if not restriction or not blocks_signals(version):
+        return OK
+    if restriction == ("unreadable",):
+        return Skipped(f"{RESTRICTION.path} cannot be read")
+    (affected,) = machine_numbers(view, host, "stacked") or (0,)
+    is_restricted = restriction != ("0",)
+    # Hosts that share a kernel cannot change the setting, and may use no AppArmor: only their processes tell.
+    if not affected and (not is_restricted or RESTRICTION.key in view.cluster.host.skip_sysctls):
+        return OK
+    steps = [_lift_restriction(view, host)] if is_restricted else []
+    cause = f"the profile of containerd {version} does not fit this kernel setting"
+    if affected:
+        steps += [f"mlops-infra hosts maintenance on {host}", "reboot it", f"mlops-infra hosts maintenance off {host}"]
+        cause += ", and running containers keep their label"
+    return Finding(
+        "AppArmor keeps the processes of a container from signalling each other",
+        f"{RESTRICTION.key} = {restriction[0]}\nprocesses labelled cri-containerd.apparmor.d//&unconfined: {affected}",
+        cause,
+        ", then ".join(steps),
+        severity=Severity.ERROR if affected else None,
+    )
+
+
+def _lift_restriction(view: View, host: str) -> str:
+    """What sets the kernel setting to 0 on this host, also after a reboot."""
+    settings = view.cluster.host
+    if view.cluster.host_named(host).adopted:
+        return on_host(host, f"echo {RESTRICTION.key}=0 >/etc/sysctl.d/90-container-signals.conf && sysctl --system")
+    edit = "set `containerd.allow_signals: true`"
+    if RESTRICTION.key in (*settings.sysctls, *settings.skip_sysctls):
+        edit += f" and remove {RESTRICTION.key} from `host`"
+    return f"{edit} in cluster.yaml, then mlops-infra up"

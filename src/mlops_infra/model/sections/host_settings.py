@@ -63,6 +63,10 @@ class Containerd(Section):
     max_open_files: int | None = None
     """`LimitNOFILE` of the systemd unit. All pods inherit it. Default: the package's value, which gives them
     1024 with containerd 2."""
+    allow_signals: bool | None = None
+    """Sets `kernel.apparmor_restrict_unprivileged_unconfined` to 0 on nodes whose kernel has it, until containerd is
+    2.3.8 or 2.4.3. With Ubuntu 26.04's value the processes of a container cannot signal each other. `true`: on all
+    nodes. `false`: on none. Default: a node gets it before it joins, and one that runs without it is not changed."""
 
 
 class Kubelet(Section):

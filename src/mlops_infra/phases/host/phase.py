@@ -9,6 +9,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import AptKey, PhaseContext
+from mlops_infra.phases.host.container_signals import NodeSysctls
 from mlops_infra.phases.host.distribution import (
     DOCKER_KEY,
     DistributionRepository,
@@ -141,7 +142,13 @@ def _resources(
     if is_node:
         modules = tuple(dict.fromkeys((*MODULES, *settings.modules)))
         more = {key: value for one in host_needs(cluster, host) for key, value in one.sysctls.items()}
-        system += [KernelModules(modules), Sysctls({**SYSCTLS, **more, **settings.sysctls}, settings.skip_sysctls)]
+        sysctls = NodeSysctls(
+            {**SYSCTLS, **more, **settings.sysctls},
+            settings.skip_sysctls,
+            containerd=cluster.versions.containerd,
+            allow_signals=cluster.containerd.allow_signals,
+        )
+        system += [KernelModules(modules), sysctls]
         system += [SwapOff()] if settings.swap == "off" else []
         system += added_to(NAME, cluster, context)
     elif settings.sysctls:
