@@ -93,6 +93,7 @@ def test_an_ingress_that_claims_a_name_of_the_platform_is_named():
 
 def test_only_volumes_of_users_need_a_backup():
     assert "shop/db" in advice(with_volume())["backup.unsaved"].brief
+    assert "`backup.schedule.enabled: true`" in advice(with_volume())["backup.unsaved"].remedy
     assert "backup.unsaved" not in advice(with_volume("monitoring/prometheus")) | advice(with_volume_backups())
 
 

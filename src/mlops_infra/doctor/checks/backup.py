@@ -193,6 +193,8 @@ def _unsaved(view: View, _: str) -> Verdict:
         return OK
     steps = ["`backup.volumes.enabled: true`"] * (not view.cluster.backup.volumes.enabled)
     steps += ["a destination below `backup.copies`"] * (not view.cluster.backup.copies)
+    if not view.cluster.backup.schedule.enabled:
+        steps.append("`backup.schedule.enabled: true`")
     return Finding(
         f"no backup has the data of local volumes: {', '.join(claims[:4])}{', …' * (len(claims) > 4)}",
         cause="it is lost with the disk of its node",
