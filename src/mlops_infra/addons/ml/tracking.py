@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from importlib import resources
+
 from mlops_infra.addons.ingress.names import web_url
 from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores
 from mlops_infra.core import ApiObject
@@ -9,7 +11,7 @@ from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.render import plain_templates
 
-__all__ = ["MLFLOW", "tracking_objects"]
+__all__ = ["MLFLOW", "server_programs", "tracking_objects"]
 
 MLFLOW = ApiObject("apps/v1", "Deployment", "mlflow", NAMESPACE)
 _DATABASE = "postgresql+psycopg2://?connect_timeout=3&tcp_user_timeout=5000&keepalives_idle=5&keepalives_interval=2"
@@ -25,10 +27,15 @@ auth_cache_ttl_seconds = 5
 """Without its cache every request would look its user up in the database."""
 
 
+def server_programs() -> dict[str, str]:
+    """The modules in MLflow's pods, by file name. They read snapshots with the code that writes them."""
+    files = {f"{module}.py": text for module, text in plain_templates("ml", ".py").items()}
+    return files | {"snapshot.py": resources.files("mlops_infra").joinpath("client/pod/snapshot.py").read_text("utf-8")}
+
+
 def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, name = stores.cluster, MLFLOW.name
-    files = {"auth.ini": _LOGINS}
-    files |= {f"{module}.py": text for module, text in plain_templates("ml", ".py").items()}
+    files = {"auth.ini": _LOGINS, **server_programs()}
     secrets = {
         "MLFLOW_AUTH_ADMIN_PASSWORD": stores.context.secrets[ADMIN].reveal(),
         "MLFLOW_FLASK_SERVER_SECRET_KEY": stores.derived("sessions"),

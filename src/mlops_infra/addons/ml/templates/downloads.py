@@ -16,9 +16,10 @@ import urllib.request
 from collections.abc import Iterator
 from http.client import HTTPException, HTTPResponse, IncompleteRead
 
+import outputs
 from mlflow.server import auth
 from starlette.datastructures import MutableHeaders
-from starlette.responses import PlainTextResponse, StreamingResponse
+from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 FILES, URLS = "/api/2.0/mlflow-artifacts/artifacts/", "/api/2.0/mlflow-artifacts/presigned/"
@@ -28,6 +29,7 @@ TRUST = ssl.create_default_context(cafile=os.environ.get("AWS_CA_BUNDLE"))
 
 def create_app() -> ASGIApp:
     mlflow = auth.create_app()
+    with_outputs = outputs.served(mlflow)
 
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
         if scope.get("path") == "/health" and shutil.disk_usage(UPLOADS).free < 2**24:
@@ -37,13 +39,16 @@ def create_app() -> ASGIApp:
         is_download = scope.get("method") == "GET" and scope["path"].startswith(FILES)
         # All else is left to MLflow, and so is every error.
         answer = await download(mlflow, scope) if is_download else None
-        await (answer or mlflow)(scope, receive, send)
+        await (answer or with_outputs)(scope, receive, send)
 
     return app
 
 
-async def download(mlflow: ASGIApp, scope: Scope) -> StreamingResponse | None:
-    start, *body = await ask_for_url(mlflow, scope)
+async def download(mlflow: ASGIApp, scope: Scope) -> Response | None:
+    with outputs.noting(by_url=True) as noted:
+        start, *body = await ask_for_url(mlflow, scope)
+    if noted.content and start["status"] == 404:
+        return await outputs.answer(noted.content, scope, start)
     if start["status"] != 200:
         return None
     signed = json.loads(b"".join(part.get("body", b"") for part in body))

@@ -20,6 +20,7 @@ def serve(port: str, destination: str) -> None:
     )
     import admin
     import downloads
+    import outputs
     import places
     import uploads
     import uvicorn
@@ -38,6 +39,7 @@ def serve(port: str, destination: str) -> None:
         workspaces.switch_on()
     server.handlers.initialize_backend_stores()
     places.confine(destination)
+    outputs.show(destination)
     uploads.explain_refusals()
     # Whenever MLflow's cache of logins expires, all waiting requests would run scrypt at once, so a busy server would
     # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
