@@ -29,7 +29,7 @@ class StandInBucket(dict):
 
 @pytest.fixture
 def provide(tmp_path, monkeypatch):
-    monkeypatch.setattr(data, "_RESERVE", 0)
+    monkeypatch.setattr(data.Disk, "room", 2**30)
 
     def run(bucket, view, url="s3://sets/x", limit=2**30):
         source = Source(url, {}, 0)

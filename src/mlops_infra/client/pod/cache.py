@@ -7,29 +7,33 @@ import fcntl
 import hashlib
 import os
 import shutil
-import subprocess
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from threading import Timer
 
+from .cache_contents import CHECKED, VIEWS, Contents
+from .pruning import keep_within
+
 CACHE = Path("/cache")
-VIEWS = "views"
 _CHECKED_EVERY = 600
-_LOCKED = ("environments", "data")
 
 
 def _lock(path: Path, how: int) -> int:
     """Locks a file until it is closed, or the process ends."""
     path.parent.mkdir(parents=True, exist_ok=True)
-    file = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
-    try:
-        fcntl.flock(file, how)
-    except OSError:
+    while True:
+        file = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
+        try:
+            fcntl.flock(file, how)
+        except OSError:
+            os.close(file)
+            raise
+        # Otherwise it was pruned as a stale lock while this process waited for it, and protects nothing.
+        if os.fstat(file).st_nlink:
+            return file
         os.close(file)
-        raise
-    return file
 
 
 @contextmanager
@@ -54,12 +58,12 @@ def environment_for(
         if not (environment / "used").exists():
             shutil.rmtree(environment, ignore_errors=True)
             install(environment)
-            (cache / "checked").unlink(missing_ok=True)
+            (cache / CHECKED).unlink(missing_ok=True)
     return environment
 
 
 def view_of(pod: str, cache: Path = CACHE) -> Path:
-    """The folder with a pod's data sets. It is deleted when this process ends, or else by `prune`."""
+    """The folder with a pod's data sets. It is deleted when this process ends, or else by pruning."""
     _lock(lock := cache / "locks" / pod, fcntl.LOCK_SH)
     atexit.register(lock.unlink, missing_ok=True)
     atexit.register(shutil.rmtree, cache / VIEWS / pod, ignore_errors=True)
@@ -67,58 +71,9 @@ def view_of(pod: str, cache: Path = CACHE) -> Path:
 
 
 def prune(limit: int, cache: Path = CACHE) -> None:
-    """Shrinks the cache, unless that was done a short time ago."""
+    """Shrinks the cache, unless that was done a short time ago. This is for platforms without a node keeper."""
     with suppress(FileNotFoundError):
-        if time.time() - (cache / "checked").stat().st_mtime < _CHECKED_EVERY:
+        if time.time() - (cache / CHECKED).stat().st_mtime < _CHECKED_EVERY:
             return
-    (cache / "checked").touch()
-    shrink(limit, cache)
-
-
-def shrink(limit: int, cache: Path = CACHE) -> None:
-    """Deletes what was not used for the longest time, until the cache has at most `limit` bytes."""
-    for view in cache.glob(f"{VIEWS}/*"):
-        # The kubelet may create it before its pod has the lock.
-        with suppress(FileNotFoundError):
-            if time.time() - view.stat().st_mtime > _CHECKED_EVERY:
-                _delete_unused(view, cache)
-    if size_of(cache) <= limit:
-        return
-    # Environments are hard links to uv's files, so they free nothing before these go. uv waits for its other users.
-    subprocess.run(["uv", "--quiet", "--no-config", "cache", "clean", "--cache-dir", cache / "uv"], check=False)
-    patterns = (
-        "environments/*",
-        "data/*",
-        "huggingface/hub/*--*",
-        "huggingface/datasets/*",
-        "huggingface/xet/*",
-        "torch/*",
-    )
-    for used, folder in sorted((_last_use(one), one) for pattern in patterns for one in cache.glob(pattern)):
-        if folder.parent.name not in _LOCKED and time.time() - used < 86400:
-            continue
-        if size_of(cache) <= limit:
-            return
-        _delete_unused(folder, cache)
-
-
-def _delete_unused(folder: Path, cache: Path) -> None:
-    with suppress(BlockingIOError, NotADirectoryError):
-        unused = _lock(cache / "locks" / folder.name, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        (folder / "used").unlink(missing_ok=True)
-        shutil.rmtree(folder, ignore_errors=True)
-        os.close(unused)
-
-
-def size_of(folder: Path) -> int:
-    return int(subprocess.run(["du", "-sk", folder], capture_output=True, check=False).stdout.split()[0]) * 1024
-
-
-def _last_use(folder: Path) -> float:
-    with suppress(OSError):
-        files = [folder / "used"] if folder.parent.name in _LOCKED else filter(Path.is_file, folder.rglob("*"))
-        return max(
-            (max(about.st_atime, about.st_mtime) for about in map(Path.stat, files)), default=folder.stat().st_mtime
-        )
-    # An environment was left half installed. Elsewhere, a download has just renamed its file.
-    return 0 if folder.parent.name in _LOCKED else time.time()
+    (cache / CHECKED).touch()
+    keep_within(limit, Contents.measured(cache))

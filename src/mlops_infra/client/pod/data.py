@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 import os
 import posixpath
-import shutil
 import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -17,19 +16,16 @@ from pathlib import Path
 from threading import Event
 
 from . import cache
+from .cache_contents import CHECKED, Contents
 from .job import RunError, StoppedError
+from .pruning import Disk, keep_within
 from .s3 import Entry
 from .source import Source
+from .text import size_text
 from .web import RequestError
 
 _CONNECTIONS, _ATTEMPTS = 8, 3
-_RESERVE = 0.2
-"""The part of the disk that stays free. With less the object store takes no uploads, and then pods are evicted."""
 _REMEDY = "Choose a part of it, read it from S3 in your program, or ask who runs the platform for "
-
-
-def _text(size: float) -> str:
-    return f"{size / 2**30:.1f} GiB" if size >= 2**30 else f"{size / 2**20:.1f} MiB"
 
 
 @dataclass(frozen=True)
@@ -70,10 +66,10 @@ class DataSets:
         if not missing:
             return True
         if (whole := sum(one.size for one in wanted.values())) > self.limit:
-            brief = f"{source.url} has {_text(whole)}, and a node caches at most {_text(self.limit)}."
+            brief = f"{source.url} has {size_text(whole)}, and a node caches at most {size_text(self.limit)}."
             raise RunError(brief, f"{_REMEDY}a larger `workbench.cache_size`.")
         self._make_room(source, size := sum(one.size for one in missing.values()))
-        self.say(f"fetching {len(missing)} of the {len(wanted)} files of {source.url} ({_text(size)})")
+        self.say(f"fetching {len(missing)} of the {len(wanted)} files of {source.url} ({size_text(size)})")
 
         def fetch(version: str) -> bool:
             if self.stopping.is_set():
@@ -99,15 +95,17 @@ class DataSets:
 
     def _make_room(self, source: Source, size: int) -> None:
         def room() -> int:
-            disk = shutil.disk_usage(self.root)
-            return int(disk.free - disk.total * _RESERVE)
+            return Disk.of(self.root).room
 
         # Measuring the cache takes time, so with enough room it is pruned while the program runs.
-        (self.root / "checked").unlink(missing_ok=True)
-        if size > room() and (rest := min(self.limit, cache.size_of(self.root) + room()) - size) >= 0:
-            cache.shrink(rest, self.root)
+        (self.root / CHECKED).unlink(missing_ok=True)
+        if size > room():
+            contents = Contents.measured(self.root)
+            if (rest := min(self.limit, contents.size + room()) - size) >= 0:
+                keep_within(rest, contents)
         if size > max(room(), 0):
-            brief = f"{source.url} needs {_text(size)} more, and this node has room for {_text(max(room(), 0))}."
+            left = size_text(max(room(), 0))
+            brief = f"{source.url} needs {size_text(size)} more, and this node has room for {left}."
             raise RunError(brief, f"{_REMEDY}disk space.")
 
 

@@ -1,4 +1,4 @@
-"""The node keeper: it saves the results that runs had to leave on its node."""
+"""The node keeper: it prunes the caches of all namespaces, and saves the results that runs had to leave on its node."""
 
 from __future__ import annotations
 
@@ -8,42 +8,165 @@ import signal
 import sys
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from threading import Thread
 
+from .cache_contents import Contents, Kind
+from .pruning import Disk, keep_within, restore_reserve
+from .text import size_text, some_of
 from .tracking import Tracking
+from .web import Json
 
 _LOGINS = Path("/etc/mlops/logins")
-_RESCUED_EVERY = 15
+_WATCHED_EVERY, _RESCUED_EVERY, _MEASURED_EVERY = 2, 15, 300
+_SHORTEST_REST, _LONGEST_REST = 10, 60
+"""Seconds between two measurements while the disk stays full."""
+_NAMED = 3
+"""How many entries the log and the report name."""
 
 
 def say(text: str) -> None:
-    print(text, flush=True)  # noqa: T201 - the log of the pod
+    """Writes a line to the pod's log in one piece, so that the lines of two threads do not mix."""
+    os.write(1, f"{text}\n".encode(errors="backslashreplace"))
 
 
-def repeat(what: str, work: Callable[[], object], seconds: float) -> None:
-    """Does the work for ever. A failure is logged when it differs from the last one."""
-    last = ""
-    while True:
+class Troubles:
+    """What goes wrong, by its subject. The log has each trouble once, however long it lasts."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, str] = {}
+
+    def tell(self, subject: str, trouble: str, text: str) -> None:
+        if self._known.get(subject) != trouble:
+            say(text)
+        self._known[subject] = trouble
+
+    def end(self, subject: str) -> bool:
+        """Returns whether there was a trouble."""
+        return self._known.pop(subject, None) is not None
+
+    @contextmanager
+    def survived(self, work: str) -> Iterator[None]:
+        """Logs a failure of this work, and lets the keeper go on."""
         try:
-            work()
-            last = ""
+            yield
         except Exception as error:
-            if repr(error) != last:
-                say(f"{what} has failed, and is tried again:\n{traceback.format_exc()}")
-            last = repr(error)
-        time.sleep(seconds)
+            self.tell(work, repr(error), f"{work} has failed, and will be tried again:\n{traceback.format_exc()}")
+        else:
+            self.end(work)
+
+
+class CacheWatch:
+    """Keeps each cache within `limit` bytes and its disk above the reserve. `report` is the file for `doctor`."""
+
+    def __init__(self, caches: Mapping[str, Path], limit: int, report: Path) -> None:
+        self.caches, self.limit, self.report = caches, limit, report
+        self.troubles = Troubles()
+        self._due = self._rested = 0.0
+        self._stayed_full = False
+
+    def look(self) -> None:
+        """Asks for the free space, which costs nothing, and measures the caches only if that is needed or due."""
+        began = time.monotonic()
+        is_urgent = self._stayed_full or self._is_full()
+        if began < self._due and not (is_urgent and began >= self._rested):
+            return
+        self._due = began + _MEASURED_EVERY
+        self.prune()
+        ended, self._stayed_full = time.monotonic(), self._is_full()
+        # What is in use does not go by being measured without a pause.
+        rest = min(max(4 * (ended - began), _SHORTEST_REST), _LONGEST_REST) if self._stayed_full else 0
+        self._due, self._rested = ended + _MEASURED_EVERY, ended + rest
+
+    def _is_full(self) -> bool:
+        for namespace, root in self.caches.items():
+            with self.troubles.survived(f"{namespace}: reading the free space"):
+                if Disk.of(root).needs_pruning:
+                    return True
+        return False
+
+    def prune(self) -> None:
+        by_disk: dict[int, dict[str, Contents]] = {}
+        for namespace, root in self.caches.items():
+            with self.troubles.survived(f"{namespace}: pruning the cache"):
+                cache = Contents.measured(root)
+                by_disk.setdefault(root.stat().st_dev, {})[namespace] = cache
+                keep_within(self.limit, cache)
+        disks = []
+        for device, caches in by_disk.items():
+            with self.troubles.survived(f"freeing the disk of {', '.join(caches)}"):
+                restore_reserve(list(caches.values()))
+                disk = Disk.of(next(iter(caches.values())).root)
+                disks.append(_disk_report(disk, caches))
+                for namespace, cache in caches.items():
+                    self._log_cache(namespace, cache)
+                self._log_disk(f"disk {device}", disk, caches)
+        with self.troubles.survived("writing the report"):
+            draft = self.report.with_suffix(".new")
+            draft.write_text(json.dumps({"time": time.time(), "disks": disks}), "utf-8")
+            draft.replace(self.report)
+
+    def _log_cache(self, namespace: str, cache: Contents) -> None:
+        gone = [entry for entry, freed in cache.deleted.items() if freed or entry.kind is Kind.ENVIRONMENT]
+        if gone:
+            names = some_of((ascii(entry.path) for entry in sorted(gone, key=lambda entry: -entry.size)), _NAMED)
+            say(f"{namespace}: deleted {names}, which has freed {size_text(sum(cache.deleted.values()))}")
+        if cache.size > self.limit:
+            text = f"{namespace}: the cache has {size_text(cache.size)}, and its limit is {size_text(self.limit)}"
+            self.troubles.tell(namespace, "over its limit", f"{text}: {'; '.join(_largest_spared(cache))}")
+        else:
+            self.troubles.end(namespace)
+
+    def _log_disk(self, subject: str, disk: Disk, caches: Mapping[str, Contents]) -> None:
+        if not disk.is_below_reserve:
+            if self.troubles.end(subject):
+                say(f"the disk has its reserve again, with {size_text(disk.free)} free")
+            return
+        namespace, cache = max(caches.items(), key=lambda pair: pair[1].size + pair[1].unsaved)
+        lack = "has too few inodes" if disk.room >= 0 else f"is {size_text(-disk.room)} below its reserve"
+        holdings = f"{size_text(cache.size)} of cache and {size_text(cache.unsaved)} of unsaved results"
+        text = f"the disk {lack}, and all that is left in the caches must stay. {namespace} has the most, {holdings}"
+        self.troubles.tell(subject, namespace, "; ".join((text, *_largest_spared(cache))))
+
+
+def _largest_spared(cache: Contents) -> list[str]:
+    largest = sorted((entry for entry in cache.spared if entry.kind is not Kind.LOCK), key=lambda entry: -entry.size)
+    # A user has chosen these names, and an administrator's terminal shows them.
+    return [f"{entry.path!a} ({size_text(entry.size)}): {cache.spared[entry]}" for entry in largest[:_NAMED]]
+
+
+def _disk_report(disk: Disk, caches: Mapping[str, Contents]) -> Json:
+    """As addons/workbench/report.py reads it."""
+    return {
+        "free": disk.free,
+        "total": disk.total,
+        "missing": max(-disk.room, 0),
+        "lacks_inodes": disk.lacks_inodes,
+        "caches": [
+            {"namespace": name, "size": max(cache.size, 0), "unsaved": cache.unsaved, "spared": _largest_spared(cache)}
+            for name, cache in caches.items()
+        ],
+    }
 
 
 def save_results(namespace: str, cache: Path) -> None:
-    # Here, so that not even a fault in these modules stops the keeper's other work.
+    # Here, so that not even a fault in these modules stops the pruning.
     from .api import Api
     from .rescue import rescue
 
     variables = json.loads((_LOGINS / namespace).read_bytes())
     rescue(cache, Tracking(variables, patience=0), Api(namespace), os.environ["NODE"])
+
+
+def repeat(name: str, work: Callable[[], None], seconds: float) -> None:
+    troubles = Troubles()
+    while True:
+        with troubles.survived(name):
+            work()
+        time.sleep(seconds)
 
 
 def main() -> None:
@@ -55,7 +178,8 @@ def main() -> None:
     for namespace, cache in caches.items():
         job = (f"{namespace}: saving results", partial(save_results, namespace, cache), _RESCUED_EVERY)
         Thread(target=repeat, args=job, daemon=True).start()
-    signal.pause()
+    watch = CacheWatch(caches, settings["cache_size"], Path(settings["reports"], "caches.json"))
+    repeat("watching the caches", watch.look, _WATCHED_EVERY)
 
 
 if __name__ == "__main__":
