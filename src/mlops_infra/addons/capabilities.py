@@ -323,6 +323,14 @@ class Reports(Addon):
         """Arguments for `doctor.parallel_probe` on masters."""
         return ()
 
+    def disk_probes(self, cluster: Cluster, host: Host) -> Iterable[Probe[Any]]:
+        """What `disk_users` reads on this host."""
+        return ()
+
+    def disk_users(self, facts: Facts) -> Iterable[str]:
+        """What it keeps on a host's disks, if that matters: `doctor` adds these lines where it reports a full one."""
+        return ()
+
     def self_checked(self, cluster: Cluster) -> Iterable[str]:
         """Its disruption budgets and webhook Services, as `NAMESPACE/NAME`, which the general checks leave out."""
         return ()

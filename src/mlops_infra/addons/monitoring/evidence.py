@@ -6,15 +6,19 @@ import json
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from shlex import quote
+from typing import Any
 from urllib.parse import quote_plus
 
 from mlops_infra.addons import addons
 from mlops_infra.addons.declaration import Addon
 from mlops_infra.addons.monitoring.login import HEADER_FILE
+from mlops_infra.core import Probe
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict
+from mlops_infra.doctor.evidence.addons import disk_user_needs, disk_users
 from mlops_infra.doctor.probes import kubelet, kubelet_of_masters, output_of
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.preflight.ports import is_ipv4
 
@@ -69,8 +73,14 @@ def alert_check(
 ) -> Check:
     """A check that none of these alerts is pending or firing. Each has a brief and a cause, and the worst is first.
 
-    Without a `remedy` the log of the alert's pod is shown.
+    Without a `remedy` the log of the alert's pod is shown. If a full disk is among the `causes`, the evidence says
+    what add-ons keep on the disks of the alert's nodes.
     """
+    is_about_disks = "host.disk" in causes
+
+    def needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+        own = kubelet_of_masters(cluster, host)
+        return own | disk_user_needs(cluster, host) if is_about_disks else own
 
     def judge(view: View, _: str) -> Verdict:
         active = answer(view, "alerts") if addon.is_installed(view.cluster) else []
@@ -78,12 +88,15 @@ def alert_check(
             return SILENT if view.cluster.has_monitoring else OFF
         for name, (brief, cause) in alerts.items():
             if found := [one for one in active if one.get("alertname") == name]:
-                nodes = ", ".join(sorted({one.get("node", "?") for one in found}))
+                nodes = sorted({one.get("node", "?") for one in found})
                 pod = quote(f"{addon.namespace}/{found[0].get('pod', '')}")
                 command = remedy or f"mlops-infra logs {pod} -n 20"
-                return Finding(f"{brief} on {nodes}", f"the alert {name}", cause, command)
+                evidence = [f"the alert {name}"]
+                if is_about_disks:
+                    evidence += (f"{node}: {line}" for node in nodes for line in disk_users(view, node))
+                return Finding(f"{brief} on {', '.join(nodes)}", "\n".join(evidence), cause, command)
         return OK
 
     text += " Prometheus is asked, so it needs monitoring."
-    check = Check(id_, title, Severity.WARNING, judge, text, scope="cluster", needs=kubelet_of_masters)
+    check = Check(id_, title, Severity.WARNING, judge, text, scope="cluster", needs=needs)
     return replace(check, depends_on=("monitoring.prometheus", *causes), alerts=tuple(alerts))

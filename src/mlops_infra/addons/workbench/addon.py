@@ -6,17 +6,20 @@ import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.capabilities import HasInputs, IsMonitored, RunsOnHosts
+from mlops_infra.addons.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
 from mlops_infra.addons.workbench.host import CACHE, HOSTS_PHASE, TOOLS, hosts_phase
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
-from mlops_infra.core import API, ApiObject, Phase, Resource, StepId
+from mlops_infra.addons.workbench.report import REPORT, Report
+from mlops_infra.core import API, ApiObject, Facts, Phase, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
+from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
@@ -80,7 +83,7 @@ def _variables(cluster: Cluster) -> dict[str, str]:
     return found
 
 
-class Workbench(RunsOnHosts, HasInputs, IsMonitored):
+class Workbench(RunsOnHosts, HasInputs, IsMonitored, Reports):
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
         return ("workbench",) * cluster.workbench.enabled
 
@@ -108,6 +111,13 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored):
 
     def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
         yield hosts_phase
+
+    def disk_probes(self, cluster: Cluster, host: Host) -> Iterable[Probe[Any]]:
+        return [REPORT] if self.is_on(cluster) and host in cluster.pod_nodes else []
+
+    def disk_users(self, facts: Facts) -> Iterable[str]:
+        report = Report.of(facts.value(REPORT) or "")
+        return [disk.summary for disk in report.disks if disk.has_notable_caches] if report else []
 
     def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
         for name in cluster.user_namespaces:

@@ -17,8 +17,9 @@ from mlops_infra.doctor.probes import OBJECTS
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import Host
 
-__all__ = ["LAST", "deployment_check", "runs_check", "self_checked"]
+__all__ = ["LAST", "deployment_check", "disk_user_needs", "disk_users", "runs_check", "self_checked"]
 
 
 LAST = "lb.ingress"
@@ -61,6 +62,15 @@ def _homes(view: View, probe: ApiObject) -> tuple[str, ...]:
     homes = volume_nodes(view)
     found = {node for pod in pods if not pod.is_ready for node in (pod.node, *map(homes.get, pod.claims))}
     return tuple(host.name for host in view.cluster.nodes if host.name in found)
+
+
+def disk_user_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
+    return frozenset(probe for addon in having(Reports) for probe in addon.disk_probes(cluster, host))
+
+
+def disk_users(view: View, host: str) -> list[str]:
+    """Lines about what add-ons keep on the disks of a host, for a finding that one is full."""
+    return [line for addon in having(Reports, view.cluster) for line in addon.disk_users(view.facts(host))]
 
 
 def self_checked(cluster: Cluster) -> set[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict, on_host
+from mlops_infra.doctor.evidence.addons import disk_user_needs, disk_users
 from mlops_infra.doctor.evidence.machine import machine_lines
 from mlops_infra.doctor.evidence.needs import machine_needs
 from mlops_infra.doctor.probes import MACHINE, output_of
@@ -41,7 +42,7 @@ def _space(key: str, what: str, unit: Callable[[int], str]) -> Callable[[View, s
         worst = min(found)
         return Finding(
             worst[1],
-            "\n".join(text for _, text in sorted(found)),
+            "\n".join([*(text for _, text in sorted(found)), *disk_users(view, host)]),
             "logs, unused images, or data that outgrew the disk; etcd stops when it cannot write, and the kubelet "
             "evicts pods",
             on_host(host, "journalctl -q --vacuum-size=200M; apt-get clean; crictl rmi --prune; df -h / /var/lib"),
@@ -87,7 +88,7 @@ DISK = Check(
     _space("disk", "space", _kib),
     "Checks /, /var and the directories of etcd, containerd and the kubelet below /var/lib. Below 15 % free it is a "
     "warning: the kubelet starts to remove images. Below 5 % it is an error, on masters a critical one.",
-    needs=machine_needs,
+    needs=lambda cluster, host: machine_needs(cluster, host) | disk_user_needs(cluster, host),
 )
 
 
