@@ -150,12 +150,12 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
 def _add_project(wheels: Wheels, project: Path, python: str) -> None:
     """Resolves as a pod does: in a copy of the files that `mlops run` sends."""
     from mlops_infra.client import notebook, serve
+    from mlops_infra.client.code import Code
     from mlops_infra.client.pod.environment import resolve, shared_part
     from mlops_infra.client.pod.job import RunError
     from mlops_infra.client.project import dependencies, python_named
     from mlops_infra.client.tree import read_tree
     from mlops_infra.mirror import MirrorError
-    from mlops_infra.mirror.programs import run
 
     tree = read_tree(project if project.is_dir() else project.parent)
     needs, named = dependencies(tree, [] if project.is_dir() else [project.name])
@@ -164,8 +164,8 @@ def _add_project(wheels: Wheels, project: Path, python: str) -> None:
         wheels.say(f"{project} names no dependencies; if a script has them in its header, give its path")
     with tempfile.TemporaryDirectory() as work:
         code = Path(work, tree.root.name)
-        (folder := code / needs["folder"]).mkdir(parents=True)
-        run(["tar", "-xzf", "-"], what=f"copy {project}", cwd=code, stdin=tree.archive())
+        Code(tree).write_to(code)
+        (folder := code / needs["folder"]).mkdir(parents=True, exist_ok=True)
         try:
             locked = resolve(needs, code, *wheels.options, program=wheels.uv)
         except RunError as error:

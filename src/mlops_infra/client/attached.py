@@ -6,7 +6,7 @@ import sys
 import webbrowser
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import UTC, datetime, timedelta
 from socket import socket
 
@@ -14,6 +14,7 @@ from mlops_infra.client.follow import Follower
 from mlops_infra.client.notebook import Forward
 from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.runs import Run, stop
+from mlops_infra.client.saved import Kept
 from mlops_infra.client.screen import Screen
 from mlops_infra.client.session import Session
 from mlops_infra.errors import ExitCode, InfraError
@@ -57,7 +58,8 @@ def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> Non
     if run.kind != "release" and datetime.fromisoformat(expires := session.login.expires) < datetime.now(
         UTC
     ) + timedelta(days=7):
-        screen.say(f"your grant expires on {expires[:10]} at {expires[11:16]} UTC; a run saves nothing after that")
+        when = f"{expires[:10]} at {expires[11:16]} UTC"
+        screen.say(f"your grant expires on {when}; `mlops login` with a new one hands that to your runs")
     if detach:
         screen.say(_how_to_return(run))
         screen.answer(asdict(run), run.id)
@@ -65,6 +67,12 @@ def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> Non
 
 def conclude(session: Session, screen: Screen, run: Run) -> int:
     """Says how a run has ended, and returns its exit code."""
+    kept = None
+    # The run's own result counts also if MLflow is away by now.
+    with suppress(RequestError):
+        kept = Kept.of(session, run) if run.kind != "release" else None
+    if kept and (loss := kept.loss()) and not run.reason and run.state == "finished":
+        run = replace(run, state="failed", exit_code=1, reason=f"Not all results were saved: {loss}.")
     screen.answer(asdict(run))
     if run.reason:
         show(InfraError(f"{run.id} has failed. {run.reason.splitlines()[0]}", remedy=run.remedy), err=sys.stderr)
@@ -72,10 +80,18 @@ def conclude(session: Session, screen: Screen, run: Run) -> int:
         screen.say(
             f"{run.id} has ended with exit code {run.exit_code}" if run.exit_code else f"{run.id} was {run.state}"
         )
-    with suppress(RequestError):
-        if "outputs" in session.tracking.entries(run.artifacts):
-            screen.say(f"to fetch its files: mlops pull {run.id}")
+    if kept:
+        _tell_what_is_kept(session, screen, kept, has_named_loss=run.reason.startswith("Not all results"))
     return run.exit_code or (ExitCode.DONE if run.state == "finished" else ExitCode.FAILED)
+
+
+def _tell_what_is_kept(session: Session, screen: Screen, kept: Kept, *, has_named_loss: bool) -> None:
+    for text in (kept.summary(), kept.left_out(), "" if has_named_loss else kept.loss()):
+        if text:
+            screen.say(text)
+    with suppress(RequestError):
+        if not kept.saved and "outputs" in session.tracking.entries(kept.run.artifacts):
+            screen.say(f"to fetch its files: mlops pull {kept.run.id}")
 
 
 def open_notebook(session: Session, screen: Screen, run: Run, listener: socket, *, browser: bool) -> int:

@@ -14,7 +14,7 @@ import typer
 from mlops_infra.client import options as shared
 from mlops_infra.client import serve_commands
 from mlops_infra.client.screen import Screen
-from mlops_infra.errors import Declined, UsageError
+from mlops_infra.errors import Declined, InfraError, UsageError
 
 app = typer.Typer(
     help="Train and serve models on your team's platform, from the project in the current folder.",
@@ -36,10 +36,16 @@ def login(
     """Check your grant, and keep it for the other commands."""
     from mlops_infra.client.login import log_in
     from mlops_infra.client.session import Session
+    from mlops_infra.client.submit import renew_logins
 
-    done = log_in(file, namespace, ca, lambda new: Session(new).verified())
+    done, screen = log_in(file, namespace, ca, lambda new: Session(new).verified()), Screen(as_json=as_json)
+    try:
+        if renewed := renew_logins(Session(done)):
+            screen.say(f"your runs save with this grant from now on: {', '.join(renewed)}")
+    except InfraError as error:
+        screen.say(f"your runs keep their earlier grant. {error.brief}")
     text = f"{done.person} is logged in to {done.platform}, namespace {done.namespace}, until {done.expires[:10]}."
-    Screen(as_json=as_json).answer({key: value for key, value in asdict(done).items() if key != "variables"}, text)
+    screen.answer({key: value for key, value in asdict(done).items() if key != "variables"}, text)
 
 
 @app.command()
@@ -82,36 +88,53 @@ def run(
     again: str = typer.Option(
         "", "--again", metavar="ID", help="Repeat a run, or the one that made models:/NAME/NUMBER."
     ),
+    resume: str = typer.Option(
+        "", "--resume", metavar="ID", help="Start with that run's files. Without a command, go on with its own."
+    ),
+    save_limit: str | None = shared.SAVE_LIMIT,
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
     as_json: bool = shared.JSON,
 ) -> int:
     """Run a command on the platform, with this project's files.
 
-    Its log and the folder outputs/ are kept. The exit code is the command's.
+    Its log, and what it writes in the project's folder, are kept. The exit code is the command's.
 
     Example:  mlops run --gpus 1 -- python train.py --epochs 3
     """
     sizes: dict[str, Any] = shared.sizes(gpus, cpus, memory, time, priority) | ({"nodes": nodes} if nodes else {})
+    sizes |= shared.save_limit(save_limit)
     around = shared.surroundings(env, secret, image, python, packages)
     around["data"] = shared.data_sets(data)
-    if again and (command or packages or experiment or any(around.values())):
+    is_changed = packages or experiment or any(around.values())
+    if again and resume:
+        raise UsageError("--again and --resume exclude each other", remedy=f"To go on: mlops run --resume {resume}")
+    if again and (command or is_changed):
         raise UsageError(
             "--again repeats a run as it was", remedy="Change only its GPUs, CPUs, memory, nodes, time or priority."
         )
+    if resume and is_changed and not command:
+        remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority, or give the command too."
+        raise UsageError("--resume without a command goes on with the run as it was", remedy=remedy)
     if command and command[0].endswith(".py") and "/" not in command[0] and Path(command[0]).is_file():
         raise UsageError(f"{command[0]} is no command", remedy=f"Put `python` before it: python {shlex.join(command)}")
-    if not again and not command:
+    if not (again or resume or command):
         raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
     from mlops_infra.client.attached import announce, conclude, follow
     from mlops_infra.client.follow import Follower
     from mlops_infra.client.objects import Recipe
-    from mlops_infra.client.runs import run_of
+    from mlops_infra.client.runs import find_run, run_of
     from mlops_infra.client.submit import Submission
 
     session, screen = shared.session(), Screen(as_json=as_json)
-    asked = Recipe(command=command or [], experiment=experiment, **sizes, **around)
-    new = Submission.again(session, again, sizes) if again else Submission.of_tree(session, asked, packages, screen.say)
+    earlier = find_run(session, again or resume) if again or resume else None
+    if earlier and not command:
+        new = Submission.again(session, earlier, sizes, screen.say)
+    else:
+        asked = Recipe(command=command or [], experiment=experiment, **sizes, **around)
+        new = Submission.of_tree(session, asked, packages, screen.say)
+    if earlier and resume:
+        new.resume(earlier, has_own_limit=save_limit is not None)
     if dry_run:
         screen.objects(new.draft())
         return 0
@@ -138,6 +161,7 @@ def notebook(
     python: str = shared.PYTHON,
     image: str = shared.IMAGE,
     experiment: str = shared.EXPERIMENT,
+    save_limit: str | None = shared.SAVE_LIMIT,
     port: int = typer.Option(0, "--port", min=0, max=65535, show_default=False, help="The port on this machine."),
     browser: bool = typer.Option(True, help="Open the browser."),
     detach: bool = shared.DETACH,
@@ -151,6 +175,7 @@ def notebook(
     fields = shared.sizes(gpus, cpus, memory, time, priority) | shared.surroundings(
         env, secret, image, python, packages
     )
+    fields |= shared.save_limit(save_limit)
     fields["data"] = shared.data_sets(data)
     if id_ and (any(fields.values()) or packages or detach or dry_run):
         raise UsageError("A notebook that runs cannot be changed", remedy=f"mlops notebook {id_}")
@@ -183,12 +208,12 @@ def ps(
 ) -> None:
     """List runs, notebooks and endpoints, and say why a run waits."""
     from mlops_infra.client.gpus import gpu_queue
-    from mlops_infra.client.runs import own_jobs, with_reasons
+    from mlops_infra.client.runs import all_runs, own_jobs
     from mlops_infra.client.serve import list_endpoints
 
     session = shared.session()
     jobs = own_jobs(session)
-    runs = [one for one in with_reasons(session, jobs) if all_ or not one.has_ended]
+    runs = [one for one in all_runs(session, jobs) if all_ or not one.has_ended]
     Screen(as_json=as_json).listing(runs, list_endpoints(session), gpu_queue(session, jobs) if all_ else None)
 
 
@@ -274,14 +299,23 @@ def pull(
     ),
     overwrite: bool = typer.Option(False, "--overwrite", help="Replace files that have other content here."),
     as_json: bool = shared.JSON,
-) -> None:
-    """Fetch the outputs of a run, or the files of a notebook."""
+) -> int:
+    """Fetch the files that a run or a notebook has written."""
     from mlops_infra.client.pull import pull as fetch
-    from mlops_infra.client.runs import find_run
+    from mlops_infra.client.runs import find_run, notes_by_run, wait_until_saved
+    from mlops_infra.client.saved import unsaved_error
 
-    session = shared.session()
-    files = [str(path) for path in fetch(session, find_run(session, id_), to, overwrite=overwrite)]
-    Screen(as_json=as_json).answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
+    session, screen = shared.session(), Screen(as_json=as_json)
+    run = find_run(session, id_)
+    if run.has_ended:
+        wait_until_saved(session, [run], screen.say)
+    notes = notes_by_run(session).get(run.id, [])
+    pulled = fetch(session, run, to, overwrite=overwrite)
+    files = [str(path) for path in pulled.files]
+    screen.answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
+    if left_out := pulled.kept.left_out():
+        screen.say(left_out)
+    return screen.warn(unsaved_error(run, notes, pulled.loss()))
 
 
 @app.command()
@@ -289,9 +323,10 @@ def stop(
     names: list[str] = typer.Argument(..., metavar="ID | ENDPOINT..."),
     yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask before an endpoint or another person's run ends."),
     as_json: bool = shared.JSON,
-) -> None:
+) -> int:
     """Stop runs and notebooks, or remove endpoints."""
     from mlops_infra.client import runs
+    from mlops_infra.client.saved import after_stop
     from mlops_infra.client.serve import list_endpoints, remove
 
     session, screen = shared.session(), Screen(as_json=as_json)
@@ -304,9 +339,17 @@ def stop(
             raise UsageError(f"This ends {', '.join(serious)}", remedy="Add --yes.")
         if not screen.agrees(f"End {', '.join(serious)}?"):
             raise Declined
-    states = {one.id: runs.stop(session, one).state for one in found}
+    stopped = [runs.stop(session, run) for run in found]
+    states = {run.id: run.state for run in stopped}
     for name in endpoints:
         remove(session, name)
         states[name] = "removed"
     runs.wait_until_saved(session, found, screen.say)
     screen.answer(states, "\n".join(f"{name}: {state}" for name, state in states.items()))
+    code = 0
+    for run in (run for run in stopped if run.kind != "release"):
+        kept, error = after_stop(session, run)
+        if kept:
+            screen.say(kept)
+        code = screen.warn(error) or code
+    return code

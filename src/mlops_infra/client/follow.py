@@ -15,7 +15,7 @@ from mlops_infra.client.pod import log
 from mlops_infra.client.pod.job import ID, RESULT, has_ended
 from mlops_infra.client.pod.tracking import log_name
 from mlops_infra.client.pod.web import Json, RequestError
-from mlops_infra.client.runs import Run, run_of, with_reasons
+from mlops_infra.client.runs import Run, notes_by_run, run_of, with_notes, with_reasons
 from mlops_infra.client.session import Session
 from mlops_infra.errors import UnreachableError
 
@@ -40,9 +40,13 @@ class Follower:
                 job = self._look()
                 is_reported = job and RESULT in job["metadata"]["annotations"] and job["spec"]["completions"] == 1
                 if self.run.has_ended and (is_reported or not self.pods):
-                    self.show_stored()
-                    return
-                if job and time.monotonic() - explained > 5:
+                    noted = with_notes(self.run, notes_by_run(self.session))
+                    if noted.state != "saving":
+                        self.show_stored()
+                        self.run = noted
+                        return
+                    self._tell(f"the program has ended, and {noted.reason}")
+                elif job and time.monotonic() - explained > 5:
                     self._explain(job)
                     explained = time.monotonic()
             except (UnreachableError, RequestError) as error:
@@ -88,7 +92,9 @@ class Follower:
         is_between = (
             self._shown and not self.pods and not job["spec"].get("suspend") and not job["status"].get("failed")
         )
-        self._tell(f"waiting: {self.run.reason}" if self.run.state == "waiting" and not is_between else "")
+        # A pod that waits for the platform says so in its log.
+        is_news = self.run.state == "waiting" and not is_between and not (self.pods and run_of(job).reason)
+        self._tell(f"waiting: {self.run.reason}" if is_news else "")
         if self.run.state == "running" and not self._is_live:
             self.show_stored()  # A viewer may not connect to pods.
 

@@ -58,6 +58,9 @@ def _explained(error: Exception) -> InfraError:
     if "CERTIFICATE_VERIFY_FAILED" in error.message:
         remedy = "If your site has its own CA: mlops login FILE --ca CA-FILE"
         return InfraError(f"The certificate of {error.url} is not trusted", details=error.message, remedy=remedy)
+    if "store is full" in error.message:
+        remedy = "Ask who runs the platform for `mlops-infra ml status`, and try again when there is room."
+        return InfraError("The object store is full", details=error.message, remedy=remedy)
     if 0 < error.status < 500:
         return InfraError("MLflow refuses this", details=error.message, remedy=NEW_GRANT * (error.status in (401, 403)))
     remedy = "Try again. If your network and DNS work, ask who runs the platform for `mlops-infra ml status`."

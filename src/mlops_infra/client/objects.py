@@ -11,8 +11,11 @@ from dataclasses import asdict, dataclass, field
 from functools import cache
 from pathlib import Path
 
+from mlops_infra.client.pod.api import GROUPS
+from mlops_infra.client.pod.budget import DEFAULT_LIMIT
 from mlops_infra.client.pod.environment import CONTROL, DRIVER
-from mlops_infra.client.pod.job import GROUPS, ID
+from mlops_infra.client.pod.job import ID
+from mlops_infra.client.pod.program import shell_script
 from mlops_infra.client.pod.web import Json
 
 SETTINGS = "mlops-workbench"
@@ -25,32 +28,6 @@ GRACE = 240
 """The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
 _RETRIES = 20
 """How often a run may lose its node."""
-_CONTROL = CONTROL.as_posix()
-_PROGRAM = f"""\
-trap 'exit 143' TERM
-echo "$(nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>&1)" >{DRIVER.as_posix()}
-until [ -e {_CONTROL}/start ]; do sleep 0.05; done
-. {_CONTROL}/start
-exec >{_CONTROL}/output 2>&1
-"$@" &
-program=$!
-tenths=$((MLOPS_GRACE_SECONDS * 10)) others=$program
-[ $$ != 1 ] || others=-1
-trap ': >{_CONTROL}/stopped' TERM
-wait $program; code=$?
-if [ -e {_CONTROL}/stopped ]; then
-  for whom in $program $others; do
-    kill -TERM $whom
-    while kill -0 $whom && [ $((tenths -= 1)) -gt 0 ]; do sleep 0.1; done
-  done
-  kill -KILL $others; wait $program; code=$?
-fi 2>/dev/null
-echo $code >{_CONTROL}/exit
-exit $code
-"""
-"""Runs the program when the agent has prepared all, in any image with a shell.
-
-SIGTERM goes to the program, and then to what it leaves behind, such as the Python of a shell script."""
 _VARIABLES = {
     # torch asks for the user's name, and a replica's user ID has none in /etc/passwd.
     "USER": "mlops",
@@ -72,7 +49,8 @@ _VARIABLES = {
 class Recipe:
     """All that is needed to repeat a run. It is stored with the run, and has only the names of secrets.
 
-    `code` and `model` are paths of artifacts. `needs` is None with an `image`. `saved` is the folder that is kept.
+    `code` and `model` are paths of artifacts. `needs` is None with an `image`. `saved` is the folder whose
+    content `pull` puts at the top.
     """
 
     kind: str = "run"
@@ -81,6 +59,12 @@ class Recipe:
     model: str = ""
     folder: str = "."
     saved: str = ""
+    save_limit: int = DEFAULT_LIMIT
+    """The most bytes that are kept outside `outputs/`."""
+    ignored: dict[str, str] = field(default_factory=dict)
+    """The text of each `.mlopsignore`, by its folder."""
+    resumes: dict[str, str] | None = None
+    """The run with whose files this one starts, as the fields of `pod.resume.Earlier`."""
     needs: Json | None = None
     python: str = ""
     image: str = ""
@@ -206,7 +190,7 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
 
 
 def _mount_folders(spec: Json, program: Json, recipe: Recipe, settings: Json) -> None:
-    """Only the program gets them, so the agent never saves what a link in outputs/ to one of them leads to."""
+    """Mounts the team's folders and the data sets. Only the program gets them, so the agent never saves their files."""
     mounts, claims = program["volumeMounts"], settings.get("claims", {})
     spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in claims)
     mounts += ({"name": name, "mountPath": path} for name, path in claims.items())
@@ -226,8 +210,9 @@ def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) ->
     )
     own = {"POD": "metadata.name", "NAMESPACE": "metadata.namespace", "NODE": "spec.nodeName"}
     for_uv = {key: value for key, value in recipe.env.items() if not key.startswith(("MLFLOW_", "PYTHON", "PATH"))}
-    agent = container("agent", image, own_program("agent"), site | for_uv, name, **own)
-    agent["volumeMounts"].append({"name": "run", "mountPath": "/etc/mlops/run"})
+    own_s3 = {"MLOPS_OWN_S3": settings["variables"].get("AWS_ENDPOINT_URL", "")}
+    agent = container("agent", image, own_program("agent"), site | for_uv | own_s3, name, **own)
+    agent["volumeMounts"] += ({"name": volume, "mountPath": f"/etc/mlops/{volume}"} for volume in ("run", "login"))
     tags = {"mlops.id": about["id"], **{key: value for key, value in recipe.tags.items() if ".git." in key}}
     env = site | {"MLOPS_RUN": about["id"], "MLFLOW_RUN_CONTEXT": json.dumps(tags)}
     env |= {"MLFLOW_EXPERIMENT_ID": about["experiment_id"]} if "MLFLOW_EXPERIMENT_NAME" not in recipe.env else {}
@@ -236,7 +221,7 @@ def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) ->
     program = container(
         "program",
         recipe.image or image,
-        ["sh", "-c", _PROGRAM, "sh", *recipe.command],
+        ["sh", "-c", shell_script(CONTROL, DRIVER), "sh", *recipe.command],
         env | recipe.env,
         name,
         MLOPS_POD="metadata.name",
@@ -247,9 +232,12 @@ def job(recipe: Recipe, about: Json, settings: Json, gpu: str, release: Json) ->
     if not release:
         _mount_folders(template["spec"], program, recipe, settings)
     run = asdict(recipe) | about | release | {"cache_size": settings["cache_size"]}
+    run["has_node_keeper"] = settings.get("has_node_keeper", False)
     template["metadata"]["annotations"]["mlops/run"] = json.dumps(run)
     file = {"path": "run.json", "fieldRef": {"fieldPath": "metadata.annotations['mlops/run']"}}
     template["spec"]["volumes"].append({"name": "run", "downwardAPI": {"items": [file]}})
+    login = [{"key": key, "path": key} for key in ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD")]
+    template["spec"]["volumes"].append({"name": "login", "secret": {"secretName": name, "items": login}})
     template["spec"] |= {"restartPolicy": "Never", "serviceAccountName": "mlops-release" if release else "mlops-run"}
     spec = {
         "completionMode": "Indexed",

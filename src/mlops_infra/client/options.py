@@ -36,6 +36,9 @@ EXPERIMENT = typer.Option(
 DATA = typer.Option(
     [], "--data", metavar="s3://BUCKET/PATH:FOLDER", help="A read-only folder from the node's cache (repeatable)."
 )
+SAVE_LIMIT = typer.Option(
+    None, "--save-limit", metavar="SIZE", help="The most that is kept outside outputs/, such as 20G. Default: 5G."
+)
 Priority = Literal["low", "normal", "high"]
 PRIORITY = typer.Option(None, "--priority", help="Its place among your team's runs. Default: normal.")
 DETACH = typer.Option(False, "--detach", "-d", help="Print the id, and return at once.")
@@ -54,6 +57,20 @@ def seconds_of(text: str, option: str) -> int:
     return seconds
 
 
+def _bytes_of(text: str) -> int | None:
+    found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?) ?([MGT])I?B?", text.upper())
+    return int(float(found[1]) * 1024 ** (2 + "MGT".index(found[2]))) if found else None
+
+
+def save_limit(text: str | None) -> dict[str, Any]:
+    """The field of a recipe that `--save-limit` sets."""
+    if text is None:
+        return {}
+    if (limit := 0 if text == "0" else _bytes_of(text)) is None:
+        raise UsageError(f"--save-limit {text} is no size", remedy="Write it as 500M, 20G or 0.")
+    return {"save_limit": limit}
+
+
 def sizes(
     gpus: int | None, cpus: float | None, memory: str | None, time: str | None = None, priority: str | None = None
 ) -> dict[str, Any]:
@@ -61,8 +78,7 @@ def sizes(
     if cpus is not None and math.isnan(cpus):
         raise UsageError("--cpus takes a number")
     if memory is not None:
-        found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?) ?([MGT])I?B?", memory.upper())
-        if not found or (mebibytes := int(float(found[1]) * 1024 ** "MGT".index(found[2]))) < 16:
+        if (mebibytes := (_bytes_of(memory) or 0) // 2**20) < 16:
             raise UsageError(f"--memory {memory} is no size of at least 16M", remedy="Write it as 512M or 16G.")
         memory = f"{mebibytes}Mi" if mebibytes % 1024 else f"{mebibytes // 1024}Gi"
     given = {

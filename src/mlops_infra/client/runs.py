@@ -5,13 +5,15 @@ from __future__ import annotations
 import json
 import re
 import time
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from decimal import Decimal
 
 from mlops_infra.client.objects import ABOUT, GRACE
-from mlops_infra.client.pod.job import ID, RESULT, conditions, has_ended
+from mlops_infra.client.pod.job import ID, RESULT, WAITS, conditions, has_ended
+from mlops_infra.client.pod.notes import Note, read_notes
 from mlops_infra.client.pod.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.client.pod.web import Json, RequestError
 from mlops_infra.client.session import Session
@@ -26,7 +28,10 @@ _UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """`state` is waiting, running, finished, failed or stopped. `reason` says why it waits or has failed."""
+    """`state` is waiting, running, saving, finished, failed or stopped. `reason` says why it waits or has failed.
+
+    A run is `saving` when its program has ended, and its last files still wait on its node.
+    """
 
     id: str
     kind: str
@@ -49,7 +54,7 @@ class Run:
 
     @property
     def has_ended(self) -> bool:
-        return self.state not in ("waiting", "running")
+        return self.state not in ("waiting", "running", "saving")
 
 
 def run_of(job: Json) -> Run:
@@ -63,11 +68,46 @@ def run_of(job: Json) -> Run:
             run, state=state, exit_code=result["exit_code"], reason=result["problem"], remedy=result["remedy"]
         )
     if failure := holding.get("Failed") or holding.get("FailureTarget"):
-        run = replace(run, state="failed", remedy=f"mlops run --again {run.id}")
+        run = replace(run, state="failed", remedy=f"To go on from its files: mlops run --resume {run.id}")
         if failure["reason"] == "DeadlineExceeded":
-            return replace(run, exit_code=_TIMED_OUT, reason="Its time is up.", remedy="Give it more with --time.")
+            remedy = f"To go on from its files: mlops run --resume {run.id} --time SPAN"
+            return replace(run, exit_code=_TIMED_OUT, reason="Its time is up.", remedy=remedy)
         return replace(run, exit_code=1, reason="Its pods were lost too often.")
-    return replace(run, state="finished", exit_code=0) if holding.keys() & {"Complete", "SuccessCriteriaMet"} else run
+    if holding.keys() & {"Complete", "SuccessCriteriaMet"}:
+        return replace(run, state="finished", exit_code=0)
+    return replace(run, state="waiting", reason=notes[WAITS]) if WAITS in notes else run
+
+
+def notes_by_run(session: Session) -> dict[str, list[Note]]:
+    """The notes about files that wait on a node or were lost there, by the id of their run."""
+    found: dict[str, list[Note]] = {}
+    for note in read_notes(session.api):
+        found.setdefault(note.origin.id, []).append(note)
+    return found
+
+
+def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
+    """Returns a run as it is if its unsaved files are taken into account."""
+    now = time.time()
+    if not (own := notes.get(run.id)):
+        return run
+    note = min(own, key=lambda note: note.has_expired(now))
+    if not run.has_ended:
+        is_news = note.why and not note.has_expired(now) and run.state == "running"
+        return replace(run, reason=note.text(now)) if is_news else run
+    if not note.has_expired(now):
+        return replace(run, state="saving", gpus=0, exit_code=None, reason=note.text(now), remedy="")
+    if run.state == "finished":
+        run = replace(run, state="failed", exit_code=1)
+    return replace(run, reason=f"Not all results were saved: {note.text(now)}. {run.reason}".strip())
+
+
+def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
+    """The runs of these Jobs, and the stopped ones that have left files on a node."""
+    notes = notes_by_run(session)
+    runs = {run.id: run for run in with_reasons(session, jobs)}
+    runs |= {id_: _noted(found[0]) for id_, found in notes.items() if id_ not in runs}
+    return [with_notes(run, notes) for run in runs.values()]
 
 
 def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
@@ -89,6 +129,10 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
     reasons |= _mount_failures(session, own)
 
     def explained(run: Run) -> Run:
+        if run.reason and run.job not in reasons:
+            return run
+        if run.reason and "has given its GPUs back" in reasons[run.job]:
+            return replace(run, reason=f"{run.reason}; {reasons[run.job]}")
         why = reasons.get(run.job) or why_not_running(
             session.namespace, run.job, [p for p in own if p.owner == run.job]
         )
@@ -154,12 +198,14 @@ def find_run(session: Session, name: str) -> Run:
             if (namespace := job["metadata"]["namespace"]) != session.namespace:
                 raise InfraError(f"{asked} is in another namespace", remedy=f"export MLOPS_NAMESPACE={namespace}")
             return run_of(job)
-        experiments = [
-            one["experiment_id"] for one in tracking.post("experiments/search", max_results=10_000)["experiments"]
-        ]
+        # MLflow may be away while files wait on a node.
+        if notes := [note for note in notes_by_run(session).get(name, ()) if not note.has_expired(time.time())]:
+            return _noted(notes[0])
+        listed = tracking.post("experiments/search", max_results=10_000).get("experiments", ())
+        experiments = [experiment["experiment_id"] for experiment in listed]
         ours = f"tags.`mlops.id` = '{name}' and tags.`mlops.kind` like '%'"
-        for found in tracking.post("runs/search", experiment_ids=experiments, filter=ours).get("runs", ()):
-            return _recorded(found)
+        if experiments and (found := tracking.post("runs/search", experiment_ids=experiments, filter=ours).get("runs")):
+            return _recorded(found[0])
     raise InfraError(
         f"No run of `mlops` was found for {asked}", remedy="Give its whole id, from `mlops ps --all` or from MLflow."
     )
@@ -167,21 +213,37 @@ def find_run(session: Session, name: str) -> Run:
 
 def stop(session: Session, run: Run) -> Run:
     """The program gets SIGTERM, and what it writes before it ends is still saved."""
-    if run.has_ended:
+    if run.state not in ("waiting", "running"):
         return run
     session.api("DELETE", f"jobs/{run.job}", propagationPolicy="Background")
-    session.tracking.end(run.run, "KILLED")
+    # A run must be stoppable while MLflow is away. If it has a pod, that or the node's keeper tells MLflow later.
+    with suppress(RequestError):
+        session.tracking.end(run.run, "KILLED")
     return replace(run, state="stopped", reason="")
 
 
 def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str], None]) -> None:
-    """Waits until the pods of these stopped runs have ended, so that `pull` gets their last files."""
-    for seconds in range(GRACE + 10 if runs else 0):
-        if all(map(has_ended, session.items("pods", f"{ID} in ({','.join(run.id for run in runs)})"))):
-            return
+    """Waits until the pods of these stopped runs have ended, so that `pull` gets their last files.
+
+    It also waits for an upload that a node's keeper finishes, unless that has met an obstacle.
+    """
+    if not runs:
+        return
+    ids = [run.id for run in runs]
+    for seconds in range(GRACE + 10):
+        if all(map(has_ended, session.items("pods", f"{ID} in ({','.join(ids)})"))):
+            notes = (note for id_, found in notes_by_run(session).items() if id_ in ids for note in found)
+            if all(note.why or note.is_lost or time.time() > note.time + GRACE for note in notes):
+                return
         if seconds == 5:
             say(f"waiting up to {GRACE} s for the program to end, and for its last files")
         time.sleep(1)
+
+
+def _noted(note: Note) -> Run:
+    """Returns the run of a note, whose Job is gone."""
+    known = {key: value for key, value in asdict(note.origin).items() if key in Run.__annotations__}
+    return Run(**known, gpus=0, state="stopped")
 
 
 def _recorded(found: Json) -> Run:

@@ -10,6 +10,7 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
 
 if TYPE_CHECKING:
@@ -32,6 +33,15 @@ class Screen:
     def say(self, text: str) -> None:
         write(sys.stderr, "\n" * bool(self._open_line) + style_for(sys.stderr).dim(f"mlops: {text}") + "\n")
         self._open_line = ""
+
+    def warn(self, error: InfraError | None) -> int:
+        """Shows an error that comes after the answer, if there is one. Returns the exit code."""
+        if error is None:
+            return ExitCode.DONE
+        from mlops_infra.ui.errors import show
+
+        show(error, err=sys.stderr)
+        return error.exit_code
 
     def agrees(self, question: str) -> bool:
         write(sys.stderr, f"\n{question} [y/N] ")

@@ -38,6 +38,7 @@ def serve(
     packages: list[str] = shared.WITH,
     python: str = shared.PYTHON,
     image: str = shared.IMAGE,
+    resume: str = typer.Option("", "--resume", metavar="ID", help="Add the files of that run to the project's."),
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
     as_json: bool = shared.JSON,
@@ -54,12 +55,15 @@ def serve(
     is_model = len(what) == 1 and what[0].startswith("models:")
     if (port or health) if is_model else not (name and port):
         raise UsageError("Give models:/NAME@ALIAS, or else --name, --port and a command", remedy="mlops serve --help")
+    if is_model and resume:
+        raise UsageError("--resume is for your own server", remedy="A model of MLflow has its files. Leave it out.")
     if (most := max_replicas or replicas * (1 if gpus else 2)) < replicas:
         raise UsageError(f"--max-replicas is below the {replicas} of --replicas")
     from mlops_infra.client import serve as endpoints
     from mlops_infra.client.attached import announce, conclude, follow
     from mlops_infra.client.follow import Follower
     from mlops_infra.client.objects import Recipe
+    from mlops_infra.client.runs import find_run
     from mlops_infra.client.serving_objects import Serving
     from mlops_infra.client.submit import Submission
 
@@ -81,6 +85,8 @@ def serve(
         new = endpoints.of_model(session, what[0], serving.name, asked, packages)
     else:
         new = Submission.of_tree(session, asked, packages, screen.say)
+    if resume:
+        new.resume(find_run(session, resume), has_own_limit=False)
     if dry_run:
         screen.objects(*endpoints.plan_release(new, serving)["serving"].values())
         return 0

@@ -21,7 +21,7 @@ import kr8s.asyncio
 
 from mlops_infra.client.login import NEW_GRANT, Login
 from mlops_infra.client.objects import SETTINGS
-from mlops_infra.client.pod.job import content_type, path_of
+from mlops_infra.client.pod.api import content_type, path_of
 from mlops_infra.client.pod.tracking import Tracking
 from mlops_infra.client.pod.web import Json
 from mlops_infra.errors import InfraError, UnreachableError

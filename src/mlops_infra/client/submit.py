@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import posixpath
@@ -18,14 +17,18 @@ from functools import cached_property
 from pathlib import Path
 
 from mlops_infra.client import objects
+from mlops_infra.client.code import Code
 from mlops_infra.client.gpus import refuse_without_queue
+from mlops_infra.client.login import home
 from mlops_infra.client.objects import Recipe, made
 from mlops_infra.client.pod.job import RunError
+from mlops_infra.client.pod.resume import Earlier
 from mlops_infra.client.pod.source import Source
 from mlops_infra.client.pod.tracking import artifact_path
 from mlops_infra.client.pod.web import Json, RequestError
 from mlops_infra.client.project import dependencies, own_experiment, python_named
-from mlops_infra.client.runs import find_run
+from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_of, wait_until_saved
+from mlops_infra.client.saved import Kept
 from mlops_infra.client.session import ExistsError, Session
 from mlops_infra.client.tree import read_tree
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
@@ -34,23 +37,52 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
 
 _LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+_OLDER_PLATFORM = (
+    "this platform is older than your `mlops`: MLflow's page does not show a run's files, and they cannot wait on a "
+    "node while the store is away. Ask who runs it to upgrade mlops-infra, and to run `mlops-infra up`."
+)
+
+
+def recipe_of(session: Session, run: Run) -> Recipe:
+    fields = json.loads(session.tracking.download(f"{run.artifacts}/mlops.json"))
+    if fields.keys() - Recipe.__annotations__.keys():
+        raise InfraError(f"A newer `mlops` has started {run.id}", remedy="Upgrade yours.")
+    return Recipe(**fields)
+
+
+def renew_logins(session: Session) -> list[str]:
+    """Gives this person's unfinished runs the present grant, with which they save. Returns their ids."""
+    renewed = []
+    for job in own_jobs(session):
+        if (run := run_of(job)).person == session.login.person and not run.has_ended:
+            # The run's own secrets may be the keys of another store.
+            own = json.loads(job["spec"]["template"]["metadata"]["annotations"]["mlops/run"])["secrets"]
+            logins = {key: value for key, value in _logins(session).items() if key not in own}
+            session.api("PATCH", f"secrets/{run.job}", {"stringData": logins})
+            renewed.append(run.id)
+    return renewed
+
+
+def _logins(session: Session) -> dict[str, str]:
+    return {key: value for key, value in session.login.variables.items() if key in _LOGINS}
 
 
 @dataclass
 class Submission:
-    """A run before it starts. `archive` is new code, and `locked` the versions of the run that it repeats."""
+    """A run before it starts. `code` is new code, and `locked` the versions of the run that it repeats."""
 
     session: Session
     recipe: Recipe
-    archive: bytes = field(default=b"", repr=False)
+    code: Code | None = None
     locked: bytes | None = None
+    say: Callable[[str], None] = lambda _: None
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
 
     @classmethod
     def of_tree(cls, session: Session, asked: Recipe, more: Sequence[str], say: Callable[[str], None]) -> Submission:
         """A run of the working tree around the current folder. `more` are packages besides the project's."""
-        tree = read_tree(Path.cwd(), with_outputs=asked.kind == "release")
+        tree = read_tree(Path.cwd(), with_outputs=asked.kind == "release", memory=home() / "trees")
         for name, why in tree.left_out.items():
             if Path(name).is_relative_to(tree.folder) or Path(tree.folder).is_relative_to(Path(name).parent):
                 say(f"{name} is left out: {why}")
@@ -68,23 +100,50 @@ class Submission:
             asked,
             folder=tree.folder,
             saved="." if asked.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
+            ignored=tree.ignore_files(),
             needs=needs,
             python=python and python_named(asked.python or python, "--python" if asked.python else "The project"),
             experiment=experiment,
             is_continued=own in ("", experiment) or (own is None and asked.kind == "run" and bool(asked.experiment)),
             tags={"mlops.command": shlex.join(asked.command), **tree.origin(), **asked.tags},
         )
-        return cls(session, recipe, tree.archive())
+        return cls(session, recipe, Code(tree), say=say)
 
     @classmethod
-    def again(cls, session: Session, name: str, changes: Json) -> Submission:
-        run, tracking = find_run(session, name), session.tracking
-        recipe = Recipe(**json.loads(tracking.download(f"{run.artifacts}/mlops.json")))
+    def again(cls, session: Session, run: Run, changes: Json, say: Callable[[str], None]) -> Submission:
+        """A run with the code, the packages and the command of an earlier one."""
+        tracking, recipe = session.tracking, recipe_of(session, run)
         if recipe.kind != "run":
             raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
         is_resolved = "requirements.lock" in tracking.entries(run.artifacts)
         locked = tracking.download(f"{run.artifacts}/requirements.lock") if is_resolved else None
-        return cls(session, replace(recipe, **changes, tags=recipe.tags | {"mlops.repeats": run.id}), locked=locked)
+        repeated = replace(recipe, **changes, tags=recipe.tags | {"mlops.repeats": run.id})
+        return cls(session, repeated, locked=locked, say=say)
+
+    def resume(self, run: Run, *, has_own_limit: bool) -> None:
+        """Has this run start with the files of an earlier one. Raises InfraError if that has none, or still runs."""
+        session, say = self.session, self.say
+        if run.state in ("waiting", "running"):
+            remedy = f"Wait for its end with `mlops logs -f {run.id}`, or end it with `mlops stop {run.id}`."
+            raise InfraError(f"{run.id} has not ended, so its files still change", remedy=remedy)
+        wait_until_saved(session, [run], say)
+        earlier, kept = recipe_of(session, run), Kept.of(session, run)
+        has_files = (
+            kept.saved or "outputs" in session.tracking.entries(run.artifacts) or run.id in notes_by_run(session)
+        )
+        if has_files:
+            resumes = asdict(Earlier(run.id, run.artifacts, earlier.saved))
+        elif earlier.resumes:
+            resumes = earlier.resumes  # It has ended before its program started.
+        else:
+            raise InfraError(f"{run.id} has saved no files", remedy=f"To start it anew: mlops run --again {run.id}")
+        if loss := kept.loss():
+            say(f"{run.id}: {loss}")
+        if earlier.folder != self.recipe.folder:
+            say(f"{run.id} ran in the project's folder {earlier.folder}, and its files keep their places there")
+        limit = self.recipe.save_limit if has_own_limit else earlier.save_limit
+        tags = {key: value for key, value in self.recipe.tags.items() if key != "mlops.repeats"}
+        self.recipe = replace(self.recipe, resumes=resumes, save_limit=limit, tags=tags | {"mlops.resumes": run.id})
 
     @cached_property
     def nodes(self) -> list[Node]:
@@ -146,11 +205,13 @@ class Submission:
         """Creates the Job, and returns it."""
         session, tracking = self.session, self.session.tracking
         self.draft(release)
-        if self.archive:
-            code = f"{self.experiment_id}/code/{hashlib.sha256(self.archive).hexdigest()}/code.tar.gz"
-            self.recipe = replace(self.recipe, code=code)
+        if self.recipe.kind != "release" and not session.settings.get("has_node_keeper"):
+            self.say(_OLDER_PLATFORM)
         with ThreadPoolExecutor() as pool:
-            uploads = [pool.submit(self._store_code), pool.submit(self._store_programs)]
+            uploads = [pool.submit(self._store_programs)]
+            if self.code:
+                self.recipe = replace(self.recipe, code=self.code.path_in(self.experiment_id))
+                self.code.store(tracking, self.experiment_id, self.say)
             about = self._record()
             try:
                 files = {
@@ -185,10 +246,6 @@ class Submission:
             except RunError as error:
                 raise InfraError(error.args[0].rstrip("."), remedy=error.args[1]) from None
 
-    def _store_code(self) -> None:
-        if self.archive and not self.session.tracking.entries(posixpath.dirname(self.recipe.code)):
-            self.session.tracking.upload(self.recipe.code, self.archive)
-
     def _store_programs(self) -> None:
         with suppress(ExistsError):
             self.session.api("POST", "configmaps", objects.programs())
@@ -214,7 +271,7 @@ class Submission:
     def _create(self, job: Json, more_secrets: Mapping[str, str]) -> Json:
         """The Secret comes first, because a pod would wait seconds for it. It goes when the Job goes."""
         session, name = self.session, job["metadata"]["name"]
-        logins = {key: value for key, value in session.login.variables.items() if key in _LOGINS}
+        logins = _logins(session)
         try:
             session.api(
                 "POST", "secrets", made("Secret", name, stringData={**logins, **more_secrets, **self.secret_values()})

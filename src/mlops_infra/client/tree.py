@@ -1,22 +1,22 @@
-"""The working tree as an archive: what git does not ignore, without secrets."""
+"""The working tree: what git does not ignore, without secrets."""
 
 from __future__ import annotations
 
-import gzip
-import io
 import os
 import re
 import subprocess
-import tarfile
 import tempfile
-from collections.abc import Iterator
+import zlib
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
+from mlops_infra.client.tree_files import Files, Part
 from mlops_infra.errors import InfraError
 from mlops_infra.ui.console import size_text
 
-LARGEST = 100 * 2**20
+LARGEST = 2 * 2**30
 _GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", "mlruns/")
 _SECRET_NAME = re.compile(
     r"(^|/)(\.env(\.(?!example$|sample$|template$)[^/]+)?|[^/]+\.(env|kubeconfig|p12|pfx|ppk)|\.envrc|[._]netrc|\.pypirc"
@@ -29,6 +29,9 @@ _SECRET_TEXTS = (
     rb"MLFLOW_TRACKING_PASSWORD\W+[0-9a-f]{48}",
     rb"AGE-SECRET-KEY-1[A-Z0-9]{50}",
 )
+_SECRET_TEXTS_ID = str(zlib.crc32(b"".join(_SECRET_TEXTS)))
+"""What is remembered about a file holds only for these patterns."""
+_SEARCHED = 32 * 2**20
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,27 +40,14 @@ class Tree:
 
     root: Path
     folder: str
-    files: dict[str, bytes]
+    files: Files
     left_out: dict[str, str]
 
-    def archive(self) -> bytes:
-        """The same files always give the same bytes."""
-        packed = io.BytesIO()
-        with gzip.GzipFile("", "wb", 1, packed, mtime=0) as zipped, tarfile.open(fileobj=zipped, mode="w") as tar:
-            for name, content in sorted(self.files.items()):
-                path, entry = self.root / name, tarfile.TarInfo(name)
-                entry.mtime = 946684800  # A wheel cannot hold files from before 1980.
-                if path.is_symlink():
-                    entry.type, entry.linkname = (
-                        tarfile.SYMTYPE,
-                        Path(os.path.relpath(path.resolve(), path.parent)).as_posix(),
-                    )
-                else:
-                    # Windows has no such mode.
-                    is_program = path.stat().st_mode & 0o100 or content.startswith(b"#!")
-                    entry.size, entry.mode = len(content), 0o755 if is_program else 0o644
-                tar.addfile(entry, io.BytesIO(content))
-        return packed.getvalue()
+    def ignore_files(self) -> dict[str, str]:
+        """Returns the text of each `.mlopsignore` by its folder, also of one that git ignores."""
+        folders = {"."} | {name.rpartition("/")[0] or "." for name in self.files}
+        paths = {folder: self.root / folder / ".mlopsignore" for folder in sorted(folders)}
+        return {folder: path.read_text("utf-8", "replace") for folder, path in paths.items() if path.is_file()}
 
     def origin(self) -> dict[str, str]:
         """MLflow's tags for the commit; none outside a repository."""
@@ -75,8 +65,8 @@ def root_of(here: Path) -> Path:
     return here if top != here and _git(here, "check-ignore", ".", may_fail=True) else top
 
 
-def read_tree(here: Path, *, with_outputs: bool = False) -> Tree:
-    """Raises InfraError for a tree that is too large."""
+def read_tree(here: Path, *, with_outputs: bool = False, memory: Path | None = None) -> Tree:
+    """Raises InfraError for a tree that is too large. `memory` is a folder for what is known about large trees."""
     root = root_of(here := here.resolve())
     if root == Path.home().resolve() or root == root.parent:
         raise InfraError(f"All of {root} would be sent", remedy="Change to the project's folder, and run `git init`.")
@@ -85,29 +75,53 @@ def read_tree(here: Path, *, with_outputs: bool = False) -> Tree:
     # Results of earlier runs would be taken for the new run's checkpoints.
     skipped = [] if with_outputs else [f"{folder / 'outputs'}/"]
     skipped += (name.removesuffix("pyvenv.cfg") for name in names if name.endswith("/pyvenv.cfg"))
-    sizes = {name: (root / name).lstat().st_size for name in names if not name.startswith(tuple(skipped))}
-    if (total := sum(sizes.values())) > LARGEST:
-        largest = sorted(sizes, key=sizes.__getitem__, reverse=True)[:5]
-        raise InfraError(
-            f"The working tree has {size_text(total)} in {len(sizes)} files, and at most {size_text(LARGEST)} are sent",
-            details="\n".join(f"{size_text(sizes[name]):>10}  {name}" for name in largest),
-            remedy="Put data into S3, and list it in .gitignore, or in .mlopsignore if git should keep it.",
-        )
-    tree = Tree(root, str(folder), {}, {})
-    for name in sizes:
-        path = root / name
-        if path.is_symlink() and not (path.exists() and path.resolve().is_relative_to(root)):
-            tree.left_out[name] = "the link leads out of the tree"
-            continue
-        if path.is_symlink() and path.is_file() and path.resolve().relative_to(root).as_posix() not in sizes:
-            tree.left_out[name] = "the link leads to a file that is not sent"
-            continue
-        content = path.read_bytes() if path.is_file() else b""
-        if _SECRET_NAME.search(name) or any(re.search(pattern, content) for pattern in _SECRET_TEXTS):
-            tree.left_out[name] = "it may hold secrets"
-        else:
-            tree.files[name] = content
+    statuses = {name: (root / name).lstat() for name in names if not name.startswith(tuple(skipped))}
+    _refuse_too_large({name: status.st_size for name, status in statuses.items()})
+    tree = Tree(root, str(folder), Files(root, statuses, memory), {})
+    for name in statuses:
+        if why := _why_left_out(tree, name, statuses):
+            tree.left_out[name] = why
+    for name in tree.left_out:
+        tree.files.leave_out(name)
     return tree
+
+
+def _refuse_too_large(sizes: Mapping[str, int]) -> None:
+    if (total := sum(sizes.values())) <= LARGEST:
+        return
+    totals = Counter[str]()
+    for name, size in sizes.items():
+        parts = name.split("/")
+        totals.update({"/".join(parts[:depth]) + "/": size for depth in range(1, len(parts))} | {name: size})
+    largest = []
+    for path, _ in Counter({path: size for path, size in totals.items() if "/" not in path[:-1]}).most_common(5):
+        # What has nearly all of a folder's bytes is named in its place.
+        inner = [other for other in totals if other.startswith(path) and totals[other] >= 0.9 * totals[path]]
+        largest.append(max(inner, key=len) if path.endswith("/") else path)
+    raise InfraError(
+        f"The working tree has {size_text(total)} in {len(sizes)} files, and at most {size_text(LARGEST)} are sent",
+        details="\n".join(f"{size_text(totals[path]):>10}  {path}" for path in largest),
+        remedy="Put data into S3, and list it in .gitignore, or in .mlopsignore if git should keep it.",
+    )
+
+
+def _why_left_out(tree: Tree, name: str, listed: Mapping[str, object]) -> str:
+    path, size = tree.root / name, tree.files.size_of(name)
+    if not size and path.is_symlink():
+        if not (path.exists() and path.resolve().is_relative_to(tree.root)):
+            return "the link leads out of the tree"
+        if path.is_file() and path.resolve().relative_to(tree.root).as_posix() not in listed:
+            return "the link leads to a file that is not sent"
+        has_secret = _has_secret(tree.files[name])
+    else:
+        # The parts overlap by more than a secret's beginning.
+        parts = (Part(name, start, min(_SEARCHED + 1024, size - start)) for start in range(0, size, _SEARCHED))
+        has_secret = any(tree.files.remembered(_SECRET_TEXTS_ID, [part], _has_secret) for part in parts)
+    return "it may hold secrets" if has_secret or _SECRET_NAME.search(name) else ""
+
+
+def _has_secret(content: bytes) -> bool:
+    return any(re.search(pattern, content) for pattern in _SECRET_TEXTS)
 
 
 def _listed(root: Path) -> Iterator[str]:

@@ -1,10 +1,13 @@
 """A project's folder, git without the developer's settings, and a stand-in for MLflow's artifacts."""
 
 import os
+import signal
 import subprocess
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
+from stand_in_store import StandInStore
 
 
 @pytest.fixture(autouse=True)
@@ -43,30 +46,14 @@ def write(tmp_path):
     return run
 
 
-class StandInStore(dict):
-    """Stands in for `Tracking`: contents by path. `errors` has what the transfer of a path raises."""
-
-    def __init__(self):
-        self.errors, self.uploads = {}, []
-
-    def files(self, folder):
-        return [path.removeprefix(f"{folder}/") for path in sorted(self) if path.startswith(f"{folder}/")]
-
-    def upload(self, path, content):
-        if path in self.errors:
-            raise self.errors[path]
-        self.uploads.append(path)
-        self[path] = content.read_bytes() if isinstance(content, Path) else content
-
-    def download(self, path, to=None):
-        if path in self.errors:
-            raise self.errors[path]
-        if to:
-            to.parent.mkdir(parents=True, exist_ok=True)
-            to.write_bytes(self[path])
-        return self[path]
-
-    delete = dict.pop
+@pytest.fixture
+def roomy_node(monkeypatch):
+    """A disk whose free space the test sets, and a process that survives a broken lease."""
+    disk = SimpleNamespace(total=100 * 2**30, free=80 * 2**30)
+    monkeypatch.setattr("mlops_infra.client.pod.results.shutil", SimpleNamespace(disk_usage=lambda _: disk))
+    before = signal.signal(signal.SIGIO, signal.SIG_IGN)
+    yield disk
+    signal.signal(signal.SIGIO, before)
 
 
 @pytest.fixture

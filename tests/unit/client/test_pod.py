@@ -1,22 +1,19 @@
 """The programs of a pod, with real files, locks and leases. The store is a stand-in."""
 
 import ast
-import os
-import signal
 import socket
 import sys
 from collections import Counter
+from contextlib import nullcontext
 from pathlib import Path
 from threading import Thread
-from types import SimpleNamespace
 
 import pytest
 
-from mlops_infra.client.pod import log, outputs
+from mlops_infra.client.pod import log
 from mlops_infra.client.pod.environment import check_driver, shared_part
-from mlops_infra.client.pod.job import RunError
+from mlops_infra.client.pod.job import RunError, refuse_another_eviction
 from mlops_infra.client.pod.release import is_bad, refuses_callers
-from mlops_infra.client.pod.web import RequestError
 
 
 @pytest.mark.parametrize("file", sorted(Path(log.__file__).parent.glob("*.py")), ids=lambda file: file.name)
@@ -64,47 +61,6 @@ def test_packages_of_the_tree_are_in_no_shared_environment():
     assert shared_part(shared + "-e .\n../a\nlibs/a\na-1-py3-none-any.whl\na @ file:///a\n") == shared
 
 
-@pytest.fixture
-def kept(write, store, monkeypatch):
-    monkeypatch.setattr(outputs, "time", SimpleNamespace(sleep=lambda _: None))  # a stand-in that does not wait
-    monkeypatch.chdir(write({}))
-    before = signal.signal(signal.SIGIO, signal.SIG_IGN)
-    store["out/old"] = b"whole"
-    folder = outputs.Outputs(store, "out", Path.cwd())
-    folder.restore(is_stored=True)
-    yield folder
-    signal.signal(signal.SIGIO, before)
-
-
-def test_outputs_are_restored_and_only_changes_are_saved(kept, write, store):
-    write({"sub/a": "1", "__pycache__/a": "", "broken": Path("none")})
-    os.mkfifo("pipe")
-    assert kept.save() == kept.save() == {}
-    assert (Path("old").read_bytes(), store.uploads) == (b"whole", ["out/sub/a"])
-
-
-def test_a_checkpoint_goes_only_when_its_successor_is_stored(kept, store):
-    Path("old").rename("new")
-    store.errors["out/new"] = RequestError("", 503, "away")
-    with pytest.raises(RequestError):
-        kept.save()
-    store.errors["out/new"] = RequestError("", 400, "refused")
-    assert (list(kept.save()), list(store)) == (["new"], ["out/old"])
-    store.errors.clear()
-    assert (kept.save(), list(store)) == ({}, ["out/new"])
-
-
-def test_an_open_log_is_saved_but_half_a_checkpoint_is_not(kept, store):
-    with Path("old").open("wb", 0) as checkpoint, Path("log").open("wb", 0) as lines:
-        for _ in range(2):
-            checkpoint.write(b"a")
-            lines.write(b"a")
-            kept.save()
-        assert store == {"out/old": b"whole", "out/log": b"aa"}
-    kept.save()
-    assert store["out/old"] == b"aa"
-
-
 def test_only_the_last_part_of_a_log_is_saved_again(tmp_path, store, monkeypatch, capfd):
     monkeypatch.setattr(log, "LOG_PART", 10)
     lines = log.Log(tmp_path / "log")
@@ -134,23 +90,30 @@ def test_a_full_disk_does_not_stop_the_program():
     assert lines.tail == b"last words"
 
 
-@pytest.mark.parametrize("name", ["old", "old2"])
-def test_a_checkpoint_that_was_cut_short_replaces_nothing(kept, store, name):
-    Path("old").unlink()
-    Path(name).write_text("w")
-    kept.broken_off = Path(name).stat().st_mtime
-    kept.save(is_last=True)
-    assert store == {"out/old": b"whole", f"out/{name}.partial": b"w"}
-
-
-def test_a_linked_folder_is_saved_once(kept, store, tmp_path_factory):
-    ((other := tmp_path_factory.mktemp("other")) / "a#1").write_text("1")
-    for link, target in {"logs": other, "self": ".", "top": "/", other / "loop": other}.items():
-        Path(link).symlink_to(target)
-    kept.save()
-    assert store.keys() == {"out/old", "out/logs/a~231"}
-
-
 @pytest.mark.parametrize(("refused_before", "verdict"), [(0, True), (900, False)])
 def test_a_canary_may_refuse_only_what_was_refused_before(refused_before, verdict):
     assert refuses_callers(Counter(refused=9), Counter(all=100, refused=refused_before)) is verdict
+
+
+def evicted(message, **annotations):
+    return {"metadata": {"annotations": annotations}, "status": {"reason": "Evicted", "message": message}}
+
+
+DISK = "The node was low on resource: ephemeral-storage. Container program was using 8Ki, request is 0"
+MEMORY = "The node was low on resource: memory. Container {} was using 9Gi, request is 1Gi"
+
+
+@pytest.mark.parametrize(
+    ("pods", "problem"),
+    [
+        ([evicted(DISK)] * 2, ""),
+        ([evicted(MEMORY.format("agent"))], ""),
+        ([evicted("Pod was rejected: The node had condition: [DiskPressure].")] * 9, ""),
+        ([evicted(DISK, **{"mlops/fills-disk": "true"})], "ran out of disk space"),
+        ([evicted(MEMORY.format("program"))], "ran out of memory"),
+        ([evicted(DISK)] * 3, "evicted 3 times"),
+    ],
+)
+def test_only_a_run_that_has_exhausted_its_node_stays_evicted(pods, problem):
+    with pytest.raises(RunError, match=problem) if problem else nullcontext():
+        refuse_another_eviction(pods, 1)

@@ -1,45 +1,66 @@
-"""`mlops pull` never loses a local file. The store, the session and the run are stand-ins."""
+"""`mlops pull` brings a whole snapshot, and never loses a local file. The store and the session are stand-ins."""
 
+import json
+import os
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from stand_in_store import ARTIFACTS, AWAY, Pod, contents
 
+from mlops_infra.client.code import Code
 from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.pull import pull
 from mlops_infra.client.tree import read_tree
 from mlops_infra.errors import InfraError
 
+pytestmark = pytest.mark.usefixtures("roomy_node")
+
 
 @pytest.fixture
-def fetch(write, store, monkeypatch):
+def pulled(write, store, monkeypatch):
     monkeypatch.chdir(root := write({"a": "sent", "sub/b": "sent", "link": Path("a")}))
-    store.update({"run/mlops.json": b'{"code": "code"}', "code": read_tree(root).archive()})
+    code = Code(read_tree(root))
+    code.store(store, "1", print)
+    store[f"{ARTIFACTS}/mlops.json"] = json.dumps({"code": code.path_in("1")}).encode()
 
-    def run(*names, kind="notebook", overwrite=False):
-        store.update({f"run/outputs/{name}": b"new" for name in names})
-        about = SimpleNamespace(id="a1", kind=kind, artifacts="run")
+    def run(kind="run", overwrite=False):
+        about = SimpleNamespace(id="a1", kind=kind, artifacts=ARTIFACTS, has_ended=True)
         return pull(SimpleNamespace(tracking=store), about, None, overwrite=overwrite)
 
     return run
 
 
+@pytest.fixture(params=["snapshot", "files of release 0.3"])
+def fetch(request, pulled, store, tmp_path_factory):
+    def run(*names, kind="notebook", overwrite=False):
+        if request.param == "snapshot":
+            pod = Pod(tmp_path_factory.mktemp("pod"), store, saved="." if kind == "notebook" else "outputs")
+            pod.write({name if kind == "notebook" else f"outputs/{name}": "new" for name in names})
+            pod.finish()
+        else:
+            store.update({f"{ARTIFACTS}/outputs/{name}": b"new" for name in names})
+        return pulled(kind, overwrite).files
+
+    return run
+
+
 def files():
-    return {str(one): one.read_bytes() for one in Path().rglob("*") if one.is_file()}
+    return contents(Path())
 
 
 def test_a_run_has_its_own_folder(fetch):
     before = files()
     assert fetch(kind="run") == []
     assert fetch("a", kind="run") == fetch("a", kind="run") == [Path("outputs/a1/a")]
-    assert files() == before | {"outputs/a1/a": b"new"}
+    assert files() == before | {"outputs/a1/a": "new"}
 
 
 def test_a_notebook_replaces_what_it_got_and_keeps_modes_and_links(fetch):
-    Path("a").chmod(0o755)
+    Path("a").chmod(0o700)
     fetch("a", "link", "new/c")
-    assert files() == {"a": b"new", "link": b"new", "new/c": b"new", "sub/b": b"sent"}
-    assert (Path("a").stat().st_mode & 0o777, Path("link").is_symlink()) == (0o755, True)
+    assert files() == {"a": "new", "link": Path("a"), "new/c": "new", "sub/b": "sent"}
+    assert Path("a").stat().st_mode & 0o777 == 0o700
 
 
 @pytest.mark.parametrize(("kind", "path"), [("notebook", "sub/b"), ("notebook", "c"), ("run", "outputs/a1/c")])
@@ -50,14 +71,62 @@ def test_local_work_goes_only_with_overwrite(fetch, write, kind, path):
         fetch("a", "sub/b", "c", kind=kind)
     assert files() == before
     fetch(kind=kind, overwrite=True)
-    assert files()[path] == b"new"
+    assert files()[path] == "new"
 
 
-@pytest.mark.parametrize("name", ["sub", "sub/b/c", "../c", "out/c", ".GIT/config", "hooks/c", "lost"])
-def test_nothing_is_written_unless_all_can_be(fetch, write, store, name):
+@pytest.mark.parametrize("name", ["sub", "sub/b/c", "out/c", ".GIT/config", "hooks/c"])
+def test_nothing_is_written_unless_all_can_be(fetch, write, name):
     write({"out": write({}, "elsewhere"), "hooks": Path(".git/hooks")})
-    store.errors["run/outputs/lost"] = RequestError("", 0, "the download broke off")
     before = files()
-    with pytest.raises((InfraError, RequestError)):
+    with pytest.raises(InfraError):
         fetch("a", name, overwrite=True)
     assert files() == before
+
+
+def test_a_download_that_fails_changes_nothing(pulled, store):
+    store.update({f"{ARTIFACTS}/outputs/{name}": b"new" for name in ("a", "lost")})
+    store.errors[f"{ARTIFACTS}/outputs/lost"] = AWAY
+    before = files()
+    with pytest.raises(RequestError):
+        pulled("notebook", overwrite=True)
+    assert files() == before
+
+
+def test_files_beside_outputs_come_too_with_times_modes_links_and_empty_folders(pulled, store, tmp_path):
+    pod = Pod(tmp_path / "pod", store)
+    pod.write({"outputs/model": "1", "runs/exp/best.pt": "2", "model": "3", "outputs/best": pod.top / "runs/exp"})
+    (pod.top / "runs/empty").mkdir()
+    (pod.top / "model").chmod(0o750)
+    for name in ("model", "runs"):
+        os.utime(pod.top / name, (5, 5))
+    pod.finish()
+    for _ in range(2):
+        result = pulled()
+    top, expected = Path("outputs/a1"), {"model": "1", "runs/exp/best.pt": "2", "project-files/model": "3"}
+    assert contents(top) == expected | {"best": Path("runs/exp")} and (top / "runs/empty").is_dir()
+    assert [(top / name).stat().st_mtime for name in ("project-files/model", "runs")] == [5, 5]
+    assert (top / "project-files/model").stat().st_mode & 0o777 == 0o750
+    assert not result.loss() and "kept 4 files (3 B)" in result.kept.summary()
+
+
+def test_copies_that_disagree_both_arrive(pulled, store, tmp_path):
+    for rank, pod in enumerate([Pod(tmp_path / f"pod-{rank}", store, rank=rank, size=2) for rank in (0, 1)]):
+        pod.write({"outputs/result": str(rank), f"outputs/shards/{rank}": "x", "outputs/same": b"y" * 2**20})
+        pod.finish()
+    pulled()
+    assert contents(Path("outputs/a1")).keys() == {"result", "rank-1/result", "shards/0", "shards/1", "same"}
+
+
+def test_a_snapshot_that_is_not_the_last_is_named(pulled, store, tmp_path):
+    pod = Pod(tmp_path / "pod", store)
+    pod.write({"outputs/a": "1"})
+    pod.wait(5)
+    assert "is lost" in pulled().loss() and files()["outputs/a1/a"] == "1"
+
+
+def test_whole_files_arrive_beside_a_damaged_one(pulled, store, tmp_path):
+    pod = Pod(tmp_path / "pod", store)
+    pod.write({"outputs/a": "1", "outputs/large": b"x" * 2**20})
+    pod.finish()
+    del store[max(store, key=lambda path: len(store[path]))]
+    assert pulled().damaged == ["large"] and contents(Path("outputs/a1")) == {"a": "1"}

@@ -1,12 +1,11 @@
 """Which files are sent, with real git."""
 
-import io
 import os
-import tarfile
 from pathlib import Path
 
 import pytest
 
+from mlops_infra.client.code import Code
 from mlops_infra.client.tree import LARGEST, read_tree
 from mlops_infra.errors import InfraError
 
@@ -59,8 +58,7 @@ def test_links_are_sent_only_with_their_target(write, tmp_path):
     bad = {"out": tmp_path, "broken": Path("none"), "loop": Path("loop"), "ignored": Path("big")}
     tree = read_tree(write({".gitignore": "big", "big": "", "a": "", "sub/link": tmp_path / "project/a", **bad}))
     assert set(tree.left_out) == set(bad)
-    with tarfile.open(fileobj=io.BytesIO(tree.archive())) as archive:
-        assert archive.getmember("sub/link").linkname == "../a"
+    assert Code(tree).snapshot.entries["sub/link"].target == "../a"
 
 
 def test_a_tracked_folder_that_became_a_link_is_not_followed(write, commit, tmp_path):
@@ -78,11 +76,13 @@ def test_submodules_and_inner_clones_have_their_own_ignores(write, commit, git):
     assert set(read_tree(write({".mlopsignore": "sub/\nclone/\n.*"})).files) == {"a"}
 
 
-def test_a_large_tree_is_refused_with_its_largest_file(write):
-    os.truncate(write({"a": "a", "weights": ""}) / "weights", LARGEST)
-    with pytest.raises(InfraError, match="at most") as refusal:
-        read_tree(write({}))
-    assert refusal.value.details.splitlines()[0].endswith("weights")
+def test_a_large_tree_is_refused_with_its_largest_folders(write):
+    root = write({"a": "a", "weights": "", "data/notes": "", "data/raw/1": "", "data/raw/2": ""})
+    for name, part in {"weights": 4, "data/raw/1": 2, "data/raw/2": 2}.items():
+        os.truncate(root / name, LARGEST // part)
+    with pytest.raises(InfraError, match=r"at most 2\.0 GiB") as refusal:
+        read_tree(root)
+    assert [line.split()[-1] for line in refusal.value.details.splitlines()] == ["data/raw/", "weights", "a"]
 
 
 @pytest.mark.parametrize(("variable", "message"), [("HOME", "All of"), ("PATH", "git is not installed")])
@@ -90,10 +90,3 @@ def test_the_home_folder_and_a_missing_git_are_explained(write, monkeypatch, var
     monkeypatch.setenv(variable, str(root := write({})))
     with pytest.raises(InfraError, match=message):
         read_tree(root)
-
-
-def test_the_same_files_give_the_same_archive(write):
-    one, other = write({"a": "1", "b": "#!/bin/sh"}), write({"b": "#!/bin/sh", "a": "1"}, "other")
-    os.utime(other / "a", (1, 1))
-    (other / "b").chmod(0o700)
-    assert read_tree(one).archive() == read_tree(other).archive() != read_tree(write({"a": "2"})).archive()

@@ -1,4 +1,4 @@
-"""The container beside a run's program: it prepares code and environment, and keeps the log and the outputs.
+"""The container beside a run's program: it prepares code and environment, and keeps the log and the results.
 
 The program has a container of its own, so that this one outlives it when it runs out of memory.
 """
@@ -8,24 +8,26 @@ from __future__ import annotations
 import json
 import os
 import shlex
+import shutil
 import signal
 import sys
-import tarfile
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
-from threading import Event, Thread
+from threading import Thread
 
 from . import cache, environment
 from .data import DataSets
-from .environment import CODE, CONTROL, DRIVER, SITE, WORK
+from .disk import Home, watch_disk
+from .environment import CODE, CONTROL, DRIVER, SCRATCH, SITE, WORK
 from .idle import IdleWatch
 from .job import (
     DISK_REMEDY,
     MEMORY_REMEDY,
     RESULT,
+    WAITS,
     Job,
     RunError,
     StoppedError,
@@ -33,28 +35,36 @@ from .job import (
     is_leaving,
     state_of,
 )
+from .keeping import Keeping
 from .log import Log
-from .outputs import Outputs
+from .packs import remove
+from .program import Program
 from .release import Release
+from .restore import fetch_code
+from .snapshot import FormatError
 from .source import Source
-from .tracking import EXIT_CODE, Tracking, log_name, tags_of
+from .tracking import DAMAGED_CODE, EXIT_CODE, Tracking, tags_of
+from .waiting import Waiting
+from .watch import Ending
 from .web import Json, RequestError
 
-_SAVED_EVERY = 15
+_LOG_SAVED_EVERY = 15
+_DISK_IS_FULL = b"No space left on device"
 _SYMPTOMS = {
-    b"No space left on device": ("The disk, or /dev/shm, is full.", DISK_REMEDY),
+    _DISK_IS_FULL: ("The disk, or /dev/shm, is full.", DISK_REMEDY),
     b"CUDA out of memory": ("The GPU ran out of memory.", "Use smaller batches, or a smaller model."),
     b"ModuleNotFoundError": ("A module is missing.", "Add its package to the project's dependencies, or use --with."),
 }
 
 
 class Agent:
-    def __init__(self, run: Json) -> None:
-        CONTROL.mkdir()
-        self.run, self.job, self.log = run, Job(run), Log(CONTROL / "log")
-        self.tracking = Tracking(os.environ, patience=300)
-        self.outputs: Outputs | None = None
-        self.logs, self.view = "", cache.view_of(self.job.pod_name)
+    def __init__(self, run: Json, program: Program) -> None:
+        self.run, self.program, self.job, self.log = run, program, Job(run), Log(CONTROL / "log")
+        self.tracking = Tracking(os.environ, patience=10)
+        has_gpus = bool(run["gpus"]) and run["kind"] != "release"
+        self.waiting = Waiting(self.job, self.tracking, self.log.say, has_gpus=has_gpus)
+        self.keeping: Keeping | None = None
+        self.home, self.view = Home(self.log.say), cache.view_of(self.job.pod_name)
         self.pruning = Thread(target=cache.prune, args=(run["cache_size"],), daemon=True)
         signal.signal(signal.SIGTERM, lambda *_: self.job.stopping.set())
         signal.signal(signal.SIGIO, signal.SIG_IGN)
@@ -63,9 +73,9 @@ class Agent:
     def main(self) -> int:
         code, problem = 1, ("", "")
         try:
-            self.logs = f"{self.run['artifacts']}/logs/{log_name(self.job.pods()[self.job.pod_name])}"
+            self.keeping = Keeping(self.run, self.job, self.log)
             self.job.wait_for_predecessors()
-            code = self.work()
+            code = self.work(self.keeping)
             problem = self.diagnosis(code)
         except StoppedError:
             pass
@@ -75,52 +85,66 @@ class Agent:
             problem = (f"A request has failed: {error}", "Try again.")
         except Exception as error:
             self.log.say(traceback.format_exc())
-            problem = (f"The run could not be prepared: {error}", DISK_REMEDY * ("No space" in str(error)))
+            problem = (f"The run could not be prepared: {error}", DISK_REMEDY if "No space" in str(error) else "")
         return self.finish(code, *problem)
 
-    def work(self) -> int:
-        run = self.run
+    def work(self, keeping: Keeping) -> int:
+        run, wait = self.run, self.waiting.when_possible
+        # The last pod was evicted just as it had reported its result, or a backup has brought the Job back.
+        job = self.job.api("GET", f"jobs/{self.job.name}")
+        annotations = job["metadata"]["annotations"] if job else {}
+        if RESULT in annotations:
+            return int(json.loads(annotations[RESULT])["exit_code"])
+        if WAITS in annotations:
+            self.job.note_wait(None)
+        tags, stored = wait(self.fetch)
+        if EXIT_CODE in tags:
+            return int(tags[EXIT_CODE])
+        prefix = wait(lambda: self.install(is_resolved="requirements.lock" in stored)) if run["needs"] else None
+        wait(self.provide_data)
+        if not run["has_node_keeper"]:
+            self.pruning.start()
+        if run["kind"] == "release":
+            keeping.restore(self.waiting, self.tracking)
+            Release(run, self.job, self.tracking, self.waiting, self.log).roll_out()
+            return 0
+        first = self.job.meet_peers()
+        keeping.restore(self.waiting, self.tracking)
+        return self.supervise(keeping, self.start_script(prefix, first, is_new="logs" not in stored))
+
+    def fetch(self) -> tuple[dict[str, str], dict[str, Json]]:
+        """Unpacks the code. Returns the run's tags in MLflow, and the top of its artifacts."""
         with ThreadPoolExecutor() as pool:
             unpacked = pool.submit(self.unpack)
-            record = pool.submit(self.tracking.get, "runs/get", run_id=run["run"])
-            stored = self.tracking.entries(run["artifacts"])
+            record = pool.submit(self.tracking.get, "runs/get", run_id=self.run["run"])
+            stored = self.tracking.entries(self.run["artifacts"])
             unpacked.result()
-        # The last pod was evicted while it saved, or a backup has brought the Job back.
-        if code := tags_of(record.result()["run"]).get(EXIT_CODE):
-            return int(code)
-        prefix = self.install(is_resolved="requirements.lock" in stored) if run["needs"] else None
-        self.provide_data()
-        self.pruning.start()
-        if run["kind"] == "release":
-            Release(run, self.job, self.tracking, self.log).roll_out()
-            return 0
-        outputs = Outputs(self.tracking, f"{run['artifacts']}/outputs", CODE / run["saved"])
-        if count := outputs.restore(is_stored="outputs" in stored):
-            self.log.say(f"started again on {os.environ['NODE']}, with the saved files ({count})")
-        self.outputs = outputs
-        return self.supervise(self.start_script(prefix, self.job.meet_peers(), is_new="logs" not in stored))
+        return tags_of(record.result()["run"]), stored
 
     def unpack(self) -> None:
-        (CODE / self.run["folder"]).mkdir(parents=True)
+        shutil.rmtree(CODE, ignore_errors=True)
         if model := self.run.get("model"):
             for name in self.tracking.files(model):
                 self.tracking.download(f"{model}/{name}", CODE / name)
-            return
-        self.tracking.download(self.run["code"], archive := CONTROL / "code.tar.gz")
-        with tarfile.open(archive) as files:
-            files.extractall(CODE, filter="data")
-        archive.unlink()
+        else:
+            try:
+                fetch_code(self.tracking, self.run["code"], CODE, cache.CACHE / "code")
+            except FormatError as error:
+                self.tracking.post("runs/set-tag", run_id=self.run["run"], key=DAMAGED_CODE, value="true")
+                remedy = "Start it anew from the project's folder, which sends all of the code again."
+                raise RunError(f"The stored code is not the one that was sent: {error}.", remedy) from None
+        (CODE / self.run["folder"]).mkdir(parents=True, exist_ok=True)
 
     def install(self, *, is_resolved: bool) -> Path:
         run, lock = self.run, f"{self.run['artifacts']}/requirements.lock"
         folder = CODE / run["needs"]["folder"]
-        locked = self.tracking.download(lock).decode() if is_resolved else environment.resolve(run["needs"], CODE)
-        if not is_resolved:
-            self.tracking.upload(lock, locked.encode())
-        for seconds in self.job.every(0.1) if run["gpus"] and run["kind"] != "release" else ():
-            if (report := DRIVER.read_text("utf-8") if DRIVER.exists() else "") or seconds > 30:
-                environment.check_driver(locked, report)
-                break
+        if is_resolved:
+            locked = self.tracking.download(lock).decode()
+        else:
+            locked = environment.resolve(run["needs"], CODE)
+            self.waiting.when_possible(lambda: self.tracking.upload(lock, locked.encode()))
+        if run["gpus"] and run["kind"] != "release":
+            self.check_driver(locked)
 
         def install(prefix: Path, *options: str) -> None:
             if count := locked.count("=="):
@@ -130,16 +154,27 @@ class Agent:
         if run["kind"] == "release":
             install(prefix := WORK / "environment", "--link-mode=copy")
         else:
-            # In a notebook people install more packages, so its environment is its own.
-            key = sys.version + environment.shared_part(locked) + run["id"] * (run["kind"] == "notebook")
+            key = sys.version + environment.shared_part(locked)
+            if run["kind"] == "notebook":
+                key += run["id"]  # People install more packages there, so its environment is its own.
             prefix = cache.environment_for(key, install, say=self.log.say)
         environment.install_local(locked, prefix, folder)
         return prefix
 
+    def check_driver(self, locked: str) -> None:
+        for seconds in self.job.every(0.1):
+            report = DRIVER.read_text("utf-8") if DRIVER.exists() else ""
+            if report or seconds > 30:
+                environment.check_driver(locked, report)
+                return
+
     def provide_data(self) -> None:
         sets = DataSets(self.run["cache_size"], self.log.say, self.job.stopping)
         for number, url in enumerate(self.run["data"].values()):
-            sets.provide(Source(url, os.environ, patience=300), self.view / str(number))
+            # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
+            for path in (self.view / str(number)).glob("*"):
+                remove(path)
+            sets.provide(Source(url, os.environ, patience=60), self.view / str(number))
 
     def start_script(self, prefix: Path | None, first: str, *, is_new: bool) -> str:
         """What the program's container reads before it starts the program."""
@@ -157,41 +192,31 @@ class Agent:
         own = {name: value for name, value in values.items() if name not in self.run["env"]}
         return "\n".join([*lines, *(f"export {name}={shlex.quote(str(value))}" for name, value in own.items())])
 
-    def supervise(self, script: str) -> int:
-        """Starts the program, saves what it writes, and returns its exit code."""
-        started, ended = Event(), Event()
-
-        def copy_output() -> None:
-            with (CONTROL / "output").open("rb", buffering=0) as pipe:
-                started.set()
-                while text := pipe.read(2**16):
-                    self.log.add(text)
-            if self.outputs and _exit_code():
-                self.outputs.broken_off = time.time()
-            ended.set()
-
-        os.mkfifo(CONTROL / "output")
-        Thread(target=copy_output, daemon=True).start()
-        _let_start(script)
-        while not started.wait(2):
+    def supervise(self, keeping: Keeping, script: str) -> int:
+        """Starts the program, has what it writes saved, and returns its exit code."""
+        program = self.program
+        keeping.prepare_saving()
+        program.start(script, self.log.add)
+        while not program.started.wait(2):
             if self.job.stopping.is_set():
                 raise StoppedError
-            if (state := self.program_state()) and not started.is_set():
+            if (state := self.program_state()) and not program.started.is_set():
+                if state.get("exitCode") == Program.GAVE_UP:
+                    self.job.stopping.set()  # The next pod tries again.
+                    raise StoppedError
                 raise RunError(f"The image did not start: {state.get('message')}", "It needs `sh` and `sleep`.")
+        keeping.start_saving(program)
+        Thread(target=watch_disk, args=(SCRATCH, self.job.take_blame_for_disk), daemon=True).start()
         idle = IdleWatch(self.run["idle"], CODE, self.log) if self.run["kind"] == "notebook" else None
-        refused: set[tuple[str, str]] = set()
-        while not ended.wait(_SAVED_EVERY):
+        while not program.ended.wait(_LOG_SAVED_EVERY):
             with suppress(RequestError):
                 self.job.leave_with_peers()
             if idle:
                 idle.check()
-            try:
-                for name, why in self.save().items() - refused:
-                    self.log.say(f"{name} is not saved: {why}")
-                    refused.add((name, why))
-            except RequestError as error:
-                self.log.say(f"the outputs are not saved yet: {error}")
-        return _exit_code()
+            self.home.name_large_files()
+            keeping.save_log()
+        self.home.name_all_files()
+        return program.exit_code
 
     def program_state(self) -> Json:
         """What the kubelet reports about the program's container once it has ended."""
@@ -201,73 +226,69 @@ class Agent:
     def diagnosis(self, code: int) -> tuple[str, str]:
         if not code or self.job.stopping.is_set():
             return "", ""
-        for _ in range(15 if code == 128 + signal.SIGKILL else 0):
-            if state := self.program_state():
-                if state.get("reason") == "OOMKilled":
-                    return f"It ran out of memory ({self.run['memory'] or 'that of its node'}).", MEMORY_REMEDY
-                break
-            time.sleep(1)
+        if code == 128 + signal.SIGKILL and self.has_run_out_of_memory():
+            return f"It ran out of memory ({self.run['memory'] or 'that of its node'}).", MEMORY_REMEDY
         return next((said for text, said in _SYMPTOMS.items() if text in self.log.tail), ("", ""))
 
-    def save(self, *, is_last: bool = False) -> dict[str, str]:
-        """Returns the files that cannot be stored."""
-        try:
-            return self.outputs.save(is_last=is_last) if self.outputs and not self.job.is_replaced() else {}
-        finally:
-            self.log.save(self.tracking, self.logs)
+    def has_run_out_of_memory(self) -> bool:
+        for _ in range(15):
+            if state := self.program_state():
+                return state.get("reason") == "OOMKilled"
+            time.sleep(1)
+        return False
+
+    def ending(self) -> Ending:
+        code, was_stopped = self.program.exit_code, self.program.was_stopped
+        if not code and not was_stopped:
+            return Ending.SUCCEEDED
+        is_from_our_signal = was_stopped and code == 128 + signal.SIGTERM
+        is_from_a_signal = 128 < code <= 128 + signal.SIGRTMAX and not is_from_our_signal
+        return Ending.KILLED if is_from_a_signal or _DISK_IS_FULL in self.log.tail else Ending.INTERRUPTED
 
     def finish(self, code: int, problem: str, remedy: str) -> int:
         """Saves everything, and reports the result unless another pod goes on."""
-        job = self.job
+        job, keeping = self.job, self.keeping
         if problem and not job.stopping.is_set():
             self.log.say(problem)
-        self.tracking.server.patience = 3600
-        try:
-            lost = "; ".join(f"{name!r}: {why}" for name, why in self.save(is_last=True).items())
-        except Exception as error:
-            lost = str(error)
+        lost = keeping.finish(self.ending()) if keeping else ""
         # If it gave up while the API is away, the Job would run the program again.
-        job.server.patience = float("inf")
+        job.api.server.patience = float("inf")
         if code:
             job.leave_with_peers()
         pod, now = job.pods().get(job.pod_name), job.api("GET", f"jobs/{job.name}")
-        is_complete = not (code or lost or (CONTROL / "stopped").exists()) and job.size == 1
+        is_complete = not (code or lost or self.program.was_stopped) and job.size == 1
         is_stopped = not is_complete and (job.stopping.is_set() or pod is None or is_leaving(pod))
-        self.tracking.server.patience = 60
-        if lost and not problem:
-            code, problem, remedy = code or 1, f"Not all outputs were saved: {lost[:2000]}", ""
-        with suppress(RequestError):
-            if now is None:
-                self.tracking.end(self.run["run"], "KILLED")
-            elif "FailureTarget" in conditions(now) or (code and not is_stopped):
-                self.tracking.end(self.run["run"], "FAILED")
-            elif not is_stopped and job.rank == "0" and RESULT not in now["metadata"]["annotations"]:
-                self.tracking.end(self.run["run"], "FINISHED")
+        if lost and not code:
+            code, problem, remedy = 1, f"Not all results were saved: {lost[:2000]}", ""
+        is_unreported = now is not None and RESULT not in now["metadata"]["annotations"]
+        reports = is_unreported and not is_stopped and (bool(code) or job.size == 1)
+        if now is None:
+            status = "KILLED"
+        elif "FailureTarget" in conditions(now) or (code and not is_stopped):
+            status = "FAILED"
+        elif is_unreported and not is_stopped and job.rank == "0":
+            status = "FINISHED"
+        else:
+            status = ""
+        if keeping:
+            keeping.leave(status, code if reports else None)
         if is_stopped:
             return 128 + signal.SIGTERM
-        if now and RESULT not in now["metadata"]["annotations"] and (code or job.size == 1):
+        if reports:
             job.report(code, problem, remedy)
-            with suppress(RequestError):
-                self.tracking.post("runs/set-tag", run_id=self.run["run"], key=EXIT_CODE, value=str(code))
         if self.pruning.is_alive():
             self.pruning.join(60)
         return code
 
 
-def _exit_code() -> int:
-    with suppress(OSError, ValueError):
-        return int((CONTROL / "exit").read_text("ascii"))
-    return 128 + signal.SIGKILL
-
-
-def _let_start(script: str) -> None:
-    (CONTROL / "next").write_text(script, "utf-8")
-    (CONTROL / "next").replace(CONTROL / "start")
+def main() -> int:
+    program, code = Program(CONTROL), 1
+    try:
+        code = Agent(json.loads(Path("/etc/mlops/run/run.json").read_text("utf-8")), program).main()
+    finally:
+        program.skip(code)
+    return code
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(Agent(json.loads(Path("/etc/mlops/run/run.json").read_text("utf-8"))).main())
-    finally:
-        if not (CONTROL / "start").exists():
-            _let_start("exit 1")
+    sys.exit(main())

@@ -15,6 +15,8 @@ from .web import Json
 WORK = Path("/work")
 CODE, SITE, CONTROL = WORK / "code", WORK / "site", WORK / ".mlops"
 """SITE has the packages of the working tree itself, so that an environment can serve many runs."""
+SCRATCH = (WORK, Path("/tmp"))  # noqa: S108
+"""The folders on the node's disk that go with the pod."""
 DRIVER = WORK / ".driver"
 """What nvidia-smi says in the program's container, which alone has the GPUs."""
 _LOCAL = re.compile(r"(-e |\.|/|file:|\S+ @ file:|\w[^\s:]*(/|\.whl\b))")

@@ -6,11 +6,10 @@ import json
 import os
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from threading import Event
-from typing import Any
 
-from .web import Json, RequestError, Server
+from .api import Api
+from .web import Json
 
 ID = "mlops/id"
 """The label of a run's Job and pods."""
@@ -18,18 +17,12 @@ RESULT = "mlops/result"
 """The annotation of a Job whose program has ended: its exit code, and perhaps a problem with its remedy."""
 RANK = "batch.kubernetes.io/job-completion-index"
 _PEERS = "mlops/peers"
-_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-GROUPS = {
-    "jobs": "batch/v1",
-    "deployments": "apps/v1",
-    "ingresses": "networking.k8s.io/v1",
-    "horizontalpodautoscalers": "autoscaling/v2",
-    "poddisruptionbudgets": "policy/v1",
-    "selfsubjectaccessreviews": "authorization.k8s.io/v1",
-    "workloads": "kueue.x-k8s.io/v1beta2",
-    "localqueues": "kueue.x-k8s.io/v1beta2",
-}
-"""The API versions of the kinds that are not in the core group."""
+WAITS = "mlops/waits"
+"""The annotation of a Job that says why its pod waits for the platform."""
+_PAUSE = "mlops/pause"
+"""The annotation of a pod that asks the queue to give its GPUs to others for some minutes."""
+_FILLS_DISK = "mlops/fills-disk"
+_MOST_EVICTIONS = 3
 DISK_REMEDY = "Write less to the pod's disk: keep fewer checkpoints, and put large files into S3."
 MEMORY_REMEDY = "Ask for more with --memory, or use smaller batches and fewer DataLoader workers."
 
@@ -40,17 +33,6 @@ class RunError(Exception):
 
 class StoppedError(Exception):
     """This pod has to end, but not because of its program."""
-
-
-def path_of(namespace: str, what: str) -> str:
-    """The URL path of `KIND` or `KIND/NAME`. Without a namespace it is that of all of them."""
-    group = GROUPS.get(what.partition("/")[0])
-    return (f"/apis/{group}" if group else "/api/v1") + f"/namespaces/{namespace}" * bool(namespace) + f"/{what}"
-
-
-def content_type(method: str, body: object) -> str:
-    patch = "json-patch+json" if isinstance(body, list) else "merge-patch+json"
-    return f"application/{patch if method == 'PATCH' else 'json'}"
 
 
 def conditions(one: Json) -> dict[str, Json]:
@@ -73,6 +55,27 @@ def state_of(pod: Json, container: str) -> Json:
     return next((one["state"] for one in statuses if one["name"] == container), {})
 
 
+def refuse_another_eviction(earlier: list[Json], size: int) -> None:
+    """Raises RunError if one of these pods has exhausted its node, or if the kubelet has evicted many of them.
+
+    A run that was evicted for another's fault starts again.
+    """
+    evicted = [pod for pod in earlier if pod["status"].get("reason") == "Evicted"]
+    evicted = [pod for pod in evicted if "low on resource" in pod["status"].get("message", "")]
+    for pod in evicted:
+        message = pod["status"]["message"]
+        if "resource: memory" in message:
+            # The kubelet begins with the pod that exceeds its request most, and names the containers that do.
+            what, remedy, is_at_fault = "memory", MEMORY_REMEDY, "Container program was using" in message
+        else:
+            what, remedy, is_at_fault = "disk space", DISK_REMEDY, _FILLS_DISK in pod["metadata"].get("annotations", {})
+        if is_at_fault:
+            raise RunError(f"Its node ran out of {what}. {message}", remedy)
+        if len(evicted) >= _MOST_EVICTIONS * size:
+            remedy += " If it is not the cause, ask who runs the platform for `mlops-infra doctor`."
+            raise RunError(f"It was evicted {len(evicted)} times by nodes that ran out of {what}. {message}", remedy)
+
+
 class Job:
     """The Job has no `podFailurePolicy`, with which the pod of a dead node would never be replaced. It retries every
     failure instead, until a pod whose program has failed takes its retries away."""
@@ -82,38 +85,18 @@ class Job:
         self.pod_name, self.rank = os.environ["POD"], os.environ["JOB_COMPLETION_INDEX"]
         self.stopping = Event()
         self.peers: list[str] = []
-        host = os.environ["KUBERNETES_SERVICE_HOST"]
-        self.server = Server(f"https://{f'[{host}]' if ':' in host else host}", "", str(_ACCOUNT / "ca.crt"), 60)
-
-    def api(self, method: str, what: str, body: object = None, **query: Any) -> Any:
-        """A request in the Job's namespace. Returns None for an object that does not exist."""
-        self.server.authorization = f"Bearer {(_ACCOUNT / 'token').read_text('ascii')}"
-        path = path_of(os.environ["NAMESPACE"], what)
-        try:
-            return self.server.call(method, path, body, content_type(method, body), **query)
-        except RequestError as error:
-            if error.status != 404:
-                raise
-            return None
+        self.has_predecessors = False
+        self.api = Api(os.environ["NAMESPACE"], patience=60)
 
     def pods(self) -> dict[str, Json]:
         return {
             one["metadata"]["name"]: one for one in self.api("GET", "pods", labelSelector=f"{ID}={self.id}")["items"]
         }
 
-    def is_replaced(self) -> bool:
-        """Whether this pod was given up while its node was cut off. Without an API no other pod can have started."""
-        try:
-            pod = self.pods().get(self.pod_name)
-        except RequestError as error:
-            return error.status == 401  # The token of a deleted pod is void.
-        return pod is None or has_ended(pod)
-
-    def last_lines(self, pod: str) -> bytes:
-        """The end of the log of a pod's program."""
-        return self.server.send(
-            "GET", path_of(os.environ["NAMESPACE"], f"pods/{pod}/log?container=program&tailLines=30")
-        )
+    def sleep(self, seconds: float) -> None:
+        """Raises StoppedError as soon as the pod is told to stop."""
+        if self.stopping.wait(seconds):
+            raise StoppedError
 
     def every(self, seconds: float) -> Iterator[float]:
         """Yields the time since its start, until the pod is told to stop. Then it raises StoppedError."""
@@ -124,13 +107,11 @@ class Job:
         raise StoppedError
 
     def wait_for_predecessors(self) -> None:
-        """Waits until earlier pods have saved their outputs. Raises RunError if one has exhausted its node."""
+        """Waits until earlier pods have saved their results. Raises RunError if the run has exhausted a node."""
         for _ in self.every(1):
             earlier = [one for name, one in self.pods().items() if name != self.pod_name and is_leaving(one)]
-            for status in (one["status"] for one in earlier if one["status"].get("reason") == "Evicted"):
-                if "low on resource" in (message := status.get("message", "")):
-                    what, remedy = ("memory", MEMORY_REMEDY) if "memory" in message else ("disk space", DISK_REMEDY)
-                    raise RunError(f"Its node ran out of {what}. {message}", remedy)
+            self.has_predecessors = self.has_predecessors or bool(earlier)
+            refuse_another_eviction(earlier, self.size)
             if all(map(has_ended, earlier)):
                 # Until the pod of a dead node is gone the Job cannot end, and the queue keeps its GPUs reserved.
                 for lost in (one for one in earlier if one["status"]["phase"] not in ("Succeeded", "Failed")):
@@ -141,7 +122,7 @@ class Job:
         """Waits until the pods of all ranks can start together, and returns the address of the first."""
         if self.size == 1:
             return "127.0.0.1"
-        self._note_peers("")
+        self._annotate(_PEERS, "")
         for _ in self.every(0.5):
             free = {
                 pod["metadata"]["annotations"][RANK]: pod
@@ -154,7 +135,7 @@ class Job:
             if len(free) == self.size:
                 break
         self.peers = [pod["metadata"]["name"] for pod in free.values()]
-        self._note_peers(" ".join(self.peers))
+        self._annotate(_PEERS, " ".join(self.peers))
         return str(free["0"]["status"]["podIP"])
 
     def leave_with_peers(self) -> None:
@@ -169,5 +150,14 @@ class Job:
         patch = {"metadata": {"annotations": {RESULT: result}}, "spec": {"backoffLimit": 0} if code else {}}
         self.api("PATCH", f"jobs/{self.name}", patch)
 
-    def _note_peers(self, names: str) -> None:
-        self.api("PATCH", f"pods/{self.pod_name}", {"metadata": {"annotations": {_PEERS: names}}})
+    def note_wait(self, reason: str | None) -> None:
+        self.api("PATCH", f"jobs/{self.name}", {"metadata": {"annotations": {WAITS: reason}}})
+
+    def ask_for_pause(self) -> None:
+        self._annotate(_PAUSE, "true")
+
+    def take_blame_for_disk(self) -> None:
+        self._annotate(_FILLS_DISK, "true")
+
+    def _annotate(self, key: str, value: str) -> None:
+        self.api("PATCH", f"pods/{self.pod_name}", {"metadata": {"annotations": {key: value}}})

@@ -15,8 +15,20 @@ PORT = 15070
 would not do: it is rotated, and cannot be continued at a certain byte."""
 
 
+def save_file(path: Path, tracking: Tracking, folder: str) -> None:
+    """Stores all of a log that its pod has left behind."""
+    with path.open("rb") as file:
+        for number, part in enumerate(iter(lambda: file.read(LOG_PART), b"")):
+            tracking.upload(_part_path(folder, number), part)
+
+
+def _part_path(folder: str, number: int) -> str:
+    return f"{folder}/{number:06}.log"
+
+
 class Log:
     def __init__(self, path: Path) -> None:
+        self.path = path
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
         self._size = self._saved = 0
         self._grown = Condition()
@@ -37,7 +49,7 @@ class Log:
         while self._saved < end:
             number = self._saved // LOG_PART
             part = os.pread(self._file, LOG_PART, number * LOG_PART)
-            tracking.upload(f"{folder}/{number:06}.log", part)
+            tracking.upload(_part_path(folder, number), part)
             self._saved = number * LOG_PART + len(part)
 
     def serve(self) -> None:

@@ -12,7 +12,9 @@ from contextlib import suppress
 from .environment import CODE, CONTROL, SITE, WORK
 from .job import Job, RunError, StoppedError, conditions, is_leaving
 from .log import Log
+from .restore import digest_of_file
 from .tracking import Tracking
+from .waiting import Waiting
 from .web import Json, RequestError, Server
 
 VERSION, PREVIOUS, STORED = "mlops/version", "mlops/previous", "mlops/stored"
@@ -52,8 +54,8 @@ def switch(template: Json, previous: str) -> list[Json]:
 class Release:
     """Every step can be repeated, because this pod may be replaced at any time."""
 
-    def __init__(self, run: Json, job: Job, tracking: Tracking, log: Log) -> None:
-        self.run, self.job, self.tracking, self.log = run, job, tracking, log
+    def __init__(self, run: Json, job: Job, tracking: Tracking, waiting: Waiting, log: Log) -> None:
+        self.run, self.job, self.tracking, self.waiting, self.log = run, job, tracking, waiting, log
         self.serving, self.canary = run["serving"], run["canary"]
         self.name, self.template = (
             self.serving["deployments"]["metadata"]["name"],
@@ -63,7 +65,7 @@ class Release:
 
     def roll_out(self) -> None:
         # Half a release must not be left unwatched.
-        self.job.server.patience = 3600
+        self.job.api.server.patience = 3600
         running = self.job.api("GET", self.path)
         if running is None or not self._has_this_version(running):
             self._store()
@@ -98,7 +100,12 @@ class Release:
         with tarfile.open(archive := CONTROL / "version.tar.gz", "w:gz", compresslevel=1) as files:
             for folder in (one for one in (CODE, SITE, WORK / "environment") if one.exists()):
                 files.add(folder, folder.name)
-        self.tracking.upload(self.template["metadata"]["annotations"][STORED], archive)
+        self.waiting.when_possible(
+            lambda: self.tracking.upload(self.template["metadata"]["annotations"][STORED], archive)
+        )
+        digest = digest_of_file(archive)
+        for objects in (self.serving, self.canary):
+            objects["deployments"]["spec"]["template"]["spec"]["initContainers"][0]["command"].append(digest)
 
     def _undo(self, before: Json | None) -> None:
         now = self.job.api("GET", self.path)
@@ -204,7 +211,7 @@ class Release:
     def _refused(self, name: str, why: str) -> RunError:
         with suppress(RequestError):
             for pod in self._new_pods(name)[:1]:
-                self.log.add(self.job.last_lines(pod["metadata"]["name"]))
+                self.log.add(self.job.api.last_lines(pod["metadata"]["name"]))
         return RunError(
             f"The new version is turned down: {why.strip(' .')}.", "Correct it, and run `mlops serve` again."
         )

@@ -17,6 +17,8 @@ LOG_PART = 2**20
 """A log is stored in files of this many bytes, so that only the last one is uploaded again."""
 EXIT_CODE = "mlops.exit_code"
 """The tag of a run whose program has ended. It outlasts the Job."""
+DAMAGED_CODE = "mlops.damaged_code"
+"""The tag of a run whose stored code was changed or incomplete. The next submission then sends all of its own."""
 _ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}
 _ARTIFACTS = "/api/2.0/mlflow-artifacts/artifacts"
 
@@ -49,9 +51,14 @@ class Tracking:
     """The server that MLflow's own variables name. All methods raise RequestError."""
 
     def __init__(self, variables: Mapping[str, str], patience: float, *, uses_proxy: bool = False) -> None:
-        login = f"{variables['MLFLOW_TRACKING_USERNAME']}:{variables['MLFLOW_TRACKING_PASSWORD']}"
         url, ca = variables["MLFLOW_TRACKING_URI"], variables.get("MLFLOW_TRACKING_SERVER_CERT_PATH")
-        self.server = Server(url, f"Basic {base64.b64encode(login.encode()).decode()}", ca, patience, uses_proxy)
+        self.server = Server(url, "", ca, patience, uses_proxy)
+        self.log_in(variables)
+
+    def log_in(self, variables: Mapping[str, str]) -> None:
+        """Uses the login in these variables from now on."""
+        login = f"{variables['MLFLOW_TRACKING_USERNAME']}:{variables['MLFLOW_TRACKING_PASSWORD']}"
+        self.server.authorization = f"Basic {base64.b64encode(login.encode()).decode()}"
 
     def get(self, endpoint: str, **query: Any) -> Any:
         return self.server.call("GET", f"/api/2.0/mlflow/{endpoint}", **query)
@@ -59,8 +66,10 @@ class Tracking:
     def post(self, endpoint: str, **fields: object) -> Any:
         return self.server.call("POST", f"/api/2.0/mlflow/{endpoint}", fields)
 
-    def end(self, run: str, status: str) -> None:
+    def end(self, run: str, status: str, exit_code: int | None = None) -> None:
         self.post("runs/update", run_id=run, status=status, end_time=int(time.time() * 1000))
+        if exit_code is not None:
+            self.post("runs/set-tag", run_id=run, key=EXIT_CODE, value=str(exit_code))
 
     def upload(self, path: str, content: bytes | Path) -> None:
         self.server.send("PUT", f"{_ARTIFACTS}/{quote(path)}", content)

@@ -1,0 +1,185 @@
+"""The agent's work for a pod's results and log: restoring them, saving them, and leaving them on the node."""
+
+from __future__ import annotations
+
+import json
+import os
+import posixpath
+import shutil
+import time
+import traceback
+from contextlib import suppress
+from datetime import datetime
+from threading import Thread
+
+from .api import Api
+from .cache import CACHE
+from .environment import CODE, CONTROL, SCRATCH
+from .ignore import Ignored
+from .job import Job, RunError
+from .log import Log
+from .notes import KEPT_SECONDS, Note, obstacle, remove_note, write_note
+from .program import Program
+from .results import Results
+from .resume import Earlier, Restored, restore_run, tell_about, watch_after
+from .saver import Saver
+from .scan import Scanner, Version
+from .snapshot import FormatError, Snapshot
+from .spool import UNSAVED, Origin, Spool
+from .text import time_text
+from .tracking import Tracking, log_name
+from .waiting import Waiting, renew_login
+from .watch import Ending, Watch
+from .web import Json, RequestError
+
+_WITH_KEEPER, _WITHOUT_KEEPER = 15, 3600
+"""The seconds for which the last upload waits for a store that is away."""
+
+
+class Keeping:
+    """Without a keeper on the node, as on a platform of release 0.3, nothing outlasts the pod."""
+
+    def __init__(self, run: Json, job: Job, log: Log) -> None:
+        self._run, self._job, self._log, self._has_keeper = run, job, log, run["has_node_keeper"]
+        self._tracking, self._api = Tracking(os.environ, patience=5), Api(job.api.namespace)
+        pod = job.pods()[job.pod_name]
+        created = pod["metadata"]["creationTimestamp"]
+        own = {"pod": job.pod_name, "node": os.environ["NODE"], "rank": int(job.rank), "submitted": created}
+        own["generation"] = int(datetime.fromisoformat(created.replace("Z", "+00:00")).timestamp())
+        own["logs"] = f"{run['artifacts']}/logs/{log_name(pod)}"
+        own["command"] = run["tags"].get("mlops.command", "")[:200]
+        folder = CACHE / UNSAVED / job.pod_name if self._has_keeper else CONTROL / UNSAVED
+        self._spool = Spool.create(folder, Origin.of(run | own))
+        outputs = posixpath.normpath(f"{run['folder']}/outputs")
+        self._scanner = Scanner(CODE, outputs, Ignored(run["ignored"]), (*SCRATCH, CACHE))
+        self._code: dict[str, Version] = {}
+        self._restored = Restored()
+        self._saving: tuple[Watch, Results, Saver] | None = None
+        self._is_noted, self._obstacle = False, ""
+
+    def restore(self, waiting: Waiting, tracking: Tracking) -> None:
+        """Lays the last committed snapshots over the code."""
+        run, origin = self._run, self._spool.origin
+        earlier = Earlier(**run["resumes"]) if run["resumes"] else None
+        if run["kind"] != "release":
+            (CODE / run["saved"]).mkdir(parents=True, exist_ok=True)
+        self._code = self._scanner.scan().versions
+        for note in waiting.for_unsaved_files({run["id"], earlier.id} if earlier else {run["id"]}):
+            self._log.say(
+                f"going on without the last files of {note.origin.pod}, which {note.origin.node} has not saved"
+            )
+            if note.origin.id == run["id"]:
+                remove_note(self._job.api, note.origin.pod)
+        try:
+            self._restored = waiting.when_possible(
+                lambda: restore_run(tracking, run["artifacts"], earlier, CODE, rank=origin.rank, size=run["nodes"])
+            )
+        except FormatError as error:
+            remedy = f"`mlops pull {earlier.id if earlier else run['id']}` fetches the files that are whole."
+            raise RunError(f"The saved files cannot be restored: {error}.", remedy) from None
+        tell_about(self._restored, earlier, origin.node, self._log.say)
+
+    def prepare_saving(self) -> None:
+        """Call this after `restore`, and before the program starts."""
+        watch = watch_after(self._restored, self._scanner, self._code)
+        empty = Snapshot(folder=self._run["folder"], outputs=self._run["saved"])
+        results = Results(watch, self._spool, self._tracking, empty, self._run["save_limit"])
+        if self._restored.snapshots or self._restored.count or self._job.has_predecessors:
+            results.begin_with(self._restored.own)
+        saver = Saver(watch, results, self._spool, self._tracking, say=self._log.say, report=self._report)
+        self._saving = watch, results, saver
+
+    def start_saving(self, program: Program) -> None:
+        assert self._saving
+        watch, _, saver = self._saving
+        Thread(target=_keep_watching, args=(watch, program), daemon=True).start()
+        saver.start()
+
+    def save_log(self) -> None:
+        renew_login([self._tracking])
+        with suppress(RequestError):
+            self._log.save(self._tracking, self._spool.origin.logs)
+
+    def finish(self, ending: Ending) -> str:
+        """Saves the last snapshot and the log, or leaves them in the spool. Returns what is lost, if anything is."""
+        renew_login([self._tracking])
+        self._tracking.server.patience = _WITH_KEEPER if self._has_keeper else _WITHOUT_KEEPER
+        lost = self._finish_results(ending)
+        if self._obstacle and self._has_keeper:
+            self._tracking.server.patience = 0
+            until, node = time_text(time.time() + KEPT_SECONDS), self._spool.origin.node
+            self._log.say(
+                f"the last files are not saved yet, because {self._obstacle}. They wait on {node} until {until}, "
+                "without holding a GPU, and are saved as soon as that is possible."
+            )
+        try:
+            self._log.save(self._tracking, self._spool.origin.logs)
+        except RequestError as error:
+            if self._saving or not self._job.stopping.is_set():
+                self._obstacle = self._obstacle or obstacle(error)
+                with suppress(OSError):
+                    shutil.copyfile(self._log.path, self._spool.log_file)
+        return lost
+
+    def leave(self, status: str, exit_code: int | None) -> None:
+        """Gives MLflow the run's status, if it has ended. What is not done yet is left to the node's keeper."""
+        if status and not (self._obstacle and self._has_keeper):
+            try:
+                self._tracking.end(self._run["run"], status, exit_code)
+            except RequestError as error:
+                self._obstacle = obstacle(error)
+        if not self._obstacle:
+            self._report("")
+            if not self._is_noted:
+                self._spool.delete()
+            return
+        if status:
+            with suppress(OSError):
+                self._spool.end_file.write_text(json.dumps([status, exit_code]), "ascii")
+        self._api.server.patience = 60
+        self._note(self._obstacle, until=time.time() + KEPT_SECONDS)
+
+    def _finish_results(self, ending: Ending) -> str:
+        if not self._saving:
+            return ""
+        _, results, saver = self._saving
+        if self._job.stopping.is_set():
+            # This pod may be killed at any moment. Then the next one waits for the node's keeper.
+            self._note("", until=time.time() + KEPT_SECONDS)
+        try:
+            self._obstacle = saver.finish(ending)
+        except Exception as error:
+            self._log.say(traceback.format_exc())
+            return f"the last snapshot has failed: {error!r}"
+        if self._obstacle and not (self._has_keeper and self._spool.list_file.exists()):
+            return self._obstacle
+        return "; ".join(f"{path!r}: {why}" for path, why in results.latest.lost.items())
+
+    def _report(self, why: str) -> None:
+        if why:
+            self._note(why)
+        elif self._is_noted:
+            with suppress(RequestError):
+                remove_note(self._api, self._job.pod_name)
+                self._is_noted = False
+
+    def _note(self, why: str, until: float = 0) -> None:
+        if self._has_keeper:
+            self._is_noted = True
+            with suppress(RequestError):
+                write_note(self._api, Note(self._spool.origin, why, time.time(), until))
+
+
+def _keep_watching(watch: Watch, program: Program) -> None:
+    """Observes the project's folder as often as a few percent of a core allow, and before each signal."""
+    due = 0.0
+    while not program.ended.wait(0.1):
+        with suppress(OSError):
+            if program.is_paused:
+                watch.observe_before_signal()
+                program.resume()
+            elif time.monotonic() >= due:
+                began = time.thread_time()
+                watch.observe()
+                took = time.thread_time() - began
+                due = time.monotonic() + max(min(50 * took, 1), 10 * took)

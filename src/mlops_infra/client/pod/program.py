@@ -1,0 +1,118 @@
+"""The program's container: the shell script that it runs, and the agent's side of the files through which they talk."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path, PurePath
+from threading import Event, Thread
+
+_GAVE_UP = 75
+
+
+def shell_script(control: PurePath, driver: PurePath) -> str:
+    """Returns the script that runs its arguments when the agent has prepared all, in any image with a shell.
+
+    SIGTERM goes to the program, and then to what it leaves behind, such as the Python of a shell script. Before each
+    signal the processes are paused, so that the agent can see which files they have open.
+    The pipe `alive` ends when the agent dies. Then the script ends too, and does not hold the GPUs.
+    """
+    folder = control.as_posix()
+    return f"""\
+trap 'exit 143' TERM
+echo "$(nvidia-smi --query-gpu=driver_version --format=csv,noheader 2>&1)" >{driver.as_posix()}
+tenths=6000
+until [ -p {folder}/alive ]; do [ $((tenths -= 1)) -gt 0 ] || exit {_GAVE_UP}; sleep 0.1; done
+exec 3<>{folder}/alive 4<{folder}/alive 3>&-
+read -r line <&4
+[ -e {folder}/start ] || exit {_GAVE_UP}
+. {folder}/start
+{{ read -r line <&4; while kill -TERM $$; do sleep 1; done; }} &
+watchdog=$!
+exec >{folder}/output 2>&1 4<&-
+"$@" &
+program=$!
+tenths=$((MLOPS_GRACE_SECONDS * 10)) others=$program
+[ $$ != 1 ] || others=-1
+trap 'true >{folder}/stopped' TERM
+[ -e {folder}/stopped ] || wait $program; code=$?
+{{ kill -KILL $watchdog; wait $watchdog; }} 2>/dev/null
+send() {{
+  kill -0 $2 || return
+  kill -STOP $others
+  true >{folder}/paused
+  paused=0
+  while [ -e {folder}/paused ] && [ $((paused += 1)) -lt 100 ]; do sleep 0.1; done
+  kill -$1 $2
+  kill -CONT $others
+}}
+if [ -e {folder}/stopped ]; then
+  for whom in $program $others; do
+    send TERM $whom
+    while kill -0 $whom && [ $((tenths -= 1)) -gt 0 ]; do sleep 0.1; done
+  done
+  send KILL $others; wait $program; code=$?
+fi 2>/dev/null
+echo $code >{folder}/exit
+exit $code
+"""
+
+
+class Program:
+    """The program as the agent sees it, through the files in `control`."""
+
+    GAVE_UP = _GAVE_UP
+    """The exit code of the script if it has found no agent."""
+
+    def __init__(self, control: Path) -> None:
+        self.started, self.ended = Event(), Event()
+        self._control = control
+        control.mkdir()
+        # The script must not find the pipe before it has its writer.
+        os.mkfifo(control / "next")
+        self._alive = os.open(control / "next", os.O_RDWR)
+        (control / "next").rename(control / "alive")
+
+    def start(self, script: str, show: Callable[[bytes], None]) -> None:
+        """Lets the program start after this script. `show` gets its output."""
+
+        def copy_output() -> None:
+            with (self._control / "output").open("rb", buffering=0) as pipe:
+                self.started.set()
+                while text := pipe.read(2**16):
+                    show(text)
+            self.ended.set()
+
+        os.mkfifo(self._control / "output")
+        Thread(target=copy_output, daemon=True).start()
+        self._release(script)
+
+    def skip(self, code: int) -> None:
+        """Lets the container end with this code, unless the program was started."""
+        if not (self._control / "start").exists():
+            self._release(f"exit {code}")
+
+    @property
+    def exit_code(self) -> int:
+        with suppress(OSError, ValueError):
+            return int((self._control / "exit").read_text("ascii"))
+        return 128 + signal.SIGKILL
+
+    @property
+    def was_stopped(self) -> bool:
+        return (self._control / "stopped").exists()
+
+    @property
+    def is_paused(self) -> bool:
+        """Whether the program is about to get a signal. It gets it after `resume`."""
+        return (self._control / "paused").exists()
+
+    def resume(self) -> None:
+        (self._control / "paused").unlink(missing_ok=True)
+
+    def _release(self, script: str) -> None:
+        (self._control / "next").write_text(script, "utf-8")
+        (self._control / "next").replace(self._control / "start")
+        os.write(self._alive, b"\n")

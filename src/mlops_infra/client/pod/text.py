@@ -1,0 +1,24 @@
+"""Sizes, times and lists of paths, as the messages of a run write them."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterable
+
+
+def size_text(size: float) -> str:
+    for unit, factor in (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10)):
+        if size >= factor:
+            return f"{size / factor:.1f} {unit}"
+    return f"{size:.0f} B"
+
+
+def time_text(seconds: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
+
+
+def some_of(names: Iterable[str], most: int = 5) -> str:
+    """Returns the first few names, and the number of the others."""
+    listed = list(names)
+    shown = ", ".join(listed[:most])
+    return shown if len(listed) <= most else f"{shown} and {len(listed) - most} more"

@@ -1,0 +1,113 @@
+"""The files of the working tree. What was computed from one is remembered, so that a large tree is read only once."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import stat
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+_KEPT_IN_MEMORY = 128 * 2**20
+"""So many bytes are read only once, so a file that changes meanwhile is sent as it was."""
+_WORTH_REMEMBERING = 2**20
+_RECENT = 2 * 10**9
+"""A file that is younger may change again without getting another time."""
+_Value = TypeVar("_Value", str, bool)
+
+
+class Part(NamedTuple):
+    """A range of bytes in a file."""
+
+    name: str
+    start: int
+    size: int
+
+
+class Files(Mapping[str, bytes]):
+    """The contents of files by their names. A link has that of its target. `memory` is a folder of this machine."""
+
+    def __init__(self, root: Path, statuses: Mapping[str, os.stat_result], memory: Path | None) -> None:
+        self._root, self._statuses, self._listed = root, dict(statuses), time.time_ns()
+        self._contents: dict[str, bytes] = {}
+        self._room = _KEPT_IN_MEMORY
+        self._known: dict[str, Any] = {}
+        self._used: dict[str, Any] = {}
+        self._memory = None
+        if memory and sum(status.st_size for status in statuses.values()) > _WORTH_REMEMBERING:
+            self._memory = memory / hashlib.sha256(os.fsencode(root)).hexdigest()[:20]
+            with suppress(OSError, ValueError, TypeError):
+                self._known = dict(json.loads(self._memory.read_bytes()))
+
+    def __getitem__(self, name: str) -> bytes:
+        if stat.S_ISLNK(self._statuses[name].st_mode):
+            return (self._root / name).read_bytes() if (self._root / name).is_file() else b""
+        return self.read([Part(name, 0, self.size_of(name))])
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._statuses
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._statuses)
+
+    def __len__(self) -> int:
+        return len(self._statuses)
+
+    def leave_out(self, name: str) -> None:
+        del self._statuses[name]
+
+    def size_of(self, name: str) -> int:
+        """Returns the size at the listing. Only so much is read of a log that grows meanwhile."""
+        status = self._statuses[name]
+        return 0 if stat.S_ISLNK(status.st_mode) else status.st_size
+
+    def target_of(self, name: str) -> str:
+        """Returns where a link leads, relative to its folder; nothing for a file."""
+        if not stat.S_ISLNK(self._statuses[name].st_mode):
+            return ""
+        return Path(os.path.relpath((self._root / name).resolve(), (self._root / name).parent)).as_posix()
+
+    def is_program(self, name: str) -> bool:
+        # Windows has no such mode.
+        start = [Part(name, 0, min(2, self.size_of(name)))]
+        return bool(self._statuses[name].st_mode & 0o100) or self.remembered("script", start, b"#!".__eq__)
+
+    def read(self, parts: Sequence[Part]) -> bytes:
+        return b"".join(map(self._read, parts))
+
+    def remembered(self, what: str, parts: Sequence[Part], compute: Callable[[bytes], _Value]) -> _Value:
+        """Returns what `compute` makes of these bytes, without reading them if it has seen them before."""
+        statuses = [self._statuses[part.name] for part in parts]
+        if not self._memory or any(status.st_ctime_ns > self._listed - _RECENT for status in statuses):
+            return compute(self.read(parts))
+        versions = [(status.st_size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino) for status in statuses]
+        key = hashlib.sha256(repr((what, parts, versions)).encode(errors="replace")).hexdigest()[:24]
+        value: _Value = self._known[key] if key in self._known else compute(self.read(parts))
+        self._used[key] = value
+        return value
+
+    def save_memory(self) -> None:
+        if self._memory and self._used != self._known:
+            # Without it the next run only takes longer.
+            with suppress(OSError):
+                self._memory.parent.mkdir(exist_ok=True)
+                self._memory.write_text(json.dumps(self._used), "ascii")
+
+    def forget(self) -> None:
+        if self._memory:
+            self._memory.unlink(missing_ok=True)
+
+    def _read(self, part: Part) -> bytes:
+        if part.name not in self._contents:
+            size = self.size_of(part.name)
+            with (self._root / part.name).open("rb") as file:
+                if size > self._room:
+                    file.seek(part.start)
+                    return file.read(part.size)
+                self._contents[part.name] = file.read(size)
+                self._room -= size
+        return self._contents[part.name][part.start : part.start + part.size]

@@ -1,0 +1,317 @@
+"""What a pod keeps, with real files and leases. The store and the API are stand-ins, and the test moves the clock."""
+
+import gzip
+import json
+import os
+import sqlite3
+import zipfile
+from itertools import count
+from pathlib import Path
+
+import pytest
+from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInApi
+
+from mlops_infra.client.pod import results, scan, spool
+from mlops_infra.client.pod.ignore import Ignored
+from mlops_infra.client.pod.rescue import rescue
+from mlops_infra.client.pod.restore import last_snapshots
+from mlops_infra.client.pod.resume import Earlier
+from mlops_infra.client.pod.snapshot import FILE, LINK, Entry, FormatError, Snapshot
+from mlops_infra.client.pod.watch import Ending
+
+pytestmark = pytest.mark.usefixtures("roomy_node")
+MIB = 2**20
+
+
+@pytest.fixture
+def new_pod(tmp_path, store):
+    numbers = count(1)
+    return lambda code=None, **settings: Pod(
+        tmp_path / f"pod-{(born := next(numbers))}", store, code, born=born, **settings
+    )
+
+
+@pytest.fixture
+def pod(new_pod):
+    return new_pod()
+
+
+def stored_bytes(store):
+    return sum(map(len, store.values()))
+
+
+def test_what_is_created_changed_or_deleted_is_kept_but_no_cache(new_pod):
+    code = {"train.py": "1", "conf/a": "1", "conf/b": "1"}
+    pod = new_pod(code, ignored={".": "*.tmp\n/data/\n"})
+    kept = {"runs/exp/best.pt": "2", "conf/a": "2", "outputs/x.tmp": "2", "odd \udcff\n#?": "2"}
+    pod.write(kept | dict.fromkeys(("__pycache__/a", "env/pyvenv.cfg", "env/a", "data/a", "b.tmp"), "3"))
+    (pod.top / "conf/b").unlink()
+    os.mkfifo(pod.top / "pipe")
+    pod.finish()
+    assert new_pod(code).files() == {"train.py": "1", **kept}
+    assert pod.said == ["not kept, because .mlopsignore names it: b.tmp, data"]
+
+
+def test_a_run_without_files_costs_no_request_and_an_idle_one_none_more(pod, store):
+    store.requests.clear()
+    pod.wait(40)
+    assert not store.requests
+    pod.write({f"outputs/{number}": str(number) for number in range(400)})
+    pod.wait(40)
+    assert store.requests == {"LIST": 2, "PUT": 2}
+
+
+def test_a_link_out_of_the_project_is_kept_as_its_files(new_pod, tmp_path):
+    (scratch := tmp_path / "scratch").mkdir()
+    pod = new_pod(scratch=(scratch,))
+    pod.write({scratch / "a": "1", scratch / "loop": scratch, "outputs/logs": scratch, "outputs/etc": Path("/etc")})
+    pod.finish()
+    assert new_pod().files() == {"outputs/logs/a": "1", "outputs/logs/loop": scratch, "outputs/etc": Path("/etc")}
+
+
+def test_an_open_file_is_named_and_holds_up_neither_logs_nor_later_checkpoints(pod, new_pod):
+    (folder := pod.top / "runs/exp").mkdir(parents=True)
+    database = sqlite3.connect(folder / "study.db", isolation_level=None)
+    database.execute("create table trials (number)")
+    with (folder / "all.h5").open("w"), (folder / "train.log").open("w", buffering=1) as log:
+        for step in range(6):
+            pod.write({f"runs/exp/step-{step}.pt": "whole"})
+            (folder / f"step-{step - 1}.pt").unlink(missing_ok=True)
+            database.execute("insert into trials values (1)")
+            log.write("line\n")
+            pod.wait(20)
+        later = new_pod()
+    database.close()
+    assert later.files().keys() == {"runs/exp/step-5.pt", "runs/exp/train.log", "runs/exp/study.db"}
+    assert later.files()["runs/exp/train.log"] == "line\n" * 6
+    (database := sqlite3.connect(later.top / "runs/exp/study.db")).execute("insert into trials values (1)")
+    assert database.execute("select count(*) from trials").fetchone() == (7,)
+    database.close()
+    assert any("runs/exp/all.h5 stays open" in line for line in pod.said)
+
+
+def test_a_file_that_changes_all_the_time_is_saved_too(pod, new_pod):
+    for step in range(80):
+        pod.write({"outputs/step": "x" * step})
+        pod.wait(0.5)
+    assert len(new_pod().files()["outputs/step"]) > 40
+
+
+def test_what_was_open_at_the_signal_replaces_nothing_but_can_be_pulled(pod, new_pod, store):
+    pod.write({"outputs/weights": "100", "outputs/state": "100"})
+    pod.wait(20)
+    pod.write({"outputs/state": "900"})
+    with (pod.top / "outputs/weights").open("w", buffering=1) as file:
+        file.write("9\n")
+        pod.watch.observe_before_signal()
+    pod.finish(Ending.INTERRUPTED)
+    assert "outputs/weights.partial" in last_snapshots(store, ARTIFACTS)[0].snapshot.entries
+    assert new_pod().files() == {"outputs/weights": "100", "outputs/state": "100"}
+    assert "was writing outputs/state, outputs/weights" in pod.said[-1]
+
+
+def test_a_smaller_checkpoint_that_is_finished_after_the_signal_is_kept(pod, new_pod):
+    pod.write({"outputs/state": "a long text"})
+    pod.wait(20)
+    with (pod.top / "outputs/state").open("w") as file:
+        pod.watch.observe_before_signal()
+        file.write("900")
+    pod.finish(Ending.INTERRUPTED)
+    assert new_pod().files() == {"outputs/state": "900"}
+
+
+def test_an_archive_without_its_end_replaces_nothing(pod, new_pod):
+    with zipfile.ZipFile(pod.top / "outputs/last.pt", "w") as archive:
+        archive.writestr("data.pkl", "x" * 100)
+    header = json.dumps({"w": {"data_offsets": [0, 4]}}).encode()
+    pod.write({"runs/a.safetensors": len(header).to_bytes(8, "little") + header + b"1234"})
+    pod.wait(20)
+    whole = pod.files()
+    for name, content in whole.items():
+        os.truncate(pod.top / name, len(content) - 2)
+    pod.wait(1)
+    pod.finish(Ending.INTERRUPTED)
+    assert new_pod().files() == whole
+
+
+def test_a_checkpoint_goes_before_many_small_files(pod, store, monkeypatch):
+    monkeypatch.setattr(results, "_BULK_BYTES", 1000)
+    pod.write({f"outputs/images/{number}": f"{number:10}" for number in range(1000)})
+    pod.wait(3)
+    pod.write({"outputs/checkpoint.pt": "weights"})
+    pod.wait(0)
+    assert last_snapshots(store, ARTIFACTS)[0].snapshot.entries.keys() == {"outputs", "outputs/checkpoint.pt"}
+    pod.wait(8)
+    assert len(last_snapshots(store, ARTIFACTS)[0].snapshot.entries) == 1003
+
+
+def test_the_budget_keeps_the_newest_whole_checkpoints_and_no_part_of_a_data_set(new_pod):
+    pod = new_pod(limit=2500)
+    for step in range(1, 4):
+        pod.write({f"runs/checkpoint-{step}/{name}": "x" * size for name, size in (("model", 990), ("state", 10))})
+        for path in pod.top.glob(f"runs/checkpoint-{step}/*"):
+            os.utime(path, (step, step))
+    pod.write({f"data/shard-{number}": "x" * 400 for number in range(9)} | {"outputs/large": "x" * 9000})
+    pod.wait(16)
+    assert [line.split()[0] for line in pod.said] == ["data", "runs/checkpoint-1"] and "--save-limit" in pod.said[0]
+    pod.finish()
+    assert len(pod.said) == 4
+    assert {str(Path(name).parent) for name in new_pod().files()} == {
+        "outputs",
+        "runs/checkpoint-2",
+        "runs/checkpoint-3",
+    }
+
+
+def test_a_crowded_folder_is_named_and_its_neighbours_are_kept(pod, new_pod, monkeypatch):
+    monkeypatch.setattr(scan, "MOST_ENTRIES", 5)
+    pod.write({f"{folder}/{number}": "" for folder in ("runs/samples", "outputs") for number in range(6)})
+    pod.write({"runs/last.pt": "1"})
+    pod.finish()
+    assert len(new_pod().files()) == 7 and pod.said[0].startswith("runs/samples is not kept")
+
+
+def test_the_store_does_not_grow_with_replaced_files_or_restarts(pod, new_pod, store, monkeypatch):
+    monkeypatch.setattr(spool, "_GARBAGE_BYTES", 0)
+    for step in range(8):
+        pod.write({"outputs/last.pt": os.urandom(MIB), f"outputs/{step}": "1", "outputs/small": os.urandom(MIB // 2)})
+        pod.wait(16)
+        assert stored_bytes(store) < 3.1 * MIB
+    store.uploads.clear()
+    new_pod().finish()
+    assert stored_bytes(store) < 1.6 * MIB and not any("/packs-" in path for path in store.uploads)
+    assert len([path for path in store if path.endswith(".json.gz")]) == 1
+
+
+def test_packs_that_a_restore_of_the_store_has_taken_are_sent_again(pod, new_pod, store):
+    pod.write({"outputs/a": "1"})
+    pod.wait(16)
+    store.clear()
+    pod.write({"outputs/b": "2"})
+    assert not pod.finish()
+    assert new_pod().files() == {"outputs/a": "1", "outputs/b": "2"}
+
+
+def test_a_pod_that_was_cut_off_harms_no_later_snapshot(pod, new_pod):
+    pod.write({"outputs/a": "1"})
+    pod.wait(16)
+    later = new_pod()
+    later.write({"outputs/b": "2"})
+    later.finish()
+    pod.write({"outputs/a": "3"})
+    pod.finish()
+    assert new_pod().files() == {"outputs/a": "1", "outputs/b": "2"}
+
+
+def test_each_rank_gets_all_files_and_saves_its_own(new_pod, store):
+    first, second = new_pod(size=2), new_pod(rank=1, size=2)
+    first.write({"outputs/weights": "w", "outputs/own": "0"})
+    second.write({"outputs/own": "1"})
+    assert first.finish() == second.finish() == ""
+    again = new_pod(rank=1, size=2)
+    assert again.files() == {"outputs/weights": "w", "outputs/own": "1"}
+    again.finish()
+    assert "outputs/weights" not in last_snapshots(store, ARTIFACTS)[1].snapshot.entries
+
+
+@pytest.mark.parametrize("is_of_release_0_3", [False, True])
+def test_a_resumed_run_has_its_own_copy_from_its_start(pod, new_pod, store, is_of_release_0_3):
+    if is_of_release_0_3:
+        store[f"{ARTIFACTS}/outputs/last.pt"] = b"whole"
+    else:
+        pod.write({"outputs/last.pt": "whole"})
+        pod.finish()
+    resumed = new_pod(artifacts="2/next/artifacts", earlier=Earlier("a1", ARTIFACTS, "outputs"))
+    with (resumed.top / "outputs/last.pt").open("w"):
+        resumed.wait(20)
+    for path in [path for path in store if path.startswith(ARTIFACTS)]:
+        del store[path]
+    assert new_pod(artifacts="2/next/artifacts").files() == {"outputs/last.pt": "whole"}
+
+
+@pytest.mark.parametrize(("error", "why"), [(FULL, "is full"), (AWAY, "does not answer")])
+def test_files_wait_on_the_node_until_the_store_takes_them(pod, new_pod, store, error, why):
+    api = StandInApi()
+    store.fail(error, "PUT")
+    pod.write({"outputs/a": "1"})
+    pod.wait(16)
+    pod.write({"outputs/b": "2"})
+    assert why in pod.finish() and why in pod.said[0] and why in pod.reported[0]
+    pod.spool.end_file.write_text('["FINISHED", 0]')
+    rescue(pod.cache, store, api, "n1")
+    assert not api, "the pod still runs"
+    pod.spool.close()
+    rescue(pod.cache, store, api, "n1")
+    assert why in api.notes()[0]["why"] and not store.posted
+    store.fail(None)
+    rescue(pod.cache, store, api, "n1")
+    assert not api and not pod.spool.folder.exists() and store.posted[0][1]["status"] == "FINISHED"
+    assert new_pod().files() == {"outputs/a": "1", "outputs/b": "2"}
+
+
+@pytest.mark.parametrize("cause", ["a day has passed", "a pack is damaged", "it names another place"])
+def test_a_loss_on_the_node_is_noted(pod, store, cause):
+    store.fail(FULL, "PUT")
+    pod.write({"outputs/a": "1"})
+    pod.finish()
+    pod.spool.close()
+    if cause == "a day has passed":
+        os.utime(pod.spool.list_file, (1, 1))
+    elif cause == "a pack is damaged":
+        next(pod.spool.folder.glob("packs/*")).write_text("")
+    else:
+        origin = pod.spool.folder / "origin.json"
+        origin.write_text(origin.read_text().replace("/artifacts", "/../code"))
+    rescue(pod.cache, store, api := StandInApi(), "n1")
+    assert api.notes()[0]["is_lost"] and not pod.spool.folder.exists() and not store
+
+
+def test_a_nearly_full_disk_gets_no_copy_and_a_loss_is_named(pod, new_pod, store, roomy_node):
+    roomy_node.free = roomy_node.total // 10
+    pod.write({"outputs/a": b"1" * MIB})
+    pod.wait(16)
+    store.fail(FULL, "PUT")
+    pod.write({"outputs/a": b"2" * MIB})
+    pod.finish()
+    assert not list(pod.spool.folder.glob("packs/*")) and "outputs/a cannot be saved" in pod.said[-1]
+    assert pod.results.latest.lost and new_pod().files()["outputs/a"][0] == "1"
+
+
+@pytest.mark.parametrize("paths", [["../a"], ["/a"], ["a//b"], ["link", "link/a"]])
+def test_a_list_cannot_lead_out_of_its_folder(paths):
+    entries = {path: Entry(LINK if path == "link" else FILE, 0, 0) for path in paths}
+    with pytest.raises(FormatError):
+        Snapshot.from_bytes(Snapshot(entries).to_bytes())
+
+
+@pytest.mark.parametrize(("content", "said"), [(b"junk", "damaged"), (gzip.compress(b'{"format": 2}'), "newer")])
+def test_an_unknown_list_is_refused(content, said):
+    with pytest.raises(FormatError, match=said):
+        Snapshot.from_bytes(content)
+
+
+def test_the_patterns_mean_what_they_mean_to_git(write, git):
+    top = (
+        "\ufeff*.pt\r\n!keep.pt\n/top\nbuild/\n#no\na/**/z\n**/deep\nlogs/**\n[bc]?.x\n[!a]y\n\\#hash\ntrail  \nq**r\n"
+    )
+    texts = {".": top, "sub": "/only\n!b.pt\nx/y\n"}
+    names = ["a.pt", "keep.pt", "top", "sub/top", "build/a", "sub/build", "#no", "a/z", "a/b/c/z", "s/deep/a", "logs/a"]
+    names += [
+        "b1.x",
+        "d1.x",
+        "ay",
+        "by",
+        "#hash",
+        "trail",
+        "sub/only",
+        "only",
+        "sub/b.pt",
+        "sub/c.pt",
+        "sub/x/y",
+        "qar",
+    ]
+    root = write(dict.fromkeys(names, "") | {f"{folder}/.mlopsignore": text for folder, text in texts.items()})
+    git(root, "init")
+    sent = set(git(root, "ls-files", "--others", "--exclude-per-directory=.mlopsignore").splitlines())
+    versions = scan.Scanner(root, "outputs", Ignored(texts)).scan().versions
+    assert {name for name, version in versions.items() if version.kind == FILE} == sent
