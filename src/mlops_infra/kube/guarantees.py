@@ -16,8 +16,10 @@ from typing import Literal
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_nodes
 from mlops_infra.kube.objects import Object, quantity
 
-__all__ = ["PERSON", "Consumer", "Shares", "person_of"]
+__all__ = ["PAUSED_UNTIL", "PERSON", "Consumer", "Shares", "person_of"]
 
+PAUSED_UNTIL = "mlops/paused-until"
+"""The annotation of a Workload that is inactive until this time, in seconds since 1970."""
 PERSON = "mlops/person"
 """The annotation of a pod with the name of who has started it."""
 _MOST_SWAPS = 50

@@ -10,6 +10,7 @@ from decimal import Decimal
 from typing import Any
 
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, used_on_nodes
+from mlops_infra.kube.guarantees import PAUSED_UNTIL
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
@@ -110,6 +111,8 @@ def _why_held(workload: Object, job: str, queues: set[str]) -> str:
             return "its namespace has no queue any more; delete the Job and create it again"
         relabel = f"kubectl -n {workload.namespace} label job {job} --overwrite kueue.x-k8s.io/queue-name=default"
         return f"the queue {queue} does not exist; run `{relabel}`"
+    if workload.spec.get("active") is False and PAUSED_UNTIL in workload.metadata.get("annotations", {}):
+        return "it has given its GPUs back, and tries again in a few minutes"
     if workload.spec.get("active") is False:
         is_given_up = "RequeuingLimitExceeded" in workload.conditions.get("Evicted", {}).get("reason", "")
         why = "its pods were not ready in time too often" if is_given_up else "it was deactivated"

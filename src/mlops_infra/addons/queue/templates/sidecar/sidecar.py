@@ -1,5 +1,5 @@
 """Kueue's sidecar: serves placement.py's webhooks, and tells Kueue of freed room, moved volumes and failed indexes.
-Beside the replica that leads, it also runs teams.py and usage.py.
+Beside the replica that leads, it also runs teams.py, usage.py and pauses.py.
 
 Arguments: the port, the directory of Kueue's certificate, and the name of the root Cohort.
 """
@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from kube import ACCOUNT, Api, Object, RequestError, address, request
+from pauses import pause_and_resume
 from placement import KUEUE, complete, has_moved, prepare_job, request_limits, unpin
 from teams import Teams
 from usage import Usage
@@ -115,8 +116,10 @@ def watch_gpus(teams: Teams, usage: Usage) -> None:
             if lease and lease["spec"].get("holderIdentity", "").startswith(f"{socket.gethostname()}_"):
                 # The pods first: one whose Workload is not listed counts as outside the queue.
                 pods = [View(one) for one in api.call("GET", _PODS)["items"]]
-                teams.watch(api, [View(one) for one in api.items(f"{KUEUE}/workloads")], pods)
+                workloads = [View(one) for one in api.items(f"{KUEUE}/workloads")]
+                teams.watch(api, workloads, pods)
                 usage.watch(api, pods)
+                pause_and_resume(api, workloads, pods)
         except RequestError as error:
             log.warning("%s", error)
         except Exception:  # One odd object must not take the webhooks down.

@@ -1,0 +1,36 @@
+"""Takes a run out of the queue for some minutes when its pod asks for that, because it waits for the platform."""
+
+import logging
+import time
+
+from kube import Api
+from placement import KUEUE
+
+from mlops_infra.kube.guarantees import PAUSED_UNTIL
+from mlops_infra.kube.objects import Object as View
+
+_ASKS = "mlops/pause"
+_SECONDS = 300
+log = logging.getLogger("sidecar")
+
+
+def pause_and_resume(api: Api, workloads: list[View], pods: list[View]) -> None:
+    """Kueue suspends the Job of an inactive Workload, and gives its GPUs to others."""
+    asking = {
+        owner["uid"]
+        for pod in pods
+        if _ASKS in pod.metadata.get("annotations", {}) and "deletionTimestamp" not in pod.metadata
+        for owner in pod.metadata.get("ownerReferences", ())
+    }
+    for workload in workloads:
+        until = workload.metadata.get("annotations", {}).get(PAUSED_UNTIL)
+        is_asked = workload.labels.get("kueue.x-k8s.io/job-uid") in asking
+        if until and time.time() > int(until):
+            changes = {"metadata": {"annotations": {PAUSED_UNTIL: None}}, "spec": {"active": True}}
+        elif is_asked and workload.spec.get("active", True):
+            until = str(int(time.time()) + _SECONDS)
+            changes = {"metadata": {"annotations": {PAUSED_UNTIL: until}}, "spec": {"active": False}}
+            log.warning("%s waits for the platform, and gives its GPUs back", workload.full_name)
+        else:
+            continue
+        api.patch(f"{KUEUE}/namespaces/{workload.namespace}/workloads/{workload.name}", changes)
