@@ -4,23 +4,21 @@ conda-forge's builds of PyTorch and llama.cpp stand in for PyPI's torch, with it
 """
 
 import json
-import shutil
 import subprocess
 import sys
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from conda_image import stand_in
 from failure_site import configure
 from ml_site import DOMAIN, EXAMPLES, HOSTS, User, install, ml_platform, up, wait_until_healthy, whole_instances
 from platform_lab import wait_for
 from site_stores import site_stores
 from workbench_site import Member
 
-from mlops_infra.lab.builds.python_image import python_image
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
-from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -42,24 +40,6 @@ def ada(lab):
     user = User.granted(lab, "ada")
     lab.config.with_name("written.json").write_text(json.dumps(user.does("write", "first")))
     return user
-
-
-def stand_in(reference, package, program):
-    """Puts conda-forge's package into the lab's mirror, as an image with its program at this path."""
-    if not shutil.which("micromamba"):
-        pytest.skip(f"micromamba is needed for conda-forge's {package}")
-    layout = MirrorLayout(default_directory())
-
-    def make(into):
-        words = ["create", "-qy", "-p", into / "root", "--relocate-prefix", "/opt/conda", "-c", "conda-forge", package]
-        subprocess.run(["micromamba", *words], check=True)
-
-    root = layout.products.product("conda-environment", {"package": package}, make) / "root"
-    files = [one for one in files_below(root, "/opt/conda") if "/include/" not in one.path]
-    files.append(LayerFile(b"", program, link=f"/opt/conda/bin/{Path(program).name}"))
-    files += LayerFile(Path("/bin/dash"), "/usr/bin/sh"), LayerFile(Path("/bin/sleep"), "/usr/bin/sleep")
-    layers = (*python_image(reference, layout.products, print).layers, layer_of_files(files, layout.products, "conda"))
-    layout.registry.put(Image(reference, layers))
 
 
 def test_validate_says_what_two_workers_mean(lab, ada):

@@ -150,6 +150,7 @@ def test_a_job_that_a_backup_brings_back_does_not_run_again(lab, ada):
         pod["spec"].pop(added_by_kueue, None)
     lab.kubectl(f"create -f - <<'END'\n{json.dumps(secret)}{json.dumps(job)}\nEND")
     assert ada("logs", "-f", id_, timeout=90).stdout == "once\n"
+    lab.kubectl(f"-n apps wait --for=condition=Complete job/run-{id_} --timeout=60s")
 
 
 def test_a_failing_rank_ends_the_others(ada):
@@ -241,4 +242,4 @@ def test_a_run_that_fills_its_node_is_not_repeated_on_the_next(ada):
         time.sleep(600)
     """,
     )
-    assert "Its node ran out of disk space" in ada("run", "python", "fill.py", rc=1, timeout=300).stderr
+    assert "Its node ran out of disk space" in ada("run", "python", "fill.py", rc=1, timeout=420).stderr

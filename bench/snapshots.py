@@ -1,0 +1,139 @@
+"""Saving and restoring a run's files beside rclone to the same store, and what a large tree adds to a run's start.
+
+python bench/snapshots.py        exit 1: a target is missed
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import sys
+import tempfile
+import time
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from statistics import median
+
+from results import Part, measured, publish
+
+sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
+from ml_site import ml_platform
+from workbench_site import Member
+
+from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.model.sections.versions import Versions
+
+FILES, REMOTE = 20_000, ":s3,provider=Other,env_auth:datasets/bench"
+RCLONE = "rclone -q --s3-endpoint $AWS_ENDPOINT_URL --s3-no-check-bucket"
+IMAGE = f"--image={addon_images('ml', Versions())['rclone']}"
+NOW = "echo at=$(: >/tmp/now; stat -c %y /tmp/now | tr ' ' _)"
+CHECKPOINT = "head -c 2147483648 /dev/urandom >outputs/model.pt"
+
+
+def small_files(size: int) -> str:
+    one_folder = f"head -c {size * FILES // 100} /dev/urandom | split -a 3 -b {size} - outputs/images/$n/"
+    return f"for n in $(seq 100); do mkdir -p outputs/images/$n; {one_folder}; done"
+
+
+def moments(text: str) -> list[float]:
+    """The times that NOW has printed."""
+    found = re.findall(r"at=(\S+)_(\d+:\d+:\d+)(\.\d+)", text)
+    return [
+        time.mktime(time.strptime(f"{day} {clock} UTC", "%Y-%m-%d %H:%M:%S %Z")) + float(part)
+        for day, clock, part in found
+    ]
+
+
+def to_first_line(ada: Member, *words: str) -> float:
+    began = time.time()
+    return moments(ada("run", IMAGE, *words, "sh", "-c", NOW, timeout=1800).stdout)[0] - began
+
+
+def beside_rclone(ada: Member, what: str, write: str, target: float) -> Part:
+    """Ours is timed from the program's end to that of `mlops run`, and as the delay of a resumed run's first line."""
+    plain = median(to_first_line(ada) for _ in range(3))
+    # Outside the project's folder, so that nothing is saved before the end.
+    ours = ada(
+        "run",
+        IMAGE,
+        "sh",
+        "-ec",
+        f"mkdir -p ~/.w/outputs; cd ~/.w; {write}; sync; mv outputs/* ~/code/outputs; {NOW}",
+        timeout=1800,
+    )
+    saving = time.time() - moments(ours.stdout)[0]
+    restoring = to_first_line(ada, "--resume", re.findall(r"run (\w{8})", ours.stderr)[0]) - plain
+    copies = f"{NOW}; {RCLONE} copy outputs {REMOTE}; {NOW}; rm -r outputs; sync"
+    copies += f"; {NOW}; {RCLONE} copy {REMOTE} outputs; {NOW}"
+    script = f"mkdir -p /tmp/outputs; cd /tmp; {write}; sync; {copies}; {RCLONE} delete {REMOTE}"
+    first, second, third, fourth = moments(ada("run", IMAGE, "sh", "-ec", script, timeout=3000).stdout)
+    ratios = (second - first) / saving, (fourth - third) / restoring
+    lines = [
+        f"- {what}: saved in {saving:.1f} s, by rclone in {second - first:.1f} s: {ratios[0]:.2f} of its speed; "
+        f"restored in {restoring:.1f} s, by rclone in {fourth - third:.1f} s: {ratios[1]:.2f} "
+        f"(target {target}; once each)"
+    ]
+    return lines, min(ratios) >= target
+
+
+def checkpoint_beside_files(ada: Member) -> Part:
+    script = f"{small_files(100_000)}; sleep 20; head -c 50000000 /dev/urandom >outputs/model.pt; {NOW}; exec sleep 900"
+    run = ada.json("run", "-d", IMAGE, "sh", "-ec", script)
+    login = '--cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
+    url = f"$MLFLOW_TRACKING_URI/api/2.0/mlflow-artifacts/artifacts?path={run['artifacts']}/outputs"
+    listed = ada.shell(
+        f'until curl -s {login} "{url}" | grep model.pt; do sleep 1; done; curl -s {login} "{url}"', timeout=900
+    )
+    took = time.time() - moments(ada("logs", run["id"]).stdout)[0]
+    ada("stop", run["id"], rc=None)
+    state = "were stored already" if "images" in listed else "were still being saved"
+    return [
+        f"- a checkpoint of 50 MB is safe after {took:.0f} s; {FILES:,} files of 100 kB {state} (target 30)"
+    ], took <= 30
+
+
+def large_tree(ada: Member) -> Part:
+    large = replace(ada, folder=ada.folder.with_name("large"))
+    for number in range(5000):
+        (folder := large.folder / f"assets/{number % 50}").mkdir(parents=True, exist_ok=True)
+        (folder / f"{number}.bin").write_bytes(os.urandom(50 * 2**20 if number < 5 else 52_500))
+    for member in (ada, large):
+        member("run", "--nodes", "3", "true", timeout=1800)
+    times: tuple[list[float], list[float]] = [], []
+    for edit in range(6):
+        for member, own in zip((ada, large), times, strict=True):
+            member.write("train.py", f"print('version {edit}')\n")
+            time.sleep(3)
+            said = member.shell(
+                "date +%s.%N; mlops run python train.py | while read -r _; do date +%s.%N; done"
+            ).split()
+            own.append(float(said[-1]) - float(said[0]))
+    small, big = (median(own[1:]) for own in times)
+    line = (
+        f"- with a tree of 500 MiB in 5,000 files and one changed line, the first line comes {big - small:.1f} s later"
+    )
+    return [f"{line} than with one file (target 2; medians of 5, in turns)"], big - small <= 2
+
+
+def main() -> int:
+    os.environ["TZ"] = "UTC"
+    time.tzset()
+    settings = {"workbench": {"enabled": True}, "monitoring": {"enabled": False}}
+    with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
+        lab("mirror", "build", "--with", "ml-backup", timeout=3000)
+        ada = Member.logged_in(lab, "bench")
+        parts = {
+            "large tree": partial(large_tree, ada),
+            "small files": partial(beside_rclone, ada, f"{FILES:,} files of 4 kB", small_files(4000), 1),
+            "checkpoint": partial(beside_rclone, ada, "a checkpoint of 2 GiB", CHECKPOINT, 0.7),
+            "both": partial(checkpoint_beside_files, ada),
+        }
+        lines, missed = measured({name: parts[name] for name in sys.argv[1:] or parts})
+    about = "Three workers with Garage. rclone runs in a pod with its defaults; `mlops` goes through MLflow."
+    publish("snapshots", "A run's files and code", [about, "", *lines])
+    return int(bool(missed))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,30 @@
+"""Images of conda-forge's packages, which stand in for images and wheels that the lab cannot have."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from mlops_infra.lab.builds.python_image import python_image
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.layout import MirrorLayout
+from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
+
+
+def stand_in(reference, package, program):
+    """Puts conda-forge's packages into the lab's mirror, as an image with a program at this path."""
+    if not shutil.which("micromamba"):
+        pytest.skip(f"micromamba is needed for conda-forge's {package}")
+    layout = MirrorLayout(default_directory())
+
+    def make(into):
+        words = ["create", "-qy", "-p", into / "root", "--relocate-prefix", "/opt/conda", "-c", "conda-forge"]
+        subprocess.run(["micromamba", *words, *package.split()], check=True)
+
+    root = layout.products.product("conda-environment", {"package": package}, make) / "root"
+    files = [one for one in files_below(root, "/opt/conda") if "/include/" not in one.path]
+    files.append(LayerFile(b"", program, link=f"/opt/conda/bin/{Path(program).name}"))
+    files += LayerFile(Path("/bin/dash"), "/usr/bin/sh"), LayerFile(Path("/bin/sleep"), "/usr/bin/sleep")
+    layers = (*python_image(reference, layout.products, print).layers, layer_of_files(files, layout.products, "conda"))
+    layout.registry.put(Image(reference, layers))

@@ -1,0 +1,220 @@
+"""A run's results survive evictions, a dead node, a store that is away or full, and the end of a grant.
+
+conda-forge's builds of PyTorch, transformers and Lightning stand in for PyPI's, with their gigabytes of CUDA.
+"""
+
+import re
+from contextlib import contextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from conda_image import stand_in
+from ml_site import WORKERS, ml_platform, wait_until_healthy
+from platform_lab import wait_for
+from workbench_site import WITH_GPUS, Member
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+
+CACHE = "/var/lib/mlops-infra/cache/apps"
+ON_CUE = "echo on; until [ -e /tmp/go ]; do sleep 0.2; done; mkdir runs; head -c 3000000 /dev/urandom >runs/best.pt"
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory, can_have_a_lab):
+    changes = {"hosts": {"workers": WITH_GPUS}, "monitoring": {"enabled": False}}
+    with ml_platform(tmp_path_factory.mktemp("results"), workbench={"enabled": True}, **changes) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def member(lab):
+    return Member.logged_in(lab, "ada")
+
+
+@pytest.fixture
+def ada(member, tmp_path):
+    yield replace(member, folder=tmp_path)
+    member.lab.kubectl("-n apps delete jobs -l mlops/id")
+
+
+def started(member, *words, until="on"):
+    id_ = member.json("run", "-d", *words)["id"]
+    member.until_logged(id_, until)
+    return id_
+
+
+def pod_of(lab, id_):
+    return lab.kubectl(f"-n apps get pods -l mlops/id={id_} --field-selector status.phase=Running -o name")
+
+
+def cue(lab, id_):
+    lab.kubectl(f"-n apps exec {pod_of(lab, id_)} -c program -- touch /tmp/go")
+
+
+def pulled(member, id_, **options):
+    top = f"outputs/{id_}/"
+    return sorted(name.removeprefix(top) for name in member.json("pull", id_, **options)["files"])
+
+
+@contextmanager
+def without_mlflow(lab):
+    replicas = lab.kubectl("-n mlops-ml get deployment mlflow -o jsonpath={.spec.replicas}")
+    lab.kubectl("-n mlops-ml scale deployment mlflow --replicas 0")
+    try:
+        wait_for(lambda: "mlflow" not in lab.kubectl("-n mlops-ml get pods"), 90)
+        yield
+    finally:
+        lab.kubectl(f"-n mlops-ml scale deployment mlflow --replicas {replicas}")
+        wait_until_healthy(lab)
+
+
+def test_all_is_kept_or_named(ada):
+    ada.write(".mlopsignore", "scratch/\n")
+    large = "head -c 20000000 /dev/zero"
+    script = "mkdir runs data scratch; echo 1 >runs/a; echo 2 >outputs/b; ln -s a runs/c"
+    script += f"; {large} >data/set; {large} >~/stray"
+    run = ada.json("run", "--save-limit", "10M", "sh", "-c", script)
+    said = ada("logs", "-f", run["id"])
+    assert all(words in said.stdout for words in ("data is not kept", "--save-limit", "~/stray", "names it: scratch"))
+    assert "kept 3 files" in said.stderr and pulled(ada, run["id"]) == ["b", "runs/a", "runs/c"]
+
+
+def test_a_run_is_continued_after_its_time_feeds_the_next_and_is_served(ada):
+    ada.write("train.sh", "mkdir -p models; echo step >>models/steps; [ $(wc -l <models/steps) = 2 ] || sleep 600")
+    first = ada.json("run", "--time", "20s", "sh", "train.sh", rc=124)
+    assert f"--resume {first['id']}" in first["remedy"]
+    second = ada.json("run", "--resume", first["id"], "--time", "5m")["id"]
+    assert ada("run", "--resume", second, "cat", "models/steps").stdout.endswith("step\nstep\n")
+    ada("serve", "--name=shop", "--port=8000", "--replicas=1", "--resume", second, "--", "python", "-m", "http.server")
+    try:
+        assert ada.call("shop", "/models/steps") == (200, "step\nstep\n")
+        stored = ada.lab.kubectl("-n apps get deploy serve-shop -o jsonpath={.spec.template..mlops/stored}")
+        url = f"$MLFLOW_TRACKING_URI/api/2.0/mlflow-artifacts/artifacts/{stored}"
+        login = '--cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
+        ada.shell(f"tar czf other.tgz train.sh; curl -sSf {login} -T other.tgz {url}")
+        ada.lab.kubectl("-n apps delete pods -l mlops/endpoint=shop --wait=false")
+        wait_for(lambda: "is not the version that was released" in ada("logs", "shop").stdout, 90, 3)
+    finally:
+        ada("stop", "shop", "--yes")
+
+
+@pytest.mark.parametrize("loss", ["eviction", "out of memory", "agent", "power"])
+def test_half_a_checkpoint_replaces_nothing(lab, ada, loss):
+    ada.write(
+        "train.py",
+        """
+        import os, pathlib, shutil, time
+        if os.path.exists("runs"):
+            print("with", *sorted(f"{file}={file.read_text()}" for file in pathlib.Path().glob("runs/*/*")))
+            raise SystemExit
+        os.makedirs("runs/checkpoint-1")
+        for name in ("state", "weights"):
+            pathlib.Path("runs/checkpoint-1", name).write_text("1")
+        time.sleep(20)
+        shutil.rmtree("runs/checkpoint-1")
+        os.mkdir("runs/checkpoint-2")
+        pathlib.Path("runs/checkpoint-2/state").write_text("2")
+        with open("runs/checkpoint-2/weights", "w", buffering=1) as file:
+            file.write("half\\n")
+            time.sleep(20)
+            print("on")
+            while not os.path.exists("/tmp/go"):
+                time.sleep(0.2)
+            b"x" * 2**29
+        """,
+    )
+    id_ = started(ada, "--memory", "128M", "sh", "-c", "python train.py && true")
+    (node,), pod = ada.nodes_of(f"mlops/id={id_}"), pod_of(lab, id_)
+    try:
+        if loss == "eviction":
+            lab.kubectl(f"-n apps delete {pod}")
+        elif loss == "agent":
+            lab.on(node, "pkill -KILL -f 'mlops_pod[.]agent'")
+        elif loss == "power":
+            lab("lab", "fail", "cable", node)
+            lab("lab", "fail", "power", node)
+        else:
+            cue(lab, id_)
+            assert "ended while it was writing runs/checkpoint-2" in ada("logs", "-f", id_, rc=137).stdout
+            id_ = ada.json("run", "-d", "--resume", id_)["id"]
+        assert "with runs/checkpoint-1/state=1 runs/checkpoint-1/weights=1\n" in ada("logs", "-f", id_).stdout
+    finally:
+        lab("lab", "heal")
+    wait_until_healthy(lab)
+
+
+def test_without_mlflow_files_and_runs_wait_and_hold_no_gpu(lab, ada):
+    ending, stopped = (started(ada, "--gpus", "2", "sh", "-c", script) for script in (ON_CUE, f"{ON_CUE}; sleep 600"))
+    queued = ada.json("run", "-d", "--gpus", "2", "echo", "at last")["id"]
+    with without_mlflow(lab):
+        cue(lab, ending)
+        cue(lab, stopped)
+        wait_for(lambda: "not saved yet" in ada.listed(stopped)["reason"], 90, 3)
+        assert "not saved yet" in ada("stop", stopped, rc=1).stderr
+        wait_for(lambda: [ada.listed(id_)["state"] for id_ in (ending, stopped)] == ["saving"] * 2, 120, 3)
+        wait_for(lambda: "has given its GPUs back" in ada.listed(queued)["reason"], 300, 5)
+        wait_for(lambda: not ada.nodes_of("mlops/id") and not ada.json("ps", "--all")["queue"], 90, 3)
+    ada("logs", "-f", ending)
+    wait_for(lambda: stopped not in ada("ps").stdout, 60, 3)
+    assert pulled(ada, ending) == pulled(ada, stopped) == ["runs/best.pt"]
+    assert ada.tracked(ada.listed(ending)["run"])["info"]["status"] == "FINISHED"
+    assert ada("logs", "-f", queued).stdout.endswith("at last\n")
+
+
+def test_a_full_store_is_waited_for_and_a_loss_is_reported(lab, ada):
+    saved, lost = (started(ada, "sh", "-c", ON_CUE) for _ in range(2))
+    fill = (
+        "set -- $(stat -f -c '%a %b %S' /var/lib/kubelet); fallocate -l $((($1 - $2 / 5) * $3)) /var/lib/kubelet/filler"
+    )
+    lab.on("worker-3", fill)
+    try:
+        wait_for(lambda: "no key writes" in lab.kubectl("-n mlops-ml logs deployment/keeper --tail 1"), 120, 3)
+        for id_ in (saved, lost):
+            cue(lab, id_)
+        for id_ in (saved, lost):
+            wait_for(lambda id_=id_: ada.listed(id_)["state"] == "saving", 120, 3)
+        assert "store is full" in ada("ps").stdout and "not saved yet" in ada("pull", saved, rc=1).stderr
+        for node in WORKERS:
+            lab.on(node, f"touch -c -d '25 hours ago' {CACHE}/unsaved/run-{lost}-*/*")
+        wait_for(lambda: ada.listed(lost)["state"] == "failed", 60, 3)
+    finally:
+        lab.on("worker-3", "rm /var/lib/kubelet/filler")
+    ada("logs", "-f", saved)
+    assert pulled(ada, saved) == ["runs/best.pt"]
+    for command in (("logs", "-f"), ("pull",), ("stop",)):
+        assert "are lost" in ada(*command, lost, rc=1).stderr
+    wait_until_healthy(lab)
+
+
+def test_results_outlast_their_grant_and_a_new_one_lets_a_run_save_again(lab, ada):
+    bob = Member.logged_in(lab, "bob")
+    ending, going_on = (started(bob, "sh", "-c", script) for script in (ON_CUE, f"{ON_CUE}; sleep 900"))
+    lab.json("access", "revoke", "bob", "--yes")
+    for id_ in (ending, going_on):
+        cue(lab, id_)
+    ada("logs", "-f", ending)
+    assert pulled(ada, ending) == ["runs/best.pt"]
+    wait_for(lambda: "grant has expired" in ada.listed(going_on)["reason"], 60, 3)
+    Member.logged_in(lab, "bob")
+    ada.until_logged(going_on, "all files are saved again", timeout=240)
+    assert pulled(ada, going_on) == ["runs/best.pt"]
+
+
+@pytest.mark.parametrize("framework", ["trainer", "lightning"])
+def test_a_training_that_is_evicted_twice_ends_with_the_same_weights(lab, ada, framework):
+    image = "docker.io/pytorch/pytorch:frameworks"
+    stand_in(image, "pytorch=*=cpu_generic* transformers accelerate lightning", "/usr/local/bin/python")
+    ada.write("train.py", Path(__file__).with_name("trainings").joinpath(f"with_{framework}.py").read_text())
+    words = ("--image", image, "/opt/conda/bin/python", "train.py")
+    (expected,) = re.findall(r"weights \w+", ada("run", *words, timeout=1200).stdout)
+    id_ = ada.json("run", "-d", *words)["id"]
+    for step in (25, 65):
+        with ada.start("mlops", "logs", "-f", id_) as client:
+            next(line for line in client.stdout if line == f"step {step} done\n")
+            lab.kubectl(f"-n apps delete {pod_of(lab, id_)} --wait=false")
+            client.kill()
+    log = ada("logs", "-f", id_, timeout=1200).stdout
+    starts = re.findall(r"(?m)^from (.*)", log)
+    assert starts[0] == "None" and len(set(starts)) == 3 and expected in log, log
+    assert any(re.search(r"checkpoint-120/model|step=120", name) for name in pulled(ada, id_))
