@@ -9,6 +9,7 @@ import subprocess
 import sys
 import time
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from threading import Thread
 
 import garage
@@ -115,21 +116,28 @@ def test_an_entry_with_an_open_file_stays_whole(tmp_path, name):
     assert left(tmp_path, *ALL_KINDS) == [name]
 
 
-def test_a_file_that_is_only_mapped_by_another_process_stays(tmp_path):
+@pytest.fixture
+def in_memory():
+    """A folder that is not on overlayfs, as /tmp is in a container. There a lease does not see mappings."""
+    with TemporaryDirectory(dir="/dev/shm") as folder:
+        yield Path(folder)
+
+
+def test_a_file_that_is_only_mapped_by_another_process_stays(in_memory):
     names = ["huggingface/datasets/a/train.arrow", "huggingface/datasets/a/info.json"]
     program = (
         "import ctypes, os, sys; file = os.open(sys.argv[1], os.O_RDONLY); "
         f"ctypes.CDLL(None).mmap(None, 1, {mmap.PROT_READ}, {mmap.MAP_SHARED}, file, None); "
         "os.close(file); print(flush=True); sys.stdin.read()"
     )
-    command = [sys.executable, "-c", program, fill(tmp_path, *names) / names[0]]
+    command = [sys.executable, "-c", program, fill(in_memory, *names) / names[0]]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as reader:
         reader.stdout.readline()
-        os.utime(tmp_path / names[0], (1, 1))
-        shrink(tmp_path)
-        assert left(tmp_path, *names) == names
-    shrink(tmp_path)
-    assert not left(tmp_path, *names)
+        os.utime(in_memory / names[0], (1, 1))
+        shrink(in_memory)
+        assert left(in_memory, *names) == names
+    shrink(in_memory)
+    assert not left(in_memory, *names)
 
 
 def test_a_download_between_two_files_stays_but_not_one_that_has_ended(tmp_path):
