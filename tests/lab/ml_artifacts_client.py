@@ -17,6 +17,7 @@ from mlops_infra.client.pod.snapshot import FILE, FOLDER, LINK, PACK_SIZE, Entry
 E = os.environ
 FILES = "/api/2.0/mlflow-artifacts/artifacts"
 LARGE = random.Random(0).randbytes(2 * PACK_SIZE + 5)
+PART = {"part_number": 1, "etag": "0"}
 CONTENTS = {
     "model/MLmodel": b"flavors: {}\n",
     "model/weights": LARGE,
@@ -26,12 +27,11 @@ CONTENTS = {
 }
 
 
-def request(method, path, body=None, headers=None, **query):
+def request(method, path, body=None, headers=None):
     return requests.request(
         method,
         E["MLFLOW_TRACKING_URI"] + path,
         data=body,
-        params=query,
         headers=headers,
         auth=(E["MLFLOW_TRACKING_USERNAME"], E["MLFLOW_TRACKING_PASSWORD"]),
         verify=E.get("MLFLOW_TRACKING_SERVER_CERT_PATH", True),
@@ -56,6 +56,36 @@ def new_run(experiment):
     """The run's id, and the path of its artifacts."""
     info = mlflow.MlflowClient().create_run(experiment).info
     return info.run_id, urlsplit(info.artifact_uri).path.strip("/")
+
+
+def logged(run, *paths):
+    """Logs a text under each path, and returns the errors by path."""
+    errors = {}
+    for path in paths:
+        try:
+            mlflow.MlflowClient().log_text(run, "text", path)
+        except requests.HTTPError as error:
+            errors[path] = str(error)
+    return errors
+
+
+def set_tag(run, key, value):
+    mlflow.MlflowClient().set_tag(run, key, value)
+
+
+def delete_run(run):
+    mlflow.delete_run(run)
+
+
+def stored_code(experiment):
+    """A run with code, and the paths of its list and its pack."""
+    (run, _), pack = new_run(experiment), os.urandom(100)
+    content = Snapshot({"a": Entry(FILE, 0o644, 0, (Piece(digest(pack), 0, 100),))}, {digest(pack): 100}).to_bytes()
+    paths = [f"{experiment}/code/{digest(content)}.json.gz", f"{experiment}/code/{digest(pack)}"]
+    put(paths[1], pack)
+    put(paths[0], content)
+    set_tag(run, "mlops.code", paths[0])
+    return run, paths
 
 
 def saved_run(experiment):
@@ -107,8 +137,12 @@ def answers(*requests_):
     """For each `METHOD PATH [RANGE]`: the status, and the digest of the content or the text of the error."""
     found = []
     for method, path, *part in map(str.split, requests_):
-        body = json.dumps({"path": "name", "num_parts": 1, "upload_id": "0"}) if method in ("PUT", "POST") else None
-        headers = {"Content-Type": "application/json"} if body else {"Range": "".join(part)}
+        body = (
+            json.dumps({"path": "name", "num_parts": 1, "upload_id": "0", "parts": [PART]})
+            if method in ("PUT", "POST")
+            else None
+        )
+        headers = {"Content-Type": "application/json" if body else None, "Range": part[0] if part else None}
         try:
             answer = request(method, path, body, headers)
             found.append([answer.status_code, digest(answer.content) if answer.ok else answer.text])

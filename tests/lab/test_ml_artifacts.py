@@ -3,8 +3,10 @@
 import hashlib
 import json
 import random
+import shlex
 import sys
 from pathlib import Path
+from unittest.mock import ANY
 
 import pytest
 from ml_site import User, install, ml_platform
@@ -121,3 +123,50 @@ def test_damage_is_an_error_and_stays_in_its_folder(operator, experiment):
     ((status, text),) = operator("answers", f"GET {FILES}?path={artifacts}/outputs")
     assert status == 400 and "damaged" in text
     assert operator("downloaded", f"runs:/{run}/outputs/own") == {".": digest(b"real")}
+
+
+def test_a_viewer_changes_nothing_of_mlops_in_their_own_experiment(operator, viewer, experiment, saved):
+    run, artifacts = saved
+    folders = [f"{experiment}/code", f"{experiment}/versions"]
+    folders += (f"{artifacts}/{name}" for name in ("snapshots", "outputs", "logs"))
+    files = [f"{artifacts}/mlops.json", f"{artifacts}/requirements.lock", *(f"{folder}/a" for folder in folders)]
+    odd = [f"{experiment}/{name}/a" for name in ("/code", "%2563ode", "%252E/code", "code%252Fb", "%255Ccode")]
+    above = [experiment, f"{experiment}/{run}", f"{artifacts}/"]
+    asked = [f"PUT {route}/{path}" for route in (FILES, f"/ajax-{FILES[1:]}") for path in (*files, *odd)]
+    asked += (f"DELETE {FILES}/{path}" for path in (*folders, *files, *above))
+    multipart = "POST /api/2.0/mlflow-artifacts/mpu"
+    asked += (f"{multipart}/{step}/{folder}" for step in ("create", "complete", "abort") for folder in folders)
+    asked.append(f"POST /ajax-api/2.0/mlflow/upload-artifact?run_uuid={run}&path=mlops.json")
+    for request, (status, text) in zip(asked, viewer("answers", *asked), strict=True):
+        assert status == 403 and "Only an operator" in text, request
+    assert operator("answers", f"PUT {FILES}/{files[2]}", f"DELETE {FILES}/{files[2]}") == [[200, ANY], [200, ANY]]
+
+
+def test_a_viewer_logs_to_their_own_run(viewer, experiment):
+    run, artifacts = viewer("new_run", experiment)
+    usual = ("snapshots/epoch-1.txt", "outputs/a.txt", "logs/a.txt", "requirements.lock", "code/train.py")
+    ours = ("mlops.json", "snapshots/0-0.json.gz")
+    assert viewer("logged", run, *usual, *ours).keys() == set(ours)
+    assert viewer("answers", f"DELETE {FILES}/{artifacts}") == [[200, ANY]]
+
+
+def test_collect_deletes_only_what_nothing_refers_to(lab, operator):
+    def present(*paths):
+        return [status == 200 for status, _ in operator("answers", *(f"GET {FILES}/{path}" for path in paths))]
+
+    def as_if_all_were_old(*words):
+        later = "import runpy, unused; unused.SPARED_SECONDS = 0; runpy.run_module('admin', run_name='__main__')"
+        return lab.kubectl(
+            shlex.join(["-n", "mlops-ml", "exec", "deployment/mlflow", "--", "python", "-c", later, *words])
+        )
+
+    experiment = operator("new_experiment")
+    (_, kept), (run, unused) = operator("stored_code", experiment), operator("stored_code", experiment)
+    operator("put", version := f"{experiment}/versions/a1234567.tar.gz", "archive")
+    operator("delete_run", run)
+    done = lab.json("ml", "collect", "--yes")
+    assert done["deleted"]["runs"]["count"] >= 1 and not done["problems"]
+    assert all(present(*kept, *unused, version)), "they are younger than a day"
+    assert json.loads(as_if_all_were_old("plan-sweep"))["deleted"]["versions"]["count"] >= 1
+    as_if_all_were_old("collect")
+    assert present(*kept, version, *unused) == [True, True, True, False, False]

@@ -1,4 +1,4 @@
-"""`ml apply|status|restore|migrate|delete-team-data`."""
+"""`ml apply|status|restore|migrate|collect|delete-team-data`."""
 
 from __future__ import annotations
 
@@ -90,6 +90,30 @@ def migrate(
         done = change(platform, terminal, Migrate()).converged
     terminal.out.answer(up_shape(UpResult(done)))
     return done.exit_code
+
+
+@app.command(epilog="Examples:  mlops-infra ml collect  |  mlops-infra ml collect --yes --json")
+def collect(ctx: typer.Context) -> int:
+    """Free the space of deleted runs and unused code.
+
+    Deletes for good, in all workspaces: what was deleted in MLflow, the code that no run refers to, and the served
+    versions that no endpoint refers to. Code and versions stay for their first day. Shows how much goes, and asks.
+    Exit codes: 0 done, 1 the files of an experiment could not be read or deleted.
+    """
+    from mlops_infra.addons.ml.collect import Collect, Collected, Garbage
+    from mlops_infra.addons.ml.collect_view import collected_shape, collected_text, garbage_text
+    from mlops_infra.app.change import change
+    from mlops_infra.app.platform import open_platform
+    from mlops_infra.ui.terminal import as_text
+
+    options = options_of(ctx)
+    if options.limit:
+        raise UsageError("--limit is not possible: the stores are on several nodes")
+    terminal = flow.terminal_of(options, {Garbage: as_text(garbage_text), Collected: as_text(collected_text)})
+    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
+        done = change(platform, terminal, Collect())
+    terminal.out.answer(collected_shape(done))
+    return ExitCode.FAILED if done.deleted.problems else ExitCode.DONE
 
 
 @app.command("delete-team-data", epilog="Example:  mlops-infra ml delete-team-data speech")

@@ -40,6 +40,7 @@ WRITES = {
     "mlops_infra.addons.ml.migrate.Migrate": ["ml", "migrate"],
     "mlops_infra.addons.ml.migrate.DeleteOldData": ["ml", "migrate", "--delete-old-data"],
     "mlops_infra.addons.ml.former_team.DeleteTeamData": ["ml", "delete-team-data", "speech"],
+    "mlops_infra.addons.ml.collect.Collect": ["ml", "collect"],
     "mlops_infra.addons.ml.migrate.Abort": ["ml", "migrate", "--abort"],
     "mlops_infra.app.doctor.fix.Fix": ["doctor", "--fix"],
     "mlops_infra.app.upgrade.apply.Upgrade": ["upgrade", "apply"],

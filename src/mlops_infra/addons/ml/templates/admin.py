@@ -6,6 +6,7 @@ import os
 import sys
 import time
 import urllib.request
+from dataclasses import asdict
 
 PASSWORD = os.environ["MLFLOW_AUTH_ADMIN_PASSWORD"]
 TEAMS = os.environ.get("TEAMS", "").split()
@@ -88,16 +89,38 @@ def smoke() -> None:
         request("DELETE", path)
 
 
-def collect() -> None:
-    """Removes deleted runs, models and experiments for good, with their artifacts."""
+def gc_command() -> list[str]:
+    """MLflow's command that removes deleted runs, models and experiments for good. This sets its variables."""
     login = {"URI": "http://localhost:5000", "USERNAME": "admin", "PASSWORD": PASSWORD}
     os.environ.update({f"MLFLOW_TRACKING_{name}": value for name, value in login.items()})
-    options = [
-        "--backend-store-uri",
-        os.environ["MLFLOW_BACKEND_STORE_URI"],
-        *["--all-workspaces"] * bool(workspaces()),
-    ]
-    os.execvp("mlflow", ["mlflow", "gc", *options])  # noqa: S606
+    command = ["mlflow", "gc", "--backend-store-uri", os.environ["MLFLOW_BACKEND_STORE_URI"]]
+    return [*command, "--all-workspaces"] if workspaces() else command
+
+
+def collect() -> None:
+    """Removes what was deleted, and the code that no run refers to. Served versions all stay."""
+    from collection import Collection
+
+    report = Collection(None).apply(gc_command())
+    code = report.deleted["code"]
+    sys.stdout.write(f"Deleted {code.count} objects of code that no run refers to, with {code.bytes} bytes.\n")
+    if report.problems:
+        remedy = "If a list is damaged, delete the runs whose tag mlops.code names it. Then run this again."
+        sys.exit("\n".join([*(f"Not collected: {problem}" for problem in report.problems), remedy]))
+
+
+def sweep(*served: str) -> None:
+    """As `collect`, and removes all served versions but these. Its last line is a report for `ml collect`."""
+    from collection import Collection
+
+    sys.stdout.write(json.dumps(asdict(Collection(served).apply(gc_command()))) + "\n")
+
+
+def plan_sweep(*served: str) -> None:
+    """Prints the report of `sweep`, and changes nothing."""
+    from collection import Collection
+
+    sys.stdout.write(json.dumps(asdict(Collection(served).plan())) + "\n")
 
 
 def forget(team: str) -> None:
@@ -110,4 +133,5 @@ def forget(team: str) -> None:
 
 
 if __name__ == "__main__":
-    {"prepare": prepare, "smoke": smoke, "collect": collect, "forget": forget}[sys.argv[1]](*sys.argv[2:])
+    commands = (prepare, smoke, collect, sweep, plan_sweep, forget)
+    {command.__name__.replace("_", "-"): command for command in commands}[sys.argv[1]](*sys.argv[2:])

@@ -1,0 +1,108 @@
+"""Deletes for good what was deleted in MLflow, and then the files of `mlops` that nothing refers to."""
+
+import os
+import resource
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from urllib.parse import urlsplit
+
+import boto3
+import sqlalchemy
+from botocore.exceptions import BotoCoreError, ClientError
+from bucket import Bucket, Object
+from snapshot import FormatError
+from unused import experiment_folders, unused_code, unused_versions
+
+_MEMORY = 2**30
+"""Users write the lists of code, and the server runs in the same pod."""
+_DELETED = {
+    "runs": "SELECT artifact_uri FROM runs WHERE lifecycle_stage = 'deleted'",
+    "models": "SELECT artifact_location FROM logged_models WHERE lifecycle_stage = 'deleted'",
+    "experiments": "SELECT '' FROM experiments WHERE lifecycle_stage = 'deleted'",
+}
+_CODE = "SELECT value FROM tags JOIN runs USING (run_uuid) WHERE key = 'mlops.code' AND value LIKE :path"
+
+
+@dataclass
+class Amount:
+    count: int = 0
+    bytes: int = 0
+
+
+@dataclass
+class Report:
+    """What goes, by kind, and why folders are left as they are."""
+
+    deleted: dict[str, Amount] = field(
+        default_factory=lambda: {kind: Amount() for kind in (*_DELETED, "code", "versions")}
+    )
+    problems: list[str] = field(default_factory=list)
+
+
+class Collection:
+    """`served`: the archives that endpoints refer to. With None that is unknown, and all archives stay."""
+
+    def __init__(self, served: Sequence[str] | None) -> None:
+        self.served, self.report, client = served, Report(), boto3.client("s3")
+        self.bucket = Bucket(os.environ["ARTIFACTS"], lambda: client)
+        self.database = sqlalchemy.create_engine(os.environ["MLFLOW_BACKEND_STORE_URI"], poolclass=sqlalchemy.NullPool)
+
+    def plan(self) -> Report:
+        """What `apply` would delete."""
+        with _explained():
+            self._count_deleted()
+            self._sweep(is_plan=True)
+        return self.report
+
+    def apply(self, gc: Sequence[str]) -> Report:
+        """`gc`: MLflow's own command. Exits if that fails."""
+        with _explained():
+            self._count_deleted()
+            if failure := subprocess.run(gc, check=False).returncode:
+                sys.exit(failure)
+            self._sweep(is_plan=False)
+        return self.report
+
+    def _count_deleted(self) -> None:
+        for kind, query in _DELETED.items():
+            for place in map(urlsplit, self._values(query)):
+                amount = self.report.deleted[kind]
+                amount.count += 1
+                if place.scheme == "mlflow-artifacts":
+                    amount.bytes += sum(item.size for item in self.bucket.starting_with(f"{place.path.strip('/')}/"))
+
+    def _sweep(self, *, is_plan: bool) -> None:
+        def tags(experiment: str) -> list[str]:
+            # The plan is for the time after `mlflow gc`.
+            query = f"{_CODE} AND lifecycle_stage != 'deleted'" if is_plan else _CODE
+            return self._values(query, path=f"%{experiment}/code/%")
+
+        resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY, _MEMORY))
+        for folder in experiment_folders(self.bucket):
+            try:
+                found: dict[str, list[Object]] = {"code": unused_code(self.bucket, folder, tags, time.time())}
+                if self.served is not None:
+                    found["versions"] = unused_versions(self.bucket, folder, self.served, time.time())
+                for kind, objects in found.items():
+                    if not is_plan:
+                        self.bucket.delete([item.path for item in objects])
+                    self.report.deleted[kind].count += len(objects)
+                    self.report.deleted[kind].bytes += sum(item.size for item in objects)
+            except (BotoCoreError, ClientError, OSError, FormatError) as error:
+                self.report.problems.append(f"experiment {folder}: {error}")
+
+    def _values(self, query: str, **parameters: str) -> list[str]:
+        with self.database.connect() as connection:
+            return [value or "" for value in connection.scalars(sqlalchemy.text(query), parameters)]
+
+
+@contextmanager
+def _explained() -> Iterator[None]:
+    try:
+        yield
+    except (BotoCoreError, ClientError, sqlalchemy.exc.OperationalError) as error:
+        sys.exit(f"MLflow's database or object store cannot be read: {error}\nSee why: mlops-infra ml status")

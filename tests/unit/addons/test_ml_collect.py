@@ -1,0 +1,124 @@
+"""What `ml collect` takes for unused, in MLflow's pod and on the workstation."""
+
+import json
+from contextlib import nullcontext
+from types import SimpleNamespace
+
+import pytest
+from botocore.exceptions import ClientError
+
+from ml_cluster import cluster
+from mlflow_programs import MemoryS3, imported
+from mlops_infra.addons.ml import collect
+from mlops_infra.addons.ml.collect_view import collected_shape, collected_text, garbage_text
+from mlops_infra.addons.ml.stores import StoreAdmin
+from mlops_infra.client.pod.release import PREVIOUS, STORED
+from mlops_infra.client.pod.snapshot import Snapshot
+from mlops_infra.client.serving_objects import ENDPOINT
+from mlops_infra.errors import InfraError
+
+NOW, FOLDER = 10**6, "workspaces/vision/1"
+A, B, C = (letter * 64 for letter in "abc")
+PLAIN = SimpleNamespace(warn=str, strong=str)
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    with imported(tmp_path_factory.mktemp("mlflow"), "unused") as modules:
+        yield modules
+
+
+@pytest.fixture
+def s3():
+    lists = {"ab.json.gz": (A, B), "bc.json.gz": (B, C)}
+    code = {name: Snapshot(packs=dict.fromkeys(packs, 1)).to_bytes() for name, packs in lists.items()}
+    code |= dict.fromkeys((A, B, C, "earlier/code.tar.gz"), b"-")
+    store = MemoryS3()
+    store.objects = {f"top/{FOLDER}/code/{name}": content for name, content in code.items()}
+    return store
+
+
+@pytest.fixture
+def bucket(server, s3):
+    return server.bucket.Bucket("s3://mlflow/top", lambda: s3)
+
+
+@pytest.fixture
+def unused(server, bucket):
+    def names(*tags):
+        found = server.unused.unused_code(bucket, FOLDER, {"1": tags}.get, NOW)
+        return [item.path.removeprefix(f"{FOLDER}/code/") for item in found]
+
+    return names
+
+
+def test_all_experiments_of_all_workspaces_are_found(server, s3, bucket):
+    s3.objects |= dict.fromkeys(("top/7/code/a", "top/skills/code/a", "8/code/a"), b"")
+    assert list(server.unused.experiment_folders(bucket)) == ["7", FOLDER]
+
+
+def test_code_stays_while_a_run_refers_to_it(unused):
+    assert unused("1/code/ab.json.gz") == ["bc.json.gz", C, "earlier/code.tar.gz"]
+    assert unused(f"{FOLDER}/code/bc.json.gz", "1/code/earlier/code.tar.gz") == ["ab.json.gz", A]
+    assert len(unused()) == len(unused("1/code/never-stored.json.gz", "11/code/ab.json.gz")) == 6
+
+
+def test_young_objects_stay_and_so_do_the_old_packs_of_a_young_list(unused, s3):
+    s3.times = {f"top/{FOLDER}/code/{name}": NOW - 86000 for name in ("ab.json.gz", C)}
+    assert unused() == ["bc.json.gz", "earlier/code.tar.gz"]
+
+
+def test_a_list_that_cannot_be_read_stops_its_experiment(server, unused, s3):
+    s3.objects[key := f"top/{FOLDER}/code/ab.json.gz"] = b"damaged"
+    with pytest.raises(server.unused.FormatError, match=r"code/ab\.json\.gz: the list is damaged"):
+        unused("1/code/ab.json.gz")
+    s3.failing.add(key)
+    with pytest.raises(ClientError):
+        unused("1/code/ab.json.gz")
+
+
+def test_only_old_archives_of_no_endpoint_go(server, s3, bucket):
+    names = ("served.tar.gz", "young.tar.gz", "unused.tar.gz", "notes.txt", "other/a.tar.gz")
+    s3.objects |= {f"top/{FOLDER}/versions/{name}": b"" for name in names}
+    s3.times[f"top/{FOLDER}/versions/young.tar.gz"] = NOW
+    found = server.unused.unused_versions(bucket, FOLDER, ["1/versions/served.tar.gz"], NOW)
+    assert [item.path for item in found] == [f"{FOLDER}/versions/unused.tar.gz"]
+
+
+def template(name):
+    return {"metadata": {"annotations": {STORED: f"12/versions/{name}.tar.gz"}}}
+
+
+def platform_that(monkeypatch, *, lists, answers):
+    """A platform, and the commands that its pod of MLflow gets."""
+    commands = []
+    monkeypatch.setattr(StoreAdmin, "kubectl", lambda _, *words: lists if ENDPOINT in words else "")
+    monkeypatch.setattr(StoreAdmin, "tool", lambda _, *words, deadline: commands.append(words[4:]) or answers)
+    record = SimpleNamespace(members=())
+    return SimpleNamespace(cluster=cluster(), record=lambda: record, locked=nullcontext), commands
+
+
+def test_the_pod_learns_every_archive_that_kubernetes_names(monkeypatch):
+    release = json.dumps({"serving": {"deployments": {"spec": {"template": template("next")}}}})
+    items = [
+        {"metadata": {"annotations": {PREVIOUS: json.dumps(template("last"))}}, "spec": {"template": template("now")}},
+        {"spec": {"template": {"metadata": {"annotations": {"mlops/run": release}}}}},
+    ]
+    deleted = {kind: {"count": 0, "bytes": 0} for kind in ("runs", "models", "experiments", "code", "versions")}
+    deleted["versions"] = {"count": 2, "bytes": 2048}
+    answer = "Run 1 has been deleted.\n" + json.dumps({"deleted": deleted, "problems": ["experiment 3: away"]})
+    platform, commands = platform_that(monkeypatch, lists=json.dumps({"items": items}), answers=answer)
+    planned = collect.Collect().plan(platform)
+    done = collect.Collect().apply(platform, SimpleNamespace(note=str), planned)
+    served = tuple(f"12/versions/{name}.tar.gz" for name in ("last", "next", "now"))
+    assert commands == [("plan-sweep", *served), ("sweep", *served)]
+    assert garbage_text(planned, PLAIN).splitlines()[1:] == ["  2 served versions that no endpoint refers to (2.0 KiB)"]
+    assert "Freed 2.0 KiB" in collected_text(done, PLAIN) and "experiment 3: away" in collected_text(done, PLAIN)
+    assert collected_shape(done) == {"deleted": deleted, "freed_bytes": 2048, "problems": ["experiment 3: away"]}
+
+
+def test_endpoints_that_cannot_be_read_are_not_taken_for_none(monkeypatch):
+    platform, commands = platform_that(monkeypatch, lists="", answers="")
+    with pytest.raises(InfraError, match="Nothing was deleted"):
+        collect.Collect().plan(platform)
+    assert commands == []
