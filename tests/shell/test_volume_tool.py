@@ -164,6 +164,50 @@ def test_the_dump_of_the_ml_stores_needs_its_command_even_if_no_pod_exists(box):
     assert snapshots(box) == []
 
 
+def install_with_dump(box):
+    install(box, more={"ingress": {"domain": "ml.example.org"}, "ml": {"tracking": True}}, claims=["none/none"])
+    box.run("sed -i 's/Claim db local-path|pvc-0|shop/Claim dump local-path|pvc-0|mlops-ml/' /tmp/listed")
+    box.run("sed -i 's|echo shop/db|echo mlops-ml/dump|' /usr/local/bin/kubectl; echo true >/tmp/hook")
+
+
+def test_a_dump_that_lacks_objects_is_saved_and_names_the_first_of_them(box):
+    install_with_dump(box)
+    box.run(f"seq -f 'datasets/a b//%g\todd-part' 25 >{DB}/left-out")
+    *named, saved = tool(box, "timer")
+    assert named == [["incomplete", "mlops-ml/dump", "-", f"25 datasets/a b//{n}\todd-part"] for n in range(1, 21)]
+    (snapshot,) = snapshots(box)
+    assert saved[0] == "saved" and "incomplete" in snapshot["tags"]
+    assert tool(box, f"left_out vault {snapshot['id']} /pvc-0_shop_db mlops-ml/dump") == named
+    told = box.run(f"cat {METRICS} {METRICS}.left-out")
+    assert "backup_left_out 25\n" in told and "backup_failures 0\n" in told and "a b//20\t" in told
+    box.run(f": >{DB}/left-out")
+    assert [line[0] for line in tool(box, "timer")] == ["saved"]
+    told = box.run(f"cat {METRICS} {METRICS}.left-out")
+    assert "backup_left_out 0\n" in told and "incomplete" not in told
+
+
+def test_incomplete_snapshots_push_out_no_complete_one_and_do_not_stay_for_ever(box):
+    install_with_dump(box)
+
+    def kept_after_backup(left_out):
+        box.run(f"printf '{left_out}' >{DB}/left-out")
+        made = json.loads(tool(box, "timer")[-1][3])["snapshot_id"][:8]
+        return made, [snapshot["short_id"] for snapshot in snapshots(box)]
+
+    complete, _ = kept_after_backup("")
+    for _ in range(2):
+        incomplete, kept = kept_after_backup("datasets/a\\talso-a-folder\\n")
+        assert kept == [complete, incomplete]
+    complete, kept = kept_after_backup("")
+    assert kept == [complete]
+
+
+def test_a_file_named_left_out_means_nothing_in_the_volume_of_a_user(box):
+    install(box, more={"ingress": {"domain": "ml.example.org"}, "ml": {"tracking": True}}, claims=["shop/db"])
+    box.run(f"echo mine >{DB}/left-out")
+    assert [line[0] for line in tool(box, "timer")] == ["saved"]
+
+
 @pytest.mark.parametrize(
     ("limit", "why"), [("1s", "has not ended after 1s"), ("0", "not a time"), ("1 h", "not a time")]
 )

@@ -14,7 +14,8 @@ def volumes(ctx: typer.Context) -> int:
     """Back up local-path volumes with restic.
 
     Each node saves the volumes that backup.volumes selects to all destinations in backup.copies. Then the newest
-    backup.keep snapshots of each volume stay. Exit 3: a node, a volume or a destination failed; 1: nothing was saved.
+    backup.keep snapshots of each volume stay. Exit 3: a node, a volume or a destination failed, or objects of the ML
+    stores were left out; 1: nothing was saved.
 
     Example:  mlops-infra backup volumes
     """

@@ -166,7 +166,8 @@ def _result(out: Output, done: Restored) -> None:
     if done.proof is not None:
         out.text("\n" + restore_text(done.plan, done.steps, done.seconds, done.empty_volumes, out.style))
         for one in done.volumes.snapshots:
-            out.text(f"volume     {one.claim} on {one.node}, as of {one.time:%Y-%m-%d %H:%M} UTC")
+            lacks = "" if one.is_complete else out.style.warn("; it lacks objects: mlops-infra ml status")
+            out.text(f"volume     {one.claim} on {one.node}, as of {one.time:%Y-%m-%d %H:%M} UTC{lacks}")
         if lines := _grant_lines(done, out.style):
             out.text(joined(lines))
         return

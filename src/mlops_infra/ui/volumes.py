@@ -10,12 +10,16 @@ from mlops_infra.app.volumes.drill import VolumeDrill
 from mlops_infra.app.volumes.restic import Line, Snapshot, Snapshots
 from mlops_infra.app.volumes.restore import VolumeRestore, VolumeRestored, next_step
 from mlops_infra.app.volumes.save import Saved
-from mlops_infra.ui.console import Style, count_of, joined, size_text, table
+from mlops_infra.core.left_out import LeftOut
+from mlops_infra.ui.console import Style, count_of, joined, one_line, size_text, table
 from mlops_infra.ui.terminal import View, as_text
 
 __all__ = [
+    "RENAME_OBJECTS",
     "drill_shape",
     "drill_text",
+    "left_out_lines",
+    "left_out_shape",
     "restore_views",
     "restored_shape",
     "saved_shape",
@@ -25,6 +29,7 @@ __all__ = [
     "snapshots_text",
 ]
 
+RENAME_OBJECTS = "Rename or delete them with an S3 client, then: mlops-infra backup volumes"
 _REMARKS = {
     "failed": "failed:",
     "unreachable": "not saved:",
@@ -46,6 +51,8 @@ def saved_text(done: Saved, style: Style) -> str:
     ]
     lines = table([("CLAIM", "NODE", "DESTINATION", "SNAPSHOT", "SIZE", "NEW"), *sorted(rows)], style) if rows else []
     lines += [f"{one.claim} is empty: it has no new snapshot" for one in done.of("empty")]
+    for claim, left_out in done.left_out.items():
+        lines += [*left_out_lines(f"the backup of {claim}", left_out, style), RENAME_OBJECTS]
     lines += [_remark(one, style) for one in done.of(*_REMARKS)]
     if done.of("failed", "unreachable"):
         lines.append("Earlier backups are unchanged. Fix what is listed, then run this again.")
@@ -54,13 +61,34 @@ def saved_text(done: Saved, style: Style) -> str:
 
 def saved_shape(done: Saved) -> dict[str, Any]:
     """docs/reference/json.md, `backup volumes`."""
+    left_out, nodes = done.left_out, {line.claim: line.node for line in done.of("incomplete")}
+    incomplete = [
+        Line(nodes[claim], "incomplete", claim, "", f"it lacks {count_of(lacking.count, 'object')}")
+        for claim, lacking in left_out.items()
+    ]
     return {
         "exit_code": int(done.exit_code),
-        "saved": [_saved(one) for one in done.of("saved")],
+        "saved": [{**_saved(line), "complete": line.claim not in left_out} for line in done.of("saved")],
         "empty": [one.claim for one in done.of("empty")],
-        "problems": [_problem(one) for one in done.of(*_REMARKS)],
+        "problems": [_problem(line) for line in (*done.of(*_REMARKS), *incomplete)],
+        "left_out": {claim: left_out_shape(lacking) for claim, lacking in left_out.items()},
         "seconds": round(done.seconds, 1),
     }
+
+
+def left_out_lines(backup: str, left_out: LeftOut, style: Style) -> list[str]:
+    """The lines that name the objects that `backup` lacks. A complete one has none."""
+    if not left_out.count:
+        return []
+    lines = [f"{style.warn('incomplete:')} {backup} lacks {count_of(left_out.count, 'object')}"]
+    lines += [f"  {one_line(lacking.key)}: {lacking.why}" for lacking in left_out.objects]
+    if more := left_out.count - len(left_out.objects):
+        lines.append(f"  and {more} more, which the file `left-out` in the volume lists")
+    return lines
+
+
+def left_out_shape(left_out: LeftOut) -> dict[str, Any]:
+    return {"count": left_out.count, "objects": [lacking._asdict() for lacking in left_out.objects]}
 
 
 def snapshots_text(listed: Snapshots, style: Style) -> str:
@@ -72,6 +100,11 @@ def snapshots_text(listed: Snapshots, style: Style) -> str:
     ]
     heading = ("VOLUME OF", "DESTINATION", "NEWEST (UTC)", "SNAPSHOT", "NODE", "SNAPSHOTS")
     lines = table([heading, *sorted(rows)], style) if rows else []
+    lines += [
+        f"{style.warn('incomplete:')} the snapshot {newest.id} of {newest.claim} lacks objects: mlops-infra ml status"
+        for newest in listed.newest().values()
+        if not newest.is_complete
+    ]
     lines += [_remark(one, style) for one in listed.failures]
     return joined(lines or ["No backups of volumes yet: `mlops-infra backup volumes` creates them."])
 
@@ -87,6 +120,7 @@ def snapshot_shape(one: Snapshot) -> dict[str, Any]:
         "destination": one.place,
         "node": one.node,
         "made": one.time.isoformat(),
+        "complete": one.is_complete,
     }
 
 
@@ -95,7 +129,8 @@ def restore_views() -> dict[type, View]:
 
 
 def restored_shape(done: VolumeRestored) -> dict[str, Any]:
-    return {**snapshot_shape(done.plan.snapshot), "to": done.plan.node, "earlier_data": done.aside or None}
+    restored = {"to": done.plan.node, "earlier_data": done.aside or None}
+    return {**snapshot_shape(done.plan.snapshot), **restored, "left_out": left_out_shape(done.plan.left_out)}
 
 
 def drill_text(done: VolumeDrill | None, style: Style) -> str:
@@ -135,6 +170,7 @@ def _plan_text(plan: VolumeRestore, style: Style) -> str:
     lines += [
         f"{style.warn('warning:')} {place} cannot be read, and may have a newer snapshot" for place in plan.unread
     ]
+    lines += left_out_lines("this snapshot", plan.left_out, style)
     return joined(lines)
 
 

@@ -24,6 +24,7 @@ from mlops_infra.app.nodes.remove import RemoveNode
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.site.record import digest_of
 from mlops_infra.app.site.ssh_targets import targets_of
+from mlops_infra.app.volumes.restore import RestoreVolume
 from mlops_infra.app.volumes.save import save_volumes
 from mlops_infra.core import UNKNOWN, ApiList, Facts
 from mlops_infra.errors import ExitCode, InfraError
@@ -32,6 +33,7 @@ from mlops_infra.transport import Reply
 from mlops_infra.transport.errors import LinkLost
 from mlops_infra.ui.backup_restore import _grant_lines
 from mlops_infra.ui.console import Style
+from mlops_infra.ui.volumes import saved_shape, saved_text
 
 VAULT = """\
 backup:
@@ -56,6 +58,7 @@ class Site(World):
         self.failing, self.queries, self.fault, self.failed = 0, 0, "link", ""
         self.lock_of_count, self.homes = threading.Lock(), {}
         self.disks, self.snapshots, self.created_empty, self.pruned = {}, [], [], 0
+        self.left_out = []
         self.is_vault_down, self.has_last_copy, self.is_discard_broken = False, False, False
         super().__init__(directory, monkeypatch, text)
         self.objects |= {"persistentvolumeclaims": [], "persistentvolumes": []}
@@ -130,7 +133,12 @@ class Site(World):
             for claim in words[1:] or [
                 one for one, home in self.homes.items() if home == node and one not in (METRICS, COPY)
             ]:
-                yield f"saved {claim} vault {json.dumps({'snapshot_id': self.save(claim, node)})}"
+                if claim == DUMP:
+                    yield from self.left_out
+                summary = {"snapshot_id": self.save(claim, node), "total_bytes_processed": 1, "data_added": 1}
+                yield f"saved {claim} vault {json.dumps(summary)}"
+        elif command == "left_out":
+            yield from self.left_out
         elif command == "list":
             yield f"snapshots - vault {json.dumps(self.snapshots)}"
         elif command == "prune":
@@ -143,7 +151,8 @@ class Site(World):
 
     def save(self, claim, node):
         name, time = f"{len(self.snapshots):08}", datetime.now(UTC).isoformat()
-        self.snapshots.append({"id": name, "tags": [claim], "hostname": node, "paths": [path_of(claim)], "time": time})
+        tags = [claim, "incomplete"] if claim == DUMP and self.left_out else [claim]
+        self.snapshots.append({"id": name, "tags": tags, "hostname": node, "paths": [path_of(claim)], "time": time})
         return name
 
     def spare(self, platform, node):
@@ -215,6 +224,20 @@ def test_a_volume_that_no_node_has_reported_is_named(make_site):
     assert (done.exit_code, back_up(site, limit=("w1",)).exit_code) == (ExitCode.PARTLY, ExitCode.DONE)
 
 
+def test_a_backup_that_lacks_objects_names_them_and_so_does_the_plan_of_its_restore(make_site):
+    site = make_site(CONFIG + VAULT + ML, {DB: "w1", DUMP: "w2"})
+    site.left_out = [f"incomplete {DUMP} - 2 mlflow/a \talso-a-folder", f"incomplete {DUMP} - 2 mlflow/‛‛␊//\todd-part"]
+    done = back_up(site)
+    shape = saved_shape(done)
+    assert done.exit_code is ExitCode.PARTLY and "  mlflow/a : other objects" in saved_text(done, Style(False))
+    assert {saved["claim"]: saved["complete"] for saved in shape["saved"]} == {DB: True, DUMP: False}
+    assert [(problem["kind"], problem["node"]) for problem in shape["problems"]] == [("incomplete", "w2")]
+    assert [lacking["key"] for lacking in shape["left_out"][DUMP]["objects"]] == ["mlflow/a ", "mlflow/‛\n//"]
+    with open_platform(Request(site.config)) as platform:
+        assert RestoreVolume(DUMP).plan(platform).left_out == done.left_out[DUMP]
+        assert RestoreVolume(DB).plan(platform).left_out.count == 0
+
+
 def test_with_a_stale_file_volumes_are_saved_and_nothing_is_pruned(make_site):
     site, newer = make_site(CONFIG + VAULT, {DB: "w1"}), CONFIG + VAULT + "  keep: 90\n"
     log = f"2026-01-01T00:00:00Z {digest_of(CONFIG + VAULT)} ada\n2026-06-01T00:00:00Z {digest_of(newer)} bob\n"
@@ -259,14 +282,15 @@ def lost_disks(make_site, monkeypatch):
     return make
 
 
-def restore(site, loss=NO_ETCD, **options):
+def restore(site, loss=NO_ETCD, person=None, **options):
     with open_platform(Request(site.config)) as platform:
         sessions = {name: site.connect(target) for name, target in targets_of(platform.context).items()}
         plan = SimpleNamespace(
             bundle="bundle", keys=(), manifest=SimpleNamespace(files={}), token="t", sessions=sessions, loss=loss,
             needs_preparing=False, has_volumes=True,
         )  # fmt: skip
-        return run_restore.RestoreCluster("last", StepTimer(lambda _: None), **options).apply(platform, Person(), plan)
+        restoring = run_restore.RestoreCluster("last", StepTimer(lambda _: None), **options)
+        return restoring.apply(platform, person or Person(), plan)
 
 
 @FAULTS
@@ -288,6 +312,16 @@ def test_without_its_destination_a_restore_stops_before_etcd_unless_the_loss_is_
     assert done.volumes.errors[0].remedy.endswith(f"For {DUMP} afterwards: mlops-infra ml restore")
     site.is_vault_down = False
     assert restore(site).exit_code is ExitCode.DONE and site.has_data(DUMP)
+
+
+def test_a_restore_names_what_the_dump_lacks_before_it_changes_etcd(lost_disks):
+    site = lost_disks(CONFIG + VAULT + ML, (DUMP,))
+    site.left_out = [f"incomplete {DUMP} - 3 mlflow/a\talso-a-folder"]
+    site.save(DUMP, "w2")
+    person = Person()
+    person.note = site.log.append
+    assert restore(site, person=person).exit_code is ExitCode.DONE and site.has_data(DUMP)
+    assert "· this backup is incomplete: it lacks 'mlflow/a' and 2 more" in site.log[: site.log.index("etcd")]
 
 
 def test_a_restore_needs_no_destination_while_no_volume_is_missing(lost_disks):

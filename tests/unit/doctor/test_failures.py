@@ -49,9 +49,9 @@ def with_volume(claim="shop/db", **more):
     return made
 
 
-def with_volume_backups(hours=50, failures=0, success=True):
+def with_volume_backups(hours=50, failures=0, success=True, more=()):
     made, then = with_volume(backup={**COPIED, "volumes": {"enabled": True}}), int(NOW.timestamp()) - hours * 3600
-    lines = [f"since {then}", f"mlops_infra_volume_backup_failures {failures}"]
+    lines = [f"since {then}", f"mlops_infra_volume_backup_failures {failures}", *more]
     lines += [f"mlops_infra_volume_backup_last_success_timestamp_seconds {then}"] * success
     (probe,) = backup._volumes.needs(made.cluster, made.cluster.host_named("w1"))
     made.facts["w1"][probe] = CommandFact(0, "\n".join(lines))
@@ -89,6 +89,12 @@ def test_allow_lists_are_reported_until_the_proxy_protocol_is_on():
 def test_an_ingress_that_claims_a_name_of_the_platform_is_named():
     (found,) = (one.finding for one in with_claimed_name().findings if one.check == "ingress.names")
     assert found.evidence == "shop/login: grafana.ml.example.org" and "-n shop delete ingress login" in found.remedy
+
+
+def test_a_backup_that_has_left_out_objects_is_a_finding_that_names_them():
+    more = ["mlops_infra_volume_backup_left_out 7", "incomplete mlops-ml/dump - 7 datasets/a b//c\todd-part"]
+    found = with_volume_backups(hours=1, more=more).only.finding
+    assert "incomplete: it lacks 7" in found.brief and found.evidence.startswith("'datasets/a b//c': a part of its key")
 
 
 def test_only_volumes_of_users_need_a_backup():

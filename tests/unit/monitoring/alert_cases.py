@@ -504,6 +504,7 @@ CASES: tuple[Case, ...] = (
         for new in [{'mlops_infra_volume_backup_last_success_timestamp_seconds{node="w1"}': "3000x90"}]
     ),
     Case("VolumeBackupFailed", *_both('mlops_infra_volume_backup_failures{node="w1"}', "1x60", "0x60")),
+    Case("VolumeBackupIncomplete", *_both('mlops_infra_volume_backup_left_out{node="w1"}', "2x60", "0x60")),
     *(
         Case("IngressCertificateExpiration", *_both("mlops_infra_ingress_certificate_expiry_timestamp_seconds", f"{days * 86400}x60", f"{(days + 1) * 86400}x60"), severity=severity)
         for days, severity in ((30, "warning"), (7, "critical"))

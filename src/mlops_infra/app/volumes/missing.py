@@ -48,6 +48,8 @@ def restore_missing(
             done += [one] if Restic(platform).restore(one, one.node, one.path, "missing") is not None else []
         except InfraError as error:
             errors.append(error)
+        if one in done and not one.is_complete:
+            note(f"· this backup is incomplete: {_left_out_text(platform, one)}")
     if errors and not allow_loss:
         raise _stop("Volumes cannot be fetched from their backups", errors)
     return Refilled(tuple(done), (*unread, *errors), newest)
@@ -77,6 +79,17 @@ def restore_emptied(platform: Platform, before: Refilled, empty: Sequence[str]) 
     for failure in errors:
         failure.remedy = _remedy(platform.cluster, [text.partition(" on ")[0] for text in left])
     return Refilled(tuple(done.values()), tuple(errors)), tuple(left)
+
+
+def _left_out_text(platform: Platform, snapshot: Snapshot) -> str:
+    try:
+        left_out = Restic(platform).left_out(snapshot, snapshot.node)
+    except InfraError:
+        # The data is back, so this must not stop the restore.
+        return "afterwards `mlops-infra ml status` names the objects that it lacks"
+    keys = ", ".join(repr(lacking.key) for lacking in left_out.objects)
+    more = left_out.count - len(left_out.objects)
+    return f"it lacks {keys} and {more} more" if more else f"it lacks {keys}"
 
 
 def _volumes_of(plan: RestorePlan) -> set[str] | None:

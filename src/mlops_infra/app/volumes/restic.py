@@ -18,6 +18,7 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.generated import VOLUMES_PASSWORD
 from mlops_infra.app.site.ssh_targets import targets_of
+from mlops_infra.core.left_out import LeftOut, parse_left_out
 from mlops_infra.errors import ConfigError, InfraError, UnreachableError
 from mlops_infra.operations.packed import tar_of
 from mlops_infra.phases.volumes import volume_script, volume_settings
@@ -49,6 +50,8 @@ class Snapshot:
     node: str
     path: str
     time: datetime
+    is_complete: bool = True
+    """False for a copy of objects that lacks some of them."""
 
     @property
     def volume(self) -> str:
@@ -118,6 +121,15 @@ class Restic:
         failed, absent = (tuple(line for line in lines if line.word == word) for word in ("failed", "absent"))
         return Snapshots(tuple(newest), failed, absent)
 
+    def left_out(self, snapshot: Snapshot, node: str) -> LeftOut:
+        """The objects that the snapshot lacks. Raises InfraError."""
+        if snapshot.is_complete:
+            return LeftOut()
+        root = f"/{PurePosixPath(snapshot.path).name}"
+        lines = self.run(node, "left_out", snapshot.place, snapshot.id, root, snapshot.claim)
+        raise_failure(lines, f"The list of what the backup of {snapshot.claim} lacks cannot be read")
+        return parse_left_out(line.text for line in lines)
+
     def restore(self, snapshot: Snapshot, node: str, path: str, *options: str) -> str | None:
         """Puts the snapshot at `path`. Returns the directory with the data that was there, if there was any; None if
         the option `missing` has left it in place. Raises InfraError."""
@@ -165,4 +177,5 @@ def raise_failure(lines: Iterable[Line], brief: str) -> None:
 def _snapshot(place: str, listed: Mapping[str, Any]) -> Snapshot:
     time = datetime.fromisoformat(re.sub(r"(\.\d{6})\d+", r"\1", listed["time"])).astimezone(UTC)
     claim = next((tag for tag in listed["tags"] if "/" in tag), listed["tags"][0])
-    return Snapshot(listed["id"][:8], claim, place, listed["hostname"], listed["paths"][0], time)
+    is_complete = "incomplete" not in listed["tags"]
+    return Snapshot(listed["id"][:8], claim, place, listed["hostname"], listed["paths"][0], time, is_complete)

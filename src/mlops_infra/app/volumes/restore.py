@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any
 
@@ -15,6 +15,7 @@ from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.storage import CLAIMS, VOLUMES, Claim
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
+from mlops_infra.core.left_out import LeftOut
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
@@ -34,6 +35,7 @@ class VolumeRestore:
     now: Situation
     unread: tuple[str, ...] = ()
     """Destinations that could not be read: they may have a newer snapshot."""
+    left_out: LeftOut = field(default_factory=LeftOut)
 
     @property
     def pods(self) -> list[Pod]:
@@ -80,7 +82,8 @@ class RestoreVolume(PlatformChange[VolumeRestore, VolumeRestored]):
             some = ", ".join(f"{one.id} ({one.time:%Y-%m-%d %H:%M})" for one in own[:5])
             brief = f"There is no snapshot {f'{self.snapshot} ' if self.snapshot else ''}of {self.name}"
             raise UsageError(brief, remedy=f"The newest are {some}." if own else "mlops-infra backup list")
-        return VolumeRestore(claim, chosen, node, now, tuple(line.place for line in listed.failures))
+        unread = tuple(line.place for line in listed.failures)
+        return VolumeRestore(claim, chosen, node, now, unread, restic.left_out(chosen, node))
 
     def refuse(self, planned: VolumeRestore) -> None:
         for pod in (pod for pod in planned.pods if not pod.kind):

@@ -14,6 +14,7 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.staleness import why_not_prune
 from mlops_infra.app.storage import read_state
 from mlops_infra.app.volumes.restic import Line, Restic
+from mlops_infra.core.left_out import LeftOut, parse_left_out
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.sections.storage import LOCAL_PATH
 from mlops_infra.phases.volumes import DECLARING, is_selected
@@ -35,9 +36,16 @@ class Saved:
         return [line for line in self.lines if line.word in words]
 
     @property
+    def left_out(self) -> dict[str, LeftOut]:
+        """The objects that the new snapshots lack, by claim."""
+        lines = self.of("incomplete")
+        claims = dict.fromkeys(line.claim for line in lines)
+        return {claim: parse_left_out(line.text for line in lines if line.claim == claim) for claim in claims}
+
+    @property
     def exit_code(self) -> ExitCode:
         if not self.of("failed", "unreachable"):
-            return ExitCode.DONE
+            return ExitCode.PARTLY if self.of("incomplete") else ExitCode.DONE
         return ExitCode.PARTLY if self.of("saved") or not self.of("failed") else ExitCode.FAILED
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 
 from mlops_infra.core import Command
+from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, on_host
 from mlops_infra.doctor.evidence.objects import volume_nodes
 from mlops_infra.doctor.probes import OBJECTS, control_plane, control_plane_of_masters, output_of
@@ -147,7 +148,7 @@ def _lone_key(view: View, _: str) -> Verdict:
     )
 
 
-_REPORTED = Command("doctor-volume-backups", f"stat -c 'since %Y' {SINCE}; cat {METRICS}; :")
+_REPORTED = Command("doctor-volume-backups", f"stat -c 'since %Y' {SINCE}; cat {METRICS} {METRICS}.left-out; :")
 
 
 @Check.named(
@@ -160,12 +161,13 @@ _REPORTED = Command("doctor-volume-backups", f"stat -c 'since %Y' {SINCE}; cat {
 )
 def _volumes(view: View, host: str) -> Verdict:
     """Do the volumes of this node have a recent backup? With `backup.volumes`: compares the node's last complete backup
-    with `monitoring.backup_max_age`, and reports a last run in which a volume or a destination failed."""
+    with `monitoring.backup_max_age`, and reports a last run in which a volume or a destination failed, or which has
+    left out objects of the ML stores."""
     if not view.cluster.backup.saves_volumes:
         return OK
     answer = view.facts(host).value(_REPORTED)
     lines = (
-        (line.removeprefix("mlops_infra_volume_backup_").split() for line in answer.stdout.splitlines())
+        (line.removeprefix("mlops_infra_volume_backup_").split() for line in answer.stdout.split("\n"))
         if answer
         else ()
     )
@@ -175,11 +177,22 @@ def _volumes(view: View, host: str) -> Verdict:
     age = view.now - datetime.fromtimestamp(numbers.get(_SUCCESS, numbers["since"]), UTC)
     is_old = age > timedelta(seconds=seconds_of(view.cluster.monitoring.backup_max_age))
     if not is_old and not numbers.get("failures"):
-        return OK
+        return _incomplete(answer.stdout) if answer and numbers.get("left_out") else OK
     return Finding(
         f"its volumes have had no backup for {_span(age)}" if is_old else "the last backup of its volumes has failed",
         f"journalctl -u {UNIT}" if view.cluster.backup.schedule.enabled else "there is no schedule (`backup.schedule`)",
         remedy=f"mlops-infra backup volumes --limit {host}",
+        is_root_cause=True,
+    )
+
+
+def _incomplete(reported: str) -> Finding:
+    left_out = parse_left_out(line.split(" ", 3)[-1] for line in reported.split("\n") if line.startswith("incomplete "))
+    return Finding(
+        f"the last backup of its volumes is incomplete: it lacks {left_out.count} of the objects",
+        "; ".join(f"{lacking.key!r}: {lacking.why}" for lacking in left_out.objects[:3]),
+        "a backup keeps each object as a file",
+        "mlops-infra ml status   # names them. Rename or delete them, then: mlops-infra backup volumes",
         is_root_cause=True,
     )
 

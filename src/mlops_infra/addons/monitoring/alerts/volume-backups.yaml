@@ -22,3 +22,11 @@ groups:
           summary: "the last backup of the volumes on {{ $labels.node }} has failed, at least in part"
           description: "A volume was not saved, or not at all destinations of `backup.copies`."
           runbook: "`journalctl -u mlops-infra-volumes` on {{ $labels.node }} has the error. After the repair: `mlops-infra backup volumes`."
+      - alert: VolumeBackupIncomplete
+        expr: max by (node) (mlops_infra_volume_backup_left_out) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the last backup of the volumes on {{ $labels.node }} lacks {{ $value }} of the ML stores' objects"
+          description: "No file can have their names. All else is saved."
+          runbook: "`mlops-infra ml status` names them. Rename or delete them, then: `mlops-infra backup volumes`."
