@@ -8,20 +8,24 @@ import shlex
 from contextlib import nullcontext, suppress
 from copy import deepcopy
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import dump
 import pytest
 
 from ml_cluster import cluster
-from mlops_infra.addons.ml import drill, migrate, restore, stores
+from mlops_infra.addons.ml import drill, migrate, restore, stores, view
 from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.addons.ml.shared import ROOT
+from mlops_infra.addons.ml.status import MlState
 from mlops_infra.addons.ml.streaming import STREAMING_SCRIPT
 from mlops_infra.app import addon_data
 from mlops_infra.core import Plan, Secret
+from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.ui.console import Style
 
 OBJECTS = frozenset({"model", "layer"})
 PERSON = SimpleNamespace(note=lambda _: None)
@@ -46,6 +50,7 @@ class Namespace:
     streams: tuple = ("postgres-2", "postgres-3")
     is_held: bool = False
     gib_in_dump: int = 1
+    left_out: str = ""
     copier: str = ""
     failing: int = 0
     after: bool = False
@@ -90,6 +95,8 @@ class Namespace:
                 self.is_held = True
             case ["set", "--", "dump", "size"]:
                 return f"{self.gib_in_dump * 2**30}\n"
+            case ["set", "--", "left_out"]:
+                return self.left_out
             case ["set", "--", "space"]:
                 return f"data-{self.store}-0 {10 * 2**20} {40 * 2**20} {100 * 2**20}\n"
             case ["set", "--", "keeper" | "weed_repair", *_]:
@@ -230,6 +237,29 @@ def test_ml_restore_deletes_nothing_before_the_dump_is_held_and_the_restore_is_n
         assert has_succeeded == (namespace.failing == 0) and "dump" in namespace.claims
         if has_succeeded or namespace.claims != before.claims:
             assert namespace.is_held and namespace.noted["restore"] == "yes" and namespace.noted["store"] == store
+
+
+def test_ml_restore_names_what_the_dump_lacks_before_it_asks(platform_of):
+    namespace = Namespace.of("garage")
+    namespace.left_out = "21 datasets/．/a␊b\todd-part\n"
+    text = view.restore_text(restore.RestoreMl().plan(platform_of(namespace)), Style(False))
+    assert "the dump lacks 21 objects\n  datasets/./a\\nb: a part of its key is empty" in text
+    assert "and 20 more" in text and "do not come back" in text
+
+
+def test_the_drill_and_the_status_name_what_the_backup_lacks():
+    left_out = parse_left_out(["1 mlflow/model\talso-a-folder"])
+    shape = {"count": 1, "objects": [{"key": "mlflow/model", "reason": "also-a-folder"}]}
+    snapshot = SimpleNamespace(id="1f2e3d4c", time=datetime(2026, 1, 2, tzinfo=UTC))
+    for runs in (None, 3):
+        done = drill.MlDrill(snapshot, is_finished=True, runs=runs, left_out=left_out)
+        text, fields = view.drill_text(done, Style(False)), view.drill_shape(done)
+        assert "mlflow/model: other objects" in text and "is complete" not in text
+        assert (done.ok, fields["complete"], fields["left_out"]) == (False, False, shape)
+    state = MlState((), (), (), left_out)
+    assert "mlflow/model: other objects" in view.state_text(state, Style(False))
+    assert view.state_shape(state) == {"services": [], "volumes": [], "jobs": [], "left_out": shape}
+    assert view.state_shape(MlState((), (), (), None))["left_out"] is None
 
 
 @pytest.mark.parametrize(("gib", "refusal"), [(28, ""), (29, "room for only 28.0 GiB"), (101, "more than `ml.volume`")])

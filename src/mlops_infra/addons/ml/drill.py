@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from urllib.parse import unquote, urlsplit
 
@@ -12,6 +12,7 @@ from mlops_infra.addons.ml.shared import NAMESPACE
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
+from mlops_infra.core.left_out import LeftOut
 from mlops_infra.kube.objects import Object
 from mlops_infra.phases.addon.objects import NAME_LABEL
 
@@ -23,13 +24,19 @@ _FAILED = "The backup of the ML stores cannot be tried"
 @dataclass(frozen=True, slots=True)
 class MlDrill:
     """`snapshot` is None without a backup. `runs` is None if it has no database. `models` counts the logged models and
-    versions whose files were looked for, and `missing` names those that have none."""
+    versions whose files were looked for, and `missing` names those that have none. `is_finished`: whether the dump has
+    run to its end, so that it can be loaded."""
 
     snapshot: Snapshot | None = None
-    is_complete: bool = False
+    is_finished: bool = False
     runs: int | None = None
     models: int = 0
     missing: tuple[str, ...] = ()
+    left_out: LeftOut = field(default_factory=LeftOut)
+
+    @property
+    def is_complete(self) -> bool:
+        return self.is_finished and not self.left_out.count
 
     @property
     def ok(self) -> bool:
@@ -54,19 +61,18 @@ def drill_ml(platform: Platform) -> MlDrill:
         raise_failure(lines, _FAILED)
         return [line.text.removeprefix(root) for line in lines if line.word == "said"]
 
-    top = ask("files", "")
+    top, left_out = ask("files", ""), restic.left_out(snapshot, pod.spec["nodeName"])
     if "/saved" not in top or not (ml.has_database and ml.tracking):
-        return MlDrill(snapshot, "/saved" in top)
+        return MlDrill(snapshot, "/saved" in top, left_out=left_out)
     container = pod.status["containerStatuses"][0]["containerID"].rpartition("/")[2]
     runs, *models = ask("feed", "/database", container, "sh /etc/dump/dump.sh drill") or [""]
     if not runs.isdigit():
         raise admin.error("the temporary database has not answered")
     if not ml.has_object_store:
-        return MlDrill(snapshot, is_complete=True, runs=int(runs))
+        return MlDrill(snapshot, is_finished=True, runs=int(runs), left_out=left_out)
     files = (path.removeprefix("/objects/mlflow") for path in ask("files", "/objects/mlflow", "--recursive"))
-    return MlDrill(
-        snapshot, is_complete=True, runs=int(runs), models=len(models), missing=missing_models(models, files)
-    )
+    missing = missing_models(models, files)
+    return MlDrill(snapshot, is_finished=True, runs=int(runs), models=len(models), missing=missing, left_out=left_out)
 
 
 def missing_models(models: Iterable[str], files: Iterable[str]) -> tuple[str, ...]:

@@ -13,6 +13,7 @@ from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.wait import attempts
+from mlops_infra.core.left_out import LeftOut, parse_left_out
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
 
@@ -28,6 +29,7 @@ class MlRestore:
     saved: str
     follow_up: FollowUp
     ml: Ml
+    left_out: LeftOut
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +53,8 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
             # The disks of a store that is down are unknown. That does not keep it from being replaced.
             rooms = [one.room + one.used for one in space_of(store, admin.tool("space"))]
             check_room(int(admin.tool("dump", "size", deadline=LONGEST)), cluster.ml, rooms)
-        return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml)
+        left_out = parse_left_out(admin.tool("left_out").split("\n"))
+        return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml, left_out)
 
     def refuse(self, planned: MlRestore) -> None:
         refuse(planned.follow_up.refusals)

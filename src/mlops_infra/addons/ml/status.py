@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.addons.ml.database import CLUSTER
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.addons.ml.registry import REGISTRY
 from mlops_infra.addons.ml.room import parse_space
-from mlops_infra.addons.ml.shared import NAMESPACE, public_host
+from mlops_infra.addons.ml.shared import NAMESPACE, has_dump, public_host
 from mlops_infra.addons.ml.stages import ready_instances
 from mlops_infra.addons.ml.streaming import STREAMING, Streaming, streaming_in
 from mlops_infra.addons.ml.tool import tool
@@ -23,6 +23,7 @@ from mlops_infra.app.no_api import api_unreachable
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.storage import CLAIMS, VOLUMES
 from mlops_infra.core import API, Facts, Probe
+from mlops_infra.core.left_out import LeftOut, parse_left_out
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import Object, node_of_volume
 from mlops_infra.kube.queue import QueuedJob
@@ -57,6 +58,8 @@ class MlState:
     services: tuple[Service, ...]
     volumes: tuple[Volume, ...]
     jobs: tuple[QueuedJob, ...]
+    left_out: LeftOut | None = field(default_factory=LeftOut)
+    """The objects that the last dump lacks; None if its pod does not answer."""
 
     @property
     def is_healthy(self) -> bool:
@@ -81,7 +84,18 @@ def read_state(platform: Platform) -> MlState:
     with suppress(InfraError):  # a pod on a node that has just died
         if cluster.ml.has_stores:
             measured = at_api(platform.context, platform.transport, tool(cluster, "space"), InfraError(""), deadline=20)
-    return MlState(tuple(_services(cluster, api, streaming)), tuple(_volumes(api, measured)), jobs_in(api))
+    services, volumes = tuple(_services(cluster, api, streaming)), tuple(_volumes(api, measured))
+    return MlState(services, volumes, jobs_in(api), _left_out(platform, cluster))
+
+
+def _left_out(platform: Platform, cluster: Cluster) -> LeftOut | None:
+    if not has_dump(cluster):
+        return LeftOut()
+    try:
+        said = at_api(platform.context, platform.transport, tool(cluster, "left_out"), InfraError(""), deadline=20)
+    except InfraError:
+        return None
+    return parse_left_out(said.split("\n"))
 
 
 def _services(cluster: Cluster, api: Facts, streaming: Streaming | None) -> Iterator[Service]:

@@ -13,6 +13,7 @@ from mlops_infra.addons.ml.status import MlState, Service
 from mlops_infra.kube.queue import QueuedJob, amount_text
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
 from mlops_infra.ui.console import Style, size_text, table
+from mlops_infra.ui.volumes import RENAME_OBJECTS, left_out_lines, left_out_shape
 
 __all__ = [
     "deleted_text",
@@ -43,13 +44,16 @@ def state_text(state: MlState, style: Style) -> str:
     ]
     parts.append(table([("NAMESPACE", "JOB", "STATE", "SINCE (UTC)", "ASKS FOR"), *jobs], style))
     parts.append([f"{job.namespace}/{job.name} waits: {job.reason}" for job in state.jobs if job.reason])
+    if state.left_out and state.left_out.count:
+        parts.append([*left_out_lines("the last backup", state.left_out, style), RENAME_OBJECTS])
     parts.append([] if state.is_healthy else [f"{style.warn('try:')} mlops-infra doctor"])
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
 
 
 def state_shape(state: MlState) -> dict[str, Any]:
     """docs/reference/json.md, `ml status`."""
-    return {name: list(entries) for name, entries in asdict(state).items()}
+    lists = {name: list(entries) for name, entries in asdict(state).items() if name != "left_out"}
+    return {**lists, "left_out": left_out_shape(state.left_out) if state.left_out else None}
 
 
 def restore_text(planned: MlRestore, style: Style) -> str:
@@ -58,17 +62,27 @@ def restore_text(planned: MlRestore, style: Style) -> str:
     lines = [f"The {', and the '.join(parts)} go back to {style.strong(planned.saved)}. Later changes are lost."]
     if own := "PostgreSQL" if ml.database and ml.tracking else "bucket" if ml.s3 else "":
         lines.append(f"The site's own {own} stays as it is, so the two may not match afterwards.")
+    if planned.left_out.count:
+        lines += left_out_lines("the dump", planned.left_out, style)
+        lines.append("They are deleted with the store, and do not come back. Download those that you need first.")
     return "\n".join((*lines, "MLflow, the registry and S3 are down meanwhile. An `up` follows."))
 
 
 def drill_text(done: MlDrill, style: Style) -> str:
+    lines = [_drill_summary(done, style)]
+    if done.left_out.count:
+        lines += [*left_out_lines("this backup", done.left_out, style), RENAME_OBJECTS]
+    return "\n".join(lines)
+
+
+def _drill_summary(done: MlDrill, style: Style) -> str:
     if done.snapshot is None:
         return f"ML stores  {style.bad('have no backup yet')}: `mlops-infra backup volumes`"
     start = f"ML stores  as of {done.snapshot.time:%Y-%m-%d %H:%M} UTC: "
-    if not done.is_complete:
+    if not done.is_finished:
         return f"{start}{style.bad('the dump is INCOMPLETE')}: `mlops-infra backup volumes`"
     if done.runs is None:
-        return f"{start}the dump is complete"
+        return f"{start}the dump is {'complete' if done.is_complete else 'finished'}"
     found = f"{done.models - len(done.missing)} of {done.models} models and versions have their files"
     missing = style.bad(f"; MISSING: {', '.join(done.missing[:10])}") if done.missing else ""
     return f"{start}the database was loaded, with {done.runs} runs; {found}{missing}"
@@ -79,7 +93,13 @@ def drill_shape(done: MlDrill | None) -> dict[str, Any] | None:
     if done is None:
         return None
     counts = {"runs": done.runs, "models": done.models, "missing": list(done.missing)}
-    return {"snapshot": done.snapshot and done.snapshot.id, "complete": done.is_complete, **counts}
+    left_out = left_out_shape(done.left_out)
+    return {
+        "snapshot": done.snapshot and done.snapshot.id,
+        "complete": done.is_complete,
+        **counts,
+        "left_out": left_out,
+    }
 
 
 def migration_text(planned: Migration, style: Style) -> str:
