@@ -9,10 +9,11 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInApi
+from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInApi, contents
 
 from mlops_infra.client.pod import results, scan, spool
 from mlops_infra.client.pod.ignore import Ignored
+from mlops_infra.client.pod.packs import remove
 from mlops_infra.client.pod.rescue import rescue
 from mlops_infra.client.pod.restore import last_snapshots
 from mlops_infra.client.pod.resume import Earlier
@@ -238,14 +239,14 @@ def test_files_wait_on_the_node_until_the_store_takes_them(pod, new_pod, store, 
     pod.write({"outputs/b": "2"})
     assert why in pod.finish() and why in pod.said[0] and why in pod.reported[0]
     pod.spool.end_file.write_text('["FINISHED", 0]')
-    rescue(pod.cache, store, api, "n1")
+    rescue(pod.cache, store, api, "n1", print)
     assert not api, "the pod still runs"
     pod.spool.close()
-    rescue(pod.cache, store, api, "n1")
+    rescue(pod.cache, store, api, "n1", print)
     assert why in api.notes()[0]["why"] and not store.posted
     store.fail(None)
-    rescue(pod.cache, store, api, "n1")
-    assert not api and not pod.spool.folder.exists() and store.posted[0][1]["status"] == "FINISHED"
+    rescue(pod.cache, store, api, "n1", print)
+    assert not api and not pod.spool.place.exists() and store.posted[0][1]["status"] == "FINISHED"
     assert new_pod().files() == {"outputs/a": "1", "outputs/b": "2"}
 
 
@@ -256,14 +257,14 @@ def test_a_loss_on_the_node_is_noted(pod, store, cause):
     pod.finish()
     pod.spool.close()
     if cause == "a day has passed":
-        os.utime(pod.spool.list_file, (1, 1))
+        os.utime(pod.spool.place / "list", (1, 1))
     elif cause == "a pack is damaged":
-        next(pod.spool.folder.glob("packs/*")).write_text("")
+        next(pod.spool.place.glob("packs/*")).write_text("")
     else:
-        origin = pod.spool.folder / "origin.json"
+        origin = pod.spool.place / "origin.json"
         origin.write_text(origin.read_text().replace("/artifacts", "/../code"))
-    rescue(pod.cache, store, api := StandInApi(), "n1")
-    assert api.notes()[0]["is_lost"] and not pod.spool.folder.exists() and not store
+    rescue(pod.cache, store, api := StandInApi(), "n1", print)
+    assert api.notes()[0]["is_lost"] and not pod.spool.place.exists() and not store
 
 
 def test_a_nearly_full_disk_gets_no_copy_and_a_loss_is_named(pod, new_pod, store, roomy_node):
@@ -273,7 +274,7 @@ def test_a_nearly_full_disk_gets_no_copy_and_a_loss_is_named(pod, new_pod, store
     store.fail(FULL, "PUT")
     pod.write({"outputs/a": b"2" * MIB})
     pod.finish()
-    assert not list(pod.spool.folder.glob("packs/*")) and "outputs/a cannot be saved" in pod.said[-1]
+    assert not list(pod.spool.place.glob("packs/*")) and "outputs/a cannot be saved" in pod.said[-1]
     assert pod.results.latest.lost and new_pod().files()["outputs/a"][0] == "1"
 
 
@@ -315,3 +316,20 @@ def test_the_patterns_mean_what_they_mean_to_git(write, git):
     sent = set(git(root, "ls-files", "--others", "--exclude-per-directory=.mlopsignore").splitlines())
     versions = scan.Scanner(root, "outputs", Ignored(texts)).scan().versions
     assert {name for name, version in versions.items() if version.kind == FILE} == sent
+
+
+@pytest.mark.parametrize("name", ["log", "packs", "."])
+def test_the_keeper_follows_no_link_in_a_spool(pod, store, write, name):
+    other = write({"secret": "of another team", "packs/a": ""}, "other")
+    pod.spool.close()
+    remove(link := pod.spool.place / name)
+    link.symlink_to(other / "secret" if name == "log" else other)
+    os.utime(pod.spool.place, (1, 1), follow_symlinks=False)
+    rescue(pod.cache, store, StandInApi(), "n1", print)
+    assert not store and len(contents(other)) == 2 and not os.path.lexists(pod.spool.place)
+
+
+def test_a_run_whose_spool_was_deleted_still_saves(pod, new_pod):
+    remove(pod.cache)
+    pod.write({"outputs/a": "1"})
+    assert not pod.finish() and new_pod().files() == {"outputs/a": "1"}

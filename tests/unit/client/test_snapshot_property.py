@@ -234,5 +234,5 @@ def test_a_restart_gets_the_last_committed_snapshot_whole(tmp_path, seed, monkey
         pod.spool.close()
         if dice.random() < 0.5:
             store.fail(None)
-            rescue(pod.cache, store, api := StandInApi(), "n1")
-            assert not api and not pod.spool.folder.exists()
+            rescue(pod.cache, store, api := StandInApi(), "n1", print)
+            assert not api and not pod.spool.place.exists()

@@ -7,6 +7,7 @@ import socket
 from contextlib import suppress
 from pathlib import Path
 from threading import Condition, Thread
+from typing import BinaryIO
 
 from .tracking import LOG_PART, Tracking
 
@@ -15,11 +16,12 @@ PORT = 15070
 would not do: it is rotated, and cannot be continued at a certain byte."""
 
 
-def save_file(path: Path, tracking: Tracking, folder: str) -> None:
+def save_file(file: BinaryIO, tracking: Tracking, folder: str) -> None:
     """Stores all of a log that its pod has left behind."""
-    with path.open("rb") as file:
-        for number, part in enumerate(iter(lambda: file.read(LOG_PART), b"")):
-            tracking.upload(_part_path(folder, number), part)
+    number = 0
+    while part := file.read(LOG_PART):
+        tracking.upload(_part_path(folder, number), part)
+        number += 1
 
 
 def _part_path(folder: str, number: int) -> str:

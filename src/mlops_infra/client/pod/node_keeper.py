@@ -158,7 +158,7 @@ def save_results(namespace: str, cache: Path) -> None:
     from .rescue import rescue
 
     variables = json.loads((_LOGINS / namespace).read_bytes())
-    rescue(cache, Tracking(variables, patience=0), Api(namespace), os.environ["NODE"])
+    rescue(cache, Tracking(variables, patience=0), Api(namespace), os.environ["NODE"], say)
 
 
 def repeat(name: str, work: Callable[[], None], seconds: float) -> None:

@@ -6,7 +6,7 @@ import json
 import re
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -15,7 +15,7 @@ from .log import save_file
 from .notes import KEPT_SECONDS, Note, obstacle, read_notes, remove_note, write_note
 from .packs import remove
 from .snapshot import FormatError, Snapshot
-from .spool import UNSAVED, MissingPacksError, Spool
+from .spool import UNSAVED, MissingPacksError, Spool, open_file, pinned, read_file
 from .tracking import Tracking
 from .web import RequestError
 
@@ -25,28 +25,32 @@ _SIGN_OF_LIFE = 10
 _ARTIFACTS = re.compile(r"(workspaces/[\w-]+/)?\d+/(?P<run>[0-9a-f]{32})/artifacts")
 
 
-def rescue(cache: Path, tracking: Tracking, api: Api, node: str) -> None:
+def rescue(cache: Path, tracking: Tracking, api: Api, node: str, say: Callable[[str], None]) -> None:
     """Tries once to upload each spool of a namespace that no pod holds, and deletes those that have had their day."""
-    top = cache / UNSAVED
-    folders = [folder for folder in top.glob("*") if not top.is_symlink() and not folder.is_symlink()]
-    for folder in folders:
-        try:
-            spool = Spool.abandoned(folder)
-        except (OSError, ValueError, LookupError, TypeError):
-            # Its pod is just making or deleting it, or it is no spool.
-            with suppress(OSError):
-                if time.time() - folder.stat().st_mtime > KEPT_SECONDS:
-                    remove(folder)
-            continue
-        if spool:
-            try:
-                _rescue(spool, tracking, api)
-            finally:
-                spool.close()
-    _tidy_notes(top, api, node)
+    with suppress(FileNotFoundError), pinned(cache / UNSAVED) as spools:
+        for place in sorted(spools.iterdir()):
+            if spool := _abandoned(place):
+                with closing(spool):
+                    _rescue(spool, tracking, api, say)
+    _tidy_notes(cache / UNSAVED, api, node)
 
 
-def _rescue(spool: Spool, tracking: Tracking, api: Api) -> None:
+def _abandoned(place: Path) -> Spool | None:
+    try:
+        if not place.name.startswith("."):
+            return Spool(place, waits=False)
+    except BlockingIOError:
+        return None  # Its pod still runs.
+    except (OSError, ValueError, LookupError, TypeError):
+        pass
+    # Its pod is just making or deleting it, or it is no spool.
+    with suppress(OSError):
+        if time.time() - place.lstat().st_mtime > KEPT_SECONDS:
+            remove(place)
+    return None
+
+
+def _rescue(spool: Spool, tracking: Tracking, api: Api, say: Callable[[str], None]) -> None:
     files = [file for file in (spool.list_file, spool.log_file, spool.end_file) if file.exists()]
     until = max((file.stat().st_mtime for file in files), default=time.time()) + KEPT_SECONDS
     note = Note(spool.origin, "", time.time(), until)
@@ -67,7 +71,7 @@ def _rescue(spool: Spool, tracking: Tracking, api: Api) -> None:
     else:
         remove_note(api, spool.origin.pod)
         spool.delete()
-        print(f"the files of {spool.origin.pod} are saved", flush=True)  # noqa: T201
+        say(f"the files of {spool.origin.pod} are saved")
         return
     write_note(api, replace(note, time=time.time()))
     if note.is_lost:
@@ -75,7 +79,7 @@ def _rescue(spool: Spool, tracking: Tracking, api: Api) -> None:
             with suppress(RequestError):
                 tracking.end(spool.origin.run, "FAILED")
         spool.delete()
-        print(f"the files of {spool.origin.pod} are lost, because {note.why}", flush=True)  # noqa: T201
+        say(f"the files of {spool.origin.pod} are lost, because {note.why}")
 
 
 def _upload(spool: Spool, tracking: Tracking, show_life: Callable[[], None]) -> None:
@@ -85,18 +89,17 @@ def _upload(spool: Spool, tracking: Tracking, show_life: Callable[[], None]) -> 
     is_log = re.fullmatch(rf"{re.escape(origin.artifacts)}/logs/\w[\w-]*", origin.logs)
     if not (place and place["run"] == origin.run and is_log and {type(origin.rank), type(origin.generation)} == {int}):
         raise FormatError("the spool names no run")
-    if any(path.is_symlink() for path in spool.folder.rglob("*")):
-        raise FormatError("the spool has a link")
     if spool.list_file.exists() and not spool.is_superseded(tracking):
-        spool.upload(tracking, Snapshot.from_bytes(spool.list_file.read_bytes()), before_each=show_life)
+        spool.upload(tracking, Snapshot.from_bytes(read_file(spool.list_file)), before_each=show_life)
         if spool.end_file.exists():  # Otherwise a later pod may be reading the earlier snapshot.
             with suppress(RequestError):
                 spool.collect_garbage(tracking)
     if spool.log_file.exists():
-        save_file(spool.log_file, tracking, origin.logs)
+        with open_file(spool.log_file) as log:
+            save_file(log, tracking, origin.logs)
         spool.log_file.unlink()
     if spool.end_file.exists():
-        tracking.end(origin.run, *json.loads(spool.end_file.read_bytes()))
+        tracking.end(origin.run, *json.loads(read_file(spool.end_file)))
 
 
 def _tidy_notes(spools: Path, api: Api, node: str) -> None:

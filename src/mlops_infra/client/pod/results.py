@@ -243,21 +243,26 @@ class Results:
             return
         disk = shutil.disk_usage(self._spool.folder)
         free = disk.free - len(content)
-        if free < disk.total * _RESERVE + _MARGIN and not turn.is_refused:
+        if free >= disk.total * _RESERVE + _MARGIN and self._try_spool(digest, content):
+            return
+        if not turn.is_refused:
             try:
                 self._spool.send_pack(self._tracking, digest, content)
                 return
             except RequestError:
                 turn.is_refused = True
-        if turn.is_refused:
-            # After the program's end its files go with the pod, so their copy takes room only for a moment.
-            freed = sum(version.size for version in turn.seen.changed.values()) if turn.seen.ending else 0
-            if free + freed < disk.total * _EVICTION + _MARGIN / 2 or free < disk.total * _EMPTY:
-                raise _NoRoomError
+        # After the program's end its files go with the pod, so their copy takes room only for a moment.
+        freed = sum(version.size for version in turn.seen.changed.values()) if turn.seen.ending else 0
+        has_room = free + freed >= disk.total * _EVICTION + _MARGIN / 2 and free >= disk.total * _EMPTY
+        if not (has_room and self._try_spool(digest, content)):
+            raise _NoRoomError
+
+    def _try_spool(self, digest: str, content: bytes) -> bool:
         try:
             self._spool.add_pack(digest, content)
         except OSError:
-            raise _NoRoomError from None
+            return False
+        return True
 
 
 def _add(packer: Packer, path: str, file: BinaryIO, turn: _Round) -> Version | None:

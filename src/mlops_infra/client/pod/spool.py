@@ -10,10 +10,11 @@ import json
 import os
 import shutil
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 from .packs import checked, in_parallel
 from .snapshot import SNAPSHOTS, Snapshot, generations, list_name, packs_name
@@ -22,6 +23,8 @@ from .web import Json
 
 UNSAVED = "unsaved"
 """The folder of all spools in a namespace's cache."""
+_ORIGIN = "origin.json"
+_LARGEST_FILE = 2**27
 _GARBAGE_SECONDS = 600
 """How long a pack stays after the last list that names it, for a `mlops pull` or a backup that has read that list."""
 _GARBAGE_BYTES = 256 * 2**20
@@ -63,13 +66,24 @@ class Origin:
 
 
 class Spool:
-    """A spool that this process has locked."""
+    """A spool that this process has locked.
 
-    def __init__(self, folder: Path, origin: Origin, lock: int) -> None:
-        self.folder, self.origin, self._lock = folder, origin, lock
-        self.list_file, self.log_file, self.end_file = folder / "list.json.gz", folder / "log", folder / "end.json"
-        self._packs, self._snapshots = folder / "packs", f"{origin.artifacts}/{SNAPSHOTS}"
-        self._stored_packs = f"{self._snapshots}/{packs_name(origin.rank)}"
+    Any pod of the namespace can change it, and the keeper can read the caches of other teams. So its folders are
+    reached through their descriptors, and no link is followed.
+    """
+
+    def __init__(self, place: Path, *, waits: bool = True) -> None:
+        """Opens the spool at `place`. Raises BlockingIOError if another process has it, unless it `waits`."""
+        with ExitStack() as opened:
+            self.folder = opened.enter_context(pinned(place))
+            self._packs = opened.enter_context(pinned(self.folder / "packs"))
+            fcntl.flock(int(self.folder.name), fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
+            self.origin = Origin.of(json.loads(read_file(self.folder / _ORIGIN)))
+            self._opened = opened.pop_all()
+        self.place = place
+        self.list_file, self.log_file, self.end_file = (self.folder / name for name in ("list", "log", "end"))
+        self._snapshots = f"{self.origin.artifacts}/{SNAPSHOTS}"
+        self._stored_packs = f"{self._snapshots}/{packs_name(self.origin.rank)}"
         self._garbage: dict[str, tuple[float, int]] = {}
         """Since when each stored pack has been in no list, and its size."""
         self._committed: set[str] | None = None
@@ -77,28 +91,17 @@ class Spool:
         self._has_earlier_lists = True
 
     @classmethod
-    def create(cls, folder: Path, origin: Origin) -> Spool:
-        (folder / "packs").mkdir(parents=True, exist_ok=True)
-        lock = os.open(folder, os.O_RDONLY)
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        spool = cls(folder, origin, lock)
-        spool.set_origin(origin)
+    def create(cls, place: Path, origin: Origin) -> Spool:
+        # The keeper passes over hidden folders, so it cannot take this one for abandoned before it is locked.
+        hidden = place.with_name(f".{place.name}")
+        (hidden / "packs").mkdir(parents=True, exist_ok=True)
+        _write(hidden / _ORIGIN, json.dumps(asdict(origin)).encode())
+        spool = cls(hidden)
+        spool.place = hidden.rename(place)
         return spool
 
-    @classmethod
-    def abandoned(cls, folder: Path) -> Spool | None:
-        """Returns the spool in this folder, unless its pod still runs."""
-        origin = Origin.of(json.loads((folder / "origin.json").read_bytes()))
-        lock = os.open(folder, os.O_RDONLY)
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(lock)
-            return None
-        return cls(folder, origin, lock)
-
     def set_origin(self, origin: Origin) -> None:
-        _write(self.folder / "origin.json", json.dumps(asdict(origin)).encode())
+        _write(self.folder / _ORIGIN, json.dumps(asdict(origin)).encode())
         self.origin = origin
 
     @property
@@ -106,10 +109,10 @@ class Spool:
         return bool(self._garbage)
 
     def close(self) -> None:
-        os.close(self._lock)
+        self._opened.close()
 
     def delete(self) -> None:
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.place, ignore_errors=True)
 
     def add_pack(self, digest: str, content: bytes) -> None:
         if not (self._packs / digest).exists():
@@ -148,7 +151,7 @@ class Spool:
         def send(digest: str) -> None:
             if digest not in stored:
                 before_each()
-                self.send_pack(tracking, digest, checked((self._packs / digest).read_bytes(), digest))
+                self.send_pack(tracking, digest, checked(read_file(self._packs / digest), digest))
             (self._packs / digest).unlink()
 
         if self._committed is not None:
@@ -200,6 +203,26 @@ class Spool:
 
     def _generations(self, tracking: Tracking) -> list[int]:
         return generations(tracking.entries(self._snapshots)).get(self.origin.rank, [])
+
+
+@contextmanager
+def pinned(folder: Path) -> Iterator[Path]:
+    """Yields a path that leads to this folder whatever is renamed meanwhile. Raises OSError for a link."""
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
+    try:
+        yield Path(f"/proc/self/fd/{descriptor}")
+    finally:
+        os.close(descriptor)
+
+
+def open_file(path: Path) -> BinaryIO:
+    """Opens a file for reading. Raises OSError for a link, and does not wait for the writer of a pipe."""
+    return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb")
+
+
+def read_file(path: Path) -> bytes:
+    with open_file(path) as file:
+        return file.read(min(os.fstat(file.fileno()).st_size, _LARGEST_FILE))
 
 
 def _write(path: Path, content: bytes) -> None:
