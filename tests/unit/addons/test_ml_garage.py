@@ -1,14 +1,18 @@
 """The keeper and the dump's script with real instances of Garage on loopback. Only the Kubernetes API is a stand-in."""
 
 import base64
+import hashlib
 import json
 import os
 import random
 import shutil
 import socket
 import subprocess
+import threading
 import time
-from contextlib import suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from itertools import count
 
 import boto3
 import buckets
@@ -16,6 +20,7 @@ import dump
 import garage
 import logins
 import pytest
+import urllib3
 from botocore.config import Config
 from botocore.exceptions import ClientError
 from kube import RequestError
@@ -24,7 +29,9 @@ from mlops_infra.addons.ml.copier import copy_script
 from mlops_infra.addons.ml.garage import _settings
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.ml.site_stores import login_findings
+from mlops_infra.client.pod.snapshot import Snapshot, list_name, packs_name
 from mlops_infra.core import Secret
+from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.lab.builds.prebuilt import prebuilt
 from mlops_infra.lab.builds.recipes.ml import garage_program, rclone_program
 from mlops_infra.mirror import default_directory
@@ -121,7 +128,8 @@ class Store:
     def client(self, key, number=0):
         return boto3.client(
             "s3", "us-east-1", endpoint_url=f"http://{self.network}.{number + 1}:8333", aws_access_key_id=key["id"],
-            aws_secret_access_key=key["secret"], config=Config(retries={"max_attempts": 0}, proxies={}),
+            aws_secret_access_key=key["secret"],
+            config=Config(retries={"max_attempts": 0}, proxies={}, signature_version="s3v4"),
         )  # fmt: skip
 
 
@@ -285,6 +293,10 @@ def test_a_store_starts_on_two_nodes_and_takes_a_third(empty):
     until(empty.is_whole)
 
 
+def files_in(directory):
+    return {str(path.relative_to(directory)): path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
 class Dump:
     """dump.sh for a platform with only the object store. With `failing`, that call of rclone fails."""
 
@@ -293,7 +305,9 @@ class Dump:
         for folder in (self.directory, self.tools):
             folder.mkdir()
         (self.tools / "rclone").write_text(
-            f'#!/bin/sh\necho >>{self.tools}/calls\n[ "$(wc -l <{self.tools}/calls)" != "$FAILING" ] || exit 1\n'
+            f'#!/bin/sh\necho "$*" >>{self.tools}/calls\n[ "$(wc -l <{self.tools}/calls)" != "$FAILING" ] || exit 1\n'
+            f'case "$*" in *"${{PAUSING:-no call}}"*) : >{self.tools}/paused; esac\n'
+            f"while [ -e {self.tools}/paused ]; do sleep 0.01; done\n"
             f'exec {rclone_program(CACHE)} "$@"\n'
         )
         (self.tools / "rclone").chmod(0o755)
@@ -304,11 +318,40 @@ class Dump:
         (self.tools / "stat").write_text(f"#!/bin/sh\necho {mebibytes} 10000 1048576\n")
         (self.tools / "stat").chmod(0o755)
 
-    def __call__(self, *words, failing=0):
+    def __call__(self, *words, failing=0, pausing=""):
         script = render(
             "ml/dump.sh.j2", directory=str(self.directory), tools=str(self.tools), database=False, objects=True
         )
-        return self.run(script, *words, FAILING=str(failing))
+        return self.run(script, *words, FAILING=str(failing), PAUSING=pausing)
+
+    def interrupted(self, command, act, about):
+        """Calls `act` with a count before each call of rclone that has the word `about`."""
+        paused, calls = self.tools / "paused", count(1)
+
+        def act_if_paused():
+            if paused.exists():
+                try:
+                    act(next(calls))
+                finally:
+                    paused.unlink()
+
+        with repeating(act_if_paused, 0.01):
+            return self(command, pausing=about)
+
+    def files(self, bucket):
+        return files_in(self.directory / "objects" / bucket)
+
+    def left_out(self):
+        lines = (self.directory / "left-out").read_text().split("\n")
+        return dict(parse_left_out(f"1 {line}" for line in lines).objects)
+
+    def lose_store(self):
+        for number in range(3):
+            self.store.stop(number, loses_disk=True)
+        for number in range(3):
+            self.store.start(number)
+        self.store.set_up()
+        until(self.store.is_whole)
 
     def copy(self):
         """The script of a migration, from the store into a directory."""
@@ -329,11 +372,15 @@ class Dump:
             **more,
         }
         command = ["sh", "-c", script, "dump.sh", *words]
-        return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+        return subprocess.run(command, env=environment, capture_output=True, errors="replace", check=False)
+
+    @property
+    def commands(self):
+        return (self.tools / "calls").read_text().splitlines()
 
     @property
     def calls(self):
-        return len((self.tools / "calls").read_text())
+        return len(self.commands)
 
     def set_up(self, *, is_restoring=False):
         state = dict(word.split("=") for word in self("state").stdout.split())
@@ -352,8 +399,12 @@ def test_a_dump_is_complete_or_says_so_and_fills_only_empty_stores(store):
     for key in keys:
         s3.put_object(Bucket="datasets", Key=key, Body=key.encode())
     for command in ("state", "save"):
-        assert script(command).returncode == 0
-        assert [script(command, failing=n).returncode for n in range(1, script.calls + 1)].count(0) == 0
+        for nth in count(1):
+            s3.put_object(Bucket="datasets", Key="train/1", Body=bytes(nth))
+            done = script(command, failing=nth)
+            assert (done.returncode == 0) == (script.calls < nth), script.commands
+            if done.returncode == 0:
+                break
     assert script("save").returncode == 0 and script.set_up() == []
     assert "in use" in script("load-objects").stderr
     with subprocess.Popen(["cat"], cwd=script.directory, stdin=subprocess.PIPE) as other:
@@ -381,18 +432,217 @@ def test_a_dump_is_complete_or_says_so_and_fills_only_empty_stores(store):
     assert script("save").returncode == 0
 
 
-def test_a_key_that_rclone_would_skip_fails_the_dump_and_the_migration(store):
+ODD_KEYS = ("train//a.jpg", "./a.jpg", "train/../a.jpg", "train/..", "train/", "/posted")
+LEFT_OUT = {
+    **dict.fromkeys(ODD_KEYS, "odd-part"),
+    **dict.fromkeys(("a", "a/b", "deep/er/model", "line\nbreak"), "also-a-folder"),
+    **dict.fromkeys(("y" * 256, "ü" * 128 + "/z", "kept/" + "y" * 256), "too-long"),
+    **dict.fromkeys(("null\0", "quote‛\0"), "null-byte"),
+}
+RARE_KEYS = (
+    *("a/b/c", "a b", "a.b", "a!", "deep/er/model/weights", "line\nbreak/in", "kept", "x" * 255, "ü" * 127),
+    *("tab\t", "return\r", "\x01", "\x1f", "\x7f", "line\n", "line␊", "␡", "null␀", "quote‛␀", "‛", "‛‛", "‛EF"),
+    *("a／b", "．", "．．/up", "‛．", "...", "\u00e9", "e\u0301", " ", " x/y ", "#x", ";x", "-x", "*[a]{b}?"),
+    *("a\\b", "%2F+$(x)", "x.rclonelink", "x.partial", "/".join(["p" * 200] * 2)),
+)
+
+
+def put(s3, key, content, bucket="datasets"):
+    """Garage keeps a slash at the beginning of a key only if a form has sent it."""
+    if not key.startswith("/"):
+        s3.put_object(Bucket=bucket, Key=key, Body=content)
+        return
+    form = s3.generate_presigned_post(bucket, key)
+    assert (
+        urllib3.PoolManager().request("POST", form["url"], fields={**form["fields"], "file": ("f", content)}).status
+        < 300
+    )
+
+
+def contents(s3, bucket="datasets"):
+    keys = (listed["Key"] for listed in s3.list_objects_v2(Bucket=bucket).get("Contents", ()))
+    return {key: s3.get_object(Bucket=bucket, Key=key)["Body"].read() for key in keys}
+
+
+def test_no_key_fails_a_dump_and_each_is_either_restored_or_named(store):
     script, s3 = Dump(store), store.client(KEYS["platform"])
     script.set_up()
-    for key, content in (("folder/", b""), ("a b/.hidden/...", b"content")):
-        s3.put_object(Bucket="datasets", Key=key, Body=content)
-    assert script("save").returncode == 0 and script.copy().returncode == 0
-    for key in ("train//a.jpg", "./a.jpg", "train/../a.jpg", "train/"):
-        s3.put_object(Bucket="datasets", Key=key, Body=b"content")
-        for done in (script("save"), script.copy()):
-            assert done.returncode and "Rename it" in done.stderr, key
-        assert script("saved").stdout
-        s3.delete_object(Bucket="datasets", Key=key)
+    put(s3, "a", b"not yet a folder")
+    assert script("save").returncode == 0 and script.left_out() == {}
+    for key in (*LEFT_OUT, *RARE_KEYS):
+        put(s3, key, key.encode())
+    put(s3, "only a folder/", b"")
+    for _ in range(2):
+        assert script("save").returncode == 0
+        assert script.left_out() == {f"datasets/{key}": reason for key, reason in LEFT_OUT.items()}
+    assert script.files("datasets") == {key: key.encode() for key in RARE_KEYS}
+    assert not [call for call in script.commands if call.startswith(("copy", "delete"))], "nothing has changed"
+
+    script.lose_store()
+    assert script.set_up(is_restoring=True) == ["load-objects", "use"]
+    assert contents(s3) == {key: key.encode() for key in RARE_KEYS}
+    assert script("save").returncode == 0 and script.left_out() == {}
+
+
+def test_random_keys_are_either_saved_or_named(store):
+    script, s3, chance = Dump(store), store.client(KEYS["platform"]), random.Random(1)
+    script.set_up()
+    letters = [*"aa///..．‛‛␀␊／ \n\0\x1f", "\u00e9", "e\u0301"]
+    keys = {"k" + "".join(chance.choices(letters, k=chance.randrange(6))) for _ in range(300)}
+    for key in keys:
+        put(s3, key, key.encode())
+    assert script("save").returncode == 0
+    saved, left_out = script.files("datasets"), script.left_out()
+    assert saved == {key: key.encode() for key in keys if f"datasets/{key}" not in left_out}
+    assert len(saved) + len(left_out) == len(keys) and "skipped" not in left_out.values()
+
+
+def test_the_dump_of_an_earlier_release_is_loaded_and_can_be_brought_up_to_date(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    objects = {key: key.encode() for key in ("plain/file", "line\n", "a／b", "．", "‛‛", "null␀", "‛EF")}
+    for key, content in objects.items():
+        put(s3, key, content)
+    earlier = f"""export RCLONE_CONFIG=/dev/null; cd {script.directory}; echo '2020-01-01 00:00:00 UTC' >saved
+    rclone sync ":s3,provider=Other,env_auth,list_url_encode,region=us-east-1,endpoint='$AWS_ENDPOINT_URL':" objects"""
+    assert script.run(earlier).returncode == 0
+    script.lose_store()
+    assert script("load-objects").returncode == 0 and script("use").returncode == 0 and contents(s3) == objects
+    assert script("save").returncode == 0 and script.files("datasets") == objects
+
+
+def test_a_migration_refuses_the_keys_that_rclone_would_skip_and_keeps_all_others(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    put(s3, "folder/", b"")
+    for key in RARE_KEYS:
+        put(s3, key, key.encode())
+    assert script.copy().returncode == 0
+    assert files_in(script.tools / "new" / "datasets") == {key: key.encode() for key in RARE_KEYS}
+    for key in ODD_KEYS:
+        put(s3, key, b"content")
+        done = script.copy()
+        assert done.returncode and "Rename it" in done.stderr, key
+        s3.delete_objects(Bucket="datasets", Delete={"Objects": [{"Key": key}]})
+
+
+def test_a_dump_has_the_layer_of_each_tag_while_images_are_pushed(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    tag, layers = "docker/registry/v2/repositories/app/link", "docker/registry/v2/blobs"
+
+    def push(number):
+        put(s3, f"{layers}/{number}", b"layer", "images")
+        put(s3, tag, str(number).encode(), "images")
+
+    push(0)
+    assert script.interrupted("save", push, about="images").returncode == 0 and script.left_out() == {}
+    files = script.files("images")
+    assert f"{layers}/{files[tag].decode()}" in files and all(key.startswith("docker/") for key in files)
+
+
+def test_an_object_that_cannot_be_read_fails_the_dump(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    # Nobody reads it without the key with which its client has had it encrypted.
+    s3.put_object(Bucket="datasets", Key="sealed", Body=b"1", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
+    done = script("save")
+    assert done.returncode and "400" in done.stderr and not script("saved").stdout
+
+
+SNAPSHOTS = "1/run/artifacts/snapshots"
+
+
+class Run:
+    """A copy of a run that stores snapshots, and deletes a pack as soon as its list no longer names it."""
+
+    def __init__(self, s3, rank):
+        self.s3, self.rank, self.packs = s3, rank, []
+
+    def save(self):
+        content = os.urandom(random.randrange(1, 100_000))
+        self.packs.append((hashlib.sha256(content).hexdigest(), len(content)))
+        folder = f"{SNAPSHOTS}/{packs_name(self.rank)}"
+        put(self.s3, f"{folder}/{self.packs[-1][0]}", content, "mlflow")
+        unused, self.packs = self.packs[:-2], self.packs[-2:]
+        put(self.s3, f"{SNAPSHOTS}/{list_name(self.rank, 1)}", Snapshot(packs=dict(self.packs)).to_bytes(), "mlflow")
+        for digest, _ in unused:
+            self.s3.delete_object(Bucket="mlflow", Key=f"{folder}/{digest}")
+
+    def is_whole_in(self, files):
+        named = Snapshot.from_bytes(files[f"{SNAPSHOTS}/{list_name(self.rank, 1)}"]).packs
+        packs = (files.get(f"{SNAPSHOTS}/{packs_name(self.rank)}/{digest}", b"") for digest in named)
+        return [hashlib.sha256(pack).hexdigest() for pack in packs] == list(named)
+
+
+@contextmanager
+def repeating(work, pause):
+    """Calls `work` again and again in the background."""
+    has_ended = threading.Event()
+
+    def repeat():
+        while not has_ended.wait(pause):
+            work()
+
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(repeat)
+        try:
+            yield
+        finally:
+            has_ended.set()
+        running.result()
+
+
+def test_objects_that_vanish_or_are_overwritten_meanwhile_do_not_fail_a_dump(store):
+    script, s3, steps = Dump(store), store.client(KEYS["platform"]), count()
+    script.set_up()
+    put(s3, "steady", b"1")
+
+    def churn():
+        step = next(steps)
+        put(s3, f"short-lived/{step}", b"1")
+        s3.delete_object(Bucket="datasets", Key=f"short-lived/{step - 3}")
+        put(s3, "log", bytes([step % 256]) * (1000 + step % 256))
+        # A file becomes a folder, and back.
+        put(s3, ("model", "model/weights")[step % 2], b"1")
+        s3.delete_object(Bucket="datasets", Key=("model/weights", "model")[step % 2])
+
+    churn()
+    with repeating(churn, 0):
+        for _ in range(5):
+            done = script("save")
+            assert done.returncode == 0, done.stderr
+            files = script.files("datasets")
+            assert files["steady"] == b"1" and files["log"] == files["log"][:1] * (1000 + files["log"][0])
+            assert script.left_out().keys() <= {"datasets/model"}
+
+
+def test_a_dump_has_the_packs_of_its_lists_while_runs_go_on_saving(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    runs = [Run(s3, rank) for rank in (0, 1)]
+    for run in runs:
+        run.save()
+    with repeating(runs[0].save, 3), repeating(runs[1].save, 4):
+        for _ in range(4):
+            assert script("save").returncode == 0 and script.left_out() == {}
+            assert all(run.is_whole_in(script.files("mlflow")) for run in runs)
+
+
+def test_a_dump_has_the_packs_of_its_list_whenever_the_run_saves_or_says_that_it_may_not(store):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    run = Run(s3, 0)
+
+    def save_while_the_run_saves_before(calls):
+        run.save()
+        done = script.interrupted("save", lambda nth: nth in calls and (run.save(), run.save()), about="mlflow")
+        assert done.returncode == 0, done.stderr
+
+    # The first change makes the dump return to the run. The second one comes at each later step in turn.
+    for nth in range(9, 17):
+        save_while_the_run_saves_before({5, nth})
+        assert run.is_whole_in(script.files("mlflow")) and script.left_out() == {}, nth
+    save_while_the_run_saves_before(range(1000))
+    assert script.left_out() == {f"mlflow/{SNAPSHOTS}/packs-0/": "changing"}
 
 
 def test_a_dump_that_would_fill_its_disk_leaves_the_last_one_alone(store):

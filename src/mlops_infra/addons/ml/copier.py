@@ -10,7 +10,7 @@ from mlops_infra.render import render
 __all__ = ["COPIER", "copier_pod", "copy_script"]
 
 COPIER = "copier"
-_COPY = "bytes_in old: /tmp/keys >/dev/null\nrclone sync --metadata old: new:"
+_COPY = "refuse_odd_keys old: /tmp/keys\nrclone sync --metadata old: new:"
 _CHECK = "rclone check --download old: new:"
 _COMPARE = f"""\
 {_CHECK} --differ /tmp/differ && exit
