@@ -23,6 +23,7 @@ def serve(port: str, destination: str) -> None:
     import operators
     import outputs
     import places
+    import transfers
     import uploads
     import uvicorn
     import workspaces
@@ -40,13 +41,14 @@ def serve(port: str, destination: str) -> None:
         workspaces.switch_on()
     server.handlers.initialize_backend_stores()
     places.confine(destination)
+    transfers.store_packs_whole()
     operators.protect(outputs.show(destination))
     uploads.explain_refusals()
     # Whenever MLflow's cache of logins expires, all waiting requests would run scrypt at once, so a busy server would
     # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
     users.check_password_hash = functools.lru_cache(256)(users.check_password_hash)
     uvicorn.run(
-        workspaces.confined(operators.identified(downloads.create_app())),
+        workspaces.confined(operators.identified(transfers.gathered(downloads.create_app()))),
         host="0.0.0.0",  # noqa: S104 - in the pod
         port=int(port),
         log_config=str(server._UVICORN_LOG_CONFIG),
