@@ -28,7 +28,7 @@ from mlops_infra.client.pod.tracking import artifact_path
 from mlops_infra.client.pod.web import Json, RequestError
 from mlops_infra.client.project import dependencies, own_experiment, python_named
 from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_of, wait_until_saved
-from mlops_infra.client.saved import Kept
+from mlops_infra.client.saved import Kept, unsaved_error
 from mlops_infra.client.session import ExistsError, Session
 from mlops_infra.client.tree import read_tree
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
@@ -127,11 +127,11 @@ class Submission:
             remedy = f"Wait for its end with `mlops logs -f {run.id}`, or end it with `mlops stop {run.id}`."
             raise InfraError(f"{run.id} has not ended, so its files still change", remedy=remedy)
         wait_until_saved(session, [run], say)
+        notes = [note for note in notes_by_run(session).get(run.id, ()) if not note.has_expired(time.time())]
+        if error := unsaved_error(run, notes, ""):
+            raise error
         earlier, kept = recipe_of(session, run), Kept.of(session, run)
-        has_files = (
-            kept.saved or "outputs" in session.tracking.entries(run.artifacts) or run.id in notes_by_run(session)
-        )
-        if has_files:
+        if kept.saved or "outputs" in session.tracking.entries(run.artifacts):
             resumes = asdict(Earlier(run.id, run.artifacts, earlier.saved))
         elif earlier.resumes:
             resumes = earlier.resumes  # It has ended before its program started.

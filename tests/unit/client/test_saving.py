@@ -9,16 +9,17 @@ from itertools import count
 from pathlib import Path
 
 import pytest
-from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInApi, contents
+from stand_in_store import ARTIFACTS, AWAY, FULL, RUN, Pod, StandInApi, contents
 
 from mlops_infra.client.pod import results, scan, spool
 from mlops_infra.client.pod.ignore import Ignored
 from mlops_infra.client.pod.packs import remove
 from mlops_infra.client.pod.rescue import rescue
 from mlops_infra.client.pod.restore import last_snapshots
-from mlops_infra.client.pod.resume import Earlier
+from mlops_infra.client.pod.resume import Earlier, OutdatedError
 from mlops_infra.client.pod.snapshot import FILE, LINK, Entry, FormatError, Snapshot
 from mlops_infra.client.pod.watch import Ending
+from mlops_infra.client.pod.web import RequestError
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 MIB = 2**20
@@ -333,3 +334,86 @@ def test_a_run_whose_spool_was_deleted_still_saves(pod, new_pod):
     remove(pod.cache)
     pod.write({"outputs/a": "1"})
     assert not pod.finish() and new_pod().files() == {"outputs/a": "1"}
+
+
+def test_a_model_beside_hugging_faces_downloads_is_kept(pod, new_pod):
+    pod.write(
+        dict.fromkeys(("models/CACHEDIR.TAG", "models/models--gpt2/a", "models/ft/model", "outputs/models--a/a"), "")
+    )
+    pod.finish()
+    assert new_pod().files().keys() == {"models/CACHEDIR.TAG", "models/ft/model", "outputs/models--a/a"}
+
+
+def write_slowly(pod, name, seconds):
+    (pod.top / name).parent.mkdir(parents=True, exist_ok=True)
+    with (pod.top / name).open("w") as file:
+        file.write("900")
+        pod.wait(seconds)
+
+
+def test_files_that_take_long_are_still_replaced_together(pod, new_pod):
+    names = [f"outputs/{name}" for name in ("weights", "optimizer", "scheduler")]
+    pod.write(dict.fromkeys(names, "100"))
+    pod.wait(20)
+    for name in names:
+        write_slowly(pod, name, 50)
+    assert set(new_pod().files().values()) == {"100"}
+
+
+def test_a_checkpoint_waits_for_its_slowest_writer_and_for_a_late_one(pod, new_pod):
+    pod.write({"runs/checkpoint-1/model": "1"})
+    pod.wait(8)
+    with (pod.top / "runs/checkpoint-1/shard").open("w"):
+        pod.wait(40)
+        pod.write({"runs/checkpoint-1/state": "1"})
+        pod.wait(40)
+        assert not new_pod().files()
+
+
+@pytest.mark.parametrize(("ending", "step"), [(Ending.OBEYED, "step200"), (Ending.INTERRUPTED, "step100")])
+def test_a_pointer_goes_with_its_checkpoint(pod, new_pod, ending, step):
+    pod.write({"outputs/step100/model": "", "outputs/step100/eval.json": "", "outputs/latest": "step100"})
+    pod.wait(40)
+    pod.write({"outputs/step200/model": "", "outputs/latest": "step200"})
+    pod.finish(ending)
+    files = new_pod().files()
+    assert files["outputs/latest"] == step and f"outputs/{step}/model" in files
+
+
+@pytest.mark.parametrize("name", ["checkpoint-500/global_step500", "epoch=1-step=9.ckpt"])
+def test_the_budget_cuts_no_checkpoint_in_half(new_pod, name):
+    pod = new_pod(limit=2500)
+    pod.write({f"runs/{name}/{number}": "x" * 1000 for number in range(4)} | {f"runs/{name}/../a": "", "runs/b": ""})
+    pod.finish()
+    assert not any(name.split("/")[0] in path for path in new_pod().files())
+
+
+def test_the_keeper_renews_the_notes_of_spools_that_wait_for_their_turn(new_pod, store, tmp_path, monkeypatch):
+    monkeypatch.setattr("mlops_infra.client.pod.rescue._SIGN_OF_LIFE", -1)
+    pods, api, noted = [new_pod(artifacts=f"{number}/{RUN}/artifacts") for number in (1, 2)], StandInApi(), []
+    store.fail(AWAY)
+    for pod in pods:
+        pod.write({"outputs/a": "1"})
+        pod.finish()
+        pod.spool.end_file.write_text('["FINISHED", 0]')
+        pod.spool.close()
+    pods[1].spool.place.rename(pods[0].spool.place.with_name("pod-2"))
+    store.before = lambda *_: noted.append(set(api))
+    store.errors["runs/update"] = RequestError("", 400, "the run was deleted")
+    rescue(pods[0].cache, store, api, "n1", print)
+    assert noted[0] == {"pod-1", "pod-2"} and not api
+
+
+def test_a_restore_that_a_cut_off_pod_overtakes_is_no_failure(pod, new_pod, store):
+    pod.write({"outputs/a": "1"})
+    pod.wait(16)
+
+    def overtake(method, path):
+        if method == "GET" and "/packs-" in path:
+            store.fail(None)
+            pod.write({"outputs/a": "2"})
+            pod.finish()
+
+    store.before = overtake
+    with pytest.raises(OutdatedError):
+        new_pod()

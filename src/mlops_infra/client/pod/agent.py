@@ -105,7 +105,8 @@ class Agent:
         if not run["has_node_keeper"]:
             self.pruning.start()
         if run["kind"] == "release":
-            keeping.restore(self.waiting, self.tracking)
+            if run["resumes"]:
+                keeping.restore(self.waiting, self.tracking)
             Release(run, self.job, self.tracking, self.waiting, self.log).roll_out()
             return 0
         first = self.job.meet_peers()
@@ -202,8 +203,7 @@ class Agent:
                 raise StoppedError
             if (state := self.program_state()) and not program.started.is_set():
                 if state.get("exitCode") == Program.GAVE_UP:
-                    self.job.stopping.set()  # The next pod tries again.
-                    raise StoppedError
+                    self.job.start_again()
                 raise RunError(f"The image did not start: {state.get('message')}", "It needs `sh` and `sleep`.")
         keeping.start_saving(program)
         Thread(target=watch_disk, args=(SCRATCH, self.job.take_blame_for_disk), daemon=True).start()
@@ -241,6 +241,8 @@ class Agent:
         code, was_stopped = self.program.exit_code, self.program.was_stopped
         if not code and not was_stopped:
             return Ending.SUCCEEDED
+        if not code:
+            return Ending.OBEYED
         is_from_our_signal = was_stopped and code == 128 + signal.SIGTERM
         is_from_a_signal = 128 < code <= 128 + signal.SIGRTMAX and not is_from_our_signal
         return Ending.KILLED if is_from_a_signal or _DISK_IS_FULL in self.log.tail else Ending.INTERRUPTED

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -12,6 +13,7 @@ from .snapshot import FOLDER, Entry, is_inside
 DEFAULT_LIMIT = 5 * 2**30
 _MOST_CHOICES = 100
 """A folder with more entries is kept whole or not at all: a part of a data set would be taken for all of it."""
+_CHECKPOINT = re.compile(r"(checkpoint|ckpt|step|epoch|iter)\D?\d|\.ckpt$", re.IGNORECASE)
 _DATA = ("data", "dataset", "datasets")
 
 
@@ -65,7 +67,7 @@ def _fill(folder: _Node, room: int, outputs: str, left_out: dict[str, int]) -> i
 
 def _can_be_split(folder: _Node, room: int, *, is_older: bool) -> bool:
     """Whether a folder holds other folders or a series of files. Otherwise it may be one checkpoint."""
-    if folder.is_data or is_older:
+    if folder.is_data or is_older or _CHECKPOINT.search(posixpath.basename(folder.path)):
         return False
     large = [child for child in folder.children.values() if child.size > room / _MOST_CHOICES]
     is_numbered = folder.path[-1:].isdigit()

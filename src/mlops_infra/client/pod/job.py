@@ -7,6 +7,7 @@ import os
 import time
 from collections.abc import Iterator
 from threading import Event
+from typing import NoReturn
 
 from .api import Api
 from .web import Json
@@ -92,6 +93,11 @@ class Job:
         return {
             one["metadata"]["name"]: one for one in self.api("GET", "pods", labelSelector=f"{ID}={self.id}")["items"]
         }
+
+    def start_again(self) -> NoReturn:
+        """Ends this pod without a result, so that the Job makes another."""
+        self.stopping.set()
+        raise StoppedError
 
     def sleep(self, seconds: float) -> None:
         """Raises StoppedError as soon as the pod is told to stop."""

@@ -18,17 +18,17 @@ from .environment import CODE, CONTROL, SCRATCH
 from .ignore import Ignored
 from .job import Job, RunError
 from .log import Log
-from .notes import KEPT_SECONDS, Note, obstacle, remove_note, write_note
+from .notes import KEPT_SECONDS, Note, end_run, obstacle, remove_note, write_note
 from .program import Program
 from .results import Results
-from .resume import Earlier, Restored, restore_run, tell_about, watch_after
+from .resume import Earlier, OutdatedError, Restored, restore_run, tell_about, watch_after
 from .saver import Saver
 from .scan import Scanner, Version
 from .snapshot import FormatError, Snapshot
 from .spool import UNSAVED, Origin, Spool
 from .text import time_text
 from .tracking import Tracking, log_name
-from .waiting import Waiting, renew_login
+from .waiting import Waiting, present_login
 from .watch import Ending, Watch
 from .web import Json, RequestError
 
@@ -64,19 +64,21 @@ class Keeping:
         if run["kind"] != "release":
             (CODE / run["saved"]).mkdir(parents=True, exist_ok=True)
         self._code = self._scanner.scan().versions
-        for note in waiting.for_unsaved_files({run["id"], earlier.id} if earlier else {run["id"]}):
-            self._log.say(
-                f"going on without the last files of {note.origin.pod}, which {note.origin.node} has not saved"
-            )
-            if note.origin.id == run["id"]:
+        if self._has_keeper and run["kind"] != "release":
+            for note in waiting.for_unsaved_files():
+                self._log.say(f"going on without the last files on {note.origin.node}, which has not saved them")
                 remove_note(self._job.api, note.origin.pod)
         try:
             self._restored = waiting.when_possible(
                 lambda: restore_run(tracking, run["artifacts"], earlier, CODE, rank=origin.rank, size=run["nodes"])
             )
+        except OutdatedError:
+            self._job.start_again()
         except FormatError as error:
             remedy = f"`mlops pull {earlier.id if earlier else run['id']}` fetches the files that are whole."
             raise RunError(f"The saved files cannot be restored: {error}.", remedy) from None
+        if earlier and not (self._restored.snapshots or self._restored.count):
+            raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
         tell_about(self._restored, earlier, origin.node, self._log.say)
 
     def prepare_saving(self) -> None:
@@ -96,13 +98,13 @@ class Keeping:
         saver.start()
 
     def save_log(self) -> None:
-        renew_login([self._tracking])
+        self._tracking.log_in(present_login())
         with suppress(RequestError):
             self._log.save(self._tracking, self._spool.origin.logs)
 
     def finish(self, ending: Ending) -> str:
         """Saves the last snapshot and the log, or leaves them in the spool. Returns what is lost, if anything is."""
-        renew_login([self._tracking])
+        self._tracking.log_in(present_login())
         self._tracking.server.patience = _WITH_KEEPER if self._has_keeper else _WITHOUT_KEEPER
         lost = self._finish_results(ending)
         if self._obstacle and self._has_keeper:
@@ -125,7 +127,7 @@ class Keeping:
         """Gives MLflow the run's status, if it has ended. What is not done yet is left to the node's keeper."""
         if status and not (self._obstacle and self._has_keeper):
             try:
-                self._tracking.end(self._run["run"], status, exit_code)
+                end_run(self._tracking, self._run["run"], status, exit_code)
             except RequestError as error:
                 self._obstacle = obstacle(error)
         if not self._obstacle:

@@ -10,6 +10,7 @@ from typing import Any
 
 from .spool import Origin
 from .text import time_text
+from .tracking import Tracking
 from .web import RequestError
 
 NOTES = "configmaps/mlops-unsaved"
@@ -33,7 +34,7 @@ class Note:
     is_lost: bool = False
 
     def has_expired(self, now: float) -> bool:
-        return self.is_lost or 0 < self.until < now
+        return self.is_lost or (self.until or self.time + KEPT_SECONDS) < now
 
     def text(self, now: float) -> str:
         node = self.origin.node
@@ -54,6 +55,15 @@ def obstacle(error: RequestError) -> str:
     if 0 < error.status < 500:
         return f"MLflow refuses it ({error.message[:200]})"
     return f"MLflow or its object store does not answer ({error.message[:200]})"
+
+
+def end_run(tracking: Tracking, run: str, status: str, exit_code: int | None) -> None:
+    """Gives MLflow a run's result. Raises RequestError only if another attempt may work."""
+    try:
+        tracking.end(run, status, exit_code)
+    except RequestError as error:
+        if error.status not in (400, 403, 404):  # Somebody has deleted the run.
+            raise
 
 
 def read_notes(api: Callable[..., Any]) -> list[Note]:

@@ -6,13 +6,14 @@ import json
 import re
 import time
 from collections.abc import Callable
-from contextlib import closing, suppress
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from pathlib import Path
+from threading import Lock
 
 from .api import Api
 from .log import save_file
-from .notes import KEPT_SECONDS, Note, obstacle, read_notes, remove_note, write_note
+from .notes import KEPT_SECONDS, Note, end_run, obstacle, read_notes, remove_note, write_note
 from .packs import remove
 from .snapshot import FormatError, Snapshot
 from .spool import UNSAVED, MissingPacksError, Spool, open_file, pinned, read_file
@@ -27,11 +28,15 @@ _ARTIFACTS = re.compile(r"(workspaces/[\w-]+/)?\d+/(?P<run>[0-9a-f]{32})/artifac
 
 def rescue(cache: Path, tracking: Tracking, api: Api, node: str, say: Callable[[str], None]) -> None:
     """Tries once to upload each spool of a namespace that no pod holds, and deletes those that have had their day."""
-    with suppress(FileNotFoundError), pinned(cache / UNSAVED) as spools:
-        for place in sorted(spools.iterdir()):
-            if spool := _abandoned(place):
-                with closing(spool):
-                    _rescue(spool, tracking, api, say)
+    with ExitStack() as opened:
+        try:
+            places = sorted(opened.enter_context(pinned(cache / UNSAVED)).iterdir())
+        except FileNotFoundError:
+            places = []
+        spools = [opened.enter_context(closing(spool)) for spool in map(_abandoned, places) if spool]
+        waiting = _Waiting(api, spools)
+        for spool in spools:
+            _rescue(spool, tracking, waiting, say)
     _tidy_notes(cache / UNSAVED, api, node)
 
 
@@ -50,46 +55,61 @@ def _abandoned(place: Path) -> Spool | None:
     return None
 
 
-def _rescue(spool: Spool, tracking: Tracking, api: Api, say: Callable[[str], None]) -> None:
-    files = [file for file in (spool.list_file, spool.log_file, spool.end_file) if file.exists()]
-    until = max((file.stat().st_mtime for file in files), default=time.time()) + KEPT_SECONDS
-    note = Note(spool.origin, "", time.time(), until)
+class _Waiting:
+    """The notes of the spools that wait for their turn. A run's next pod waits only while its note is renewed."""
 
-    def show_life() -> None:
-        nonlocal note
-        if time.time() - note.time > _SIGN_OF_LIFE:
-            note = replace(note, time=time.time())
-            with suppress(RequestError):
-                write_note(api, note)
+    def __init__(self, api: Api, spools: list[Spool]) -> None:
+        self.api, self._renewed, self._lock = api, time.monotonic(), Lock()
+        self.notes: dict[Spool, Note] = {}
+        for spool in spools:
+            files = [file for file in (spool.list_file, spool.log_file, spool.end_file) if file.exists()]
+            since = max((file.lstat().st_mtime for file in files), default=time.time())
+            self.notes[spool] = Note(spool.origin, "", time.time(), since + KEPT_SECONDS)
 
+    def renew(self) -> None:
+        with self._lock, suppress(RequestError):
+            if time.monotonic() > self._renewed + _SIGN_OF_LIFE:
+                self._renewed = time.monotonic()
+                whys = {note.origin.pod: note.why for note in read_notes(self.api)}
+                for note in self.notes.values():
+                    write_note(self.api, replace(note, why=whys.get(note.origin.pod, ""), time=time.time()))
+
+
+def _rescue(spool: Spool, tracking: Tracking, waiting: _Waiting, say: Callable[[str], None]) -> None:
+    note, pod = waiting.notes[spool], spool.origin.pod
     try:
-        _upload(spool, tracking, show_life)
+        is_superseded = _upload(spool, tracking, waiting.renew)
     except RequestError as error:
-        note = replace(note, why=obstacle(error), is_lost=time.time() > until)
+        note = replace(note, why=obstacle(error), is_lost=time.time() > note.until)
     except (MissingPacksError, FormatError, OSError, ValueError, TypeError):
         note = replace(note, why="a part of them is damaged or missing", is_lost=True)
     else:
-        remove_note(api, spool.origin.pod)
+        del waiting.notes[spool]
+        remove_note(waiting.api, pod)
         spool.delete()
-        say(f"the files of {spool.origin.pod} are saved")
+        say(f"the files of {pod} are discarded: a later pod has gone on" if is_superseded else f"{pod} is saved")
         return
-    write_note(api, replace(note, time=time.time()))
+    write_note(waiting.api, replace(note, time=time.time()))
     if note.is_lost:
+        del waiting.notes[spool]
         if spool.end_file.exists():
             with suppress(RequestError):
                 tracking.end(spool.origin.run, "FAILED")
         spool.delete()
-        say(f"the files of {spool.origin.pod} are lost, because {note.why}")
+        say(f"the files of {pod} are lost, because {note.why}")
 
 
-def _upload(spool: Spool, tracking: Tracking, show_life: Callable[[], None]) -> None:
+def _upload(spool: Spool, tracking: Tracking, show_life: Callable[[], None]) -> bool:
+    """Uploads all that is in a spool. Returns whether its snapshot was superseded, and so left out."""
+    show_life()
     origin = spool.origin
     # Any pod of the namespace can write a spool, so the keeper's login writes only where a run's own files go.
     place = _ARTIFACTS.fullmatch(origin.artifacts)
     is_log = re.fullmatch(rf"{re.escape(origin.artifacts)}/logs/\w[\w-]*", origin.logs)
     if not (place and place["run"] == origin.run and is_log and {type(origin.rank), type(origin.generation)} == {int}):
         raise FormatError("the spool names no run")
-    if spool.list_file.exists() and not spool.is_superseded(tracking):
+    is_superseded = spool.list_file.exists() and spool.is_superseded(tracking)
+    if spool.list_file.exists() and not is_superseded:
         spool.upload(tracking, Snapshot.from_bytes(read_file(spool.list_file)), before_each=show_life)
         if spool.end_file.exists():  # Otherwise a later pod may be reading the earlier snapshot.
             with suppress(RequestError):
@@ -99,7 +119,8 @@ def _upload(spool: Spool, tracking: Tracking, show_life: Callable[[], None]) -> 
             save_file(log, tracking, origin.logs)
         spool.log_file.unlink()
     if spool.end_file.exists():
-        tracking.end(origin.run, *json.loads(read_file(spool.end_file)))
+        end_run(tracking, origin.run, *json.loads(read_file(spool.end_file)))
+    return is_superseded
 
 
 def _tidy_notes(spools: Path, api: Api, node: str) -> None:

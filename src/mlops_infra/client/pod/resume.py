@@ -7,12 +7,17 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from .packs import PackError
 from .restore import Saved, fetch_plain_files, last_snapshots, restore
 from .scan import Scanner, Version
 from .snapshot import FILE, Snapshot
 from .text import some_of, time_text
 from .tracking import Tracking
 from .watch import Watch
+
+
+class OutdatedError(Exception):
+    """An earlier pod, which is cut off from the API but not from the store, has committed a newer snapshot."""
 
 
 @dataclass(frozen=True)
@@ -55,7 +60,12 @@ def restore_run(
             names = fetch_plain_files(tracking, earlier.artifacts, top / earlier.saved)
             plain = [Path(earlier.saved, name).as_posix() for name in names]
     saved.sort(key=lambda copy: (heir(copy) != rank, copy.rank))
-    entries = restore(tracking, saved, top)
+    try:
+        entries = restore(tracking, saved, top)
+    except PackError:
+        if any(copy not in saved for copy in last_snapshots(tracking, artifacts)):
+            raise OutdatedError from None
+        raise
     of_others = {path for path, stored in entries.items() if heir(saved[stored.rank]) != rank}
     if rank:
         of_others.update(plain)

@@ -17,7 +17,9 @@ IGNORED, CROWDED = ".mlopsignore names it", f"it has more than {MOST_ENTRIES:,} 
 _CACHES = frozenset(
     ("__pycache__", ".ipynb_checkpoints", ".venv", ".git", ".cache", ".mypy_cache", ".pytest_cache", ".ruff_cache")
 ) | {".tox", ".nox", ".pixi", "node_modules"}
-_MARKS_OF_CACHES = frozenset(("pyvenv.cfg", "conda-meta", "CACHEDIR.TAG"))
+_MARKS_OF_ENVIRONMENTS = frozenset(("pyvenv.cfg", "conda-meta"))
+"""Not CACHEDIR.TAG: Hugging Face puts that into any `cache_dir`, beside which people save their models."""
+_DOWNLOADS = ("models--", "datasets--")
 
 
 class Version(NamedTuple):
@@ -71,7 +73,7 @@ class Scanner:
         may_be_crowded = bool(folder) and not is_inside(folder, self.outputs) and not is_inside(self.outputs, folder)
         with os.scandir(self.top / folder) as listing:
             children = list(listing)
-        if folder and folder != self.outputs and any(child.name in _MARKS_OF_CACHES for child in children):
+        if folder and folder != self.outputs and any(child.name in _MARKS_OF_ENVIRONMENTS for child in children):
             return False
         before = len(found.versions)
         for child in children:
@@ -98,6 +100,8 @@ class Scanner:
         if is_folder and child.name in _CACHES:
             return
         is_exempt = is_inside(path, self.outputs) or is_inside(self.outputs, path)
+        if is_folder and not is_exempt and child.name.startswith(_DOWNLOADS):
+            return
         if not is_exempt and self.ignored.matches(path, is_folder=is_folder):
             found.left_out[path] = IGNORED
         elif is_folder and path in self._crowded:

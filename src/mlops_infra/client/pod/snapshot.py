@@ -30,7 +30,7 @@ PACK_SIZE = 16 * 2**20
 FILE, FOLDER, LINK = "file", "folder", "link"
 _LIST_NAME = re.compile(r"(\d+)-(\d+)\.json\.gz")
 _DIGEST = re.compile(r"[0-9a-f]{64}")
-_LARGEST_LIST = 2**29
+_LARGEST_LIST, _LONGEST_PATH = 2**29, 8192
 _ELSEWHERE = "project-files"
 
 
@@ -85,7 +85,7 @@ class Snapshot:
     """Where the program was started."""
     outputs: str = "."
     """The folder whose content is shown at the top: `outputs` for a run, and the whole project for a notebook."""
-    time: float = 0
+    time: float = 0.0
     is_last: bool = False
     """Whether it was taken after the program had ended."""
 
@@ -112,16 +112,18 @@ class Snapshot:
             snapshot._check()
         except FormatError:
             raise
-        except (zlib.error, ValueError, TypeError, LookupError, AttributeError) as error:
+        except (zlib.error, ValueError, TypeError, LookupError, AttributeError, RecursionError, OverflowError) as error:
             raise FormatError(f"the list is damaged ({error})") from None
         return snapshot
 
     def _check(self) -> None:
+        if any(not isinstance(value, type(getattr(Snapshot(), name))) for name, value in vars(self).items()):
+            raise ValueError("a field has the wrong type")
         if not all(map(_DIGEST.fullmatch, self.packs)):
             raise ValueError("a pack has no digest as its name")
         for path in (*self.entries, *self.deleted):
-            if "\0" in path or {"", ".", ".."} & set(path.split("/")):
-                raise ValueError(f"it has the path {path!r}")
+            if len(path) > _LONGEST_PATH or "\0" in path or {"", ".", ".."} & set(path.split("/")):
+                raise ValueError(f"it has the path {path[:200]!r}")
         for folder in {parent for path in self.entries for parent in parents_of(path)}:
             if folder in self.entries and self.entries[folder].kind != FOLDER:
                 raise ValueError(f"{folder!r} has entries, but is no folder")

@@ -14,11 +14,14 @@ from functools import cached_property
 
 from .files import stays_open
 from .scan import Version
-from .snapshot import FOLDER, LINK, Entry, parents_of
+from .snapshot import FILE, FOLDER, LINK, Entry, parents_of
 from .watch import PAUSE, Ending, Observation
 
 _TOGETHER = 30
 """Files that are begun within so many seconds may belong to one checkpoint."""
+_LONGEST_CHECKPOINT, _BETWEEN_SHARDS = 600, 10
+"""The seconds that a numbered folder may take from its first file to its last, and between two files."""
+_POINTER = 4096
 _LONGEST_WAIT = 60
 """The seconds after which a new folder without open files is taken as it is."""
 
@@ -26,6 +29,10 @@ _LONGEST_WAIT = 60
 def is_below(path: str, roots: Collection[str]) -> bool:
     """Whether the path is one of the roots, or lies in one of them."""
     return bool(roots) and (path in roots or any(parent in roots for parent in parents_of(path)))
+
+
+def _is_numbered(folder: str) -> bool:
+    return any(map(str.isdigit, posixpath.basename(folder)))
 
 
 def _form(path: str) -> tuple[str, str]:
@@ -47,9 +54,10 @@ class Unfinished:
         """
         roots = {self._folder_being_written(path) or path for path in open_files}
         roots |= self._written_with({path for path in open_files if path in roots})
-        roots |= {self.outermost_new_folder(path) or path for path in postponed}
-        if self._seen.ending is not Ending.SUCCEEDED:
+        if self._seen.ending not in (Ending.SUCCEEDED, Ending.OBEYED):
             roots |= {folder for folder in self._new_folders if self._may_get_more_files(folder)}
+        roots |= self._pointers_to(filter(_is_numbered, roots & self._new_folders))
+        roots |= {self.outermost_new_folder(path) or path for path in postponed}
         return roots | self._links_into(roots) | self._predecessors_of(roots)
 
     def outermost_new_folder(self, path: str) -> str:
@@ -87,15 +95,18 @@ class Unfinished:
     def _began(self, path: str) -> float:
         return self._seen.began.get(path, self._seen.time)
 
-    def _has_moved_on(self, since: str, others: Iterable[str]) -> bool:
+    def _has_moved_on(self, since: str, others: Iterable[str], seconds: float = _TOGETHER) -> bool:
         """Whether the program has begun one of these files long after that path, which therefore just stays open."""
-        limit = self._began(since) + _TOGETHER
+        limit = self._began(since) + seconds
         return any(self._seen.began.get(path, limit) > limit and not stays_open(path) for path in others)
 
     def _folder_being_written(self, open_file: str) -> str:
         """Returns the new folder that is unfinished while this file is, if there is one."""
         folders = [folder for folder in reversed(list(parents_of(open_file))) if folder in self._new_folders]
-        folders = [folder for folder in folders if not self._has_moved_on(open_file, self._below[folder])]
+        spans = {folder: _LONGEST_CHECKPOINT if _is_numbered(folder) else _TOGETHER for folder in folders}
+        folders = [
+            folder for folder in folders if not self._has_moved_on(open_file, self._below[folder], spans[folder])
+        ]
         # A folder that holds a series of checkpoints is no checkpoint itself.
         in_series = list(filter(self._is_in_series, folders))
         return next(iter(in_series or folders), "")
@@ -114,12 +125,11 @@ class Unfinished:
             if not self._contents(series[-2]) - self._contents(folder):
                 return False
             last = max(map(self._began, files), default=born)
-            return self._seen.time < min(last + _LONGEST_WAIT, born + 10 * _LONGEST_WAIT)
+            return self._seen.time < min(last + _LONGEST_WAIT, born + _LONGEST_CHECKPOINT)
         if self._seen.ending or self._seen.time >= born + _LONGEST_WAIT:
             return False
-        return (
-            self._seen.time < max((self._began(path) for path in files if not stays_open(path)), default=born) + PAUSE
-        )
+        last = max((self._began(path) for path in files if not stays_open(path)), default=born)
+        return self._seen.time < last + (_BETWEEN_SHARDS if _is_numbered(folder) else PAUSE)
 
     def _contents(self, folder: str) -> Counter[str]:
         return Counter(re.sub(r"\d+", "0", path[len(folder) :]) for path in self._below[folder])
@@ -134,7 +144,19 @@ class Unfinished:
             version, times = self._seen.changed.get(path), opened.get(posixpath.dirname(path), ())
             if not version or version.kind == FOLDER or version.mtime_ns == entry.mtime_ns or stays_open(path):
                 continue
-            if any(abs(self._began(path) - began) <= _TOGETHER for began in times):
+            if any(self._began(path) <= began + _TOGETHER for began in times):
+                found.add(path)
+        return found
+
+    def _pointers_to(self, folders: Iterable[str]) -> set[str]:
+        """Returns the small files beside these folders that were written after them, such as DeepSpeed's `latest`."""
+        since = {posixpath.dirname(folder): self._began(folder) for folder in folders}
+        found = set()
+        for path, version in self._seen.changed.items():
+            is_later = self._began(path) >= since.get(posixpath.dirname(path), float("inf"))
+            # Megatron's is latest_checkpointed_iteration.txt.
+            may_point = "latest" in posixpath.basename(path) or not stays_open(path)
+            if is_later and may_point and version.kind == FILE and version.size < _POINTER:
                 found.add(path)
         return found
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
@@ -24,11 +24,11 @@ _SILENT = 60
 _Result = TypeVar("_Result")
 
 
-def renew_login(trackings: Collection[Tracking]) -> None:
-    with suppress(OSError, KeyError):
-        variables = {file.name: file.read_text("utf-8") for file in LOGIN.glob("MLFLOW_*")}
-        for tracking in trackings:
-            tracking.log_in(variables)
+def present_login() -> dict[str, str]:
+    """Returns this pod's variables, with the login that its Secret has now."""
+    with suppress(OSError):
+        return {**os.environ, **{file.name: file.read_text("utf-8") for file in LOGIN.glob("MLFLOW_*")}}
+    return dict(os.environ)
 
 
 class Waiting:
@@ -49,17 +49,18 @@ class Waiting:
                     raise
                 remedy = "; `mlops login` with a new grant lets it go on" if error.status == 401 else ""
                 self._wait(obstacle(error) + remedy, time.monotonic() - began)
-                renew_login([self._tracking])
+                if present_login() != os.environ:
+                    self._job.start_again()  # Only a new pod has the new grant in its variables.
             else:
                 self._go_on()
                 return result
 
-    def for_unsaved_files(self, ids: Collection[str]) -> list[Note]:
-        """Waits while a node still tries to save the files of earlier pods of these runs. Returns the hopeless ones."""
+    def for_unsaved_files(self) -> list[Note]:
+        """Waits while a node still tries to save the files of the run's earlier pods. Returns the hopeless ones."""
         began, heard = time.monotonic(), dict[Note, float]()
         while True:
             now = time.monotonic()
-            notes = [note for note in read_notes(self._job.api) if note.origin.id in ids]
+            notes = [note for note in read_notes(self._job.api) if note.origin.id == self._job.id]
             notes = [note for note in notes if note.origin.pod not in self._job.peers]
             heard = {note: heard.get(note, now) for note in notes}
             alive = [note for note in notes if not note.is_lost and now < heard[note] + _SILENT]

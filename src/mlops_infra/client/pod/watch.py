@@ -27,8 +27,10 @@ class Ending(Enum):
 
     SUCCEEDED = auto()
     """It has closed them itself."""
+    OBEYED = auto()
+    """It was told to stop, and has exited with 0. The signal may have killed a process that had files open."""
     INTERRUPTED = auto()
-    """It has failed or was told to stop. It has closed them itself, except those that were open at the signal."""
+    """It has failed, or the signal has ended it. It may also have been between two files of a checkpoint."""
     KILLED = auto()
     """Its end came without warning, so the kernel may have closed any file."""
 
