@@ -45,7 +45,7 @@ def started(member, *words, until="on"):
 
 
 def pod_of(lab, id_):
-    return lab.kubectl(f"-n apps get pods -l mlops/id={id_} --field-selector status.phase=Running -o name")
+    return lab.kubectl(f"-n apps get pods -l mlops/id={id_} --field-selector status.phase=Running -o name").strip()
 
 
 def cue(lab, id_):
