@@ -30,7 +30,7 @@ from mlops_infra.client.project import dependencies, own_experiment, python_name
 from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_of, wait_until_saved
 from mlops_infra.client.saved import Kept, unsaved_error
 from mlops_infra.client.session import ExistsError, Session
-from mlops_infra.client.tree import read_tree
+from mlops_infra.client.tree import ignored_among, read_tree
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
@@ -86,6 +86,8 @@ class Submission:
         for name, why in tree.left_out.items():
             if Path(name).is_relative_to(tree.folder) or Path(tree.folder).is_relative_to(Path(name).parent):
                 say(f"{name} is left out: {why}")
+        for path in ignored_among(tree, asked.command)[:5]:
+            say(f"{path} is not sent, because git ignores it. To send it, add the line !/{path} to .mlopsignore")
         needs, python = (None, "") if asked.image else dependencies(tree, asked.command, more)
         if needs and not needs["source"] and tree.files.keys() & {"environment.yml", "environment.yaml", "Pipfile"}:
             say("the files of conda and Pipenv are not read: write a requirements.txt, or use --image")

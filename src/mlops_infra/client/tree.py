@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import os
+import posixpath
 import re
 import subprocess
 import tempfile
 import zlib
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
+from mlops_infra.client.pod.snapshot import is_inside, parents_of
 from mlops_infra.client.tree_files import Files, Part
 from mlops_infra.errors import InfraError
 from mlops_infra.ui.console import size_text
@@ -31,6 +33,8 @@ _SECRET_TEXTS = (
 )
 _SECRET_TEXTS_ID = str(zlib.crc32(b"".join(_SECRET_TEXTS)))
 """What is remembered about a file holds only for these patterns."""
+_PATH = re.compile(r"""(?:^|["'=])([\w./-]+)(?=["']|$)""")
+"""A word of a command, the value of an option, or a text in quotes."""
 _SEARCHED = 32 * 2**20
 
 
@@ -124,6 +128,37 @@ def _has_secret(content: bytes) -> bool:
     return any(re.search(pattern, content) for pattern in _SECRET_TEXTS)
 
 
+def ignored_among(tree: Tree, words: Iterable[str]) -> list[str]:
+    """Returns what git ignores of the paths that a command, or a script of it, names and that exist here."""
+    texts = list(words)
+    scripts = (posixpath.normpath(f"{tree.folder}/{word}") for word in texts)
+    texts += [tree.files[name].decode(errors="replace") for name in scripts if _is_script(tree, name)]
+    named = {posixpath.normpath(f"{tree.folder}/{path}") for text in texts for path in _PATH.findall(text)}
+    sent = {*tree.files, *tree.left_out, *(parent for name in tree.files for parent in parents_of(name))}
+    outputs = posixpath.normpath(f"{tree.folder}/outputs")
+    missing = [path for path in sorted(named - sent) if not is_inside(path, outputs) and not path.startswith(".")]
+    missing = [path for path in missing if os.path.exists(tree.root / path)]  # noqa: PTH110 - a word may be too long
+    return [path for path in missing if _is_ignored(tree.root, path)]
+
+
+def _is_script(tree: Tree, name: str) -> bool:
+    return name.endswith((".py", ".sh")) and name in tree.files
+
+
+def _is_ignored(root: Path, path: str) -> bool:
+    return bool(_git(root, "check-ignore", "--", path, may_fail=True)) and not (root / path / "pyvenv.cfg").exists()
+
+
+def _exceptions(root: Path, ignore_files: Iterable[str]) -> Iterator[str]:
+    """Yields the patterns that follow a `!` in these files, as they would be written at the top."""
+    for name in ignore_files:
+        folder = re.sub(r"([*?\[\\])", r"\\\1", name.removesuffix(".mlopsignore"))
+        for line in (root / name).read_text("utf-8-sig", "replace").splitlines():
+            if line.startswith("!") and (pattern := line[1:].rstrip()):
+                is_anchored = "/" in pattern.removesuffix("/")
+                yield f"/{folder}{pattern.removeprefix('/')}" if is_anchored else f"/{folder}**/{pattern}"
+
+
 def _listed(root: Path) -> Iterator[str]:
     with tempfile.TemporaryDirectory() as empty:
         words = ["ls-files", "-z", "--cached", "--others"]
@@ -131,7 +166,11 @@ def _listed(root: Path) -> Iterator[str]:
             _git(root, "init", "--quiet", "--bare", empty)
             words = [f"--git-dir={empty}", "--work-tree=.", *words]
         names = set(_git(root, *words, "--exclude-standard", *(f"--exclude={one}" for one in _GENERATED)).split("\0"))
-        if (root / ".mlopsignore").exists() or any(name.endswith(".mlopsignore") for name in names):
+        own = {name for name in (*names, ".mlopsignore") if posixpath.basename(name) == ".mlopsignore"}
+        if own := {name for name in own if (root / name).is_file()}:
+            if exceptions := [f"--exclude={pattern}" for pattern in _exceptions(root, sorted(own))]:
+                added = _git(root, *words, "--ignored", *exceptions).split("\0")
+                names.update(name for name in added if not any(f"/{folder}" in f"/{name}" for folder in _GENERATED))
             names -= set(_git(root, *words, "--ignored", "--exclude-per-directory=.mlopsignore").split("\0"))
     # git still lists the files of a folder that a link has replaced.
     folders = {name.rpartition("/")[0] for name in names}

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.client.code import Code
-from mlops_infra.client.tree import LARGEST, read_tree
+from mlops_infra.client.tree import LARGEST, ignored_among, read_tree
 from mlops_infra.errors import InfraError
 
 
@@ -90,3 +90,21 @@ def test_the_home_folder_and_a_missing_git_are_explained(write, monkeypatch, var
     monkeypatch.setenv(variable, str(root := write({})))
     with pytest.raises(InfraError, match=message):
         read_tree(root)
+
+
+@pytest.mark.parametrize("is_repository", [True, False])
+def test_an_exception_sends_what_git_ignores(write, commit, is_repository):
+    root = write({".gitignore": "data/\n*.pt\n", "s[1]/.mlopsignore": "!*.pt\n"})
+    if is_repository:
+        commit(root)
+    write({".mlopsignore": "!/data/small/\r\n/data/small/raw\r\n"})
+    sent, others = ["data/small/a.pt", "s[1]/deep/b.pt"], ["data/large", "data/small/raw", "c.pt", "data/small/.env"]
+    write(dict.fromkeys((*sent, *others, "data/small/__pycache__/a"), ""))
+    assert {name for name in read_tree(root).files if "ignore" not in name} == set(sent)
+
+
+def test_an_ignored_path_that_the_command_needs_is_named(write, commit):
+    script = f'open("data/train.csv"); open("outputs/a"); open("none.csv"); "{"x" * 300}"'
+    root = commit(write({".gitignore": "data/\n*.pt\noutputs/\n", "train.py": script}))
+    write(dict.fromkeys(("data/train.csv", "start.pt", "other.pt", "outputs/a"), ""))
+    assert ignored_among(read_tree(root), ["python", "train.py", "--from=start.pt"]) == ["data/train.csv", "start.pt"]
