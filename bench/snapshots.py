@@ -122,7 +122,8 @@ def main() -> int:
     settings = {"workbench": {"enabled": True}, "monitoring": {"enabled": False}}
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
         lab("mirror", "build", "--with", "ml-backup", timeout=3000)
-        ada = Member.logged_in(lab, "bench")
+        ada = replace(Member.logged_in(lab, "bench"), folder=Path(folder, "project"))
+        ada.folder.mkdir()
         parts = {
             "large tree": partial(large_tree, ada),
             "small files": partial(beside_rclone, ada, f"{FILES:,} files of 4 kB", small_files(4000), 1),

@@ -49,7 +49,7 @@ def client_of(lab, tmp_path_factory):
         return call
 
     yield granted
-    lab("access", "revoke", *(user.id for user in grants), "--yes")
+    lab.json("access", "revoke", *(user.id for user in grants), "--yes")
 
 
 @pytest.fixture(scope="module")

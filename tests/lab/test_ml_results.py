@@ -17,7 +17,7 @@ from workbench_site import WITH_GPUS, Member
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
 CACHE = "/var/lib/mlops-infra/cache/apps"
-ON_CUE = "echo on; until [ -e /tmp/go ]; do sleep 0.2; done; mkdir runs; head -c 3000000 /dev/urandom >runs/best.pt"
+ON_CUE = "echo ready; until [ -e /tmp/go ]; do sleep 0.2; done; mkdir runs; head -c 3000000 /dev/urandom >runs/best.pt"
 
 
 @pytest.fixture(scope="module")
@@ -38,9 +38,9 @@ def ada(member, tmp_path):
     member.lab.kubectl("-n apps delete jobs -l mlops/id")
 
 
-def started(member, *words, until="on"):
+def started(member, *words):
     id_ = member.json("run", "-d", *words)["id"]
-    member.until_logged(id_, until)
+    member.until_logged(id_, "ready\n")
     return id_
 
 
@@ -118,7 +118,7 @@ def test_half_a_checkpoint_replaces_nothing(lab, ada, loss):
         with open("runs/checkpoint-2/weights", "w", buffering=1) as file:
             file.write("half\\n")
             time.sleep(20)
-            print("on")
+            print("ready")
             while not os.path.exists("/tmp/go"):
                 time.sleep(0.2)
             b"x" * 2**29
@@ -188,7 +188,7 @@ def test_a_full_store_is_waited_for_and_a_loss_is_reported(lab, ada):
 
 
 def test_results_outlast_their_grant_and_a_new_one_lets_a_run_save_again(lab, ada):
-    bob = Member.logged_in(lab, "bob")
+    bob = replace(Member.logged_in(lab, "bob"), folder=ada.folder)
     ending, going_on = (started(bob, "sh", "-c", script) for script in (ON_CUE, f"{ON_CUE}; sleep 900"))
     lab.json("access", "revoke", "bob", "--yes")
     for id_ in (ending, going_on):
