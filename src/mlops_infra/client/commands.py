@@ -313,8 +313,8 @@ def pull(
     pulled = fetch(session, run, to, overwrite=overwrite)
     files = [str(path) for path in pulled.files]
     screen.answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
-    if left_out := pulled.kept.left_out():
-        screen.say(left_out)
+    for text in filter(None, (pulled.kept.age(), pulled.kept.left_out())):
+        screen.say(text)
     return screen.warn(unsaved_error(run, notes, pulled.loss()))
 
 

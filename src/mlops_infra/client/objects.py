@@ -64,7 +64,7 @@ class Recipe:
     ignored: dict[str, str] = field(default_factory=dict)
     """The text of each `.mlopsignore`, by its folder."""
     resumes: dict[str, str] | None = None
-    """The run with whose files this one starts, as the fields of `pod.resume.Earlier`."""
+    """The run with whose files this one starts, as the fields of `pod.restore.Earlier`."""
     needs: Json | None = None
     python: str = ""
     image: str = ""

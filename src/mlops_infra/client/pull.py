@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.client.login import home
+from mlops_infra.client.pod.files import DATABASE
 from mlops_infra.client.pod.packs import PackError, set_time_and_mode
 from mlops_infra.client.pod.restore import fetch_code, fetch_entries, fetch_plain_files
 from mlops_infra.client.pod.snapshot import FILE, FOLDER, LINK, Entry, FormatError
@@ -50,8 +51,12 @@ def pull(session: Session, run: Run, to: Path | None, *, overwrite: bool) -> Pul
         kept, entries, damaged = _fetch(session, kept, staged)
         _refuse_obstacles(run, entries, folder)
         names = sorted(name for name, entry in entries.items() if entry.kind != FOLDER)
+        journals = _stale_journals(entries, folder)
         if not overwrite:
-            _refuse_changed_files(session, run, names, staged, folder)
+            own = [name for name in journals if not name.endswith("-shm") and (folder / name).stat().st_size]
+            _refuse_changed_files(session, run, names + own, staged, folder)
+        for name in journals:
+            (folder / name).unlink()
         _move(entries, staged, folder, is_project=run.kind == "notebook")
     note = _marks_file(run)
     note.parent.mkdir(parents=True, exist_ok=True)
@@ -86,6 +91,13 @@ def _fetch(session: Session, kept: Kept, staged: Path) -> tuple[Kept, dict[str, 
             return kept, entries, sorted(damaged)
 
 
+def _stale_journals(entries: Mapping[str, Entry], folder: Path) -> list[str]:
+    """Returns the journals of SQLite from an earlier pull. SQLite would apply them to the newer database."""
+    databases = (name for name in entries if DATABASE.search(name))
+    journals = (f"{name}-{ending}" for name in databases for ending in ("wal", "shm", "journal"))
+    return [name for name in journals if name not in entries and (folder / name).is_file()]
+
+
 def _writable(entries: Mapping[str, Entry]) -> dict[str, Entry]:
     """Returns the entries with modes that let their owner compare and move them."""
     return {name: entry._replace(mode=0o700) for name, entry in entries.items()}
@@ -118,7 +130,8 @@ def _refuse_changed_files(session: Session, run: Run, names: list[str], staged: 
     pulled = set(_marks_file(run).read_text("ascii").split()) if _marks_file(run).exists() else set()
     places = {name: _place(folder / name, LINK if (staged / name).is_symlink() else FILE) for name in names}
     marks = {name: _mark(name, path) for name, path in places.items() if os.path.lexists(path)}
-    changed = [name for name, mark in marks.items() if mark not in pulled and mark != _mark(name, staged / name)]
+    new = {_mark(name, staged / name) for name in marks if os.path.lexists(staged / name)}
+    changed = [name for name, mark in marks.items() if mark not in pulled and mark not in new]
     if changed and run.kind == "notebook":
         sent, top = staged.with_name("sent"), folder.resolve()
         with suppress(FormatError):  # Then no file counts as unchanged.

@@ -157,7 +157,7 @@ def _mount_failures(session: Session, pods: Sequence[Pod]) -> dict[str, str]:
             found[pod.owner] = (
                 f"/shared is not available on {pod.node}; ask who runs the platform for `mlops-infra doctor`"
             )
-        elif pod:
+        elif pod and not re.search("no relationship found|failed to sync \\w+ cache", event["message"]):  # These pass.
             found.setdefault(pod.owner, f"{pod.node} cannot mount a volume: {event['message']}")
     return found
 

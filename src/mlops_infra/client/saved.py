@@ -48,10 +48,19 @@ class Kept:
         names = some_of(name for name, _ in sizes.most_common())
         return f"kept {count} ({size_text(sizes.total())}): {names}. To fetch them: mlops pull {self.run.id}"
 
+    def age(self) -> str:
+        """Says how old the snapshot of a run that goes on is."""
+        if self.run.has_ended or not self.saved:
+            return ""
+        moment = time_text(min(copy.snapshot.time for copy in self.saved))
+        return f"{self.run.id} goes on. These are its files of {moment}, without those that it was still writing."
+
     def left_out(self) -> str:
         """Names what was not kept on purpose."""
         paths = sorted({path for copy in self.saved for path in copy.snapshot.left_out})
-        return f"not kept: {some_of(paths)}. `mlops logs {self.run.id}` says why." if paths else ""
+        return (
+            f"not kept, from outside outputs/: {some_of(paths)}. `mlops logs {self.run.id}` says why." if paths else ""
+        )
 
     def loss(self) -> str:
         """Says what an ended run has written that is in no snapshot; nothing if all is."""

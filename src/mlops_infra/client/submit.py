@@ -22,7 +22,7 @@ from mlops_infra.client.gpus import refuse_without_queue
 from mlops_infra.client.login import home
 from mlops_infra.client.objects import Recipe, made
 from mlops_infra.client.pod.job import RunError
-from mlops_infra.client.pod.resume import Earlier
+from mlops_infra.client.pod.restore import Earlier
 from mlops_infra.client.pod.source import Source
 from mlops_infra.client.pod.tracking import artifact_path
 from mlops_infra.client.pod.web import Json, RequestError

@@ -8,12 +8,13 @@ from types import SimpleNamespace
 
 from mlops_infra.client.pod.budget import DEFAULT_LIMIT
 from mlops_infra.client.pod.ignore import Ignored
+from mlops_infra.client.pod.notes import Origin
 from mlops_infra.client.pod.results import Results
 from mlops_infra.client.pod.resume import restore_run, watch_after
 from mlops_infra.client.pod.saver import Saver
 from mlops_infra.client.pod.scan import Scanner
 from mlops_infra.client.pod.snapshot import Snapshot
-from mlops_infra.client.pod.spool import UNSAVED, Origin, Spool
+from mlops_infra.client.pod.spool import UNSAVED, Spool
 from mlops_infra.client.pod.tracking import Tracking
 from mlops_infra.client.pod.watch import Ending
 from mlops_infra.client.pod.web import RequestError
@@ -117,7 +118,7 @@ class Pod:
         self.watch = watch_after(self.restored, scanner, sent, lambda: self.now)
         empty = Snapshot(outputs=settings.get("saved", "outputs"))
         self.results = Results(self.watch, self.spool, store, empty, settings.get("limit", DEFAULT_LIMIT))
-        if self.restored.snapshots or self.restored.count:
+        if self.restored.snapshots or self.restored.files:
             self.results.begin_with(self.restored.own)
         self.saver = Saver(
             self.watch, self.results, self.spool, store, say=self.said.append, report=self.reported.append

@@ -70,3 +70,8 @@ def test_the_help_imports_no_client_library():
     done = subprocess.run(command, capture_output=True, text=True, check=True)
     assert "notebook" in done.stdout
     assert {"typer", "kr8s", "httpx", "cryptography"} & set(done.stderr.split()) == {"typer"}
+
+
+def test_the_commands_need_no_module_that_windows_lacks():
+    modules = ", ".join(f"mlops_infra.client.{name}" for name in ("attached", "pull", "serve", "ssh", "submit"))
+    subprocess.run([sys.executable, "-c", f"import sys; sys.modules['fcntl'] = None; import {modules}"], check=True)

@@ -130,3 +130,19 @@ def test_whole_files_arrive_beside_a_damaged_one(pulled, store, tmp_path):
     pod.finish()
     del store[max(store, key=lambda path: len(store[path]))]
     assert pulled().damaged == ["large"] and contents(Path("outputs/a1")) == {"a": "1"}
+
+
+def test_the_journal_of_an_earlier_pull_does_not_undo_the_database(pulled, store, tmp_path):
+    pod = Pod(tmp_path / "pod", store)
+    pod.write({"outputs/study.db": "1", "outputs/study.db-wal": "1", "outputs/rotated": "1"})
+    pod.wait(5)
+    pulled()
+    for name in ("study.db-wal", "rotated"):
+        (pod.top / "outputs" / name).unlink()
+    pod.write({"outputs/study.db": "22"})
+    pod.finish()
+    pulled()
+    assert contents(Path("outputs/a1")) == {"study.db": "22", "rotated": "1"}
+    Path("outputs/a1/study.db-wal").write_text("my own")
+    with pytest.raises(InfraError, match="other content"):
+        pulled()

@@ -15,8 +15,8 @@ from mlops_infra.client.pod import results, scan, spool
 from mlops_infra.client.pod.ignore import Ignored
 from mlops_infra.client.pod.packs import remove
 from mlops_infra.client.pod.rescue import rescue
-from mlops_infra.client.pod.restore import last_snapshots
-from mlops_infra.client.pod.resume import Earlier, OutdatedError
+from mlops_infra.client.pod.restore import Earlier, last_snapshots
+from mlops_infra.client.pod.resume import OutdatedError
 from mlops_infra.client.pod.snapshot import FILE, LINK, Entry, FormatError, Snapshot
 from mlops_infra.client.pod.watch import Ending
 from mlops_infra.client.pod.web import RequestError
@@ -417,3 +417,14 @@ def test_a_restore_that_a_cut_off_pod_overtakes_is_no_failure(pod, new_pod, stor
     store.before = overtake
     with pytest.raises(OutdatedError):
         new_pod()
+
+
+@pytest.mark.parametrize("is_signalled", [True, False])
+def test_no_snapshot_takes_a_file_that_the_programs_death_has_just_closed(pod, new_pod, is_signalled):
+    with (pod.top / "outputs/weights").open("w"):
+        pod.wait(14.5, step=0.5)
+        if is_signalled:
+            pod.watch.observe_before_signal()
+    pod.wait(10 if is_signalled else 0.5, step=0.5)
+    pod.finish(Ending.INTERRUPTED if is_signalled else Ending.KILLED)
+    assert not new_pod().files()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import re
@@ -15,7 +14,7 @@ _LOG = re.compile(
     r"\.(log(\.\d+)?|txt|csv|tsv|jsonl|ndjson|out|err|wandb)$|tfevents|(^|[/_.-])(log|logs|stdout|stderr)$",
     re.IGNORECASE,
 )
-_DATABASE = re.compile(r"\.(db|sqlite3?)(-wal|-shm|-journal)?$")
+DATABASE = re.compile(r"\.(db|sqlite3?)(-wal|-shm|-journal)?$")
 _LARGEST_HEADER = 2**26
 
 
@@ -26,7 +25,7 @@ def is_log(path: str) -> bool:
 
 def stays_open(path: str) -> bool:
     """Whether a file is saved although it is open: a log, or a database of SQLite, which recovers from any moment."""
-    return is_log(path) or bool(_DATABASE.search(path))
+    return is_log(path) or bool(DATABASE.search(path))
 
 
 def open_for_reading(path: Path) -> BinaryIO:
@@ -39,6 +38,8 @@ def lease(file: BinaryIO) -> bool:
 
     The process must ignore SIGIO, which the kernel sends when a writer begins to wait.
     """
+    import fcntl  # `mlops` reads this module too, and Windows has no fcntl.
+
     try:
         fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
     except BlockingIOError:

@@ -18,14 +18,15 @@ from .environment import CODE, CONTROL, SCRATCH
 from .ignore import Ignored
 from .job import Job, RunError
 from .log import Log
-from .notes import KEPT_SECONDS, Note, end_run, obstacle, remove_note, write_note
+from .notes import KEPT_SECONDS, Note, Origin, end_run, obstacle, remove_note, write_note
 from .program import Program
+from .restore import Earlier
 from .results import Results
-from .resume import Earlier, OutdatedError, Restored, restore_run, tell_about, watch_after
+from .resume import OutdatedError, Restored, restore_run, tell_about, watch_after
 from .saver import Saver
 from .scan import Scanner, Version
 from .snapshot import FormatError, Snapshot
-from .spool import UNSAVED, Origin, Spool
+from .spool import UNSAVED, Spool
 from .text import time_text
 from .tracking import Tracking, log_name
 from .waiting import Waiting, present_login
@@ -77,16 +78,16 @@ class Keeping:
         except FormatError as error:
             remedy = f"`mlops pull {earlier.id if earlier else run['id']}` fetches the files that are whole."
             raise RunError(f"The saved files cannot be restored: {error}.", remedy) from None
-        if earlier and not (self._restored.snapshots or self._restored.count):
+        if earlier and not (self._restored.snapshots or self._restored.files):
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
-        tell_about(self._restored, earlier, origin.node, self._log.say)
+        tell_about(self._restored, earlier, self._code, origin.node, self._log.say)
 
     def prepare_saving(self) -> None:
         """Call this after `restore`, and before the program starts."""
         watch = watch_after(self._restored, self._scanner, self._code)
         empty = Snapshot(folder=self._run["folder"], outputs=self._run["saved"])
         results = Results(watch, self._spool, self._tracking, empty, self._run["save_limit"])
-        if self._restored.snapshots or self._restored.count or self._job.has_predecessors:
+        if self._restored.snapshots or self._restored.files or self._job.has_predecessors:
             results.begin_with(self._restored.own)
         saver = Saver(watch, results, self._spool, self._tracking, say=self._log.say, report=self._report)
         self._saving = watch, results, saver

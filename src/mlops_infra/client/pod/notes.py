@@ -5,10 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, fields
 from typing import Any
 
-from .spool import Origin
 from .text import time_text
 from .tracking import Tracking
 from .web import RequestError
@@ -18,6 +17,32 @@ KEPT_SECONDS = 24 * 3600
 """How long files wait on their node after their pod has ended."""
 STORE_IS_FULL = "the object store is full"
 LOGIN_IS_REFUSED = "the grant has expired or was revoked"
+
+
+@dataclass(frozen=True)
+class Origin:
+    """The pod whose files a spool holds, and all that `mlops ps` shows of its run."""
+
+    id: str
+    kind: str
+    person: str
+    command: str
+    nodes: int
+    run: str
+    experiment_id: str
+    artifacts: str
+    submitted: str
+    pod: str
+    node: str
+    rank: int
+    generation: int
+    logs: str
+    """The folder of this pod's log in the store."""
+
+    @classmethod
+    def of(cls, values: dict[str, Any]) -> Origin:
+        """Reads what any release has written."""
+        return cls(**{field.name: values[field.name] for field in fields(cls)})
 
 
 @dataclass(frozen=True)

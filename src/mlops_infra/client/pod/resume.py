@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from .packs import PackError
-from .restore import Saved, fetch_plain_files, last_snapshots, restore
+from .restore import Earlier, Saved, fetch_plain_files, last_snapshots, restore
 from .scan import Scanner, Version
-from .snapshot import FILE, Snapshot
+from .snapshot import FOLDER, Snapshot
 from .text import some_of, time_text
 from .tracking import Tracking
 from .watch import Watch
@@ -21,15 +21,6 @@ class OutdatedError(Exception):
 
 
 @dataclass(frozen=True)
-class Earlier:
-    """The run that `--resume` names. `saved` is the folder that it has kept, if it is one of release 0.3."""
-
-    id: str
-    artifacts: str
-    saved: str
-
-
-@dataclass(frozen=True)
 class Restored:
     """What a pod starts with."""
 
@@ -37,7 +28,7 @@ class Restored:
     """The last snapshot of this pod's rank in this run."""
     of_others: frozenset[str] = frozenset()
     """The paths that other ranks save. This pod saves them only if it changes them."""
-    count: int = 0
+    files: frozenset[str] = frozenset()
     snapshots: list[Snapshot] = field(default_factory=list)
 
 
@@ -69,8 +60,8 @@ def restore_run(
     of_others = {path for path, stored in entries.items() if heir(saved[stored.rank]) != rank}
     if rank:
         of_others.update(plain)
-    count = len(plain) + sum(stored.entry.kind == FILE for stored in entries.values())
-    return Restored(own, frozenset(of_others), count, [copy.snapshot for copy in saved])
+    files = {*plain, *(path for path, stored in entries.items() if stored.entry.kind != FOLDER)}
+    return Restored(own, frozenset(of_others), frozenset(files), [copy.snapshot for copy in saved])
 
 
 def watch_after(
@@ -81,13 +72,19 @@ def watch_after(
     return Watch(scanner, {**code, **{path: present[path] for path in restored.of_others & present.keys()}}, clock)
 
 
-def tell_about(restored: Restored, earlier: Earlier | None, node: str, say: Callable[[str], None]) -> None:
+def tell_about(
+    restored: Restored, earlier: Earlier | None, code: Collection[str], node: str, say: Callable[[str], None]
+) -> None:
     """Says with which files the program starts, and which it lacks."""
     moment = max((snapshot.time for snapshot in restored.snapshots), default=0)
-    as_of = f", as they were at {time_text(moment)}" if moment else ""
+    as_of = f", as of {time_text(moment)}" if moment else ""
+    count = "1 file" if len(restored.files) == 1 else f"{len(restored.files)} files"
     if earlier and not restored.own:
-        say(f"starting with the files of {earlier.id} ({restored.count}){as_of}")
-    elif restored.count:
-        say(f"started again on {node}, with the saved files ({restored.count}){as_of}")
+        say(f"starting with {count} of {earlier.id}{as_of}")
+        deleted = {path for snapshot in restored.snapshots for path in snapshot.deleted}
+        if replaced := sorted(path for path in restored.files | deleted if path in code):
+            say(f"that run has changed these files of the project, and its versions count: {some_of(replaced, 10)}")
+    elif restored.files:
+        say(f"started again on {node}, with the saved files ({count}{as_of})")
     if lacking := sorted({path for snapshot in restored.snapshots for path in (*snapshot.left_out, *snapshot.lost)}):
         say(f"these were not kept, and are missing now: {some_of(lacking, 10)}")

@@ -165,8 +165,8 @@ class Saver:
         if names := sorted(path for path in partial if path.rpartition("/")[0] not in partial):
             written = some_of(name.removesuffix(PARTIAL) for name in names)
             self._say(
-                f"the program ended while it was writing {written}. Earlier versions stay; "
-                f"the unfinished ones are kept with the ending {PARTIAL}, and no restart gets them."
+                f"the program ended while it was writing {written}. Any earlier version stays; "
+                f"the unfinished one is kept with the ending {PARTIAL}, and no restart gets it."
             )
 
     def _name_left_out(self, reasons: Mapping[str, str]) -> None:

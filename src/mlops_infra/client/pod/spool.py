@@ -12,10 +12,11 @@ import shutil
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import BinaryIO
 
+from .notes import Origin
 from .packs import checked, in_parallel
 from .snapshot import SNAPSHOTS, Snapshot, generations, list_name, packs_name
 from .tracking import Tracking
@@ -37,32 +38,6 @@ class MissingPacksError(Exception):
 
 class InterruptedUploadError(Exception):
     """An upload was given up, because a newer snapshot is to be taken."""
-
-
-@dataclass(frozen=True)
-class Origin:
-    """The pod whose files a spool holds, and all that `mlops ps` shows of its run."""
-
-    id: str
-    kind: str
-    person: str
-    command: str
-    nodes: int
-    run: str
-    experiment_id: str
-    artifacts: str
-    submitted: str
-    pod: str
-    node: str
-    rank: int
-    generation: int
-    logs: str
-    """The folder of this pod's log in the store."""
-
-    @classmethod
-    def of(cls, values: dict[str, Any]) -> Origin:
-        """Reads what any release has written."""
-        return cls(**{field.name: values[field.name] for field in fields(cls)})
 
 
 class Spool:

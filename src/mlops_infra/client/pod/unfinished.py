@@ -23,7 +23,7 @@ _LONGEST_CHECKPOINT, _BETWEEN_SHARDS = 600, 10
 """The seconds that a numbered folder may take from its first file to its last, and between two files."""
 _POINTER = 4096
 _LONGEST_WAIT = 60
-"""The seconds after which a new folder without open files is taken as it is."""
+"""The seconds after which a new numbered folder without open files is taken as it is."""
 
 
 def is_below(path: str, roots: Collection[str]) -> bool:
@@ -126,7 +126,7 @@ class Unfinished:
                 return False
             last = max(map(self._began, files), default=born)
             return self._seen.time < min(last + _LONGEST_WAIT, born + _LONGEST_CHECKPOINT)
-        if self._seen.ending or self._seen.time >= born + _LONGEST_WAIT:
+        if self._seen.ending or self._seen.time >= born + (_LONGEST_WAIT if _is_numbered(folder) else _TOGETHER):
             return False
         last = max((self._began(path) for path in files if not stays_open(path)), default=born)
         return self._seen.time < last + (_BETWEEN_SHARDS if _is_numbered(folder) else PAUSE)

@@ -17,6 +17,8 @@ PAUSE = 3
 """The seconds without a change after which the program is taken to have finished what it wrote."""
 _DYING = 5
 """The seconds that may pass between the moment when the kernel closes a killed program's files, and its end."""
+_NOTICED = 1
+"""The seconds for which no snapshot takes a file that was open for longer, in case the program has just died."""
 _SETTLING = 0.05
 _RESTLESS = 3
 """A file that was written so often without a pause does not keep the others from having one."""
@@ -59,7 +61,7 @@ class Watch:
 
     def __init__(self, scanner: Scanner, code: Mapping[str, Version], clock: Callable[[], float] = time.monotonic):
         self.top, self.outputs, self.code, self.clock = scanner.top, scanner.outputs, code, clock
-        self.latest = Observation(clock())
+        self.latest = self._previous = Observation(clock())
         self._scanner, self._lock = scanner, Lock()
         self._closed: dict[str, Version] = {}
         self._just_closed: dict[str, float] = {}
@@ -70,7 +72,13 @@ class Watch:
     def observe(self) -> Observation:
         """Observes the folder while the program lives."""
         with self._lock:
-            self.latest = self._observe()
+            seen = self._observe()
+            # The program may have died a moment ago, which closes its files too.
+            killed = {path for path, version in self._open_at_signal.items() if seen.changed.get(path) == version}
+            for path, at in self._just_closed.items():
+                if seen.time < at + _NOTICED and path in seen.changed and at > seen.began[path] + _NOTICED:
+                    killed.add(path)
+            self.latest = replace(seen, unfinished=seen.unfinished | killed)
             return self.latest
 
     def observe_before_signal(self) -> None:
@@ -84,7 +92,8 @@ class Watch:
             before, seen = seen, self.observe()
             if before.changed == seen.changed:
                 break
-        self._open_at_signal |= {path: seen.changed[path] for path in seen.unfinished}
+        with self._lock:
+            self._open_at_signal |= {path: self._previous.changed[path] for path in self._previous.unfinished}
 
     def observe_end(self, ending: Ending) -> Observation:
         """Observes the folder after the program's end, when no file is open any more, whole or not."""
@@ -105,7 +114,7 @@ class Watch:
         return replace(seen, unfinished=seen.unfinished | unfinished, ending=ending)
 
     def _observe(self) -> Observation:
-        before, scan = self.latest, self._scanner.scan()
+        before, scan = self._previous, self._scanner.scan()
         changed = {path: version for path, version in scan.versions.items() if self._is_changed(path, version)}
         for folder in {parent for path in changed for parent in parents_of(path)} - changed.keys():
             changed[folder] = scan.versions[folder]
@@ -129,7 +138,8 @@ class Watch:
                 self._streaks[path] = self._streaks.get(path, 0) + 1 if is_again else 1
             if self._streaks.get(path, 0) < _RESTLESS and not (earlier and stays_open(path)):
                 last_change = now
-        return Observation(now, scan, changed, self._deleted(scan), unfinished, began, last_change)
+        self._previous = Observation(now, scan, changed, self._deleted(scan), unfinished, began, last_change)
+        return self._previous
 
     def _is_changed(self, path: str, version: Version) -> bool:
         sent = self.code.get(path)
