@@ -407,5 +407,5 @@ def test_results_are_saved_with_the_login_of_their_namespace(tmp_path, monkeypat
     monkeypatch.setattr("mlops_infra.client.pod.api.Api", str.upper)
     monkeypatch.setattr("mlops_infra.client.pod.rescue.rescue", lambda *arguments: calls.append(arguments))
     node_keeper.save_results("vision", Path("/caches/vision"))
-    ((root, tracking, api, name),) = calls
+    ((root, tracking, api, name, _),) = calls
     assert (root, tracking.server.url, api, name) == (Path("/caches/vision"), "http://mlflow", "VISION", "w1")
