@@ -50,10 +50,10 @@ class Code:
     def write_to(self, folder: Path) -> None:
         write_entries(self.snapshot.entries, folder, self._read)
 
-    def store(self, tracking: Tracking, experiment_id: str, say: Callable[[str], None]) -> None:
-        """Uploads the packs that the experiment's latest runs have not, and then the list."""
+    def store(self, tracking: Tracking, experiment_id: str, say: Callable[[str], None], run_id: str = "") -> None:
+        """Uploads the packs that the experiment's latest runs other than `run_id` lack, and then the list."""
         path, missing = self.path_in(experiment_id), dict(self.snapshot.packs)
-        earlier = _latest_code(tracking, experiment_id)
+        earlier = _latest_code(tracking, experiment_id, run_id)
         while sum(missing.values()) > _SMALLEST_PACK and (known := next(earlier, None)):
             missing = {pack: size for pack, size in missing.items() if pack not in known.packs}
         if (size := sum(missing.values())) > _ANNOUNCED:
@@ -93,7 +93,7 @@ class Code:
         return content
 
 
-def _latest_code(tracking: Tracking, experiment_id: str) -> Iterator[Snapshot]:
+def _latest_code(tracking: Tracking, experiment_id: str, run_id: str) -> Iterator[Snapshot]:
     """Yields the lists of the latest runs. A listing of all packs would get slower with each run."""
     asked = {"filter": "tags.`mlops.code` like '%'", "order_by": ["start_time DESC"], "max_results": _RUNS_ASKED}
     all_tags = [
@@ -103,9 +103,10 @@ def _latest_code(tracking: Tracking, experiment_id: str) -> Iterator[Snapshot]:
     for tags in all_tags:
         if DAMAGED_CODE in tags:
             break
-        paths.append(tags["mlops.code"])
+        if tags.get("mlops.id") != run_id:
+            paths.append(tags["mlops.code"])
     for path in dict.fromkeys(paths):
         if path.startswith(f"{experiment_id}/code/") and path.endswith(LIST_SUFFIX):
             # At worst a pack is sent that the store has.
             with suppress(RequestError, FormatError):
-                yield Snapshot.from_bytes(tracking.download(path))
+                yield Snapshot.from_bytes(tracking.download_once(path))

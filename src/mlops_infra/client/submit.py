@@ -211,27 +211,31 @@ class Submission:
             self.say(_OLDER_PLATFORM)
         with ThreadPoolExecutor() as pool:
             uploads = [pool.submit(self._store_programs)]
+            experiment_id = self.experiment_id
             if self.code:
-                self.recipe = replace(self.recipe, code=self.code.path_in(self.experiment_id))
-                self.code.store(tracking, self.experiment_id, self.say)
-            about = self._record()
+                self.recipe = replace(self.recipe, code=self.code.path_in(experiment_id))
+            recorded = pool.submit(self._record)
             try:
                 files = {
                     "mlops.json": json.dumps(asdict(self.recipe), indent=1).encode(),
                     "requirements.lock": self.locked,
                 }
-                uploads += (
-                    pool.submit(tracking.upload, f"{about['artifacts']}/{name}", text)
-                    for name, text in files.items()
-                    if text is not None
-                )
+
+                def store_file(name: str, text: bytes) -> None:
+                    tracking.upload(f"{recorded.result()['artifacts']}/{name}", text)
+
+                uploads += (pool.submit(store_file, name, text) for name, text in files.items() if text is not None)
+                if self.code:
+                    # In this thread, so that Ctrl-C ends a long upload.
+                    self.code.store(tracking, experiment_id, self.say, self.id)
                 for upload in uploads:
                     upload.result()
+                about = recorded.result()
                 job = objects.job(self.recipe, about, session.settings, self.gpu, release or {})
                 return self._create(job, more_secrets or {})
             except BaseException:
                 with suppress(RequestError):
-                    tracking.end(about["run"], "KILLED")
+                    tracking.end(recorded.result()["run"], "KILLED")
                 raise
 
     def _check_data(self) -> None:

@@ -66,6 +66,8 @@ class StandInStore(dict):
             to.write_bytes(self[path])
         return self[path]
 
+    download_once = download
+
     def delete(self, path):
         self._request("DELETE", path)
         self.pop(path, None)

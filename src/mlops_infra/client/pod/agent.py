@@ -41,7 +41,7 @@ from .packs import remove
 from .program import Program
 from .release import Release
 from .restore import fetch_code
-from .snapshot import FormatError
+from .snapshot import SNAPSHOTS, FormatError
 from .source import Source
 from .tracking import DAMAGED_CODE, EXIT_CODE, Tracking, tags_of
 from .waiting import Waiting
@@ -97,7 +97,7 @@ class Agent:
             return int(json.loads(annotations[RESULT])["exit_code"])
         if WAITS in annotations:
             self.job.note_wait(None)
-        tags, stored = wait(self.fetch)
+        tags, stored, has_notes = wait(lambda: self.fetch(keeping))
         if EXIT_CODE in tags:
             return int(tags[EXIT_CODE])
         prefix = wait(lambda: self.install(is_resolved="requirements.lock" in stored)) if run["needs"] else None
@@ -106,21 +106,28 @@ class Agent:
             self.pruning.start()
         if run["kind"] == "release":
             if run["resumes"]:
+                keeping.note_code()
                 keeping.restore(self.waiting, self.tracking)
             Release(run, self.job, self.tracking, self.waiting, self.log).roll_out()
             return 0
         first = self.job.meet_peers()
-        keeping.restore(self.waiting, self.tracking)
+        (CODE / run["saved"]).mkdir(parents=True, exist_ok=True)
+        keeping.note_code()
+        # Other ranks may have saved since the artifacts were listed.
+        if has_notes or SNAPSHOTS in stored or run["resumes"] or run["nodes"] > 1:
+            keeping.restore(self.waiting, self.tracking)
         return self.supervise(keeping, self.start_script(prefix, first, is_new="logs" not in stored))
 
-    def fetch(self) -> tuple[dict[str, str], dict[str, Json]]:
-        """Unpacks the code. Returns the run's tags in MLflow, and the top of its artifacts."""
+    def fetch(self, keeping: Keeping) -> tuple[dict[str, str], dict[str, Json], bool]:
+        """Unpacks the code. Returns the run's tags, the top of its artifacts, and whether files wait on a node."""
         with ThreadPoolExecutor() as pool:
             unpacked = pool.submit(self.unpack)
             record = pool.submit(self.tracking.get, "runs/get", run_id=self.run["run"])
+            # In this order, because a node's keeper removes its note after it has committed.
+            has_notes = keeping.has_notes()
             stored = self.tracking.entries(self.run["artifacts"])
             unpacked.result()
-        return tags_of(record.result()["run"]), stored
+        return tags_of(record.result()["run"]), stored, has_notes
 
     def unpack(self) -> None:
         shutil.rmtree(CODE, ignore_errors=True)
@@ -283,12 +290,24 @@ class Agent:
         return code
 
 
+def keep_compiled() -> None:
+    """Lets later pods use this package's compiled files. Python would check them by a time that each pod has anew."""
+    from py_compile import PycInvalidationMode, compile  # It is not needed before the program starts.
+
+    for name, module in list(sys.modules.items()):
+        # The fifth byte says that a file is checked by the hash of its source. From then on Python keeps it so.
+        if name.startswith(f"{__package__}.") and not Path(str(module.__cached__)).read_bytes()[4]:
+            compile(str(module.__file__), invalidation_mode=PycInvalidationMode.CHECKED_HASH)
+
+
 def main() -> int:
     program, code = Program(CONTROL), 1
     try:
         code = Agent(json.loads(Path("/etc/mlops/run/run.json").read_text("utf-8")), program).main()
     finally:
         program.skip(code)
+    with suppress(Exception):  # The run's result is reported already.
+        keep_compiled()
     return code
 
 

@@ -18,7 +18,7 @@ from .environment import CODE, CONTROL, SCRATCH
 from .ignore import Ignored
 from .job import Job, RunError
 from .log import Log
-from .notes import KEPT_SECONDS, Note, Origin, end_run, obstacle, remove_note, write_note
+from .notes import KEPT_SECONDS, Note, Origin, end_run, obstacle, read_notes, remove_note, write_note
 from .program import Program
 from .restore import Earlier
 from .results import Results
@@ -58,13 +58,20 @@ class Keeping:
         self._saving: tuple[Watch, Results, Saver] | None = None
         self._is_noted, self._obstacle = False, ""
 
+    def has_notes(self) -> bool:
+        """Whether files of an earlier pod of this run wait on a node."""
+        if not self._has_keeper or self._run["kind"] == "release":
+            return False
+        return any(note.origin.id == self._run["id"] for note in read_notes(self._job.api))
+
+    def note_code(self) -> None:
+        """Takes the project's folder as it is now for the code, of which only changes are saved."""
+        self._code = self._scanner.scan().versions
+
     def restore(self, waiting: Waiting, tracking: Tracking) -> None:
         """Lays the last committed snapshots over the code."""
         run, origin = self._run, self._spool.origin
         earlier = Earlier(**run["resumes"]) if run["resumes"] else None
-        if run["kind"] != "release":
-            (CODE / run["saved"]).mkdir(parents=True, exist_ok=True)
-        self._code = self._scanner.scan().versions
         if self._has_keeper and run["kind"] != "release":
             for note in waiting.for_unsaved_files():
                 self._log.say(f"going on without the last files on {note.origin.node}, which has not saved them")

@@ -79,6 +79,10 @@ class Tracking:
             to.parent.mkdir(parents=True, exist_ok=True)
         return self.server.send("GET", f"{_ARTIFACTS}/{quote(path)}", to=to)
 
+    def download_once(self, path: str) -> bytes:
+        """Downloads what may well be missing. MLflow answers 500 then, which `download` would repeat."""
+        return self.server.get_once(f"{_ARTIFACTS}/{quote(path)}")
+
     def delete(self, path: str) -> None:
         self.server.send("DELETE", f"{_ARTIFACTS}/{quote(path)}")
 

@@ -71,6 +71,10 @@ class Server:
         """Returns the answer, or writes it `to` a file. Raises RequestError."""
         return repeated(lambda: self._once(method, path, body, kind or "application/octet-stream", to), self.patience)
 
+    def get_once(self, path: str) -> bytes:
+        """Returns the answer, without a second attempt. Raises RequestError."""
+        return self._once("GET", path, None, "application/octet-stream", None)
+
     def _once(self, method: str, path: str, body: bytes | Path | None, kind: str, to: Path | None) -> bytes:
         headers = {"Authorization": self.authorization, "Content-Type": kind}
         size = body.stat().st_size if isinstance(body, Path) else len(body or b"")
