@@ -18,7 +18,7 @@ from statistics import median
 from results import Part, measured, publish
 
 sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
-from ml_site import ml_platform
+from ml_site import ml_platform, running_lab
 from workbench_site import Member
 
 from mlops_infra.model.releases.addons import addon_images
@@ -32,7 +32,7 @@ CHECKPOINT = "head -c 2147483648 /dev/urandom >outputs/model.pt"
 
 
 def small_files(size: int) -> str:
-    one_folder = f"head -c {size * FILES // 100} /dev/urandom | split -a 3 -b {size} - outputs/images/$n/"
+    one_folder = f"for i in $(seq {FILES // 100}); do head -c {size} /dev/urandom >outputs/images/$n/$i; done"
     return f"for n in $(seq 100); do mkdir -p outputs/images/$n; {one_folder}; done"
 
 
@@ -45,28 +45,28 @@ def moments(text: str) -> list[float]:
     ]
 
 
-def to_first_line(ada: Member, *words: str) -> float:
-    began = time.time()
-    return moments(ada("run", IMAGE, *words, "sh", "-c", NOW, timeout=1800).stdout)[0] - began
+def until_listed(ada: Member, run: dict[str, str], name: str) -> str:
+    """Waits until MLflow shows this name among a run's outputs, and returns that listing."""
+    login = '--cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
+    url = f"$MLFLOW_TRACKING_URI/api/2.0/mlflow-artifacts/artifacts?path={run['artifacts']}/outputs"
+    return ada.shell(f"until curl -s {login} \"{url}\" | tr -d '\\n' | grep {name}; do sleep 1; done", timeout=900)
 
 
 def beside_rclone(ada: Member, what: str, write: str, target: float) -> Part:
-    """Ours is timed from the program's end to that of `mlops run`, and as the delay of a resumed run's first line."""
-    plain = median(to_first_line(ada) for _ in range(3))
-    # Outside the project's folder, so that nothing is saved before the end.
-    ours = ada(
-        "run",
-        IMAGE,
-        "sh",
-        "-ec",
-        f"mkdir -p ~/.w/outputs; cd ~/.w; {write}; sync; mv outputs/* ~/code/outputs; {NOW}",
-        timeout=1800,
-    )
-    saving = time.time() - moments(ours.stdout)[0]
-    restoring = to_first_line(ada, "--resume", re.findall(r"run (\w{8})", ours.stderr)[0]) - plain
-    copies = f"{NOW}; {RCLONE} copy outputs {REMOTE}; {NOW}; rm -r outputs; sync"
-    copies += f"; {NOW}; {RCLONE} copy {REMOTE} outputs; {NOW}"
-    script = f"mkdir -p /tmp/outputs; cd /tmp; {write}; sync; {copies}; {RCLONE} delete {REMOTE}"
+    """Ours is timed until the snapshot is committed, and from the start of the next pod to its program's."""
+    # The files are written outside the project's folder, so that none is saved before the clock starts.
+    first_pod = f"mkdir -p ~/.w/outputs; cd ~/.w; {write}; sync; mv outputs/* ~/code/outputs; {NOW}; exec sleep 900"
+    next_pod = f"echo at=$(stat -c %y /work/.driver | tr ' ' _); {NOW}"
+    run = ada.json("run", "-d", IMAGE, "sh", "-ec", f'if [ -z "$(ls outputs)" ]; then {first_pod}; fi; {next_pod}')
+    until_listed(ada, run, "path")
+    committed = time.time()
+    ada.lab.kubectl(f"-n apps delete pod -l mlops/id={run['id']}")
+    written, started, restored = moments(ada("logs", "-f", run["id"], timeout=900).stdout)
+    saving, restoring = committed - written, restored - started
+    remote = f"{REMOTE}/{run['id']}"
+    copies = f"{NOW}; {RCLONE} copy outputs {remote}; {NOW}; rm -r outputs; sync"
+    copies += f"; {NOW}; {RCLONE} copy {remote} outputs; {NOW}"
+    script = f"mkdir -p /tmp/outputs; cd /tmp; {write}; sync; {copies}"
     first, second, third, fourth = moments(ada("run", IMAGE, "sh", "-ec", script, timeout=3000).stdout)
     ratios = (second - first) / saving, (fourth - third) / restoring
     lines = [
@@ -74,19 +74,17 @@ def beside_rclone(ada: Member, what: str, write: str, target: float) -> Part:
         f"restored in {restoring:.1f} s, by rclone in {fourth - third:.1f} s: {ratios[1]:.2f} "
         f"(target {target}; once each)"
     ]
+    print(*lines, flush=True)
     return lines, min(ratios) >= target
 
 
 def checkpoint_beside_files(ada: Member) -> Part:
-    script = f"{small_files(100_000)}; sleep 20; head -c 50000000 /dev/urandom >outputs/model.pt; {NOW}; exec sleep 900"
+    script = f"mkdir ~/.w; cd ~/.w; {small_files(100_000)}; cd ~/code; mv ~/.w/outputs/* outputs; sleep 15"
+    script += f"; head -c 50000000 /dev/urandom >outputs/model.pt; {NOW}; exec sleep 900"
     run = ada.json("run", "-d", IMAGE, "sh", "-ec", script)
-    login = '--cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
-    url = f"$MLFLOW_TRACKING_URI/api/2.0/mlflow-artifacts/artifacts?path={run['artifacts']}/outputs"
-    listed = ada.shell(
-        f'until curl -s {login} "{url}" | grep model.pt; do sleep 1; done; curl -s {login} "{url}"', timeout=900
-    )
+    listed = until_listed(ada, run, "model.pt")
     took = time.time() - moments(ada("logs", run["id"]).stdout)[0]
-    ada("stop", run["id"], rc=None)
+    ada.lab.kubectl(f"-n apps delete job run-{run['id']}")
     state = "were stored already" if "images" in listed else "were still being saved"
     return [
         f"- a checkpoint of 50 MB is safe after {took:.0f} s; {FILES:,} files of 100 kB {state} (target 30)"
@@ -121,16 +119,17 @@ def main() -> int:
     time.tzset()
     settings = {"workbench": {"enabled": True}, "monitoring": {"enabled": False}}
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
-        lab("mirror", "build", "--with", "ml-backup", timeout=3000)
+        if not running_lab():
+            lab("mirror", "build", "--with", "ml-backup", timeout=3000)
         ada = replace(Member.logged_in(lab, "bench"), folder=Path(folder, "project"))
         ada.folder.mkdir()
         parts = {
-            "large tree": partial(large_tree, ada),
-            "small files": partial(beside_rclone, ada, f"{FILES:,} files of 4 kB", small_files(4000), 1),
             "checkpoint": partial(beside_rclone, ada, "a checkpoint of 2 GiB", CHECKPOINT, 0.7),
+            "small files": partial(beside_rclone, ada, f"{FILES:,} files of 4 kB", small_files(4000), 1),
+            "large tree": partial(large_tree, ada),
             "both": partial(checkpoint_beside_files, ada),
         }
-        lines, missed = measured({name: parts[name] for name in sys.argv[1:] or parts})
+        lines, missed = measured(parts)
     about = "Three workers with Garage. rclone runs in a pod with its defaults; `mlops` goes through MLflow."
     publish("snapshots", "A run's files and code", [about, "", *lines])
     return int(bool(missed))

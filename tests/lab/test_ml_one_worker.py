@@ -65,6 +65,14 @@ def test_a_member_has_data_and_a_shell(lab):
     sam("stop", id_)
 
 
+def test_a_members_results_are_kept_and_continued(lab):
+    sam = Member.logged_in(lab, "sam", "operator", "--team", "speech")
+    first = sam.json("run", "--cpus=0.1", "sh", "-c", "mkdir -p runs; echo step >>runs/steps")["id"]
+    second = sam.json("run", "--resume", first)["id"]
+    (file,) = sam.json("pull", second)["files"]
+    assert file == f"outputs/{second}/runs/steps" and (sam.folder / file).read_text() == "step\nstep\n"
+
+
 @pytest.mark.parametrize(("store_dies", "outcome"), [(False, "whole"), (True, "broken off")])
 def test_a_download_is_streamed_and_never_ends_short(lab, store_dies, outcome):
     client = User.granted(lab, "eve").start(sys.executable, Path(__file__).with_name("ml_client.py"), "slow_download")

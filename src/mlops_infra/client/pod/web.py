@@ -76,7 +76,9 @@ class Server:
         return self._once("GET", path, None, "application/octet-stream", None)
 
     def _once(self, method: str, path: str, body: bytes | Path | None, kind: str, to: Path | None) -> bytes:
-        headers = {"Authorization": self.authorization, "Content-Type": kind}
+        headers = {"Content-Type": kind}
+        if self.authorization:
+            headers["Authorization"] = self.authorization
         size = body.stat().st_size if isinstance(body, Path) else len(body or b"")
         with ExitStack() as files:
             content = files.enter_context(body.open("rb")) if isinstance(body, Path) else body
