@@ -31,9 +31,9 @@ NOW = "echo at=$(: >/tmp/now; stat -c %y /tmp/now | tr ' ' _)"
 CHECKPOINT = "head -c 2147483648 /dev/urandom >outputs/model.pt"
 
 
-def small_files(size: int) -> str:
+def small_files(size: int, folders: int = 100) -> str:
     one_folder = f"for i in $(seq {FILES // 100}); do head -c {size} /dev/urandom >outputs/images/$n/$i; done"
-    return f"for n in $(seq 100); do mkdir -p outputs/images/$n; {one_folder}; done"
+    return f"for n in $(seq {folders}); do mkdir -p outputs/images/$n; {one_folder}; done"
 
 
 def moments(text: str) -> list[float]:
@@ -52,8 +52,11 @@ def until_listed(ada: Member, run: dict[str, str], name: str) -> str:
     return ada.shell(f"until curl -s {login} \"{url}\" | tr -d '\\n' | grep {name}; do sleep 1; done", timeout=900)
 
 
-def beside_rclone(ada: Member, what: str, write: str, target: float) -> Part:
-    """Ours is timed until the snapshot is committed, and from the start of the next pod to its program's."""
+def beside_rclone(ada: Member, what: str, write: str, target: float, part: tuple[str, int]) -> Part:
+    """Ours is timed until the snapshot is committed, and from the start of the next pod to its program's.
+
+    `part` is what rclone gets to copy, and how many such parts make the whole.
+    """
     # The files are written outside the project's folder, so that none is saved before the clock starts.
     first_pod = f"mkdir -p ~/.w/outputs; cd ~/.w; {write}; sync; mv outputs/* ~/code/outputs; {NOW}; exec sleep 900"
     next_pod = f"echo at=$(stat -c %y /work/.driver | tr ' ' _); {NOW}"
@@ -66,16 +69,22 @@ def beside_rclone(ada: Member, what: str, write: str, target: float) -> Part:
     remote = f"{REMOTE}/{run['id']}"
     copies = f"{NOW}; {RCLONE} copy outputs {remote}; {NOW}; rm -r outputs; sync"
     copies += f"; {NOW}; {RCLONE} copy {remote} outputs; {NOW}"
-    script = f"mkdir -p /tmp/outputs; cd /tmp; {write}; sync; {copies}"
+    script = f"mkdir -p /tmp/outputs; cd /tmp; {part[0]}; sync; {copies}"
     first, second, third, fourth = moments(ada("run", IMAGE, "sh", "-ec", script, timeout=3000).stdout)
-    ratios = (second - first) / saving, (fourth - third) / restoring
+    up, down = (second - first) * part[1], (fourth - third) * part[1]
+    ratios = up / saving, down / restoring
     lines = [
-        f"- {what}: saved in {saving:.1f} s, by rclone in {second - first:.1f} s: {ratios[0]:.2f} of its speed; "
-        f"restored in {restoring:.1f} s, by rclone in {fourth - third:.1f} s: {ratios[1]:.2f} "
-        f"(target {target}; once each)"
+        f"- {what}: saved in {saving:.1f} s, by rclone in {up:.1f} s: {ratios[0]:.2f} of its speed; "
+        f"restored in {restoring:.1f} s, by rclone in {down:.1f} s: {ratios[1]:.2f} (target {target}; once each)"
     ]
     print(*lines, flush=True)
     return lines, min(ratios) >= target
+
+
+def many_small_files(ada: Member) -> Part:
+    """rclone would take a quarter of an hour for all, with the same requests for each file."""
+    what = f"{FILES:,} files of 4 kB (rclone: 20 times its time for 1,000)"
+    return beside_rclone(ada, what, small_files(4000), 1, (small_files(4000, folders=5), 20))
 
 
 def checkpoint_beside_files(ada: Member) -> Part:
@@ -124,8 +133,8 @@ def main() -> int:
         ada = replace(Member.logged_in(lab, "bench"), folder=Path(folder, "project"))
         ada.folder.mkdir()
         parts = {
-            "checkpoint": partial(beside_rclone, ada, "a checkpoint of 2 GiB", CHECKPOINT, 0.7),
-            "small files": partial(beside_rclone, ada, f"{FILES:,} files of 4 kB", small_files(4000), 1),
+            "checkpoint": partial(beside_rclone, ada, "a checkpoint of 2 GiB", CHECKPOINT, 0.7, (CHECKPOINT, 1)),
+            "small files": partial(many_small_files, ada),
             "large tree": partial(large_tree, ada),
             "both": partial(checkpoint_beside_files, ada),
         }
