@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import posixpath
 import re
+import stat
 import subprocess
 import tempfile
 import zlib
@@ -75,11 +76,11 @@ def read_tree(here: Path, *, with_outputs: bool = False, memory: Path | None = N
     if root == Path.home().resolve() or root == root.parent:
         raise InfraError(f"All of {root} would be sent", remedy="Change to the project's folder, and run `git init`.")
     folder = PurePosixPath(here.relative_to(root).as_posix())
-    names = list(_listed(root))
+    names = dict(_listed(root))
     # Results of earlier runs would be taken for the new run's checkpoints.
     skipped = [] if with_outputs else [f"{folder / 'outputs'}/"]
     skipped += (name.removesuffix("pyvenv.cfg") for name in names if name.endswith("/pyvenv.cfg"))
-    statuses = {name: (root / name).lstat() for name in names if not name.startswith(tuple(skipped))}
+    statuses = {name: status for name, status in names.items() if not name.startswith(tuple(skipped))}
     _refuse_too_large({name: status.st_size for name, status in statuses.items()})
     tree = Tree(root, str(folder), Files(root, statuses, memory), {})
     for name in statuses:
@@ -110,8 +111,8 @@ def _refuse_too_large(sizes: Mapping[str, int]) -> None:
 
 
 def _why_left_out(tree: Tree, name: str, listed: Mapping[str, object]) -> str:
-    path, size = tree.root / name, tree.files.size_of(name)
-    if not size and path.is_symlink():
+    size = tree.files.size_of(name)
+    if not size and (path := tree.root / name).is_symlink():
         if not (path.exists() and path.resolve().is_relative_to(tree.root)):
             return "the link leads out of the tree"
         if path.is_file() and path.resolve().relative_to(tree.root).as_posix() not in listed:
@@ -159,7 +160,7 @@ def _exceptions(root: Path, ignore_files: Iterable[str]) -> Iterator[str]:
                 yield f"/{folder}{pattern.removeprefix('/')}" if is_anchored else f"/{folder}**/{pattern}"
 
 
-def _listed(root: Path) -> Iterator[str]:
+def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
     with tempfile.TemporaryDirectory() as empty:
         words = ["ls-files", "-z", "--cached", "--others"]
         if not (root / ".git").exists():
@@ -176,10 +177,14 @@ def _listed(root: Path) -> Iterator[str]:
     folders = {name.rpartition("/")[0] for name in names}
     folders = {one for one in folders if Path(os.path.realpath(root / one)) == root / one}
     for name in sorted(name for name in names if name and name.rpartition("/")[0] in folders):
-        if (path := root / name).is_file() or path.is_symlink():
-            yield name
-        elif (path / ".git").exists():
-            yield from (f"{name.rstrip('/')}/{inner}" for inner in _listed(path))
+        try:
+            status = os.lstat(f"{root}/{name}")  # A Path for each of many files would delay the run.
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        if stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode):
+            yield name, status
+        elif (root / name / ".git").exists():
+            yield from ((f"{name.rstrip('/')}/{inner}", found) for inner, found in _listed(root / name))
 
 
 def _git(folder: Path, *words: str, may_fail: bool = False) -> str:

@@ -108,7 +108,7 @@ def remove(path: Path) -> None:
 def write_entries(entries: Mapping[str, Entry], top: Path, read_pack: Callable[[str], bytes]) -> None:
     """Writes entries into a folder, with their times and modes, in place of whatever has their paths.
 
-    Raises PackError for a pack with another digest than its name.
+    `read_pack` has to check the digest.
     """
     folders = {parent for path in entries for parent in parents_of(path)}
     folders |= {path for path, entry in entries.items() if entry.kind == FOLDER}
@@ -132,7 +132,7 @@ def write_entries(entries: Mapping[str, Entry], top: Path, read_pack: Callable[[
             offset += piece.size
 
     def spread(pack: str) -> None:
-        content = memoryview(checked(read_pack(pack), pack))
+        content = memoryview(read_pack(pack))
         for path, offset, piece in places[pack]:
             with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
                 file.seek(offset)

@@ -65,7 +65,7 @@ def last_snapshots(tracking: Tracking, artifacts: str) -> list[Saved]:
 def fetch_entries(tracking: Tracking, entries: Mapping[str, Entry], saved: Iterable[Saved], top: Path) -> None:
     """Writes entries of these snapshots into a folder. Raises PackError if a pack is damaged or missing."""
     folders = {pack: copy.packs_folder for copy in saved for pack in copy.snapshot.packs}
-    write_entries(entries, top, lambda pack: _download(tracking, f"{folders[pack]}/{pack}"))
+    write_entries(entries, top, lambda pack: checked(_download(tracking, f"{folders[pack]}/{pack}"), pack))
 
 
 def restore(tracking: Tracking, saved: list[Saved], top: Path) -> dict[str, Stored]:
