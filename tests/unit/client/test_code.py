@@ -103,6 +103,20 @@ def test_the_archive_of_an_earlier_release_opens_if_it_has_its_digest(write, sto
         fetch_code(store, path, tmp_path / "other")
 
 
+@pytest.mark.parametrize("name", ["../outside", "/outside", "link/outside"])
+def test_the_archive_of_an_earlier_release_writes_nothing_outside(store, tmp_path, name):
+    with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w:gz") as archive:
+        link = tarfile.TarInfo("link")
+        link.type, link.linkname = tarfile.SYMTYPE, ".."
+        archive.addfile(link)
+        archive.addfile(tarfile.TarInfo(name), io.BytesIO())
+    path = f"1/code/{hashlib.sha256(packed.getvalue()).hexdigest()}/code.tar.gz"
+    store[path] = packed.getvalue()
+    with pytest.raises(FormatError):
+        fetch_code(store, path, tmp_path / "pod")
+    assert not (tmp_path / "outside").exists()
+
+
 def test_a_log_may_grow_while_it_is_sent_but_a_large_file_may_not_change(write, store, monkeypatch):
     monkeypatch.setattr(tree_files, "_KEPT_IN_MEMORY", 0)
     code = Code(read_tree(root := write({"run.log": "start"})))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import os
 import posixpath
 import tarfile
@@ -11,9 +12,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import NamedTemporaryFile
+from typing import BinaryIO, cast
 
-from .packs import PackError, checked, in_parallel, remove, write_entries
+from .packs import Packer, PackError, checked, in_parallel, remove, write_entries
 from .snapshot import (
+    FILE,
+    LINK,
     LIST_SUFFIX,
     SNAPSHOTS,
     Entry,
@@ -118,12 +122,26 @@ def fetch_code(tracking: Tracking, code: str, top: Path, cache: Path | None = No
 
 
 def _fetch_code_archive(tracking: Tracking, code: str, top: Path) -> None:
-    """Unpacks code as release 0.3 has stored it: EXPERIMENT/code/DIGEST/code.tar.gz."""
-    with NamedTemporaryFile() as archive:
-        archive.write(checked(_download(tracking, code), code.split("/")[-2]))
-        archive.seek(0)
-        with tarfile.open(fileobj=archive) as files:
-            files.extractall(top, filter="data")
+    """Unpacks code as release 0.3 has stored it: EXPERIMENT/code/DIGEST/code.tar.gz.
+
+    It becomes a list first, which checks its paths. `tarfile` can do that only from Python 3.11.4 on.
+    """
+    content = checked(_download(tracking, code), code.split("/")[-2])
+    packs: dict[str, bytes] = {}
+    packer, entries = Packer(packs.__setitem__), {}
+    with tarfile.open(fileobj=io.BytesIO(content)) as archive:
+        for member in archive:
+            mtime_ns = int(member.mtime) * 10**9
+            if member.issym():
+                entries[member.name] = Entry(LINK, member.mode, mtime_ns, target=member.linkname)
+            elif member.isfile():
+                entries[member.name] = Entry(FILE, member.mode, mtime_ns)
+                packer.add(member.name, cast(BinaryIO, archive.extractfile(member)), member.size)
+    packer.flush()
+    for path, pieces in packer.pieces.items():
+        entries[path] = entries[path]._replace(pieces=pieces)
+    snapshot = Snapshot.from_bytes(Snapshot(entries, packer.sizes).to_bytes())
+    write_entries(snapshot.entries, top, packs.__getitem__)
 
 
 def digest_of_file(path: Path) -> str:
