@@ -130,7 +130,7 @@ def test_half_a_checkpoint_replaces_nothing(lab, ada, loss):
         if loss == "eviction":
             lab.kubectl(f"-n apps delete {pod}")
         elif loss == "agent":
-            lab.on(node, "pkill -KILL -f 'mlops_pod[.]agent'")
+            lab.on(node, "pkill -KILL -f 'mlops_infra[.]pod[.]agent'")
         elif loss == "power":
             lab("lab", "fail", "cable", node)
             lab("lab", "fail", "power", node)

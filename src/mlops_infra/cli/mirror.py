@@ -151,11 +151,11 @@ def _add_project(wheels: Wheels, project: Path, python: str) -> None:
     """Resolves as a pod does: in a copy of the files that `mlops run` sends."""
     from mlops_infra.client import notebook, serve
     from mlops_infra.client.code import Code
-    from mlops_infra.client.pod.environment import resolve, shared_part
-    from mlops_infra.client.pod.job import RunError
     from mlops_infra.client.project import dependencies, python_named
     from mlops_infra.client.tree import read_tree
     from mlops_infra.mirror import MirrorError
+    from mlops_infra.pod.environment import resolve, shared_part
+    from mlops_infra.pod.job import RunError
 
     tree = read_tree(project if project.is_dir() else project.parent)
     needs, named = dependencies(tree, [] if project.is_dir() else [project.name])

@@ -12,12 +12,12 @@ from socket import socket
 
 from mlops_infra.client.follow import Follower
 from mlops_infra.client.notebook import Forward
-from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.runs import Run, stop
 from mlops_infra.client.saved import Kept
 from mlops_infra.client.screen import Screen
 from mlops_infra.client.session import Session
 from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.pod.web import RequestError
 from mlops_infra.ui.errors import show
 
 

@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from mlops_infra.client.pod.packs import digest_of, in_parallel, write_entries
-from mlops_infra.client.pod.snapshot import FILE, LINK, LIST_SUFFIX, PACK_SIZE, Entry, FormatError, Piece, Snapshot
-from mlops_infra.client.pod.tracking import DAMAGED_CODE, Tracking, tags_of
-from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.tree import Tree
 from mlops_infra.client.tree_files import Part
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.packs import digest_of, in_parallel, write_entries
+from mlops_infra.pod.snapshot import FILE, LINK, LIST_SUFFIX, PACK_SIZE, Entry, FormatError, Piece, Snapshot
+from mlops_infra.pod.tracking import DAMAGED_CODE, Tracking, tags_of
+from mlops_infra.pod.web import RequestError
 from mlops_infra.ui.console import size_text
 
 _TIME = 946684800 * 10**9

@@ -11,13 +11,13 @@ from contextlib import suppress
 from dataclasses import replace
 from threading import Lock
 
-from mlops_infra.client.pod import log
-from mlops_infra.client.pod.job import ID, RESULT, has_ended
-from mlops_infra.client.pod.tracking import log_name
-from mlops_infra.client.pod.web import Json, RequestError
 from mlops_infra.client.runs import Run, notes_by_run, run_of, with_notes, with_reasons
 from mlops_infra.client.session import Session
 from mlops_infra.errors import UnreachableError
+from mlops_infra.pod import log
+from mlops_infra.pod.job import ID, RESULT, has_ended
+from mlops_infra.pod.tracking import log_name
+from mlops_infra.pod.web import Json, RequestError
 
 
 class Follower:

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import count
 
-from mlops_infra.client.pod.job import ID
-from mlops_infra.client.pod.web import Json
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.job import ID
+from mlops_infra.pod.web import Json
 
 
 @dataclass(frozen=True, slots=True)

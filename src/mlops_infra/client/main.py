@@ -43,7 +43,7 @@ def run(arguments: list[str]) -> int:
 
 def _explained(error: Exception) -> InfraError:
     from mlops_infra.client.login import NEW_GRANT
-    from mlops_infra.client.pod.web import RequestError
+    from mlops_infra.pod.web import RequestError
     from mlops_infra.ui.errors import unexpected
 
     if isinstance(error, InfraError):

@@ -8,10 +8,10 @@ import socket
 from contextlib import suppress
 
 from mlops_infra.client.follow import Follower
-from mlops_infra.client.pod.environment import CODE
-from mlops_infra.client.pod.idle import JUPYTER_PORT
-from mlops_infra.client.pod.web import RequestError, Server
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.environment import CODE
+from mlops_infra.pod.idle import JUPYTER_PORT
+from mlops_infra.pod.web import RequestError, Server
 
 PACKAGES = ("jupyterlab", "pip")
 COMMAND = [

@@ -9,14 +9,15 @@ import shlex
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field
 from functools import cache
-from pathlib import Path
 
-from mlops_infra.client.pod.api import GROUPS
-from mlops_infra.client.pod.budget import DEFAULT_LIMIT
-from mlops_infra.client.pod.environment import CONTROL, DRIVER
-from mlops_infra.client.pod.job import ID
-from mlops_infra.client.pod.program import shell_script
-from mlops_infra.client.pod.web import Json
+from mlops_infra.pod import shipping
+from mlops_infra.pod.api import GROUPS
+from mlops_infra.pod.budget import DEFAULT_LIMIT
+from mlops_infra.pod.environment import CONTROL, DRIVER
+from mlops_infra.pod.job import ID
+from mlops_infra.pod.program import shell_script
+from mlops_infra.pod.shipping import Programs
+from mlops_infra.pod.web import Json
 
 SETTINGS = "mlops-workbench"
 """The ConfigMap that `up` puts into each namespace."""
@@ -96,9 +97,14 @@ def plural(kind: str) -> str:
 
 
 @cache
+def _programs() -> Programs:
+    return Programs(*(f"mlops_infra.pod.{name}" for name in ("agent", "fetch", "gateway", "model_server")))
+
+
+@cache
 def programs() -> Json:
-    """The ConfigMap with the package `pod`. Each version of it has its own, so all versions of `mlops` can work."""
-    files = {path.name: path.read_text("utf-8") for path in sorted(Path(__file__).with_name("pod").glob("*.py"))}
+    """Returns the ConfigMap with our programs. Each version of them has its own, so all versions of `mlops` work."""
+    files = _programs().files
     digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()[:10]
     return made("ConfigMap", f"mlops-programs-{digest}", immutable=True, data=files)
 
@@ -125,7 +131,7 @@ def container(
 ) -> Json:
     """A container with the variables of these Secrets, and with `fields` of its pod as variables."""
     mounts = {name: f"/{name}" for name in ("work", "cache", "tmp")} | {"site": "/etc/mlops/site"}
-    mounts |= {"shm": "/dev/shm", "programs": "/etc/mlops/mlops_pod"}  # noqa: S108
+    mounts |= {"shm": "/dev/shm", "programs": shipping.FOLDER}  # noqa: S108
     return {
         "name": name,
         "image": image,
@@ -142,13 +148,10 @@ def container(
 
 
 def own_program(module: str, *arguments: str) -> list[str]:
-    """The command for a module of the package `pod`."""
-    start = (
-        f"import runpy, sys; sys.path[0] = '/etc/mlops'; runpy.run_module('mlops_pod.{module}', run_name='__main__')"
-    )
+    """Returns the command for a module of the package `pod`."""
     # The image has no compiled standard library, and compiling it is most of the agent's start.
-    cached = ["-X", "pycache_prefix=/cache/compiled"] * (module == "agent")
-    return ["python3", *cached, "-c", start, *arguments]
+    compiled_in = "/cache/compiled" if module == "agent" else ""
+    return shipping.command(f"mlops_infra.pod.{module}", *arguments, compiled_in=compiled_in)
 
 
 def resources(recipe: Recipe, gpu: str, cpus: float, memory: str) -> Json:
@@ -183,7 +186,7 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
             # The default of 64 MiB is too small for a DataLoader's batches.
             {"name": "shm", "emptyDir": {"medium": "Memory"}},
             {"name": "site", "configMap": {"name": SETTINGS}},
-            {"name": "programs", "configMap": {"name": programs()["metadata"]["name"]}},
+            _programs().volume(programs()["metadata"]["name"]),
         ],
     }
     return {"metadata": {"labels": dict(labels), "annotations": {}}, "spec": spec}

@@ -11,10 +11,10 @@ from pathlib import PurePosixPath
 
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
-from mlops_infra.client.pod.web import Json
 from mlops_infra.client.tree import Tree
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.loading.files import Unreadable, decoded
+from mlops_infra.pod.web import Json
 
 PYTHONS = ("3.13", "3.12", "3.14", "3.11", "3.10")
 """Those of uv's images that can run our agent, the preferred one first."""

@@ -12,16 +12,16 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.client.login import home
-from mlops_infra.client.pod.files import DATABASE
-from mlops_infra.client.pod.packs import PackError, set_time_and_mode
-from mlops_infra.client.pod.restore import fetch_code, fetch_entries, fetch_plain_files
-from mlops_infra.client.pod.snapshot import FILE, FOLDER, LINK, Entry, FormatError
-from mlops_infra.client.pod.text import some_of
 from mlops_infra.client.runs import Run
 from mlops_infra.client.saved import Kept
 from mlops_infra.client.session import Session
 from mlops_infra.client.tree import root_of
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.files import DATABASE
+from mlops_infra.pod.packs import PackError, set_time_and_mode
+from mlops_infra.pod.restore import fetch_code, fetch_entries, fetch_plain_files
+from mlops_infra.pod.snapshot import FILE, FOLDER, LINK, Entry, FormatError
+from mlops_infra.pod.text import some_of
 
 
 @dataclass(frozen=True)

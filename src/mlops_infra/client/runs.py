@@ -12,14 +12,14 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 from mlops_infra.client.objects import ABOUT, GRACE
-from mlops_infra.client.pod.job import ID, RESULT, WAITS, conditions, has_ended
-from mlops_infra.client.pod.notes import Note, read_notes
-from mlops_infra.client.pod.tracking import EXIT_CODE, artifact_path, tags_of
-from mlops_infra.client.pod.web import Json, RequestError
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
+from mlops_infra.pod.job import ID, RESULT, WAITS, conditions, has_ended
+from mlops_infra.pod.notes import Note, read_notes
+from mlops_infra.pod.tracking import EXIT_CODE, artifact_path, tags_of
+from mlops_infra.pod.web import Json, RequestError
 
 _TIMED_OUT = 124
 """As with timeout(1)."""

@@ -6,14 +6,14 @@ import time
 from collections import Counter
 from dataclasses import dataclass
 
-from mlops_infra.client.pod.notes import Note
-from mlops_infra.client.pod.restore import Saved, last_snapshots
-from mlops_infra.client.pod.snapshot import FOLDER, FormatError, Stored, shown
-from mlops_infra.client.pod.text import size_text, some_of, time_text
-from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.runs import Run, notes_by_run
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.notes import Note
+from mlops_infra.pod.restore import Saved, last_snapshots
+from mlops_infra.pod.snapshot import FOLDER, FormatError, Stored, shown
+from mlops_infra.pod.text import size_text, some_of, time_text
+from mlops_infra.pod.web import RequestError
 
 
 @dataclass(frozen=True)

@@ -14,9 +14,6 @@ from dataclasses import dataclass, replace
 
 from mlops_infra.client.login import ca_copy
 from mlops_infra.client.objects import Recipe, made, own_program
-from mlops_infra.client.pod.release import PREVIOUS, STORED, VERSION, is_rolled_out, switch
-from mlops_infra.client.pod.tracking import artifact_path
-from mlops_infra.client.pod.web import Json
 from mlops_infra.client.project import needs_of, python_named
 from mlops_infra.client.runs import Run, model_version, run_of, stop, wait_until_saved
 from mlops_infra.client.serving_objects import ENDPOINT, SERVES, Serving, release_of, subdomain
@@ -25,6 +22,9 @@ from mlops_infra.client.submit import Submission
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
+from mlops_infra.pod.release import PREVIOUS, STORED, VERSION, is_rolled_out, switch
+from mlops_infra.pod.tracking import artifact_path
+from mlops_infra.pod.web import Json
 
 MODEL_PORT = 8080
 SERVER_PACKAGES = ("mlflow-skinny", "numpy", "pandas")

@@ -15,10 +15,10 @@ from mlops_infra.client.objects import (
     site_variables,
     uv_image,
 )
-from mlops_infra.client.pod.environment import CODE, SITE, WORK
-from mlops_infra.client.pod.release import GATEWAY_PORT, METRICS_PORT, STORED, VERSION
-from mlops_infra.client.pod.web import Json
 from mlops_infra.kube.guarantees import PERSON
+from mlops_infra.pod.environment import CODE, SITE, WORK
+from mlops_infra.pod.release import GATEWAY_PORT, METRICS_PORT, STORED, VERSION
+from mlops_infra.pod.web import Json
 
 ENDPOINT, SERVES = "mlops/endpoint", "mlops/serves"
 """The label of all objects of an endpoint, and the annotation of its pods that says what they serve."""

@@ -21,10 +21,10 @@ import kr8s.asyncio
 
 from mlops_infra.client.login import NEW_GRANT, Login
 from mlops_infra.client.objects import SETTINGS
-from mlops_infra.client.pod.api import content_type, path_of
-from mlops_infra.client.pod.tracking import Tracking
-from mlops_infra.client.pod.web import Json
 from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.pod.api import content_type, path_of
+from mlops_infra.pod.tracking import Tracking
+from mlops_infra.pod.web import Json
 
 _Result = TypeVar("_Result")
 
@@ -46,7 +46,7 @@ class Session:
 
     @cached_property
     def tracking(self) -> Tracking:
-        return Tracking(self.login.variables, patience=5, uses_proxy=True)
+        return Tracking(self.login.variables, retry_seconds=5, uses_proxy=True)
 
     @cached_property
     def settings(self) -> Json:

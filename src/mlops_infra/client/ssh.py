@@ -18,11 +18,11 @@ from pathlib import Path
 
 from mlops_infra.client.login import NEW_GRANT, home
 from mlops_infra.client.objects import TOOLS
-from mlops_infra.client.pod.job import ID, RANK, is_leaving, state_of
-from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.runs import Run, find_run, own_jobs, run_of, with_reasons
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.pod.job import ID, RANK, is_leaving, state_of
+from mlops_infra.pod.web import RequestError
 
 
 @dataclass(frozen=True)

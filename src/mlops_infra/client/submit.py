@@ -21,11 +21,6 @@ from mlops_infra.client.code import Code
 from mlops_infra.client.gpus import refuse_without_queue
 from mlops_infra.client.login import home
 from mlops_infra.client.objects import Recipe, made
-from mlops_infra.client.pod.job import RunError
-from mlops_infra.client.pod.restore import Earlier
-from mlops_infra.client.pod.source import Source
-from mlops_infra.client.pod.tracking import artifact_path
-from mlops_infra.client.pod.web import Json, RequestError
 from mlops_infra.client.project import dependencies, own_experiment, python_named
 from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_of, wait_until_saved
 from mlops_infra.client.saved import Kept, unsaved_error
@@ -35,6 +30,11 @@ from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
+from mlops_infra.pod.job import RunError
+from mlops_infra.pod.restore import Earlier
+from mlops_infra.pod.source import Source
+from mlops_infra.pod.tracking import artifact_path
+from mlops_infra.pod.web import Json, RequestError
 
 _LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 _OLDER_PLATFORM = (
@@ -248,7 +248,7 @@ class Submission:
                 raise UsageError(f"Your grant has no key for {url}", remedy=remedy)
             try:
                 with suppress(RequestError):
-                    next(Source(url, variables, patience=0).files(page=1))
+                    next(Source(url, variables, retry_seconds=0).files(page=1))
             except RunError as error:
                 raise InfraError(error.args[0].rstrip("."), remedy=error.args[1]) from None
 

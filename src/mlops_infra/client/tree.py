@@ -14,9 +14,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
-from mlops_infra.client.pod.snapshot import is_inside, parents_of
 from mlops_infra.client.tree_files import Files, Part
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.snapshot import is_inside, parents_of
 from mlops_infra.ui.console import size_text
 
 LARGEST = 2 * 2**30

@@ -12,10 +12,10 @@ from mlflow_programs import MemoryS3, imported
 from mlops_infra.addons.ml import collect
 from mlops_infra.addons.ml.collect_view import collected_shape, collected_text, garbage_text
 from mlops_infra.addons.ml.stores import StoreAdmin
-from mlops_infra.client.pod.release import PREVIOUS, STORED
-from mlops_infra.client.pod.snapshot import Snapshot
 from mlops_infra.client.serving_objects import ENDPOINT
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.release import PREVIOUS, STORED
+from mlops_infra.pod.snapshot import Snapshot
 
 NOW, FOLDER = 10**6, "workspaces/vision/1"
 A, B, C = (letter * 64 for letter in "abc")

@@ -29,7 +29,6 @@ from mlops_infra.addons.ml.copier import copy_script
 from mlops_infra.addons.ml.garage import _settings
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.ml.site_stores import login_findings
-from mlops_infra.client.pod.snapshot import Snapshot, list_name, packs_name
 from mlops_infra.core import Secret
 from mlops_infra.core.left_out import parse_left_out
 from mlops_infra.lab.builds.prebuilt import prebuilt
@@ -40,6 +39,7 @@ from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
+from mlops_infra.pod.snapshot import Snapshot, list_name, packs_name
 from mlops_infra.render import render
 
 pytestmark = pytest.mark.tools

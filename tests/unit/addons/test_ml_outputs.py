@@ -7,8 +7,8 @@ import pytest
 from botocore.exceptions import ClientError
 
 from mlflow_programs import RUN, MemoryS3, imported
-from mlops_infra.client.pod.snapshot import FILE, FOLDER, LINK, Entry, Piece, Snapshot, Stored
-from mlops_infra.client.pod.tracking import own_name, stored_name
+from mlops_infra.pod.snapshot import FILE, FOLDER, LINK, Entry, Piece, Snapshot, Stored
+from mlops_infra.pod.tracking import own_name, stored_name
 
 EMPTY = Entry(FILE, 0o644, 0)
 

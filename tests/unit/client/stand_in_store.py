@@ -6,18 +6,18 @@ from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
 
-from mlops_infra.client.pod.budget import DEFAULT_LIMIT
-from mlops_infra.client.pod.ignore import Ignored
-from mlops_infra.client.pod.notes import Origin
-from mlops_infra.client.pod.results import Results
-from mlops_infra.client.pod.resume import restore_run, watch_after
-from mlops_infra.client.pod.saver import Saver
-from mlops_infra.client.pod.scan import Scanner
-from mlops_infra.client.pod.snapshot import Snapshot
-from mlops_infra.client.pod.spool import UNSAVED, Spool
-from mlops_infra.client.pod.tracking import Tracking
-from mlops_infra.client.pod.watch import Ending
-from mlops_infra.client.pod.web import RequestError
+from mlops_infra.pod.budget import DEFAULT_LIMIT
+from mlops_infra.pod.ignore import Ignored
+from mlops_infra.pod.notes import Origin
+from mlops_infra.pod.results import Results
+from mlops_infra.pod.resume import restore_run, watch_after
+from mlops_infra.pod.saver import Saver
+from mlops_infra.pod.scan import Scanner
+from mlops_infra.pod.snapshot import Snapshot
+from mlops_infra.pod.spool import UNSAVED, Spool
+from mlops_infra.pod.tracking import Tracking
+from mlops_infra.pod.watch import Ending
+from mlops_infra.pod.web import RequestError
 
 RUN = "a" * 32
 ARTIFACTS = f"1/{RUN}/artifacts"

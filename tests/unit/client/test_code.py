@@ -12,10 +12,10 @@ from stand_in_store import contents
 
 from mlops_infra.client import tree_files
 from mlops_infra.client.code import Code
-from mlops_infra.client.pod.restore import fetch_code
-from mlops_infra.client.pod.snapshot import FormatError
 from mlops_infra.client.tree import read_tree
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.restore import fetch_code
+from mlops_infra.pod.snapshot import FormatError
 
 
 @pytest.fixture

@@ -5,12 +5,12 @@ from threading import Event
 import pytest
 
 from mlops_infra.client.options import data_sets
-from mlops_infra.client.pod import data
-from mlops_infra.client.pod.job import RunError
-from mlops_infra.client.pod.s3 import Entry
-from mlops_infra.client.pod.source import Source
-from mlops_infra.client.pod.web import RequestError
 from mlops_infra.errors import UsageError
+from mlops_infra.pod import data
+from mlops_infra.pod.job import RunError
+from mlops_infra.pod.s3 import Entry
+from mlops_infra.pod.source import Source
+from mlops_infra.pod.web import RequestError
 
 
 class StandInBucket(dict):

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mlops_infra.client.pod.gateway import Gateway, Handler, Proxy, Status, WebServer
+from mlops_infra.pod.gateway import Gateway, Handler, Proxy, Status, WebServer
 
 KEY = {"Authorization": "Bearer key"}
 

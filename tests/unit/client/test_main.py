@@ -8,7 +8,7 @@ import pytest
 
 from mlops_infra.client import options
 from mlops_infra.client.main import run
-from mlops_infra.client.pod.web import RequestError
+from mlops_infra.pod.web import RequestError
 
 
 @pytest.mark.parametrize(

@@ -10,10 +10,10 @@ from threading import Thread
 
 import pytest
 
-from mlops_infra.client.pod import log
-from mlops_infra.client.pod.environment import check_driver, shared_part
-from mlops_infra.client.pod.job import RunError, refuse_another_eviction
-from mlops_infra.client.pod.release import is_bad, refuses_callers
+from mlops_infra.pod import log
+from mlops_infra.pod.environment import check_driver, shared_part
+from mlops_infra.pod.job import RunError, refuse_another_eviction
+from mlops_infra.pod.release import is_bad, refuses_callers
 
 
 @pytest.mark.parametrize("file", sorted(Path(log.__file__).parent.glob("*.py")), ids=lambda file: file.name)

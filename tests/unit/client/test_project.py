@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.client.pod import environment
-from mlops_infra.client.pod.job import RunError
 from mlops_infra.client.project import dependencies, own_experiment, python_named
 from mlops_infra.client.tree import Tree
 from mlops_infra.errors import ConfigError
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
+from mlops_infra.pod import environment
+from mlops_infra.pod.job import RunError
 
 TOML, LIST, URL = "pyproject.toml", "requirements.txt", "https://example.org/simple"
 NAMED = '[project]\nname = "my-app"\nversion = "1"\n'

@@ -9,10 +9,10 @@ import pytest
 from stand_in_store import ARTIFACTS, AWAY, Pod, contents
 
 from mlops_infra.client.code import Code
-from mlops_infra.client.pod.web import RequestError
 from mlops_infra.client.pull import pull
 from mlops_infra.client.tree import read_tree
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.web import RequestError
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 

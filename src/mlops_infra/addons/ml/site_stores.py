@@ -14,9 +14,9 @@ from urllib.parse import quote, urlsplit
 import pg8000.native
 
 from mlops_infra.addons.ml.shared import Stores
-from mlops_infra.client.pod.s3 import signed
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.pod.s3 import signed
 
 __all__ = ["login_findings"]
 

@@ -30,7 +30,7 @@ auth_cache_ttl_seconds = 5
 def server_programs() -> dict[str, str]:
     """The modules in MLflow's pods, by file name. They read snapshots with the code that writes them."""
     files = {f"{module}.py": text for module, text in plain_templates("ml", ".py").items()}
-    return files | {"snapshot.py": resources.files("mlops_infra").joinpath("client/pod/snapshot.py").read_text("utf-8")}
+    return files | {"snapshot.py": resources.files("mlops_infra").joinpath("pod/snapshot.py").read_text("utf-8")}
 
 
 def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:

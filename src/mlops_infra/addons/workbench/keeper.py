@@ -1,4 +1,4 @@
-"""The node keeper: a pod on each node with caches. Its program is client/pod/node_keeper.py."""
+"""The node keeper: a pod on each node with caches. Its program is pod/node_keeper.py."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
+from mlops_infra.pod import shipping
 
 __all__ = ["NODE_KEEPER", "TRACKING_URI", "UNSAVED_RULE", "node_keeper_objects"]
 
@@ -25,6 +26,7 @@ UNSAVED_RULE = {
     "verbs": ["get", "patch"],
 }
 """The right to note which results wait on a node."""
+_PROGRAM = "mlops_infra.pod.node_keeper"
 
 
 class _Folder(NamedTuple):
@@ -33,9 +35,6 @@ class _Folder(NamedTuple):
 
 
 def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
-    # Most commands load this module, and would pay for the client's HTTP modules.
-    from mlops_infra.client.objects import own_program, programs
-
     cluster = stores.cluster
     caches = {name: _Folder(f"{CACHE}/{name}", f"/caches/{name}") for name in cluster.user_namespaces}
     reports = _Folder(REPORTS, "/reports")
@@ -44,14 +43,16 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         "cache_size": size_of(cluster.workbench.cache_size),
         "reports": reports.inside,
     }
-    files = programs()["data"] | {"settings.json": json.dumps(settings, indent=1)}
+    programs = shipping.Programs(_PROGRAM)
+    files = programs.files | {"settings.json": json.dumps(settings, indent=1)}
     logins = {name: json.dumps(_variables(stores, name)) for name in caches}
     # A namespace's name can be too long for that of a volume.
     folders = {"reports": reports} | {f"cache-{digest(name)}": folder for name, folder in caches.items()}
     return manifests(
         "workbench/node-keeper", cluster,
         files=files, logins=logins, mark=stores.derived("config", files, logins)[:16], folders=folders,
-        rules=[UNSAVED_RULE], nodes=_nodes_with_caches(cluster), command=own_program("node_keeper"),
+        rules=[UNSAVED_RULE], nodes=_nodes_with_caches(cluster),
+        command=shipping.command(_PROGRAM), programs=programs.volume("node-keeper"), programs_folder=shipping.FOLDER,
     )  # fmt: skip
 
 

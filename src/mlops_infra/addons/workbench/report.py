@@ -1,4 +1,4 @@
-"""What the node keeper has last measured on a node. client/pod/node_keeper.py writes it."""
+"""What the node keeper has last measured on a node. pod/node_keeper.py writes it."""
 
 from __future__ import annotations
 

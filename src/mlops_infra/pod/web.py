@@ -29,14 +29,14 @@ class RequestError(Exception):
         self.url, self.status, self.message = url, status, message
 
 
-def repeated(request: Callable[[], _Answer], patience: float) -> _Answer:
+def repeated(request: Callable[[], _Answer], retry_seconds: float) -> _Answer:
     """Repeats a request for so many seconds after its first failure, unless the server refuses it."""
     end = 0.0
     while True:
         try:
             return request()
         except RequestError as error:
-            end = end or time.monotonic() + patience
+            end = end or time.monotonic() + retry_seconds
             if (0 < error.status < 500 and error.status != 429) or time.monotonic() >= end:
                 raise
         time.sleep(2)
@@ -44,12 +44,12 @@ def repeated(request: Callable[[], _Answer], patience: float) -> _Answer:
 
 @dataclass
 class Server:
-    """An HTTP server. `patience`: the seconds for which a request is repeated unless the server refuses it."""
+    """An HTTP server. A request is repeated for `retry_seconds`, unless the server refuses it."""
 
     url: str
     authorization: str = field(default="", repr=False)
     ca_file: str | None = None
-    patience: float = 0
+    retry_seconds: float = 0
     uses_proxy: bool = False
 
     def __post_init__(self) -> None:
@@ -69,7 +69,9 @@ class Server:
         self, method: str, path: str, body: bytes | Path | None = None, kind: str = "", to: Path | None = None
     ) -> bytes:
         """Returns the answer, or writes it `to` a file. Raises RequestError."""
-        return repeated(lambda: self._once(method, path, body, kind or "application/octet-stream", to), self.patience)
+        return repeated(
+            lambda: self._once(method, path, body, kind or "application/octet-stream", to), self.retry_seconds
+        )
 
     def get_once(self, path: str) -> bytes:
         """Returns the answer, without a second attempt. Raises RequestError."""

@@ -51,9 +51,9 @@ def log_name(pod: Json) -> str:
 class Tracking:
     """The server that MLflow's own variables name. All methods raise RequestError."""
 
-    def __init__(self, variables: Mapping[str, str], patience: float, *, uses_proxy: bool = False) -> None:
+    def __init__(self, variables: Mapping[str, str], retry_seconds: float, *, uses_proxy: bool = False) -> None:
         url, ca = variables["MLFLOW_TRACKING_URI"], variables.get("MLFLOW_TRACKING_SERVER_CERT_PATH")
-        self.server = Server(url, "", ca, patience, uses_proxy)
+        self.server = Server(url, "", ca, retry_seconds, uses_proxy)
         self._reaches_store = not uses_proxy
         self.log_in(variables)
 

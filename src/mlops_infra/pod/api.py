@@ -36,13 +36,13 @@ def content_type(method: str, body: object) -> str:
 
 
 class Api:
-    """A client for one namespace. It repeats a request for `patience` seconds while the API is away."""
+    """A client for one namespace. It repeats a request for `retry_seconds` while the API is away."""
 
-    def __init__(self, namespace: str, patience: float = 0) -> None:
+    def __init__(self, namespace: str, retry_seconds: float = 0) -> None:
         host = os.environ["KUBERNETES_SERVICE_HOST"]
         address = f"[{host}]" if ":" in host else host
         self.namespace = namespace
-        self.server = Server(f"https://{address}", "", str(_ACCOUNT / "ca.crt"), patience)
+        self.server = Server(f"https://{address}", "", str(_ACCOUNT / "ca.crt"), retry_seconds)
 
     def __call__(self, method: str, what: str, body: object = None, **query: Any) -> Any:
         """Sends a request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist."""

@@ -42,7 +42,7 @@ class Keeping:
 
     def __init__(self, run: Json, job: Job, log: Log) -> None:
         self._run, self._job, self._log, self._has_keeper = run, job, log, run["has_node_keeper"]
-        self._tracking, self._api = Tracking(os.environ, patience=5), Api(job.api.namespace)
+        self._tracking, self._api = Tracking(os.environ, retry_seconds=5), Api(job.api.namespace)
         pod = job.pods()[job.pod_name]
         created = pod["metadata"]["creationTimestamp"]
         own = {"pod": job.pod_name, "node": os.environ["NODE"], "rank": int(job.rank), "submitted": created}
@@ -113,10 +113,10 @@ class Keeping:
     def finish(self, ending: Ending) -> str:
         """Saves the last snapshot and the log, or leaves them in the spool. Returns what is lost, if anything is."""
         self._tracking.log_in(present_login())
-        self._tracking.server.patience = _WITH_KEEPER if self._has_keeper else _WITHOUT_KEEPER
+        self._tracking.server.retry_seconds = _WITH_KEEPER if self._has_keeper else _WITHOUT_KEEPER
         lost = self._finish_results(ending)
         if self._obstacle and self._has_keeper:
-            self._tracking.server.patience = 0
+            self._tracking.server.retry_seconds = 0
             until, node = time_text(time.time() + KEPT_SECONDS), self._spool.origin.node
             self._log.say(
                 f"the last files are not saved yet, because {self._obstacle}. They wait on {node} until {until}, "
@@ -146,7 +146,7 @@ class Keeping:
         if status:
             with suppress(OSError):
                 self._spool.end_file.write_text(json.dumps([status, exit_code]), "ascii")
-        self._api.server.patience = 60
+        self._api.server.retry_seconds = 60
         self._note(self._obstacle, until=time.time() + KEPT_SECONDS)
 
     def _finish_results(self, ending: Ending) -> str:

@@ -16,7 +16,7 @@ if __name__ == "__main__":
     for folder in WORK.iterdir():
         shutil.rmtree(folder, ignore_errors=True)
     path, digest = sys.argv[1:]
-    Tracking(os.environ, patience=120).download(path, archive := WORK / "version.tar.gz")
+    Tracking(os.environ, retry_seconds=120).download(path, archive := WORK / "version.tar.gz")
     if digest_of_file(archive) != digest:
         sys.exit(f"mlops: {path} in the store is not the version that was released. Run `mlops serve` again.")
     with tarfile.open(archive) as files:

@@ -12,9 +12,9 @@ from .web import RequestError
 class Source:
     """A bucket, a folder in it, or one object."""
 
-    def __init__(self, url: str, variables: Mapping[str, str], patience: float) -> None:
+    def __init__(self, url: str, variables: Mapping[str, str], retry_seconds: float) -> None:
         name, _, self._path = url.removeprefix("s3://").partition("/")
-        self.url, self.bucket = url, Bucket(name, variables, patience)
+        self.url, self.bucket = url, Bucket(name, variables, retry_seconds)
 
     def files(self, page: int = 1000) -> Iterator[tuple[str, Entry]]:
         """Each object with its path in the folder. Raises RunError if there is none, or the store refuses."""

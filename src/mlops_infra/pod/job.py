@@ -87,7 +87,7 @@ class Job:
         self.stopping = Event()
         self.peers: list[str] = []
         self.has_predecessors = False
-        self.api = Api(os.environ["NAMESPACE"], patience=60)
+        self.api = Api(os.environ["NAMESPACE"], retry_seconds=60)
 
     def pods(self) -> dict[str, Json]:
         return {

@@ -158,7 +158,7 @@ def save_results(namespace: str, cache: Path) -> None:
     from .rescue import rescue
 
     variables = json.loads((_LOGINS / namespace).read_bytes())
-    rescue(cache, Tracking(variables, patience=0), Api(namespace), os.environ["NODE"], say)
+    rescue(cache, Tracking(variables, retry_seconds=0), Api(namespace), os.environ["NODE"], say)
 
 
 def repeat(name: str, work: Callable[[], None], seconds: float) -> None:
@@ -170,7 +170,7 @@ def repeat(name: str, work: Callable[[], None], seconds: float) -> None:
 
 
 def main() -> None:
-    settings = json.loads(Path(__file__).with_name("settings.json").read_bytes())
+    settings = json.loads(Path("/etc/mlops/settings/settings.json").read_bytes())
     caches = {namespace: Path(folder) for namespace, folder in settings["caches"].items()}
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     signal.signal(signal.SIGIO, signal.SIG_IGN)

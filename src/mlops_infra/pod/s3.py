@@ -53,8 +53,8 @@ def _region(login: Mapping[str, str]) -> str:
 class Bucket:
     """A bucket of the store that the AWS variables name. Each thread keeps a connection. Raises RequestError."""
 
-    def __init__(self, name: str, variables: Mapping[str, str], patience: float) -> None:
-        self._login, self._patience, self._own = dict(variables), patience, threading.local()
+    def __init__(self, name: str, variables: Mapping[str, str], retry_seconds: float) -> None:
+        self._login, self._patience, self._own = dict(variables), retry_seconds, threading.local()
         endpoint = variables.get("AWS_ENDPOINT_URL") or f"https://s3.{_region(variables)}.amazonaws.com"
         self.url = f"{endpoint.rstrip('/')}/{name}"
         self._parts = urlsplit(self.url)

@@ -65,7 +65,7 @@ class Release:
 
     def roll_out(self) -> None:
         # Half a release must not be left unwatched.
-        self.job.api.server.patience = 3600
+        self.job.api.server.retry_seconds = 3600
         running = self.job.api("GET", self.path)
         if running is None or not self._has_this_version(running):
             self._store()

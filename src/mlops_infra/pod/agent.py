@@ -60,7 +60,7 @@ _SYMPTOMS = {
 class Agent:
     def __init__(self, run: Json, program: Program) -> None:
         self.run, self.program, self.job, self.log = run, program, Job(run), Log(CONTROL / "log")
-        self.tracking = Tracking(os.environ, patience=10)
+        self.tracking = Tracking(os.environ, retry_seconds=10)
         has_gpus = bool(run["gpus"]) and run["kind"] != "release"
         self.waiting = Waiting(self.job, self.tracking, self.log.say, has_gpus=has_gpus)
         self.keeping: Keeping | None = None
@@ -182,7 +182,7 @@ class Agent:
             # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
             for path in (self.view / str(number)).glob("*"):
                 remove(path)
-            sets.provide(Source(url, os.environ, patience=60), self.view / str(number))
+            sets.provide(Source(url, os.environ, retry_seconds=60), self.view / str(number))
 
     def start_script(self, prefix: Path | None, first: str, *, is_new: bool) -> str:
         """What the program's container reads before it starts the program."""
@@ -261,7 +261,7 @@ class Agent:
             self.log.say(problem)
         lost = keeping.finish(self.ending()) if keeping else ""
         # If it gave up while the API is away, the Job would run the program again.
-        job.api.server.patience = float("inf")
+        job.api.server.retry_seconds = float("inf")
         if code:
             job.leave_with_peers()
         pod, now = job.pods().get(job.pod_name), job.api("GET", f"jobs/{job.name}")

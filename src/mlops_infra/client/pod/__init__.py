@@ -1,1 +1,0 @@
-"""The programs that `mlops` sends into pods. They need only Python 3.10 and its standard library."""
