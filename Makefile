@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: demo demo-ml test-ml test-init env test test-lab test-vm test-full lint help setup packages docs releases upstream root fit
+.PHONY: demo demo-ml test-ml test-init env test test-lab test-vm test-full test-oldest lint help setup packages docs releases upstream root fit
 export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -26,9 +26,12 @@ INSTALL := $(BIN)/pip install --quiet --disable-pip-version-check --no-compile -
 # nft, keepalived, PostgreSQL, promtool and amtool, shellcheck, zstd, and the PAM library for sudo-rs. With cargo 1.85 (on Debian 12:
 # apt-get install cargo-web) they also run the sudo of Ubuntu 26.04, and with cargo 1.88 test-full runs its coreutils.
 PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash busybox haproxy keepalived gpg gpg-agent iproute2 nftables age postgresql prometheus prometheus-alertmanager restic shellcheck zstd
+ML_PACKAGES := buildah chromium postgresql rsync
 LINTED := src tests bench templates $(filter-out examples/ml-service,$(wildcard examples/*))
 # On all cores. Tests of one file share what they have set up.
 PARALLEL := pytest --numprocesses auto --dist loadfile
+# A lab test that lacks something fails, and says what.
+IN_LAB := pytest --no-skips --durations=10
 RUN := PYTHONPATH=tests python -m
 UNIT := tests/test_*.py tests/unit
 # CI runs each unit test once, so one that is skipped there runs nowhere.
@@ -58,29 +61,35 @@ test: lint  ## Style, types, and the tests that need neither root nor apt: at mo
 	@echo '`make test-lab` runs them.'
 
 # The unit tests are last, because some use the kubeadm, kubectl and etcdctl that the lab builds.
-test-lab: root packages setup $(VENV)/.go  ## The other tests, with one life of a lab platform: about an hour. Needs root.
+test-lab: root packages setup $(VENV)/.go  ## The tests that need root, without those marked `long`: under an hour. Needs root.
 	$(RUN) maintenance.shellcheck
 	$(PARALLEL) -m "not long" tests/shell tests/ssh
-	pytest -m "not long" --durations=10 tests/lab
+	$(IN_LAB) -m "not long" tests/lab
 	$(PARALLEL) $(NO_SKIPS) -m "tools and not long" $(UNIT)
+	@$(RUN) maintenance.oldest
+
+test-oldest: MINUTES ?= 60
+test-oldest: root packages $(VENV)/.go setup  ## The lab and VM tests whose last pass is the oldest, for MINUTES=60. Needs root.
+	$(MAKE) --no-print-directory packages PACKAGES='$(ML_PACKAGES) qemu-system-x86'
+	$(RUN) maintenance.oldest $(MINUTES)
 
 test-vm: root setup  ## The lab and `up` on a Debian guest with its own kernel, in QEMU. Needs root.
 	$(MAKE) --no-print-directory packages PACKAGES=qemu-system-x86
 	python -c 'from mlops_infra.lab.requirements import *; install_missing(print, PROGRAMS | COMPILER)'
-	pytest --durations=10 tests/vm
+	$(IN_LAB) tests/vm
 
 test-ml: root setup $(VENV)/.go  ## The ML services and their examples in the lab: a part of test-full. Needs root.
-	$(MAKE) --no-print-directory packages PACKAGES='buildah chromium postgresql rsync'
-	pytest --durations=10 tests/lab/test_ml*.py
+	$(MAKE) --no-print-directory packages PACKAGES='$(ML_PACKAGES)'
+	$(IN_LAB) tests/lab/test_ml*.py
 
 test-init: root setup $(VENV)/.go  ## The platform that `init --ml` writes, and an ordinary week on it. Needs root.
-	pytest --durations=10 tests/lab/test_init.py
+	$(IN_LAB) tests/lab/test_init.py
 
 test-full: root packages lint $(VENV)/.go  ## All of these with the long matrices: faults, kill points, an upgrade.
 	$(PARALLEL) $(UNIT) tests/shell tests/ssh
 	MLOPS_INFRA_TEST_COREUTILS=0.8.0 $(PARALLEL) tests/shell
 	MLOPS_INFRA_TEST_COREUTILS=0.10.0 $(PARALLEL) tests/shell
-	pytest --durations=25 --ignore-glob='*/test_ml*' --ignore=tests/lab/test_init.py tests/lab
+	$(IN_LAB) --ignore-glob='*/test_ml*' --ignore=tests/lab/test_init.py tests/lab
 	$(MAKE) --no-print-directory test-ml
 	$(MAKE) --no-print-directory test-init
 	$(MAKE) --no-print-directory test-vm

@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
+from passes import Recorder
+
 # Times are measured in bench/, never asserted: a busy machine is no failure.
 settings.register_profile("unhurried", deadline=None)
 settings.load_profile("unhurried")
@@ -18,6 +20,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--no-skips", action="store_true", help="fail the run if a test or a module is skipped")
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.pluginmanager.register(Recorder(config))
+
+
 def pytest_sessionfinish(session: pytest.Session) -> None:
     if not session.config.getoption("--no-skips") or session.exitstatus != pytest.ExitCode.OK:
         return
@@ -25,8 +31,8 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     if not hasattr(session.config, "workerinput") and reporter.stats.get("skipped"):
         session.exitstatus = pytest.ExitCode.TESTS_FAILED
         reporter.write_line(
-            "\nFAILED: tests were skipped, so they run nowhere. Mark a unit test `tools` if it needs root or more than"
-            " a stock Debian, and add its package to PACKAGES in the Makefile.",
+            "\nFAILED: tests were skipped, so they run nowhere. Give a lab test what its reason names. Mark a unit test"
+            " `tools` if it needs root or more than a stock Debian, and add its package to PACKAGES in the Makefile.",
             red=True,
         )
 

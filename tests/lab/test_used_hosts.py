@@ -19,7 +19,7 @@ from mlops_infra.mirror.apt_repository import packages_index
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.debian import closure
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400), pytest.mark.usefixtures("can_have_a_lab")]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.usefixtures("can_have_a_lab")]
 
 PACKAGES = ("docker.io", "ntpsec", "ufw", "firewalld")
 MIRROR = f"http://10.110.190.1:{APT_PORT}"
@@ -120,7 +120,6 @@ def test_used_hosts_are_refused_before_anything_is_written_and_accepted_after_th
         assert ("master-1", "packages:time") not in lab.changes(lab.json("plan", rc=2))
 
 
-@pytest.mark.long
 def test_a_platform_lives_on_used_hosts(tmp_path: Path) -> None:
     with used_lab(tmp_path, CONFIG + SECOND_MASTER + SMALL) as lab:
         for host in ("lb-1", "master-1", "master-2"):
