@@ -6,11 +6,26 @@ import sys
 from pathlib import Path
 
 import pytest
-from failure_site import configure
-from ml_site import EXAMPLES, HOSTS, User, ml_platform, program_on_path, up
+from failure_site import configure, vault
+from ml_site import EXAMPLES, HOSTS, LB, User, ml_platform, program_on_path, up, wait_until_healthy
 from workbench_site import Member, serves_wine
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
+
+SHOP = """
+    import os
+    from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_response(200)
+            self.send_header("Content-Length", "3")
+            self.end_headers()
+            self.wfile.write(os.environ["VERSION"].encode())
+
+    ThreadingHTTPServer(("", 8000), Handler).serve_forever()
+"""
 
 
 @pytest.fixture(scope="module")
@@ -20,6 +35,9 @@ def lab(tmp_path_factory, can_have_a_lab):
     with ml_platform(
         tmp_path_factory.mktemp("ml"), hosts={"workers": workers}, workbench={"enabled": True}, **changes
     ) as made:
+        configure(made.config, backup={"copies": [vault(made.on, address=LB)], "volumes": {"enabled": True}})
+        made("lab", "up", "--yes", timeout=900)  # the mirror gets rclone
+        up(made)
         yield made
 
 
@@ -71,6 +89,39 @@ def test_a_members_results_are_kept_and_continued(lab):
     second = sam.json("run", "--resume", first)["id"]
     (file,) = sam.json("pull", second)["files"]
     assert file == f"outputs/{second}/runs/steps" and (sam.folder / file).read_text() == "step\nstep\n"
+
+
+def test_a_second_version_takes_over_by_canary_and_is_rolled_back(lab):
+    ada = Member.logged_in(lab, "ada")
+    ada.write("shop.py", SHOP)
+    options = ("--name=shop", "--port=8000", "--replicas=1", "--max-replicas=1", "--cpus=0.05", "--canary=20s")
+    ada("serve", *options, "-e", "VERSION=one", "--", "python", "shop.py")
+    with ada.traffic("shop") as answers:
+        assert (
+            "the canary has answered" in ada("serve", *options, "-e", "VERSION=two", "--", "python", "shop.py").stdout
+        )
+        assert ada.call("shop", body=[1]) == (200, "two")
+        ada("rollback", "shop")
+    assert answers.keys() == {"200 one", "200 two"} and ada.call("shop", body=[1]) == (200, "one")
+    ada("stop", "shop", "--yes")
+
+
+def test_a_backup_names_the_keys_that_no_file_can_have_and_brings_back_all_else(lab, tmp_path):
+    user, sam = User.granted(lab, "bea"), Member.logged_in(lab, "sam", "operator", "--team", "speech")
+    run = sam.json("run", "--cpus=0.1", "sh", "-c", "echo kept >outputs/model")["id"]
+    saved, later = tmp_path / "saved.json", tmp_path / "later.json"
+    saved.write_text(json.dumps(user.does("write", "a/b")))
+    for key in ("a", "a//b"):
+        user.does("put_object", key)
+    backup = lab.run("--lab", "backup", "volumes")
+    assert backup.returncode == 3 and "a//b" in backup.stdout + backup.stderr, backup
+    later.write_text(json.dumps(user.does("write", "later")))
+    restored = lab.run("--lab", "ml", "restore", "--yes", timeout=1500)
+    assert restored.returncode == 0 and "a//b" in restored.stdout + restored.stderr, restored
+    wait_until_healthy(lab)
+    assert user.does("lost", saved) == [] and user.does("lost", later) == json.loads(later.read_text())
+    (file,) = sam.json("pull", run)["files"]
+    assert (sam.folder / file).read_text() == "kept\n"
 
 
 @pytest.mark.parametrize(("store_dies", "outcome"), [(False, "whole"), (True, "broken off")])

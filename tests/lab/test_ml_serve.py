@@ -2,14 +2,11 @@
 
 import json
 import shutil
-import subprocess
-import sys
-from contextlib import contextmanager
 
 import pytest
-from ml_site import DOMAIN, EXAMPLES, ml_platform, series
+from ml_site import EXAMPLES, ml_platform, series
 from platform_lab import wait_for
-from workbench_site import CALLER, Member
+from workbench_site import Member
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -56,14 +53,6 @@ def release(member, version, *options, rc=0):
     return member.json("serve", *words, "--", "uvicorn", "shop:app", rc=rc)
 
 
-@contextmanager
-def traffic(member):
-    script, answers = f'eval "$(mlops env)"; KEY=$(mlops key shop) exec {sys.executable} {CALLER} shop.{DOMAIN}', {}
-    with member.start("bash", "-c", script, stdin=subprocess.PIPE) as caller:
-        yield answers
-        answers |= json.loads(caller.communicate()[0])
-
-
 def test_an_endpoint_needs_its_key_streams_and_is_watched(lab, ada):
     assert ada.call("shop", key="wrong")[0] == ada.call("shop", key="")[0] == 401
     assert ada.call("shop", "/endless --max-time 5") == (200, "word")
@@ -76,7 +65,7 @@ def test_an_endpoint_needs_its_key_streams_and_is_watched(lab, ada):
 
 
 def test_bad_versions_are_turned_down_without_the_laptop(ada):
-    with traffic(ada) as answers:
+    with ada.traffic("shop") as answers:
         assert "has ended with 1" in release(ada, "broken", rc=1)["reason"]
         id_ = release(ada, "bad", "--detach")["id"]
         wait_for(lambda: ada.listed(id_)["state"] == "failed", 300, 5)
@@ -85,7 +74,7 @@ def test_bad_versions_are_turned_down_without_the_laptop(ada):
 
 
 def test_a_good_version_takes_over_and_is_rolled_back_with_no_failed_request(ada):
-    with traffic(ada) as answers:
+    with ada.traffic("shop") as answers:
         release(ada, "two")
         assert ada.call("shop") == (200, "two")
         ada("rollback", "shop")

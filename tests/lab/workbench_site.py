@@ -4,6 +4,7 @@ import json
 import subprocess
 import sys
 import textwrap
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import mkdtemp
@@ -99,6 +100,15 @@ class Member:
             f"curl -s --cacert $AWS_CA_BUNDLE -w %{{http_code}} {login} {data} https://{name}.{DOMAIN}{path}", rc=None
         )
         return int(text[-3:]), text[:-3]
+
+    @contextmanager
+    def traffic(self, name):
+        """Calls an endpoint all the time. Afterwards the dictionary says how often each answer came."""
+        script = f'eval "$(mlops env)"; KEY=$(mlops key {name}) exec {sys.executable} {CALLER} {name}.{DOMAIN}'
+        answers = {}
+        with self.start("bash", "-c", script, stdin=subprocess.PIPE) as caller:
+            yield answers
+            answers |= json.loads(caller.communicate()[0])
 
 
 def serves_wine(lab):
