@@ -6,11 +6,14 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from ml_site import ml_platform
 from platform_lab import UPGRADES, PlatformLab, verbose_sshd
 from small_lab import SmallLab
+from workbench_site import WITH_GPUS, Member
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -105,6 +108,31 @@ def minimal(lab: PlatformLab) -> Iterator[PlatformLab]:
     verbose_sshd(lab)
 
 
+@pytest.fixture(scope="session")
+def workbench(tmp_path_factory: pytest.TempPathFactory, can_have_a_lab: None) -> Iterator[PlatformLab]:
+    """A platform with the ML services and two GPU workers, for all tests of `mlops` that leave cluster.yaml alone."""
+    changes = {
+        "hosts": {"workers": WITH_GPUS},
+        "kubelet": {"config": {"evictionPressureTransitionPeriod": "30s"}},
+        "monitoring": {"enabled": False},
+        "workbench": {"enabled": True},
+    }
+    with ml_platform(tmp_path_factory.mktemp("workbench"), **changes) as lab:
+        yield lab
+
+
+@pytest.fixture(scope="session")
+def operator_of_workbench(workbench: PlatformLab) -> Member:
+    return Member.logged_in(workbench, "ada")
+
+
+@pytest.fixture
+def ada(operator_of_workbench: Member, tmp_path: Path) -> Iterator[Member]:
+    """An operator on `workbench` with an empty project. Her runs are deleted after the test."""
+    yield replace(operator_of_workbench, folder=tmp_path)
+    operator_of_workbench.lab.kubectl("-n apps delete jobs -l mlops/id")
+
+
 _unbuilt: list[str] = []
 """The error of a failed installation. Other test modules report it at once instead of trying again."""
 
@@ -133,5 +161,12 @@ ORDER = {"test_lab_hosts.py": 0, "test_ml_one_worker.py": 0, "test_platform.py":
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Sorts the tests: those that need bare hosts come first."""
-    items.sort(key=lambda item: ORDER.get(item.path.name, 2) if item.path.parent == HERE else -1)
+    """Sorts the tests. Those that need bare hosts come first, and `workbench` last, because it stays until the end."""
+    on_workbench = {item.path for item in items if "workbench" in getattr(item, "fixturenames", ())}
+
+    def place(item: pytest.Item) -> int:
+        if item.path.parent != HERE:
+            return -1
+        return 3 if item.path in on_workbench else ORDER.get(item.path.name, 2)
+
+    items.sort(key=place)

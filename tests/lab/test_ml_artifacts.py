@@ -9,7 +9,7 @@ from pathlib import Path
 from unittest.mock import ANY
 
 import pytest
-from ml_site import User, install, ml_platform
+from ml_site import User, install
 
 from mlops_infra.pod.snapshot import PACK_SIZE
 
@@ -27,9 +27,8 @@ MODEL = {"MLmodel": digest(b"flavors: {}\n"), "weights": digest(LARGE)}
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory):
-    with ml_platform(tmp_path_factory.mktemp("artifacts")) as built:
-        yield built
+def lab(workbench):
+    return workbench
 
 
 @pytest.fixture(scope="module")

@@ -1,12 +1,10 @@
 """A run fills the cache of its node. The node and the object store recover without anybody's help."""
 
 import json
-from dataclasses import replace
 
 import pytest
-from ml_site import keeper, ml_platform, wait_until_healthy
+from ml_site import keeper, wait_until_healthy
 from platform_lab import wait_for
-from workbench_site import Member
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -39,45 +37,29 @@ UPLOADS = """
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory, can_have_a_lab):
-    changes = {"monitoring": {"enabled": False}, "kubelet": {"config": {"evictionPressureTransitionPeriod": "30s"}}}
-    with ml_platform(tmp_path_factory.mktemp("caches"), workbench={"enabled": True}, **changes) as made:
-        if "/dev/loop" not in made.on("worker-1", "df /var/lib/kubelet"):
-            pytest.skip("the hosts have no disks of their own, and a run would fill that of this machine")
-        yield made
-
-
-@pytest.fixture(scope="module")
-def member(lab):
-    return Member.logged_in(lab, "ada")
-
-
-@pytest.fixture
-def ada(member, tmp_path):
-    made = replace(member, folder=tmp_path)
-    made.write("download.py", DOWNLOADS)
-    made.write("upload.py", UPLOADS)
-    return made
+def lab(workbench):
+    if "/dev/loop" not in workbench.on("worker-1", "df /var/lib/kubelet"):
+        pytest.skip("the hosts have no disks of their own, and a run would fill that of this machine")
+    return workbench
 
 
 @pytest.fixture
 def download(lab, ada):
     """Starts a run that leaves this part of its disk free. Returns its pod and its node."""
-    started = []
+    ada.write("download.py", DOWNLOADS)
 
     def start(free):
-        started.append(ada("run", "--detach", "python", "download.py", str(free)).stdout.strip())
-        pods = f"-n apps get pods -l mlops/id={started[-1]}"
+        id_ = ada("run", "--detach", "python", "download.py", str(free)).stdout.strip()
+        pods = f"-n apps get pods -l mlops/id={id_}"
         wait_for(lambda: lab.kubectl(f"{pods} -o jsonpath={{..spec.nodeName}}"))
         pod = json.loads(lab.kubectl(f"{pods} -o json"))["items"][0]
         return pod["metadata"]["name"], pod["spec"]["nodeName"]
 
-    yield start
-    for id_ in started:
-        lab.kubectl(f"-n apps delete jobs -l mlops/id={id_}")
+    return start
 
 
 def takes_uploads(ada):
+    ada.write("upload.py", UPLOADS)
     return ada.shell("python upload.py") == "200"
 
 
@@ -119,3 +101,19 @@ def test_a_node_under_disk_pressure_recovers(lab, ada, download):
     wait_until_healthy(lab, 600)
     wait_for(lambda: takes_uploads(ada), 180, 3)
     assert keepers() == before and ada("run", "echo", "again").stdout == "again\n"
+
+
+def test_a_run_that_is_evicted_for_the_fault_of_another_goes_on(lab, ada):
+    script = "if [ -e runs/step ]; then echo again; else mkdir runs; echo 1 >runs/step; echo ready; sleep 900; fi"
+    id_ = ada.json("run", "--detach", "sh", "-c", script)["id"]
+    wait_for(lambda: ada.json("pull", id_, "--overwrite")["files"], 120, 3)
+    (node,) = ada.nodes_of(f"mlops/id={id_}")
+    # The kubelet evicts by priority, and then by use. So other pods without a priority may go before this one.
+    leave_a_twelfth = "df -B1 --output=avail,size /var/lib/kubelet | awk 'NR == 2 {printf \"%.0f\", $1 - $2 / 12}'"
+    lab.on(node, f'fallocate -l "$({leave_a_twelfth})" /var/lib/kubelet/filler')
+    try:
+        wait_for(lambda: "Evicted" in lab.kubectl(f"-n apps get pods -l mlops/id={id_} -o json"), 600, 2)
+    finally:
+        lab.on(node, "rm /var/lib/kubelet/filler")
+    assert "again\n" in ada("logs", "-f", id_).stdout
+    wait_until_healthy(lab, 600)

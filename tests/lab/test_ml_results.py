@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 from conda_image import stand_in
-from ml_site import WORKERS, ml_platform, wait_until_healthy
+from ml_site import WORKERS, wait_until_healthy
 from platform_lab import wait_for
-from workbench_site import WITH_GPUS, Member
+from workbench_site import Member
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -21,21 +21,8 @@ ON_CUE = "echo ready; until [ -e /tmp/go ]; do sleep 0.2; done; mkdir runs; head
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory, can_have_a_lab):
-    changes = {"hosts": {"workers": WITH_GPUS}, "monitoring": {"enabled": False}}
-    with ml_platform(tmp_path_factory.mktemp("results"), workbench={"enabled": True}, **changes) as made:
-        yield made
-
-
-@pytest.fixture(scope="module")
-def member(lab):
-    return Member.logged_in(lab, "ada")
-
-
-@pytest.fixture
-def ada(member, tmp_path):
-    yield replace(member, folder=tmp_path)
-    member.lab.kubectl("-n apps delete jobs -l mlops/id")
+def lab(workbench):
+    return workbench
 
 
 def started(member, *words):

@@ -7,13 +7,12 @@ import re
 import shutil
 import signal
 import sys
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from ml_site import User, install, ml_platform, wait_until_healthy
+from ml_site import User, install, wait_until_healthy
 from platform_lab import wait_for
-from workbench_site import WITH_GPUS, Member
+from workbench_site import Member
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -30,21 +29,8 @@ COUNTS = """
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory, can_have_a_lab):
-    changes = {"hosts": {"workers": WITH_GPUS}, "monitoring": {"enabled": False}}
-    with ml_platform(tmp_path_factory.mktemp("run"), workbench={"enabled": True}, **changes) as made:
-        yield made
-
-
-@pytest.fixture(scope="module")
-def member(lab):
-    return Member.logged_in(lab, "ada")
-
-
-@pytest.fixture
-def ada(member, tmp_path):
-    yield replace(member, folder=tmp_path)
-    member.lab.kubectl("-n apps delete jobs -l mlops/id")
+def lab(workbench):
+    return workbench
 
 
 def test_a_failed_run_keeps_its_log_and_outputs_after_its_pod(lab, ada):
