@@ -139,6 +139,17 @@ def test_a_job_that_a_backup_brings_back_does_not_run_again(lab, ada):
     lab.kubectl(f"-n apps wait --for=condition=Complete job/run-{id_} --timeout=60s")
 
 
+def test_the_example_of_the_python_api(ada):
+    page = Path(__file__).parents[2] / "docs/reference/python-client.md"
+    ada.write("example.py", re.search(r"```python\n(.*?)```", page.read_text(), re.DOTALL)[1])
+    ada.write("train.py", "import os; print('trained'); open('outputs/model', 'w').write(os.environ['EPOCHS'])")
+    try:
+        said = ada.run(sys.executable, "example.py").stdout
+        assert "trained\n" in said and "https://shop." in said and ada.call("shop", "/outputs/model") == (200, "3")
+    finally:
+        ada("stop", "shop", "--yes", rc=None)
+
+
 def test_a_failing_rank_ends_the_others(ada):
     ada("run", "--nodes", "2", "sh", "-c", "[ $RANK = 0 ] && exec sleep 600; exit 9", rc=9, timeout=120)
 

@@ -149,7 +149,7 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
 
 def _add_project(wheels: Wheels, project: Path, python: str) -> None:
     """Resolves as a pod does: in a copy of the files that `mlops run` sends."""
-    from mlops_infra.client import notebook, serve
+    from mlops_infra.client import notebook, releases
     from mlops_infra.client.code import Code
     from mlops_infra.client.project import dependencies, python_named
     from mlops_infra.client.tree import read_tree
@@ -160,24 +160,24 @@ def _add_project(wheels: Wheels, project: Path, python: str) -> None:
     tree = read_tree(project if project.is_dir() else project.parent)
     needs, named = dependencies(tree, [] if project.is_dir() else [project.name])
     wheels = replace(wheels, python=python or python_named(named, str(project)))
-    if not (needs["source"] or needs["packages"]):
+    if not (needs.source or needs.packages):
         wheels.say(f"{project} names no dependencies; if a script has them in its header, give its path")
     with tempfile.TemporaryDirectory() as work:
         code = Path(work, tree.root.name)
         Code(tree).write_to(code)
-        (folder := code / needs["folder"]).mkdir(parents=True, exist_ok=True)
+        (folder := code / needs.folder).mkdir(parents=True, exist_ok=True)
         try:
             locked = resolve(needs, code, *wheels.options, program=wheels.uv)
         except RunError as error:
             brief, remedy = f"could not resolve {project}", "correct its dependencies, or the settings of the index"
-            raise MirrorError(brief, details=error.args[0], remedy=remedy) from error
+            raise MirrorError(brief, details=error.problem, remedy=remedy) from error
         wheels.add(locked.splitlines(), folder, "--no-deps")
         # A model that mlflow-skinny has logged asks for all of mlflow.
         whole = [("serve", (f"mlflow=={one}",)) for one in re.findall(r"mlflow-skinny==(\S+)", locked)]
-        for command, more in (("serve", serve.SERVER_PACKAGES), *whole, ("notebook", notebook.PACKAGES)):
+        for command, more in (("serve", releases.SERVER_PACKAGES), *whole, ("notebook", notebook.PACKAGES)):
             # Other versions than those of the run are the second choice.
             for pins in (shared_part(locked).splitlines(), []):
-                wider = needs | {"packages": [*needs["packages"], *pins, *more]}
+                wider = replace(needs, packages=[*needs.packages, *pins, *more])
                 with suppress(RunError):
                     lines = resolve(wider, code, *wheels.options, program=wheels.uv).splitlines()
                     wheels.add(lines, folder, "--no-deps")

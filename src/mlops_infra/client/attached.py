@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import sys
 import webbrowser
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from datetime import UTC, datetime, timedelta
 from socket import socket
 
 from mlops_infra.client.follow import Follower
 from mlops_infra.client.notebook import Forward
-from mlops_infra.client.runs import Run, stop
-from mlops_infra.client.saved import Kept
+from mlops_infra.client.runs import Run, stop, wait_until_saved
+from mlops_infra.client.saved import Kept, after_stop, final_state
 from mlops_infra.client.screen import Screen
 from mlops_infra.client.session import Session
 from mlops_infra.errors import ExitCode, InfraError
@@ -24,27 +24,39 @@ from mlops_infra.ui.errors import show
 def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = lambda: None) -> Run:
     """Follows a run to its end. After Ctrl-C it asks whether to stop it, and raises KeyboardInterrupt."""
     try:
-        for run in follower.steps():
-            each_step()
-            if "cannot be pulled" in run.reason and not run.has_ended and _is_final(run.reason):
-                stop(follower.session, run)
-                remedy = "Correct --image, or choose a --python whose image the platform can pull."
-                raise InfraError(f"{run.id} was stopped: {run.reason}", remedy=remedy)
+        with follower:
+            for run in follower.steps():
+                each_step()
+                if run.cannot_get_its_image:
+                    stop(follower.session, run)
+                    remedy = "Correct --image, or choose a --python whose image the platform can pull."
+                    raise InfraError(f"{run.id} was stopped: {run.reason}", remedy=remedy)
     except KeyboardInterrupt:
-        follower.close()
-        run = follower.run
-        if not run.has_ended and screen.can_ask and screen.agrees(f"Stop {run.id}? If not, it goes on without you."):
-            stop(follower.session, run)
-            screen.say(f"{run.id} is stopped. What it has saved: mlops pull {run.id}")
-        elif not run.has_ended:
-            screen.say(_how_to_return(run))
+        if not follower.run.has_ended:
+            _offer_to_stop(follower.session, screen, follower.run)
         raise
-    follower.close()
     return follower.run
 
 
-def _is_final(reason: str) -> bool:
-    return any(words in reason for words in ("not found", "invalid reference", "denied"))
+def _offer_to_stop(session: Session, screen: Screen, run: Run) -> None:
+    if not (screen.can_ask and screen.agrees(f"Stop {run.id}? If not, it goes on without you.")):
+        screen.say(_how_to_return(run))
+        return
+    stopped = stop(session, run)
+    screen.say(f"{run.id} is stopped, and saves its last files also if you press Ctrl-C again")
+    wait_until_saved(session, [stopped], screen.say)
+    report_stopped(session, screen, [stopped])
+
+
+def report_stopped(session: Session, screen: Screen, runs: Sequence[Run]) -> int:
+    """Says what each of these stopped runs has kept or lost. Returns the exit code."""
+    code = 0
+    for run in runs:
+        summary, problem = after_stop(session, run)
+        if summary:
+            screen.say(summary)
+        code = screen.warn(problem) or code
+    return code
 
 
 def _how_to_return(run: Run) -> str:
@@ -53,11 +65,11 @@ def _how_to_return(run: Run) -> str:
 
 
 def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> None:
+    """Says that a run has started, and where MLflow shows it."""
     page = f"{session.tracking.server.url}/#/experiments/{run.experiment_id}/runs/{run.run}"
     screen.say(f"{run.kind} {run.id}, in MLflow at\n{page}")
-    if run.kind != "release" and datetime.fromisoformat(expires := session.login.expires) < datetime.now(
-        UTC
-    ) + timedelta(days=7):
+    expires = session.login.expires
+    if run.kind != "release" and datetime.fromisoformat(expires) < datetime.now(UTC) + timedelta(days=7):
         when = f"{expires[:10]} at {expires[11:16]} UTC"
         screen.say(f"your grant expires on {when}; `mlops login` with a new one hands that to your runs")
     if detach:
@@ -67,12 +79,7 @@ def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> Non
 
 def conclude(session: Session, screen: Screen, run: Run) -> int:
     """Says how a run has ended, and returns its exit code."""
-    kept = None
-    # The run's own result counts also if MLflow is away by now.
-    with suppress(RequestError):
-        kept = Kept.of(session, run) if run.kind != "release" else None
-    if kept and (loss := kept.loss()) and not run.reason and run.state == "finished":
-        run = replace(run, state="failed", exit_code=1, reason=f"Not all results were saved: {loss}.")
+    run, kept = final_state(session, run)
     screen.answer(asdict(run))
     if run.reason:
         show(InfraError(f"{run.id} has failed. {run.reason.splitlines()[0]}", remedy=run.remedy), err=sys.stderr)
@@ -102,7 +109,8 @@ def open_notebook(session: Session, screen: Screen, run: Run, listener: socket, 
 
     def open_once() -> None:
         nonlocal is_open
-        if not is_open and (is_open := forward.is_ready()):
+        if not is_open and forward.is_ready():
+            is_open = True
             screen.answer({**asdict(follower.run), "url": forward.url}, forward.url)
             if browser:
                 webbrowser.open(forward.url)

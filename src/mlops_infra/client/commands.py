@@ -5,14 +5,14 @@ from __future__ import annotations
 import os
 import secrets
 import shlex
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
-from typing import Any
 
 import typer
 
 from mlops_infra.client import options as shared
 from mlops_infra.client import serve_commands
+from mlops_infra.client.run_options import Options, Priority, seconds_of
 from mlops_infra.client.screen import Screen
 from mlops_infra.errors import Declined, InfraError, UsageError
 
@@ -38,14 +38,15 @@ def login(
     from mlops_infra.client.session import Session
     from mlops_infra.client.submit import renew_logins
 
-    done, screen = log_in(file, namespace, ca, lambda new: Session(new).verified()), Screen(as_json=as_json)
+    screen = Screen(as_json=as_json)
+    grant = log_in(file, namespace, ca, lambda new: Session(new).verified())
     try:
-        if renewed := renew_logins(Session(done)):
+        if renewed := renew_logins(Session(grant)):
             screen.say(f"your runs save with this grant from now on: {', '.join(renewed)}")
     except InfraError as error:
         screen.say(f"your runs keep their earlier grant. {error.brief}")
-    text = f"{done.person} is logged in to {done.platform}, namespace {done.namespace}, until {done.expires[:10]}."
-    screen.answer({key: value for key, value in asdict(done).items() if key != "variables"}, text)
+    text = f"{grant.person} is logged in to {grant.platform}, namespace {grant.namespace}, until {grant.expires[:10]}."
+    screen.answer({key: value for key, value in asdict(grant).items() if key != "variables"}, text)
 
 
 @app.command()
@@ -77,7 +78,7 @@ def run(
         None, "--nodes", min=1, metavar="N", help="Copies that start together, for torchrun."
     ),
     time: str | None = shared.TIME,
-    priority: shared.Priority | None = shared.PRIORITY,
+    priority: Priority | None = shared.PRIORITY,
     data: list[str] = shared.DATA,
     env: list[str] = shared.ENV,
     secret: list[str] = shared.SECRET,
@@ -102,47 +103,26 @@ def run(
 
     Example:  mlops run --gpus 1 -- python train.py --epochs 3
     """
-    sizes: dict[str, Any] = shared.sizes(gpus, cpus, memory, time, priority) | ({"nodes": nodes} if nodes else {})
-    sizes |= shared.save_limit(save_limit)
-    around = shared.surroundings(env, secret, image, python, packages)
-    around["data"] = shared.data_sets(data)
-    is_changed = packages or experiment or any(around.values())
-    if again and resume:
-        raise UsageError("--again and --resume exclude each other", remedy=f"To go on: mlops run --resume {resume}")
-    if again and (command or is_changed):
-        raise UsageError(
-            "--again repeats a run as it was", remedy="Change only its GPUs, CPUs, memory, nodes, time or priority."
-        )
-    if resume and is_changed and not command:
-        remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority, or give the command too."
-        raise UsageError("--resume without a command goes on with the run as it was", remedy=remedy)
-    if command and command[0].endswith(".py") and "/" not in command[0] and Path(command[0]).is_file():
-        raise UsageError(f"{command[0]} is no command", remedy=f"Put `python` before it: python {shlex.join(command)}")
-    if not (again or resume or command):
-        raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
+    options = Options(
+        gpus=gpus, cpus=cpus, memory=memory, nodes=nodes, time=time, priority=priority, save_limit=save_limit,
+        data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
+        experiment=experiment,
+    )  # fmt: skip
     from mlops_infra.client.attached import announce, conclude, follow
     from mlops_infra.client.follow import Follower
-    from mlops_infra.client.objects import Recipe
-    from mlops_infra.client.runs import find_run, run_of
-    from mlops_infra.client.submit import Submission
 
-    session, screen = shared.session(), Screen(as_json=as_json)
-    earlier = find_run(session, again or resume) if again or resume else None
-    if earlier and not command:
-        new = Submission.again(session, earlier, sizes, screen.say)
-    else:
-        asked = Recipe(command=command or [], experiment=experiment, **sizes, **around)
-        new = Submission.of_tree(session, asked, packages, screen.say)
-    if earlier and resume:
-        new.resume(earlier, has_own_limit=save_limit is not None)
+    screen = Screen(as_json=as_json)
+    client = shared.client(screen)
     if dry_run:
-        screen.objects(new.draft())
+        screen.objects(client.prepare_run(command or [], options, again=again, resume=resume).draft())
         return 0
-    started, screen.has_ranks = run_of(new.start()), new.recipe.nodes > 1
-    announce(session, screen, started, detach=detach)
-    return (
-        0 if detach else conclude(session, screen, follow(Follower(session, started, screen.log, screen.say), screen))
-    )
+    started = client.run(command or [], options, again=again, resume=resume)
+    announce(client.session, screen, started, detach=detach)
+    if detach:
+        return 0
+    screen.has_ranks = started.nodes > 1
+    ended = follow(Follower(client.session, started, screen.log, screen.say), screen)
+    return conclude(client.session, screen, ended)
 
 
 @app.command()
@@ -153,7 +133,7 @@ def notebook(
     memory: str | None = shared.MEMORY,
     time: str | None = shared.TIME,
     idle: str = typer.Option("1h", "--idle", metavar="SPAN", help="It ends after this time without use."),
-    priority: shared.Priority | None = shared.PRIORITY,
+    priority: Priority | None = shared.PRIORITY,
     data: list[str] = shared.DATA,
     env: list[str] = shared.ENV,
     secret: list[str] = shared.SECRET,
@@ -172,29 +152,29 @@ def notebook(
 
     `mlops pull` brings your changes home.
     """
-    fields = shared.sizes(gpus, cpus, memory, time, priority) | shared.surroundings(
-        env, secret, image, python, packages
-    )
-    fields |= shared.save_limit(save_limit)
-    fields["data"] = shared.data_sets(data)
-    if id_ and (any(fields.values()) or packages or detach or dry_run):
+    options = Options(
+        gpus=gpus, cpus=cpus, memory=memory, time=time, priority=priority, save_limit=save_limit,
+        data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
+        experiment=experiment,
+    )  # fmt: skip
+    if id_ and (any(options.limits().values()) or options.changes_environment or detach or dry_run):
         raise UsageError("A notebook that runs cannot be changed", remedy=f"mlops notebook {id_}")
     from mlops_infra.client.attached import announce, open_notebook
     from mlops_infra.client.notebook import COMMAND, PACKAGES, listen
-    from mlops_infra.client.objects import Recipe
     from mlops_infra.client.runs import find_run, run_of
     from mlops_infra.client.submit import Submission
 
-    fields |= {"idle": shared.seconds_of(idle, "--idle"), "tags": {"mlops.command": "notebook"}}
-    session, screen, listener = shared.session(), Screen(as_json=as_json), listen(port)
+    recipe = options.recipe("notebook", COMMAND)
+    recipe = replace(recipe, idle=seconds_of(idle, "--idle"), tags={"mlops.command": "notebook"})
+    screen = Screen(as_json=as_json)
+    session, listener = shared.client(screen).session, listen(port)
     if id_:
         return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
-    asked = Recipe(kind="notebook", command=COMMAND, experiment=experiment, **fields)
-    new = Submission.of_tree(session, asked, [*PACKAGES, *packages], screen.say)
+    submission = Submission.of_tree(session, recipe, [*PACKAGES, *packages], Path(), screen.say)
     if dry_run:
-        screen.objects(new.draft())
+        screen.objects(submission.draft())
         return 0
-    started = run_of(new.start(more_secrets={"JUPYTER_TOKEN": secrets.token_hex(24)}))
+    started = run_of(submission.start(more_secrets={"JUPYTER_TOKEN": secrets.token_hex(24)}))
     announce(session, screen, started, detach=detach)
     return 0 if detach else open_notebook(session, screen, started, listener, browser=browser)
 
@@ -207,14 +187,15 @@ def ps(
     as_json: bool = shared.JSON,
 ) -> None:
     """List runs, notebooks and endpoints, and say why a run waits."""
+    from mlops_infra.client.endpoints import list_endpoints
     from mlops_infra.client.gpus import gpu_queue
     from mlops_infra.client.runs import all_runs, own_jobs
-    from mlops_infra.client.serve import list_endpoints
 
-    session = shared.session()
+    screen = Screen(as_json=as_json)
+    session = shared.client(screen).session
     jobs = own_jobs(session)
-    runs = [one for one in all_runs(session, jobs) if all_ or not one.has_ended]
-    Screen(as_json=as_json).listing(runs, list_endpoints(session), gpu_queue(session, jobs) if all_ else None)
+    runs = [run for run in all_runs(session, jobs) if all_ or not run.has_ended]
+    screen.listing(runs, list_endpoints(session), gpu_queue(session, jobs) if all_ else None)
 
 
 @app.command()
@@ -225,7 +206,8 @@ def usage(
     """Show held and used GPU hours, by team and person."""
     from mlops_infra.client.gpus import gpu_hours
 
-    Screen(as_json=as_json).usage(*gpu_hours(shared.session(), days))
+    screen = Screen(as_json=as_json)
+    screen.usage(*gpu_hours(shared.client(screen).session, days))
 
 
 @app.command()
@@ -241,14 +223,17 @@ def ssh(
 
     Example:  mlops ssh ID -- nvidia-smi
     """
-    if command if config else as_json:
-        raise UsageError("--config takes no command" if config else "--json needs --config")
+    if config and command:
+        raise UsageError("--config takes no command")
+    if as_json and not config:
+        raise UsageError("--json needs --config")
     from mlops_infra.client import ssh as secure_shell
     from mlops_infra.client.runs import find_run
 
     if stdio:
         os.environ["MLOPS_NAMESPACE"], _, os.environ["MLOPS_HOME"] = stdio.partition(":")
-    session, screen = shared.session(), Screen(as_json=as_json)
+    screen = Screen(as_json=as_json)
+    session = shared.client(screen).session
     target = secure_shell.Target(session, find_run(session, id_), rank)
     if config:
         file, host = target.add_to_config(), target.host
@@ -266,29 +251,32 @@ def logs(
 ) -> int:
     """Print the log of a run, or the last lines of an endpoint."""
     from mlops_infra.client.attached import conclude
+    from mlops_infra.client.endpoints import list_endpoints, replica_logs
     from mlops_infra.client.follow import Follower
     from mlops_infra.client.runs import find_run
-    from mlops_infra.client.serve import list_endpoints, replica_logs
 
-    session, screen = shared.session(), Screen(as_json=as_json)
-    if name in (one.name for one in list_endpoints(session)):
+    screen = Screen(as_json=as_json)
+    client = shared.client(screen)
+    session = client.session
+    if name in (endpoint.name for endpoint in list_endpoints(session)):
         if follows:
             raise UsageError("Only the log of a run can be followed", remedy=f"mlops logs {name}")
         texts = replica_logs(session, name)
         screen.answer({"logs": texts}, "\n".join(f"==> {pod} <==\n{text}" for pod, text in texts.items()))
         return 0
-    parts: dict[str, bytearray] = {}
-    show = screen.log if follows or not as_json else lambda pod, data: parts.setdefault(pod, bytearray()).extend(data)
-    follower = Follower(session, find_run(session, name), show, screen.say)
+    if as_json and not follows:
+        screen.answer({"logs": client.logs(name)})
+        return 0
+    follower = Follower(session, find_run(session, name), screen.log, screen.say)
     screen.has_ranks = follower.run.nodes > 1
-    if follows:
-        follower.show_stored()
-        for _ in follower.steps():
-            pass
-        return conclude(session, screen, follower.run)
-    follower.show_so_far()
-    screen.answer({"logs": {pod: data.decode(errors="replace") for pod, data in parts.items()}})
-    return 0
+    if not follows:
+        follower.show_so_far()
+        screen.answer(None)
+        return 0
+    follower.show_stored()
+    for _ in follower.steps():
+        pass
+    return conclude(session, screen, follower.run)
 
 
 @app.command()
@@ -301,21 +289,13 @@ def pull(
     as_json: bool = shared.JSON,
 ) -> int:
     """Fetch the files that a run or a notebook has written."""
-    from mlops_infra.client.pull import pull as fetch
-    from mlops_infra.client.runs import find_run, notes_by_run, wait_until_saved
-    from mlops_infra.client.saved import unsaved_error
-
-    session, screen = shared.session(), Screen(as_json=as_json)
-    run = find_run(session, id_)
-    if run.has_ended:
-        wait_until_saved(session, [run], screen.say)
-    notes = notes_by_run(session).get(run.id, [])
-    pulled = fetch(session, run, to, overwrite=overwrite)
+    screen = Screen(as_json=as_json)
+    pulled = shared.client(screen).pull(id_, to, overwrite=overwrite, allow_incomplete=True)
     files = [str(path) for path in pulled.files]
     screen.answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
-    for text in filter(None, (pulled.kept.age(), pulled.kept.left_out())):
-        screen.say(text)
-    return screen.warn(unsaved_error(run, notes, pulled.loss()))
+    for notice in pulled.notices:
+        screen.say(notice)
+    return screen.warn(pulled.problem)
 
 
 @app.command()
@@ -326,30 +306,27 @@ def stop(
 ) -> int:
     """Stop runs and notebooks, or remove endpoints."""
     from mlops_infra.client import runs
-    from mlops_infra.client.saved import after_stop
-    from mlops_infra.client.serve import list_endpoints, remove
+    from mlops_infra.client.attached import report_stopped
+    from mlops_infra.client.endpoints import list_endpoints
 
-    session, screen = shared.session(), Screen(as_json=as_json)
-    endpoints = [one.name for one in list_endpoints(session) if one.name in names]
+    screen = Screen(as_json=as_json)
+    client = shared.client(screen)
+    session = client.session
+    endpoints = [endpoint.name for endpoint in list_endpoints(session) if endpoint.name in names]
     found = [runs.find_run(session, name) for name in names if name not in endpoints]
     serious = [f"the endpoint {name} with its key" for name in endpoints]
-    serious += (f"{one.person}'s {one.id}" for one in found if one.person != session.login.person and not one.has_ended)
+    serious += (f"{run.person}'s {run.id}" for run in found if run.person != session.login.person and not run.has_ended)
     if serious and not yes:
         if not screen.can_ask:
             raise UsageError(f"This ends {', '.join(serious)}", remedy="Add --yes.")
         if not screen.agrees(f"End {', '.join(serious)}?"):
             raise Declined
+    # All get their signal before the first is waited for.
     stopped = [runs.stop(session, run) for run in found]
     states = {run.id: run.state for run in stopped}
     for name in endpoints:
-        remove(session, name)
+        client.remove(name)
         states[name] = "removed"
-    runs.wait_until_saved(session, found, screen.say)
+    runs.wait_until_saved(session, stopped, screen.say)
     screen.answer(states, "\n".join(f"{name}: {state}" for name, state in states.items()))
-    code = 0
-    for run in (run for run in stopped if run.kind != "release"):
-        kept, error = after_stop(session, run)
-        if kept:
-            screen.say(kept)
-        code = screen.warn(error) or code
-    return code
+    return report_stopped(session, screen, stopped)

@@ -3,25 +3,34 @@
 from __future__ import annotations
 
 import asyncio
+import codecs
 import time
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import replace
 from threading import Lock
+from typing import Self
 
 from mlops_infra.client.runs import Run, notes_by_run, run_of, with_notes, with_reasons
 from mlops_infra.client.session import Session
 from mlops_infra.errors import UnreachableError
 from mlops_infra.pod import log
-from mlops_infra.pod.job import ID, RESULT, has_ended
+from mlops_infra.pod.contract import RESULT
+from mlops_infra.pod.job import ID, has_ended
 from mlops_infra.pod.tracking import log_name
 from mlops_infra.pod.web import Json, RequestError
 
 
+def decoding(show: Callable[[str], None]) -> Callable[[str, bytes], None]:
+    """Returns a `show` for a Follower that passes on text. A character may be split between two parts of a log."""
+    decoders = defaultdict[str, codecs.IncrementalDecoder](lambda: codecs.getincrementaldecoder("utf-8")("replace"))
+    return lambda name, data: show(decoders[name].decode(data))
+
+
 class Follower:
-    """`show` gets the name of a pod's log, and its next bytes."""
+    """Follows one run. `show` gets the name of a pod's log, and its next bytes."""
 
     def __init__(
         self, session: Session, run: Run, show: Callable[[str, bytes], None], say: Callable[[str], None]
@@ -31,6 +40,12 @@ class Follower:
         self._shown, self._lock = Counter[str](), Lock()
         self._streams: dict[str, Future[None]] = {}
         self._said, self._is_live = "", False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
 
     def steps(self) -> Iterator[Run]:
         """Yields the run a few times a second at first, and ends when all of its log is shown."""
@@ -66,7 +81,8 @@ class Follower:
     def show_so_far(self) -> None:
         self.show_stored()
         self._look()
-        time.sleep(1 if self.pods else 0)
+        if self.pods:
+            time.sleep(1)
         self.close()
 
     def close(self) -> None:
@@ -75,7 +91,10 @@ class Follower:
 
     def _look(self) -> Json | None:
         job: Json | None = self.session.api("GET", f"jobs/{self.run.job}")
-        self.run = run_of(job) if job else self.run if self.run.has_ended else replace(self.run, state="stopped")
+        if job:
+            self.run = run_of(job)
+        elif not self.run.has_ended:
+            self.run = replace(self.run, state="stopped")
         pods = self.session.items("pods", f"{ID}={self.run.id}")
         self.pods = [pod for pod in pods if pod["spec"].get("nodeName") and not has_ended(pod)]
         names = {log_name(pod): pod["metadata"]["name"] for pod in self.pods}

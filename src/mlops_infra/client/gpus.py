@@ -26,20 +26,24 @@ class Hours:
 
 
 def gpu_queue(session: Session, jobs: Sequence[Json]) -> Json:
-    """The fields `guarantees` and `queue` of `mlops ps --all`. Only runs among `jobs` get their id."""
+    """Returns the fields `guarantees` and `queue` of `mlops ps --all`. Only runs among `jobs` get their id."""
     board, places = session.published("mlops-queue"), count(1)
     ids = {job["metadata"]["uid"]: job["metadata"]["labels"][ID] for job in jobs}
-    for one in (queue := board.get("queue", [])):
-        one.update(id=ids.get(one.pop("job")), place=next(places) if one["state"] == "waiting" else None)
+    queue = board.get("queue", [])
+    for entry in queue:
+        entry["id"] = ids.get(entry.pop("job"))
+        entry["place"] = next(places) if entry["state"] == "waiting" else None
     return {"guarantees": board.get("guarantees", {}), "queue": queue}
 
 
 def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:
-    """The first day, and the sums since then. A row without a person is that of the whole team."""
+    """Returns the first day, and the sums since then. A row without a person is that of the whole team."""
     refuse_without_queue(session, "GPU hours are counted by the queue")
     since, found = f"{datetime.now(UTC) - timedelta(days - 1):%Y-%m-%d}", defaultdict(list)
     for day, rows in session.published("mlops-usage").items():
-        for name, seconds in rows.items() if day >= since else ():
+        if day < since:
+            continue
+        for name, seconds in rows.items():
             team, person = name.split("/")
             found[team, ""].append(seconds)
             found[team, person].append(seconds)
@@ -50,6 +54,6 @@ def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:
 
 
 def refuse_without_queue(session: Session, why: str) -> None:
-    if not session.settings.get("has_queue"):
+    if not session.settings.has_queue:
         remedy = "Ask who runs the platform for `ml.queue: true` and `mlops-infra up`."
         raise InfraError(f"{why}, which this platform lacks", remedy=remedy)

@@ -28,13 +28,13 @@ def home() -> Path:
 
 
 def ca_copy() -> Path:
-    """The platform's CA at a path that the next login keeps, for commands that people save."""
+    """Returns a path of the platform's CA that the next login keeps, for commands that people save."""
     return home() / "platform-ca.crt"
 
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """`variables` are those of kubectl, MLflow and the AWS clients. A viewer may have no namespace."""
+    """A grant. Its `variables` are those of kubectl, MLflow and the AWS clients. A viewer may have no namespace."""
 
     person: str
     platform: str
@@ -92,7 +92,7 @@ def _unpack(file: Path, folder: Path, namespace: str, ca: Path | None) -> Login:
     try:
         config = YAML(typ="safe").load(_read(file))
         (cluster,), (user,), (context,) = config["clusters"], config["users"], config["contexts"]
-        given = {one["name"]: one["extension"] for one in config.get("extensions") or ()}.get("mlops-infra")
+        given = {entry["name"]: entry["extension"] for entry in config.get("extensions") or ()}.get("mlops-infra")
         # As files: the Kubernetes client would leave a copy of the key in /tmp at each start.
         for part, key, name in (
             (cluster["cluster"], "certificate-authority", "api-ca.crt"),
@@ -113,7 +113,8 @@ def _unpack(file: Path, folder: Path, namespace: str, ca: Path | None) -> Login:
         raise ConfigError(f"{file} is not the kubeconfig of a grant", remedy=NEW_GRANT) from None
     if not all(f"MLFLOW_TRACKING_{part}" in variables for part in ("URI", "USERNAME", "PASSWORD")):
         raise ConfigError(f"{file} has no login for MLflow, and neither has {file.name}.env", remedy=NEW_GRANT)
-    texts |= dict.fromkeys(("MLFLOW_TRACKING_SERVER_CERT_PATH", "AWS_CA_BUNDLE"), _read(ca)) if ca else {}
+    if ca:
+        texts |= dict.fromkeys(("MLFLOW_TRACKING_SERVER_CERT_PATH", "AWS_CA_BUNDLE"), _read(ca))
     if (trusted := texts.get("MLFLOW_TRACKING_SERVER_CERT_PATH")) is not None:
         try:
             x509.load_pem_x509_certificates(trusted.encode())
@@ -125,7 +126,7 @@ def _unpack(file: Path, folder: Path, namespace: str, ca: Path | None) -> Login:
 
 
 def _beside(kubeconfig: Path) -> dict[str, Any]:
-    """The logins of a grant of an earlier release, which has them only in FILE.env."""
+    """Returns the logins of a grant of an earlier release, which has them only in FILE.env."""
     path = kubeconfig.with_name(f"{kubeconfig.name}.env")
     lines = _read(path).splitlines() if path.exists() else ()
     found = dict(shlex.split(line)[1].split("=", 1) for line in lines if line.startswith("export "))

@@ -13,7 +13,7 @@ import typer
 
 from mlops_infra import __version__
 from mlops_infra.client.commands import app
-from mlops_infra.errors import Declined, ExitCode, InfraError, UnreachableError, UsageError
+from mlops_infra.errors import Declined, ExitCode, InfraError, UsageError
 from mlops_infra.ui.console import write
 
 
@@ -21,8 +21,11 @@ def run(arguments: list[str]) -> int:
     if arguments == ["--version"]:
         write(sys.stdout, f"mlops {__version__}\n")
         return ExitCode.DONE
-    # As with `mlops-infra`, it may come before the command.
-    arguments = [*arguments[1:2], "--json", *arguments[2:]] if arguments[:1] == ["--json"] else arguments or ["--help"]
+    if not arguments:
+        arguments = ["--help"]
+    elif arguments[0] == "--json":
+        # As with `mlops-infra`, it may come before the command.
+        arguments = [*arguments[1:2], "--json", *arguments[2:]]
     command = typer.main.get_command(app)
     try:
         with command.make_context("mlops", list(arguments)) as context:
@@ -42,8 +45,7 @@ def run(arguments: list[str]) -> int:
 
 
 def _explained(error: Exception) -> InfraError:
-    from mlops_infra.client.login import NEW_GRANT
-    from mlops_infra.pod.web import RequestError
+    from mlops_infra.client.failures import explained
     from mlops_infra.ui.errors import unexpected
 
     if isinstance(error, InfraError):
@@ -51,20 +53,7 @@ def _explained(error: Exception) -> InfraError:
     if isinstance(error, typer.TyperException):
         where = getattr(getattr(error, "ctx", None), "command_path", "mlops")
         return UsageError(error.format_message(), remedy=f"`{where} --help` shows its usage.")
-    if isinstance(error, OSError) and error.filename:
-        return InfraError(f"{error.filename}: {error.strerror}")
-    if not isinstance(error, RequestError):
-        return unexpected(error)
-    if "CERTIFICATE_VERIFY_FAILED" in error.message:
-        remedy = "If your site has its own CA: mlops login FILE --ca CA-FILE"
-        return InfraError(f"The certificate of {error.url} is not trusted", details=error.message, remedy=remedy)
-    if "store is full" in error.message:
-        remedy = "Ask who runs the platform for `mlops-infra ml status`, and try again when there is room."
-        return InfraError("The object store is full", details=error.message, remedy=remedy)
-    if 0 < error.status < 500:
-        return InfraError("MLflow refuses this", details=error.message, remedy=NEW_GRANT * (error.status in (401, 403)))
-    remedy = "Try again. If your network and DNS work, ask who runs the platform for `mlops-infra ml status`."
-    return UnreachableError(f"MLflow at {error.url} does not answer", details=error.message, remedy=remedy)
+    return explained(error) or unexpected(error)
 
 
 def main() -> NoReturn:

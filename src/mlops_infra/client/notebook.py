@@ -21,7 +21,7 @@ COMMAND = [
 
 
 def listen(port: int) -> socket.socket:
-    """A port that only this machine reaches. Without a wish it is Jupyter's usual one, or any free one."""
+    """Opens a port that only this machine reaches. By default it is Jupyter's usual one, or any free one."""
     with suppress(OSError):
         return socket.create_server(("127.0.0.1", port or JUPYTER_PORT))
     if port:
@@ -30,7 +30,7 @@ def listen(port: int) -> socket.socket:
 
 
 class Forward:
-    """Each connection goes to the pod that the run has at that moment, so nothing has to be reconnected."""
+    """The way from a local port to a notebook. Each connection goes to the pod that the run has at that moment."""
 
     def __init__(self, follower: Follower, listener: socket.socket) -> None:
         self._follower, session = follower, follower.session
@@ -47,7 +47,7 @@ class Forward:
     async def _pass_on(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # Whichever side ends, the browser sees a closed connection, and opens another.
         with suppress(Exception):
-            pod = max(self._follower.pods, key=lambda one: one["metadata"]["creationTimestamp"])["metadata"]["name"]
+            pod = max(self._follower.pods, key=lambda pod: pod["metadata"]["creationTimestamp"])["metadata"]["name"]
             async with self._follower.session.connect(pod, JUPYTER_PORT) as tunnel, asyncio.TaskGroup() as tasks:
 
                 async def download() -> None:

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.client.login import home
-from mlops_infra.client.runs import Run
-from mlops_infra.client.saved import Kept
+from mlops_infra.client.runs import Run, notes_by_run
+from mlops_infra.client.saved import Kept, unsaved_error
 from mlops_infra.client.session import Session
 from mlops_infra.client.tree import root_of
 from mlops_infra.errors import InfraError
@@ -26,24 +26,30 @@ from mlops_infra.pod.text import some_of
 
 @dataclass(frozen=True)
 class Pulled:
-    """The files and links that are here now. `damaged` are those that the store has lost."""
+    """The files and links that are here now. `problem` says what is lost or not saved yet, if anything is."""
 
     files: list[Path]
-    kept: Kept
-    damaged: list[str]
-
-    def loss(self) -> str:
-        if self.damaged:
-            return f"these files are damaged or missing in the store: {some_of(self.damaged)}"
-        return self.kept.loss()
+    notices: list[str]
+    problem: InfraError | None
 
 
-def pull(session: Session, run: Run, to: Path | None, *, overwrite: bool) -> Pulled:
+def pull(session: Session, run: Run, to: Path | None, here: Path, *, overwrite: bool) -> Pulled:
     """Fetches the last committed snapshot. A notebook's goes into the working tree, and a run's into outputs/ID."""
-    kept = Kept.of(session, run)
-    if not (kept.entries if kept.saved else session.tracking.entries(f"{run.artifacts}/outputs")):
-        return Pulled([], kept, [])
-    folder = to or (root_of(Path.cwd()) if run.kind == "notebook" else Path("outputs", run.id))
+    # Before the snapshot is read: a node's keeper removes its note after it has committed.
+    notes = notes_by_run(session).get(run.id, [])
+    kept, files, damaged = Kept.of(session, run), list[Path](), list[str]()
+    has_files = bool(kept.entries if kept.saved else session.tracking.entries(f"{run.artifacts}/outputs"))
+    if has_files:
+        if to is None:
+            to = root_of(here.resolve()) if run.kind == "notebook" else here / "outputs" / run.id
+        kept, files, damaged = _pull_into(session, kept, to, overwrite=overwrite)
+    loss = f"these files are damaged or missing in the store: {some_of(damaged)}" if damaged else kept.loss()
+    return Pulled(files, [text for text in (kept.age(), kept.left_out()) if text], unsaved_error(run, notes, loss))
+
+
+def _pull_into(session: Session, kept: Kept, folder: Path, *, overwrite: bool) -> tuple[Kept, list[Path], list[str]]:
+    """Returns the snapshots that were fetched, the files that are here now, and those that the store has lost."""
+    run = kept.run
     _refuse_obstacles(run, {name: stored.entry for name, stored in kept.entries.items()}, folder)
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix=".mlops-pull-", dir=folder) as scratch:
@@ -61,7 +67,7 @@ def pull(session: Session, run: Run, to: Path | None, *, overwrite: bool) -> Pul
     note = _marks_file(run)
     note.parent.mkdir(parents=True, exist_ok=True)
     note.write_text("\n".join(_mark(name, _place(folder / name, entries[name].kind)) for name in names), "ascii")
-    return Pulled([folder / name for name in names], kept, damaged)
+    return kept, [folder / name for name in names], damaged
 
 
 def _fetch(session: Session, kept: Kept, staged: Path) -> tuple[Kept, dict[str, Entry], list[str]]:
@@ -172,7 +178,7 @@ def _move(entries: Mapping[str, Entry], staged: Path, folder: Path, *, is_projec
 
 
 def _mark(name: str, path: Path) -> str:
-    """A digest by which the next pull knows a file that nobody has changed here."""
+    """Returns a digest by which the next pull knows a file that nobody has changed here."""
     start = hashlib.sha256(os.fsencode(name))
     if path.is_symlink() or path.is_dir():
         start.update(os.fsencode(f"\0{path.readlink()}") if path.is_symlink() else b"\0")

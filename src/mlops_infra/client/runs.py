@@ -16,21 +16,24 @@ from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
-from mlops_infra.pod.job import ID, RESULT, WAITS, conditions, has_ended
+from mlops_infra.pod.contract import SHARED_CLAIM, Result
+from mlops_infra.pod.job import ID, WAITS, conditions, has_ended
 from mlops_infra.pod.notes import Note, read_notes
 from mlops_infra.pod.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.pod.web import Json, RequestError
 
 _TIMED_OUT = 124
 """As with timeout(1)."""
+_DUE = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
 _UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """`state` is waiting, running, saving, finished, failed or stopped. `reason` says why it waits or has failed.
+    """A run, a notebook or a release. `reason` says why it waits or has failed.
 
-    A run is `saving` when its program has ended, and its last files still wait on its node.
+    `state` is waiting, running, saving, finished, failed or stopped. A run is `saving` when its program has ended,
+    and its last files still wait on its node.
     """
 
     id: str
@@ -56,17 +59,21 @@ class Run:
     def has_ended(self) -> bool:
         return self.state not in ("waiting", "running", "saving")
 
+    @property
+    def cannot_get_its_image(self) -> bool:
+        """Whether it waits for an image that does not exist, or that the platform may not pull."""
+        is_final = any(words in self.reason for words in ("not found", "invalid reference", "denied"))
+        return "cannot be pulled" in self.reason and is_final and not self.has_ended
+
 
 def run_of(job: Json) -> Run:
-    notes, holding = job["metadata"]["annotations"], conditions(job)
-    about = {key: value for key, value in json.loads(notes[ABOUT]).items() if key in Run.__annotations__}
+    annotations, holding = job["metadata"]["annotations"], conditions(job)
+    fields = {key: value for key, value in json.loads(annotations[ABOUT]).items() if key in Run.__annotations__}
     state = "running" if job["status"].get("ready") else "waiting"
-    run = Run(**about, submitted=job["metadata"]["creationTimestamp"], state=state)
-    if result := json.loads(notes.get(RESULT, "{}")):
-        state = "failed" if result["exit_code"] else "finished"
-        return replace(
-            run, state=state, exit_code=result["exit_code"], reason=result["problem"], remedy=result["remedy"]
-        )
+    run = Run(**fields, submitted=job["metadata"]["creationTimestamp"], state=state)
+    if result := Result.of_job(job):
+        state = "failed" if result.exit_code else "finished"
+        return replace(run, state=state, exit_code=result.exit_code, reason=result.problem, remedy=result.remedy)
     if failure := holding.get("Failed") or holding.get("FailureTarget"):
         run = replace(run, state="failed", remedy=f"To go on from its files: mlops run --resume {run.id}")
         if failure["reason"] == "DeadlineExceeded":
@@ -75,11 +82,11 @@ def run_of(job: Json) -> Run:
         return replace(run, exit_code=1, reason="Its pods were lost too often.")
     if holding.keys() & {"Complete", "SuccessCriteriaMet"}:
         return replace(run, state="finished", exit_code=0)
-    return replace(run, state="waiting", reason=notes[WAITS]) if WAITS in notes else run
+    return replace(run, state="waiting", reason=annotations[WAITS]) if WAITS in annotations else run
 
 
 def notes_by_run(session: Session) -> dict[str, list[Note]]:
-    """The notes about files that wait on a node or were lost there, by the id of their run."""
+    """Returns the notes about files that wait on a node or were lost there, by the id of their run."""
     found: dict[str, list[Note]] = {}
     for note in read_notes(session.api):
         found.setdefault(note.origin.id, []).append(note)
@@ -103,7 +110,7 @@ def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
 
 
 def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
-    """The runs of these Jobs, and the stopped ones that have left files on a node."""
+    """Returns the runs of these Jobs, and the stopped ones that have left files on a node."""
     notes = notes_by_run(session)
     runs = {run.id: run for run in with_reasons(session, jobs)}
     runs |= {id_: _noted(found[0]) for id_, found in notes.items() if id_ not in runs}
@@ -111,7 +118,7 @@ def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
 
 
 def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
-    """The runs of these Jobs, each with the reason why it waits."""
+    """Returns the runs of these Jobs, each with the reason why it waits."""
     runs = [run_of(job) for job in jobs]
     if not (waiting := [job for job, run in zip(jobs, runs, strict=True) if run.state == "waiting"]):
         return runs
@@ -123,9 +130,10 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
         queue = session.items("workloads", only), session.items("localqueues")
         nodes, used = session.items("nodes", namespace=""), board.get("used", {})
         used = {node: {name: Decimal(amount) for name, amount in used[node].items()} for node in used}
-        reasons = {one.name: one.reason for one in queued_jobs(*queue, pods, nodes, used=used)}
-    for about in (job["metadata"] for job in waiting if job["metadata"]["uid"] in board.get("due", ())):
-        reasons[about["name"]] = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
+        reasons = {queued.name: queued.reason for queued in queued_jobs(*queue, pods, nodes, used=used)}
+    for job in waiting:
+        if job["metadata"]["uid"] in board.get("due", ()):
+            reasons[job["metadata"]["name"]] = _DUE
     reasons |= _mount_failures(session, own)
 
     def explained(run: Run) -> Run:
@@ -134,7 +142,7 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
         if run.reason and "has given its GPUs back" in reasons[run.job]:
             return replace(run, reason=f"{run.reason}; {reasons[run.job]}")
         why = reasons.get(run.job) or why_not_running(
-            session.namespace, run.job, [p for p in own if p.owner == run.job]
+            session.namespace, run.job, [pod for pod in own if pod.owner == run.job]
         )
         # The rest is a command of kubectl, or Kueue's count of the nodes.
         return replace(
@@ -147,29 +155,33 @@ def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
 
 
 def _mount_failures(session: Session, pods: Sequence[Pod]) -> dict[str, str]:
-    """By Job, why its pod's node cannot mount a volume. Only events tell that."""
+    """Returns by Job why its pod's node cannot mount a volume. Only events tell that."""
     unmounted = {
         pod.name: pod for pod in pods if pod.conditions.get("PodReadyToStartContainers", {}).get("status") == "False"
     }
+    if not unmounted:
+        return {}
     found = {}
-    for event in session.items("events", fieldSelector="reason=FailedMount") if unmounted else ():
-        if (pod := unmounted.get(event["involvedObject"]["name"])) and "mlops-shared" in event["message"]:
-            found[pod.owner] = (
-                f"/shared is not available on {pod.node}; ask who runs the platform for `mlops-infra doctor`"
-            )
-        elif pod and not re.search("no relationship found|failed to sync \\w+ cache", event["message"]):  # These pass.
-            found.setdefault(pod.owner, f"{pod.node} cannot mount a volume: {event['message']}")
+    for event in session.items("events", fieldSelector="reason=FailedMount"):
+        pod, message = unmounted.get(event["involvedObject"]["name"]), event["message"]
+        if pod is None:
+            continue
+        if SHARED_CLAIM in message:
+            remedy = "ask who runs the platform for `mlops-infra doctor`"
+            found[pod.owner] = f"/shared is not available on {pod.node}; {remedy}"
+        elif not re.search("no relationship found|failed to sync \\w+ cache", message):  # These pass.
+            found.setdefault(pod.owner, f"{pod.node} cannot mount a volume: {message}")
     return found
 
 
 def own_jobs(session: Session) -> list[Json]:
-    """The Jobs of `mlops` in the namespace, the oldest first."""
+    """Returns the Jobs of `mlops` in the namespace, the oldest first."""
     jobs = [job for job in session.items("jobs", ID) if ABOUT in job["metadata"].get("annotations", {})]
     return sorted(jobs, key=lambda job: job["metadata"]["creationTimestamp"])
 
 
 def model_version(session: Session, uri: str) -> Json:
-    """The version that `models:/NAME@ALIAS`, `models:/NAME/NUMBER` or `models:/NAME/latest` names."""
+    """Returns the version that `models:/NAME@ALIAS`, `models:/NAME/NUMBER` or `models:/NAME/latest` names."""
     if not (found := re.fullmatch(r"models:/([^/]+?)(?:@([\w-]+)|/(\d+|latest))", uri)):
         raise UsageError(
             f"{uri} names no version of a model", remedy="Write models:/NAME@ALIAS or models:/NAME/NUMBER."
@@ -188,7 +200,7 @@ def model_version(session: Session, uri: str) -> Json:
 
 
 def find_run(session: Session, name: str) -> Run:
-    """The run with this id, with this id in MLflow, or that has made this model version."""
+    """Returns the run with this id, with this id in MLflow, or that has made this model version."""
     tracking, asked = session.tracking, name
     name = model_version(session, name).get("run_id", "") if name.startswith("models:") else name.rpartition("-")[2]
     if re.fullmatch(r"[0-9a-f]{32}", name):
@@ -212,7 +224,7 @@ def find_run(session: Session, name: str) -> Run:
 
 
 def stop(session: Session, run: Run) -> Run:
-    """The program gets SIGTERM, and what it writes before it ends is still saved."""
+    """Stops a run. Its program gets SIGTERM, and what it writes before it ends is still saved."""
     if run.state not in ("waiting", "running"):
         return run
     session.api("DELETE", f"jobs/{run.job}", propagationPolicy="Background")

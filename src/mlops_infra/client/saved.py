@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from mlops_infra.client.runs import Run, notes_by_run
 from mlops_infra.client.session import Session
@@ -81,8 +81,23 @@ def unsaved_error(run: Run, notes: list[Note], loss: str) -> InfraError | None:
     return InfraError(f"{run.id}: {loss}") if loss else None
 
 
+def final_state(session: Session, run: Run) -> tuple[Run, Kept | None]:
+    """Returns a run that has ended, and what it has kept. It has failed if a result is lost."""
+    if run.kind == "release":
+        return run, None
+    try:
+        kept = Kept.of(session, run)
+    except RequestError:
+        return run, None  # The run's own result counts also if MLflow is away by now.
+    if kept.loss() and run.state == "finished" and not run.reason:
+        run = replace(run, state="failed", exit_code=1, reason=f"Not all results were saved: {kept.loss()}.")
+    return run, kept
+
+
 def after_stop(session: Session, run: Run) -> tuple[str, InfraError | None]:
     """Returns what a stopped run has kept, and the error if that is not all."""
+    if run.kind == "release":
+        return "", None
     if error := unsaved_error(run, notes_by_run(session).get(run.id, []), ""):
         return "", error
     try:

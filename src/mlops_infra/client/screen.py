@@ -14,12 +14,14 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
 
 if TYPE_CHECKING:
+    from mlops_infra.client.endpoints import Endpoint
     from mlops_infra.client.gpus import Hours
     from mlops_infra.client.runs import Run
-    from mlops_infra.client.serve import Endpoint
 
 
 class Screen:
+    """The terminal of one command. With `has_ranks` each line of a log begins with the rank of its pod."""
+
     def __init__(self, *, as_json: bool) -> None:
         self.as_json, self.has_ranks = as_json, False
         self._decoders = defaultdict[str, Any](lambda: codecs.getincrementaldecoder("utf-8")("replace"))
@@ -31,7 +33,8 @@ class Screen:
         return is_terminal(sys.stdin) and is_terminal(sys.stderr)
 
     def say(self, text: str) -> None:
-        write(sys.stderr, "\n" * bool(self._open_line) + style_for(sys.stderr).dim(f"mlops: {text}") + "\n")
+        line = style_for(sys.stderr).dim(f"mlops: {text}")
+        write(sys.stderr, f"\n{line}\n" if self._open_line else f"{line}\n")
         self._open_line = ""
 
     def warn(self, error: InfraError | None) -> int:
@@ -52,13 +55,16 @@ class Screen:
         text = self._decoders[name].decode(data)
         if self.has_ranks:
             prefix = f"[{name.split('-')[-2]}] "
-            start = "" if self._open_line == name else "\n" * bool(self._open_line) + prefix
-            text = start + prefix.join(text.splitlines(keepends=True))
+            text = prefix.join(text.splitlines(keepends=True))
+            if not self._open_line:
+                text = prefix + text
+            elif self._open_line != name:
+                text = f"\n{prefix}{text}"
         self._open_line = "" if text.endswith("\n") else name
         write_output(sys.stderr if self.as_json else sys.stdout, text)
 
     def answer(self, shape: object, text: str = "") -> None:
-        """Nothing is masked: the user has asked for these logins."""
+        """Prints a command's result. Nothing is masked: the user has asked for these logins."""
         if self._open_line and is_terminal(sys.stderr):
             write(sys.stderr, "\n")
             self._open_line = ""
@@ -81,27 +87,26 @@ class Screen:
             why = run.reason.partition("\n")[0]
             rows.append((run.id, run.person, state, _age(run.submitted), str(run.gpus or ""), _short(command), why))
         served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES")]
-        served += [
-            (one.name, f"{one.ready}/{one.replicas}", one.url, one.version, _short(one.serves)) for one in endpoints
-        ]
+        for endpoint in endpoints:
+            ready = f"{endpoint.ready}/{endpoint.replicas}"
+            served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves)))
         parts: list[Sequence[Sequence[str]]] = [rows, served, *_gpu_tables(gpus or {})]
-        tables = ["\n".join(table(one, style)) for one in parts if one[1:]]
-        shape = {"runs": [asdict(one) for one in runs], "endpoints": [asdict(one) for one in endpoints], **(gpus or {})}
+        tables = ["\n".join(table(part, style)) for part in parts if len(part) > 1]
+        shape = {"runs": list(map(asdict, runs)), "endpoints": list(map(asdict, endpoints)), **(gpus or {})}
         self.answer(shape, "\n\n".join(tables) or "Nothing runs. `mlops ps --all` has the runs of the last day too.")
 
     def usage(self, since: str, hours: Sequence[Hours]) -> None:
         rows = [("TEAM", "PERSON", "HELD", "USED", "LOAD")]
-        for one in hours:
-            used = (f"{one.used:.2f}", f"{one.used / one.measured:.0%}") if one.measured else ("not measured", "")
-            rows.append((one.team, one.person or "(all)", f"{one.held:.2f}", *used))
+        teams, people = [], []
+        for row in hours:
+            used = (f"{row.used:.2f}", f"{row.used / row.measured:.0%}") if row.measured else ("not measured", "")
+            rows.append((row.team, row.person or "(all)", f"{row.held:.2f}", *used))
+            if row.person:
+                people.append(asdict(row))
+            else:
+                teams.append({key: value for key, value in asdict(row).items() if key != "person"})
         text = "\n".join((f"GPU hours since {since}:", *table(rows, style_for(sys.stdout))))
-        shape = {
-            "since": since,
-            "teams": [
-                {key: value for key, value in asdict(one).items() if key != "person"} for one in hours if not one.person
-            ],
-            "people": [asdict(one) for one in hours if one.person],
-        }
+        shape = {"since": since, "teams": teams, "people": people}
         self.answer(shape, text if hours else f"No GPU hours were counted since {since}.")
 
 
@@ -109,12 +114,17 @@ def _gpu_tables(gpus: dict[str, Any]) -> tuple[list[tuple[str, ...]], ...]:
     queue, states = gpus.get("queue", ()), ("served", "guaranteed", "borrowed")
     teams: list[tuple[str, ...]] = [("TEAM", "GUARANTEED GPUS", "IN USE")]
     for team, guaranteed in gpus.get("guarantees", {}).items():
-        in_use = sum(one["gpus"] for one in queue if one["team"] == team and one["state"] in states)
+        in_use = sum(entry["gpus"] for entry in queue if entry["team"] == team and entry["state"] in states)
         teams.append((team, str(guaranteed), str(in_use)))
     rows: list[tuple[str, ...]] = [("TEAM", "PERSON", "GPUS", "STATE", "ID")]
-    for one in queue:
-        state = f"waiting, place {one['place']}" if one["place"] else one["state"] if teams[1:] else "running"
-        rows.append((one["team"], one["person"], str(one["gpus"]), state, one["id"] or ""))
+    for entry in queue:
+        if entry["place"]:
+            state = f"waiting, place {entry['place']}"
+        elif gpus.get("guarantees"):
+            state = entry["state"]
+        else:
+            state = "running"
+        rows.append((entry["team"], entry["person"], str(entry["gpus"]), state, entry["id"] or ""))
     return teams, rows
 
 
@@ -124,5 +134,7 @@ def _short(text: str) -> str:
 
 def _age(stamp: str) -> str:
     seconds = max(int((datetime.now(UTC) - datetime.fromisoformat(stamp)).total_seconds()), 0)
-    size, unit = next(pair for pair in ((86400, "d"), (3600, "h"), (60, "m"), (1, "s")) if seconds >= 2 * pair[0] - 2)
-    return f"{seconds // size}{unit}"
+    for size, unit in ((86400, "d"), (3600, "h"), (60, "m")):
+        if seconds >= 2 * size:
+            return f"{seconds // size}{unit}"
+    return f"{seconds}s"

@@ -7,8 +7,8 @@ from dataclasses import asdict
 import typer
 
 from mlops_infra.client import options as shared
+from mlops_infra.client.run_options import EndpointOptions, Options
 from mlops_infra.client.screen import Screen
-from mlops_infra.errors import UsageError
 
 app = typer.Typer()
 
@@ -51,52 +51,31 @@ def serve(
     Examples:  mlops serve models:/wine@champion
                mlops serve --name shop --port 8000 -- uvicorn app:app
     """
-    fields = shared.sizes(gpus, cpus, memory) | shared.surroundings(env, secret, image, python, packages)
-    is_model = len(what) == 1 and what[0].startswith("models:")
-    if (port or health) if is_model else not (name and port):
-        raise UsageError("Give models:/NAME@ALIAS, or else --name, --port and a command", remedy="mlops serve --help")
-    if is_model and resume:
-        raise UsageError("--resume is for your own server", remedy="A model of MLflow has its files. Leave it out.")
-    if (most := max_replicas or replicas * (1 if gpus else 2)) < replicas:
-        raise UsageError(f"--max-replicas is below the {replicas} of --replicas")
-    from mlops_infra.client import serve as endpoints
+    options = Options(
+        gpus=gpus, cpus=cpus, memory=memory,
+        env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
+    )  # fmt: skip
+    endpoint = EndpointOptions(
+        name=name, port=port, health=health, public=public, replicas=replicas, max_replicas=max_replicas,
+        canary=canary, start_timeout=start_timeout,
+    )  # fmt: skip
     from mlops_infra.client.attached import announce, conclude, follow
     from mlops_infra.client.follow import Follower
-    from mlops_infra.client.objects import Recipe
-    from mlops_infra.client.runs import find_run
-    from mlops_infra.client.serving_objects import Serving
-    from mlops_infra.client.submit import Submission
 
-    model = what[0].removeprefix("models:/").replace("@", "/").partition("/")[0]
-    session, screen = shared.session(), Screen(as_json=as_json)
-    serving = Serving(
-        person=session.login.person,
-        name=endpoints.name_for(name or model, is_derived=not name),
-        port=port or endpoints.MODEL_PORT,
-        health=health and f"/{health.lstrip('/')}",
-        is_public=public,
-        replicas=replicas,
-        max_replicas=most,
-        trial=shared.seconds_of(canary, "--canary"),
-        start_timeout=shared.seconds_of(start_timeout, "--start-timeout"),
-    )
-    asked = Recipe(kind="release", command=what, experiment="mlops-endpoints", **fields)
-    if is_model:
-        new = endpoints.of_model(session, what[0], serving.name, asked, packages)
-    else:
-        new = Submission.of_tree(session, asked, packages, screen.say)
-    if resume:
-        new.resume(find_run(session, resume), has_own_limit=False)
+    screen = Screen(as_json=as_json)
+    client = shared.client(screen)
+    version = client.prepare_version(what, endpoint, options, resume=resume)
     if dry_run:
-        screen.objects(*endpoints.plan_release(new, serving)["serving"].values())
+        screen.objects(*version.plan().serving.values())
         return 0
-    started = endpoints.start_release(new, serving)
-    announce(session, screen, started, detach=detach)
+    started = version.release()
+    announce(client.session, screen, started, detach=detach)
     if detach:
         return 0
-    if (ended := follow(Follower(session, started, screen.log, screen.say), screen)).state != "finished":
-        return conclude(session, screen, ended)
-    served, curl = endpoints.endpoint_named(session, serving.name), endpoints.curl_line(session, new.recipe, serving)
+    ended = follow(Follower(client.session, started, screen.log, screen.say), screen)
+    if ended.state != "finished":
+        return conclude(client.session, screen, ended)
+    served, curl = client.endpoint(version.serving.name), version.curl_line()
     screen.answer({**asdict(served), "curl": curl}, f"{served.url} serves {served.serves}. To call it:\n{curl}")
     return 0
 
@@ -104,10 +83,8 @@ def serve(
 @app.command()
 def rollback(name: str = typer.Argument(..., metavar="ENDPOINT"), as_json: bool = shared.JSON) -> None:
     """Serve the previous version of an endpoint again."""
-    from mlops_infra.client.serve import roll_back
-
     screen = Screen(as_json=as_json)
-    served = roll_back(shared.session(), name, screen.say)
+    served = shared.client(screen).rollback(name)
     screen.answer(asdict(served), f"{served.url} serves {served.serves} (version {served.version}).")
 
 
@@ -118,7 +95,6 @@ def key(
     as_json: bool = shared.JSON,
 ) -> None:
     """Print the key that the callers of an endpoint need."""
-    from mlops_infra.client.serve import key_of
-
-    found = key_of(shared.session(), name)
-    Screen(as_json=as_json).answer({"key": found}, f"Authorization: Bearer {found}" if header else found)
+    screen = Screen(as_json=as_json)
+    found = shared.client(screen).key(name)
+    screen.answer({"key": found}, f"Authorization: Bearer {found}" if header else found)

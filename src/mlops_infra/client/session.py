@@ -20,12 +20,13 @@ import httpx
 import kr8s.asyncio
 
 from mlops_infra.client.login import NEW_GRANT, Login
-from mlops_infra.client.objects import SETTINGS
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.pod.api import content_type, path_of
+from mlops_infra.pod.contract import SETTINGS_FILE, SETTINGS_MAP, NewerFormatError, Settings
 from mlops_infra.pod.tracking import Tracking
 from mlops_infra.pod.web import Json
 
+UPGRADE = "Install the release of mlops-infra that the platform has: `mlops` is a part of it."
 _Result = TypeVar("_Result")
 
 
@@ -34,7 +35,10 @@ class ExistsError(InfraError):
 
 
 class Session:
-    """The client of Kubernetes is asynchronous. It has a thread of its own, so that Ctrl-C interrupts no request."""
+    """The connections of one login.
+
+    The client of Kubernetes is asynchronous. It has a thread of its own, so that Ctrl-C interrupts no request.
+    """
 
     def __init__(self, login: Login) -> None:
         self.login, self.namespace = login, os.environ.get("MLOPS_NAMESPACE") or login.namespace
@@ -49,9 +53,9 @@ class Session:
         return Tracking(self.login.variables, retry_seconds=5, uses_proxy=True)
 
     @cached_property
-    def settings(self) -> Json:
+    def settings(self) -> Settings:
         """What `up` has stored for this namespace."""
-        found = self.api("GET", f"configmaps/{SETTINGS}") if self.namespace else None
+        found = self.api("GET", f"configmaps/{SETTINGS_MAP}") if self.namespace else None
         if found is None or not self._is_for_login(found):
             spaces = ", ".join(self._namespaces())
             enable = "Ask who runs the platform to set `workbench.enabled: true` in cluster.yaml."
@@ -60,10 +64,10 @@ class Session:
                 f"{brief} for `mlops` with this grant",
                 remedy=f"Log in with --namespace: {spaces}" if spaces else enable,
             )
-        return dict(json.loads(found["data"]["settings.json"]))
+        return _settings_in(found)
 
     def verified(self) -> Login:
-        """The login with its namespace. Raises an error unless both servers accept it."""
+        """Returns the login with its namespace. Raises an error unless both servers accept it."""
         self.namespace = self.namespace or next(iter(self._namespaces()), "")
         if self.settings:
             self.tracking.post("experiments/search", max_results=1)
@@ -73,9 +77,9 @@ class Session:
         return asyncio.run_coroutine_threadsafe(work, self._loop)
 
     def api(self, method: str, what: str, body: object = None, *, namespace: str | None = None, **query: object) -> Any:
-        """A request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist. Raises InfraError.
+        """Sends a request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist.
 
-        An empty `namespace` stands for all of them.
+        Raises InfraError. An empty `namespace` stands for all of them.
         """
         path = path_of(self.namespace if namespace is None else namespace, what)
         try:
@@ -85,27 +89,31 @@ class Session:
         except (httpx.HTTPError, kr8s.APITimeoutError, ssl.SSLError, TimeoutError) as error:
             raise self._unreachable(str(error) or type(error).__name__) from None
         content = answer.json() if "json" in answer.headers.get("Content-Type", "") else answer.text
-        if answer.is_success or (answer.status_code == 404 and method != "POST"):
-            return content if answer.is_success else None
+        if answer.is_success:
+            return content
+        if answer.status_code == 404 and method != "POST":
+            return None
         message = content.get("message", "") if isinstance(content, dict) else content
         if answer.status_code >= 500 or answer.status_code == 429:
             raise self._unreachable(message)
         if answer.status_code == 401 or (" cannot " in message and answer.status_code == 403):
             cause = "The grant was revoked, is that of a viewer, or is for other namespaces."
             raise InfraError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
-        raise (ExistsError if answer.status_code == 409 else InfraError)("The platform refuses this", details=message)
+        if answer.status_code == 409:
+            raise ExistsError("The platform refuses this", details=message)
+        raise InfraError("The platform refuses this", details=message)
 
     def items(self, kind: str, labels: str = "", *, namespace: str | None = None, **query: object) -> list[Json]:
         found = self.api("GET", kind, None, namespace=namespace, labelSelector=labels, **query)
         return list(found["items"]) if found else []
 
     def published(self, name: str) -> Json:
-        """What Kueue's sidecar has put into this ConfigMap."""
+        """Returns what Kueue's sidecar has put into this ConfigMap."""
         found = self.api("GET", f"configmaps/{name}", namespace="kueue-system")
         return dict(json.loads(found["data"]["json"])) if found else {}
 
     def execute(self, pod: str, container: str, command: str) -> Any:
-        """A context with the WebSocket of a new process in a pod."""
+        """Returns a context with the WebSocket of a new process in a pod."""
         asked = {"container": container, "command": command, "stdin": "true", "stdout": "true", "stderr": "true"}
         # ssh notices a dead connection itself. During a large copy a ping would be answered too late.
         options = {"params": asked, "subprotocols": ["v5.channel.k8s.io"], "keepalive_ping_interval_seconds": None}
@@ -113,7 +121,7 @@ class Session:
 
     @asynccontextmanager
     async def connect(self, pod: str, port: int) -> AsyncIterator[Tunnel]:
-        """A connection to a port on a pod's loopback, through the API server."""
+        """Connects to a port on a pod's loopback, through the API server."""
         where = {"namespace": self.namespace, "url": f"pods/{pod}/portforward", "params": {"ports": port}}
         async with self._client.open_websocket(**where) as socket:
             # Each of the two channels begins with the port's number.
@@ -131,11 +139,11 @@ class Session:
                 return answer
 
     def _namespaces(self) -> list[str]:
-        found = self.items("configmaps", namespace=self.login.team, fieldSelector=f"metadata.name={SETTINGS}")
-        return [one["metadata"]["namespace"] for one in found if self._is_for_login(one)]
+        found = self.items("configmaps", namespace=self.login.team, fieldSelector=f"metadata.name={SETTINGS_MAP}")
+        return [config_map["metadata"]["namespace"] for config_map in found if self._is_for_login(config_map)]
 
-    def _is_for_login(self, settings: Json) -> bool:
-        return bool(json.loads(settings["data"]["settings.json"]).get("team", "") == self.login.team)
+    def _is_for_login(self, config_map: Json) -> bool:
+        return _settings_in(config_map).team == self.login.team
 
     def _unreachable(self, details: str) -> UnreachableError:
         brief = f"The Kubernetes API of {self.login.platform} does not answer"
@@ -143,6 +151,13 @@ class Session:
         if getproxies().keys() & {"https", "all"}:
             remedy += " To go past your proxy, put the API's name or address into NO_PROXY; a range has no effect."
         return UnreachableError(brief, details=details, remedy=remedy)
+
+
+def _settings_in(config_map: Json) -> Settings:
+    try:
+        return Settings.from_json(config_map["data"][SETTINGS_FILE])
+    except NewerFormatError:
+        raise InfraError("The platform is newer than your `mlops`", remedy=UPGRADE) from None
 
 
 class Tunnel:
@@ -155,7 +170,7 @@ class Tunnel:
         await self._socket.send_bytes(b"\0" + data)
 
     async def receive(self, timeout: float | None = None) -> bytes:
-        """The next bytes. Raises an exception when the connection has ended."""
+        """Returns the next bytes. Raises an exception when the connection has ended."""
         message = await self._socket.receive_bytes(timeout)
         if message[0]:
             raise ConnectionError(message[1:].decode(errors="replace"))

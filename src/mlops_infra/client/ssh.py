@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.client.login import NEW_GRANT, home
-from mlops_infra.client.objects import TOOLS
 from mlops_infra.client.runs import Run, find_run, own_jobs, run_of, with_reasons
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.pod.contract import TOOLS_CLAIM
 from mlops_infra.pod.job import ID, RANK, is_leaving, state_of
 from mlops_infra.pod.web import RequestError
 
@@ -34,7 +34,8 @@ class Target:
     rank: int
 
     def __post_init__(self) -> None:
-        _refuse_ended(run := self.run)
+        run = self.run
+        _refuse_ended(run)
         if run.kind == "release":
             raise UsageError(f"{run.id} is the release of an endpoint", remedy=f"mlops logs {run.id}")
         if self.rank >= run.nodes:
@@ -46,14 +47,14 @@ class Target:
 
     @property
     def host(self) -> str:
-        return f"mlops-{self.run.id}" + f"-{self.rank}" * bool(self.rank)
+        return f"mlops-{self.run.id}-{self.rank}" if self.rank else f"mlops-{self.run.id}"
 
     def pod(self, say: Callable[[str], None]) -> str:
         """Waits until the program's container runs, and returns the name of its pod."""
-        session, said = self.session, ""
+        session, last_reason = self.session, ""
         while True:
             for pod in session.items("pods", f"{ID}={self.run.id},{RANK}={self.rank}"):
-                if all(volume["name"] != TOOLS for volume in pod["spec"]["volumes"]):
+                if all(volume["name"] != TOOLS_CLAIM for volume in pod["spec"]["volumes"]):
                     remedy = "Start a new run. If that does not help, ask who runs the platform for `mlops-infra up`."
                     raise InfraError(f"{self.run.id} was started without sshd", remedy=remedy)
                 if pod["status"]["phase"] == "Succeeded":
@@ -61,9 +62,11 @@ class Target:
                 if "running" in state_of(pod, "program") and not is_leaving(pod):
                     return str(pod["metadata"]["name"])
             job = session.api("GET", f"jobs/{self.run.job}")
-            _refuse_ended(run := with_reasons(session, [job])[0] if job else find_run(session, self.run.id))
-            if run.reason not in ("", said):
-                say(f"waiting: {(said := run.reason)}")
+            run = with_reasons(session, [job])[0] if job else find_run(session, self.run.id)
+            _refuse_ended(run)
+            if run.reason and run.reason != last_reason:
+                say(f"waiting: {run.reason}")
+                last_reason = run.reason
             time.sleep(2)
 
     def open(self, command: Sequence[str], say: Callable[[str], None]) -> int:
@@ -71,8 +74,8 @@ class Target:
         if not (program := shutil.which("ssh")):
             raise InfraError("ssh is not installed", remedy="Install OpenSSH's client, such as openssh-client.")
         line = [shlex.join(command)] if len(command) > 1 else command
-        terminal = ["-t"] * (sys.stdin.isatty() and sys.stdout.isatty())
-        options = (f"-o{one}" for one in self._options())
+        terminal = ["-t"] if sys.stdin.isatty() and sys.stdout.isatty() else []
+        options = (f"-o{option}" for option in self._options())
         code = subprocess.call([program, "-F", "none", *options, *terminal, "--", self.host, *line])
         with suppress(InfraError, RequestError):
             if code == 255 and (state := find_run(self.session, self.run.id).state) != "running":
@@ -153,7 +156,7 @@ def include(config: Path, folder: Path) -> None:
 
 
 def _replace(file: Path, content: bytes) -> None:
-    """The file gets the mode 0600: ssh refuses one that others can write."""
+    """Replaces a file with one that has the mode 0600, because ssh refuses one that others can write."""
     with tempfile.NamedTemporaryFile(prefix=".mlops-", dir=file.parent, delete=False) as staged:
         staged.write(content)
     Path(staged.name).replace(file)

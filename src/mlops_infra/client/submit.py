@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import posixpath
 import re
@@ -12,7 +11,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 
@@ -20,18 +19,19 @@ from mlops_infra.client import objects
 from mlops_infra.client.code import Code
 from mlops_infra.client.gpus import refuse_without_queue
 from mlops_infra.client.login import home
-from mlops_infra.client.objects import Recipe, made
+from mlops_infra.client.objects import manifest
 from mlops_infra.client.project import dependencies, own_experiment, python_named
+from mlops_infra.client.run_options import Options
 from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_of, wait_until_saved
 from mlops_infra.client.saved import Kept, unsaved_error
-from mlops_infra.client.session import ExistsError, Session
-from mlops_infra.client.tree import ignored_among, read_tree
+from mlops_infra.client.session import UPGRADE, ExistsError, Session
+from mlops_infra.client.tree import Tree, ignored_among, read_tree
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
+from mlops_infra.pod.contract import ORDER, Earlier, Identity, NewerFormatError, Order, Recipe, Rollout
 from mlops_infra.pod.job import RunError
-from mlops_infra.pod.restore import Earlier
 from mlops_infra.pod.source import Source
 from mlops_infra.pod.tracking import artifact_path
 from mlops_infra.pod.web import Json, RequestError
@@ -43,28 +43,81 @@ _OLDER_PLATFORM = (
 )
 
 
+def check_request(command: Sequence[str], options: Options, folder: Path, *, again: str, resume: str) -> None:
+    """Raises UsageError unless these arguments of `mlops run` go together."""
+    is_changed = options.changes_environment or options.experiment
+    if again and resume:
+        raise UsageError("--again and --resume exclude each other", remedy=f"To go on: mlops run --resume {resume}")
+    if again and (command or is_changed):
+        remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority."
+        raise UsageError("--again repeats a run as it was", remedy=remedy)
+    if resume and is_changed and not command:
+        remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority, or give the command too."
+        raise UsageError("--resume without a command goes on with the run as it was", remedy=remedy)
+    if command and command[0].endswith(".py") and "/" not in command[0] and (folder / command[0]).is_file():
+        raise UsageError(f"{command[0]} is no command", remedy=f"Put `python` before it: python {shlex.join(command)}")
+    if not (again or resume or command):
+        raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
+
+
 def recipe_of(session: Session, run: Run) -> Recipe:
-    fields = json.loads(session.tracking.download(f"{run.artifacts}/mlops.json"))
-    if fields.keys() - Recipe.__annotations__.keys():
-        raise InfraError(f"A newer `mlops` has started {run.id}", remedy="Upgrade yours.")
-    return Recipe(**fields)
+    try:
+        return Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json"))
+    except NewerFormatError:
+        raise InfraError(f"A newer `mlops` has started {run.id}", remedy=UPGRADE) from None
 
 
 def renew_logins(session: Session) -> list[str]:
     """Gives this person's unfinished runs the present grant, with which they save. Returns their ids."""
     renewed = []
     for job in own_jobs(session):
-        if (run := run_of(job)).person == session.login.person and not run.has_ended:
-            # The run's own secrets may be the keys of another store.
-            own = json.loads(job["spec"]["template"]["metadata"]["annotations"]["mlops/run"])["secrets"]
-            logins = {key: value for key, value in _logins(session).items() if key not in own}
-            session.api("PATCH", f"secrets/{run.job}", {"stringData": logins})
-            renewed.append(run.id)
+        run = run_of(job)
+        if run.person != session.login.person or run.has_ended:
+            continue
+        try:
+            order = Order.from_json(job["spec"]["template"]["metadata"]["annotations"][ORDER])
+        except NewerFormatError:
+            raise InfraError(f"A newer `mlops` has started {run.id}", remedy=UPGRADE) from None
+        # The run's own secrets may be the keys of another store.
+        logins = {key: value for key, value in _logins(session).items() if key not in order.recipe.secrets}
+        session.api("PATCH", f"secrets/{run.job}", {"stringData": logins})
+        renewed.append(run.id)
     return renewed
 
 
 def _logins(session: Session) -> dict[str, str]:
     return {key: value for key, value in session.login.variables.items() if key in _LOGINS}
+
+
+def _name_what_is_not_sent(tree: Tree, command: Sequence[str], say: Callable[[str], None]) -> None:
+    for name, why in tree.left_out.items():
+        if Path(name).is_relative_to(tree.folder) or Path(tree.folder).is_relative_to(Path(name).parent):
+            say(f"{name} is left out: {why}")
+    for path in ignored_among(tree, command)[:5]:
+        say(f"{path} is not sent, because git ignores it. To send it, add the line !/{path} to .mlopsignore")
+
+
+def _with_dependencies(recipe: Recipe, tree: Tree, packages: Sequence[str], say: Callable[[str], None]) -> Recipe:
+    """Returns the recipe with the project's packages and Python."""
+    needs, python = dependencies(tree, recipe.command, packages)
+    if not needs.source and tree.files.keys() & {"environment.yml", "environment.yaml", "Pipfile"}:
+        say("the files of conda and Pipenv are not read: write a requirements.txt, or use --image")
+    if re.search(r"//[^/\s:]+:(?!\$\{)[^/\s]+@", " ".join([*needs.indexes, *needs.packages])):
+        remedy = "Write ${NAME} in its place, and pass it with --secret NAME."
+        raise UsageError("The address of an index or package has a password, which others could read", remedy=remedy)
+    if recipe.python:
+        return replace(recipe, needs=needs, python=python_named(recipe.python, "--python"))
+    return replace(recipe, needs=needs, python=python_named(python, "The project"))
+
+
+def _with_experiment(recipe: Recipe, tree: Tree) -> Recipe:
+    """Returns the recipe with its experiment, and with whether the program's own MLflow run can continue ours."""
+    in_code = own_experiment(tree, recipe.command) if recipe.kind == "run" else None
+    experiment = recipe.experiment or in_code or recipe.env.get("MLFLOW_EXPERIMENT_NAME") or tree.root.name
+    # If the code does not show its choice, a user who names an experiment is taken to know it.
+    is_vouched_for = in_code is None and recipe.kind == "run" and bool(recipe.experiment)
+    is_continued = is_vouched_for or in_code in ("", experiment)
+    return replace(recipe, experiment=experiment, is_continued=is_continued)
 
 
 @dataclass
@@ -80,46 +133,32 @@ class Submission:
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
 
     @classmethod
-    def of_tree(cls, session: Session, asked: Recipe, more: Sequence[str], say: Callable[[str], None]) -> Submission:
-        """A run of the working tree around the current folder. `more` are packages besides the project's."""
-        tree = read_tree(Path.cwd(), with_outputs=asked.kind == "release", memory=home() / "trees")
-        for name, why in tree.left_out.items():
-            if Path(name).is_relative_to(tree.folder) or Path(tree.folder).is_relative_to(Path(name).parent):
-                say(f"{name} is left out: {why}")
-        for path in ignored_among(tree, asked.command)[:5]:
-            say(f"{path} is not sent, because git ignores it. To send it, add the line !/{path} to .mlopsignore")
-        needs, python = (None, "") if asked.image else dependencies(tree, asked.command, more)
-        if needs and not needs["source"] and tree.files.keys() & {"environment.yml", "environment.yaml", "Pipfile"}:
-            say("the files of conda and Pipenv are not read: write a requirements.txt, or use --image")
-        if needs and re.search(r"//[^/\s:]+:(?!\$\{)[^/\s]+@", " ".join([*needs["indexes"], *needs["packages"]])):
-            remedy = "Write ${NAME} in its place, and pass it with --secret NAME."
-            raise UsageError(
-                "The address of an index or package has a password, which others could read", remedy=remedy
-            )
-        own = own_experiment(tree, asked.command) if asked.kind == "run" else None
-        experiment = asked.experiment or own or asked.env.get("MLFLOW_EXPERIMENT_NAME") or tree.root.name
+    def of_tree(
+        cls, session: Session, recipe: Recipe, packages: Sequence[str], folder: Path, say: Callable[[str], None]
+    ) -> Submission:
+        """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
+        tree = read_tree(folder, with_outputs=recipe.kind == "release", memory=home() / "trees")
+        _name_what_is_not_sent(tree, recipe.command, say)
+        if not recipe.image:
+            recipe = _with_dependencies(recipe, tree, packages, say)
         recipe = replace(
-            asked,
+            _with_experiment(recipe, tree),
             folder=tree.folder,
-            saved="." if asked.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
+            saved="." if recipe.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
             ignored=tree.ignore_files(),
-            needs=needs,
-            python=python and python_named(asked.python or python, "--python" if asked.python else "The project"),
-            experiment=experiment,
-            is_continued=own in ("", experiment) or (own is None and asked.kind == "run" and bool(asked.experiment)),
-            tags={"mlops.command": shlex.join(asked.command), **tree.origin(), **asked.tags},
+            tags={"mlops.command": shlex.join(recipe.command), **tree.origin(), **recipe.tags},
         )
         return cls(session, recipe, Code(tree), say=say)
 
     @classmethod
-    def again(cls, session: Session, run: Run, changes: Json, say: Callable[[str], None]) -> Submission:
-        """A run with the code, the packages and the command of an earlier one."""
+    def again(cls, session: Session, run: Run, options: Options, say: Callable[[str], None]) -> Submission:
+        """Prepares a run with the code, the packages and the command of an earlier one."""
         tracking, recipe = session.tracking, recipe_of(session, run)
         if recipe.kind != "run":
             raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
         is_resolved = "requirements.lock" in tracking.entries(run.artifacts)
         locked = tracking.download(f"{run.artifacts}/requirements.lock") if is_resolved else None
-        repeated = replace(recipe, **changes, tags=recipe.tags | {"mlops.repeats": run.id})
+        repeated = replace(recipe, **options.limits(), tags=recipe.tags | {"mlops.repeats": run.id})
         return cls(session, repeated, locked=locked, say=say)
 
     def resume(self, run: Run, *, has_own_limit: bool) -> None:
@@ -134,7 +173,7 @@ class Submission:
             raise error
         earlier, kept = recipe_of(session, run), Kept.of(session, run)
         if kept.saved or "outputs" in session.tracking.entries(run.artifacts):
-            resumes = asdict(Earlier(run.id, run.artifacts, earlier.saved))
+            resumes = Earlier(run.id, run.artifacts, earlier.saved)
         elif earlier.resumes:
             resumes = earlier.resumes  # It has ended before its program started.
         else:
@@ -150,16 +189,19 @@ class Submission:
     @cached_property
     def nodes(self) -> list[Node]:
         """All nodes as they are when they work: one that is down or in maintenance may return."""
-        found = self.session.items("nodes", namespace="")
-        for spec in (one["spec"] for one in found):
-            spec["taints"] = [one for one in spec.get("taints", ()) if not one["key"].startswith("node.kubernetes.io/")]
-        return [Node(one) for one in found]
+        nodes = self.session.items("nodes", namespace="")
+        for node in nodes:
+            taints = node["spec"].get("taints", ())
+            node["spec"]["taints"] = [taint for taint in taints if not taint["key"].startswith("node.kubernetes.io/")]
+        return list(map(Node, nodes))
 
     @property
     def gpu(self) -> str:
         """The name of the resource: whole GPUs, unless the platform has only shared ones."""
         offered = {name for node in self.nodes for name, count in node.allocatable.items() if count != "0"}
-        return next(filter(offered.__contains__, ("nvidia.com/gpu", "nvidia.com/gpu.shared")), "nvidia.com/gpu")
+        if "nvidia.com/gpu.shared" in offered and "nvidia.com/gpu" not in offered:
+            return "nvidia.com/gpu.shared"
+        return "nvidia.com/gpu"
 
     def refuse_impossible(self, template: Json, count: int) -> None:
         if why := why_no_room(Pod(template), count, self.nodes, {}):
@@ -167,21 +209,23 @@ class Submission:
             raise InfraError(brief, remedy="Ask for less with --gpus, --cpus or --memory, or for fewer copies.")
 
     def secret_values(self) -> dict[str, str]:
-        for name in (name for name in self.recipe.secrets if name not in os.environ):
-            raise UsageError(f"The secret {name} is not set in this shell", remedy=f"export {name}=…")
+        if missing := [name for name in self.recipe.secrets if name not in os.environ]:
+            raise UsageError(f"The secret {missing[0]} is not set in this shell", remedy=f"export {missing[0]}=…")
         return {name: os.environ[name] for name in self.recipe.secrets}
 
-    def draft(self, release: Json | None = None) -> Json:
-        """The Job, without its place in MLflow. Raises InfraError if the platform would not take or start it."""
-        about = {"id": self.id, "person": self.session.login.person, "run": "", "experiment_id": "", "artifacts": ""}
-        job = objects.job(self.recipe, about, self.session.settings, self.gpu, release or {})
+    def draft(self, rollout: Rollout | None = None) -> Json:
+        """Returns the Job, without its place in MLflow. Raises InfraError if the platform would not start it."""
+        job = self._job(Identity(self.id, self.session.login.person), rollout)
         if self.recipe.priority != "normal":
             refuse_without_queue(self.session, "--priority orders the queue")
         self._check_data()
         self.refuse_impossible(job["spec"]["template"], self.recipe.nodes)
         # This also tells a viewer, before anything is written.
         self.session.api(
-            "POST", "secrets", made("Secret", job["metadata"]["name"], stringData=self.secret_values()), dryRun="All"
+            "POST",
+            "secrets",
+            manifest("Secret", job["metadata"]["name"], stringData=self.secret_values()),
+            dryRun="All",
         )
         return job
 
@@ -203,46 +247,60 @@ class Submission:
             raise InfraError(f"The experiment {name} was deleted", remedy="Restore it in MLflow, or use --experiment.")
         return str(found["experiment_id"])
 
-    def start(self, release: Json | None = None, more_secrets: Mapping[str, str] | None = None) -> Json:
+    def start(
+        self,
+        rollout: Rollout | None = None,
+        *,
+        labels: Mapping[str, str] | None = None,
+        more_secrets: Mapping[str, str] | None = None,
+    ) -> Json:
         """Creates the Job, and returns it."""
-        session, tracking = self.session, self.session.tracking
-        self.draft(release)
-        if self.recipe.kind != "release" and not session.settings.get("has_node_keeper"):
+        tracking = self.session.tracking
+        self.draft(rollout)
+        if not rollout and not self.session.settings.has_node_keeper:
             self.say(_OLDER_PLATFORM)
         with ThreadPoolExecutor() as pool:
             uploads = [pool.submit(self._store_programs)]
             experiment_id = self.experiment_id
             if self.code:
                 self.recipe = replace(self.recipe, code=self.code.path_in(experiment_id))
-            recorded = pool.submit(self._record)
+            identity = pool.submit(self._record)
+
+            def store_file(name: str, content: bytes) -> None:
+                tracking.upload(f"{identity.result().artifacts}/{name}", content)
+
             try:
-                files = {
-                    "mlops.json": json.dumps(asdict(self.recipe), indent=1).encode(),
-                    "requirements.lock": self.locked,
-                }
-
-                def store_file(name: str, text: bytes) -> None:
-                    tracking.upload(f"{recorded.result()['artifacts']}/{name}", text)
-
-                uploads += (pool.submit(store_file, name, text) for name, text in files.items() if text is not None)
+                uploads.append(pool.submit(store_file, "mlops.json", self.recipe.to_json().encode()))
+                if self.locked is not None:
+                    uploads.append(pool.submit(store_file, "requirements.lock", self.locked))
                 if self.code:
                     # In this thread, so that Ctrl-C ends a long upload.
                     self.code.store(tracking, experiment_id, self.say, self.id)
                 for upload in uploads:
                     upload.result()
-                about = recorded.result()
-                job = objects.job(self.recipe, about, session.settings, self.gpu, release or {})
-                return self._create(job, more_secrets or {})
+                return self._create(self._job(identity.result(), rollout, labels), more_secrets or {})
             except BaseException:
                 with suppress(RequestError):
-                    tracking.end(recorded.result()["run"], "KILLED")
+                    tracking.end(identity.result().run, "KILLED")
                 raise
+
+    def _job(self, identity: Identity, rollout: Rollout | None, labels: Mapping[str, str] | None = None) -> Json:
+        settings = self.session.settings
+        order = Order(
+            recipe=self.recipe,
+            identity=identity,
+            cache_size=settings.cache_size,
+            has_node_keeper=settings.has_node_keeper,
+            rollout=rollout,
+        )
+        return objects.job(order, settings, self.gpu, labels)
 
     def _check_data(self) -> None:
         """Finds a wrong name before the run has waited for its GPUs. Only the pod may reach another store."""
         variables = self.session.login.variables
-        is_elsewhere = any(name.startswith("AWS_") for name in (*self.recipe.env, *self.recipe.secrets))
-        for url in () if is_elsewhere else self.recipe.data.values():
+        if any(name.startswith("AWS_") for name in (*self.recipe.env, *self.recipe.secrets)):
+            return
+        for url in self.recipe.data.values():
             if "AWS_ENDPOINT_URL" not in variables:
                 remedy = "Add --env AWS_ENDPOINT_URL=… --secret AWS_ACCESS_KEY_ID --secret AWS_SECRET_ACCESS_KEY"
                 raise UsageError(f"Your grant has no key for {url}", remedy=remedy)
@@ -250,13 +308,14 @@ class Submission:
                 with suppress(RequestError):
                     next(Source(url, variables, retry_seconds=0).files(page=1))
             except RunError as error:
-                raise InfraError(error.args[0].rstrip("."), remedy=error.args[1]) from None
+                raise InfraError(error.problem.rstrip("."), remedy=error.remedy) from None
 
     def _store_programs(self) -> None:
         with suppress(ExistsError):
             self.session.api("POST", "configmaps", objects.programs())
 
-    def _record(self) -> Json:
+    def _record(self) -> Identity:
+        """Creates the run in MLflow."""
         recipe, person = self.recipe, self.session.login.person
         sizes = {name: getattr(recipe, name) for name in ("gpus", "cpus", "memory", "nodes", "image", "code", "kind")}
         sizes["data"] = " ".join(f"{url}:{folder}" for folder, url in recipe.data.items())
@@ -267,22 +326,19 @@ class Submission:
         run = self.session.tracking.post(
             "runs/create", experiment_id=self.experiment_id, run_name=name, start_time=now, tags=listed
         )["run"]["info"]
-        place = {
-            "run": run["run_id"],
-            "experiment_id": self.experiment_id,
-            "artifacts": artifact_path(run["artifact_uri"]),
-        }
-        return {"id": self.id, "person": person, **place}
+        return Identity(self.id, person, run["run_id"], self.experiment_id, artifact_path(run["artifact_uri"]))
 
     def _create(self, job: Json, more_secrets: Mapping[str, str]) -> Json:
-        """The Secret comes first, because a pod would wait seconds for it. It goes when the Job goes."""
+        """Creates the Job and its Secret, which goes with it. That comes first, or a pod would wait seconds."""
         session, name = self.session, job["metadata"]["name"]
         logins = _logins(session)
         try:
             session.api(
-                "POST", "secrets", made("Secret", name, stringData={**logins, **more_secrets, **self.secret_values()})
+                "POST",
+                "secrets",
+                manifest("Secret", name, stringData={**logins, **more_secrets, **self.secret_values()}),
             )
-            created = self._insist(job)
+            created = self._post_job(job)
             owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": created["metadata"]["uid"]}
             session.api("PATCH", f"secrets/{name}", {"metadata": {"ownerReferences": [owner]}})
         except BaseException:
@@ -292,8 +348,8 @@ class Submission:
             raise
         return created
 
-    def _insist(self, job: Json) -> Json:
-        """Creates the Job. The queue's webhooks may time out when many come at once."""
+    def _post_job(self, job: Json) -> Json:
+        """Sends the Job, and repeats that: the queue's webhooks may time out when many come at once."""
         with suppress(ExistsError):
             for pause in (1, 2, 4, 8):
                 with suppress(UnreachableError):

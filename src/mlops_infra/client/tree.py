@@ -41,7 +41,7 @@ _SEARCHED = 32 * 2**20
 
 @dataclass(frozen=True, slots=True)
 class Tree:
-    """`folder`: the current one, relative to `root`. `files`: their contents. `left_out`: the reason for each."""
+    """A project's files. `folder` is the current one, relative to `root`, and `left_out` has a reason for each path."""
 
     root: Path
     folder: str
@@ -55,7 +55,7 @@ class Tree:
         return {folder: path.read_text("utf-8", "replace") for folder, path in paths.items() if path.is_file()}
 
     def origin(self) -> dict[str, str]:
-        """MLflow's tags for the commit; none outside a repository."""
+        """Returns MLflow's tags for the commit; none outside a repository."""
         if not (commit := _git(self.root, "rev-parse", "--verify", "-q", "HEAD", may_fail=True).strip()):
             return {}
         url = _git(self.root, "config", "remote.origin.url", may_fail=True).strip()
@@ -65,13 +65,16 @@ class Tree:
 
 
 def root_of(here: Path) -> Path:
-    """The top of the git repository that has this folder, or else the folder."""
-    top = next((one for one in (here, *here.parents) if (one / ".git").exists()), here)
+    """Returns the top of the git repository that has this folder, or else the folder."""
+    top = next((folder for folder in (here, *here.parents) if (folder / ".git").exists()), here)
     return here if top != here and _git(here, "check-ignore", ".", may_fail=True) else top
 
 
 def read_tree(here: Path, *, with_outputs: bool = False, memory: Path | None = None) -> Tree:
-    """Raises InfraError for a tree that is too large. `memory` is a folder for what is known about large trees."""
+    """Lists the project around a folder. Raises InfraError if it is too large.
+
+    `memory` is a folder for what is known about large trees.
+    """
     root = root_of(here := here.resolve())
     if root == Path.home().resolve() or root == root.parent:
         raise InfraError(f"All of {root} would be sent", remedy="Change to the project's folder, and run `git init`.")
@@ -166,7 +169,9 @@ def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
         if not (root / ".git").exists():
             _git(root, "init", "--quiet", "--bare", empty)
             words = [f"--git-dir={empty}", "--work-tree=.", *words]
-        names = set(_git(root, *words, "--exclude-standard", *(f"--exclude={one}" for one in _GENERATED)).split("\0"))
+        names = set(
+            _git(root, *words, "--exclude-standard", *(f"--exclude={folder}" for folder in _GENERATED)).split("\0")
+        )
         own = {name for name in (*names, ".mlopsignore") if posixpath.basename(name) == ".mlopsignore"}
         if own := {name for name in own if (root / name).is_file()}:
             if exceptions := [f"--exclude={pattern}" for pattern in _exceptions(root, sorted(own))]:
@@ -175,7 +180,7 @@ def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
             names -= set(_git(root, *words, "--ignored", "--exclude-per-directory=.mlopsignore").split("\0"))
     # git still lists the files of a folder that a link has replaced.
     folders = {name.rpartition("/")[0] for name in names}
-    folders = {one for one in folders if Path(os.path.realpath(root / one)) == root / one}
+    folders = {folder for folder in folders if Path(os.path.realpath(root / folder)) == root / folder}
     for name in sorted(name for name in names if name and name.rpartition("/")[0] in folders):
         try:
             status = os.lstat(f"{root}/{name}")  # A Path for each of many files would delay the run.

@@ -5,7 +5,6 @@ The program has a container of its own, so that this one outlives it when it run
 
 from __future__ import annotations
 
-import json
 import os
 import shlex
 import shutil
@@ -15,10 +14,12 @@ import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from threading import Thread
 
 from . import cache, environment
+from .contract import ORDER_FILE, Needs, Order, Result
 from .data import DataSets
 from .disk import Home, watch_disk
 from .environment import CODE, CONTROL, DRIVER, SCRATCH, SITE, WORK
@@ -26,7 +27,6 @@ from .idle import IdleWatch
 from .job import (
     DISK_REMEDY,
     MEMORY_REMEDY,
-    RESULT,
     WAITS,
     Job,
     RunError,
@@ -58,100 +58,108 @@ _SYMPTOMS = {
 
 
 class Agent:
-    def __init__(self, run: Json, program: Program) -> None:
-        self.run, self.program, self.job, self.log = run, program, Job(run), Log(CONTROL / "log")
+    """The life of one pod: it prepares the program, supervises it, and reports how it has ended."""
+
+    def __init__(self, order: Order, program: Program) -> None:
+        self.order, self.recipe, self.identity = order, order.recipe, order.identity
+        self.program, self.job, self.log = program, Job(order), Log(CONTROL / "log")
         self.tracking = Tracking(os.environ, retry_seconds=10)
-        has_gpus = bool(run["gpus"]) and run["kind"] != "release"
-        self.waiting = Waiting(self.job, self.tracking, self.log.say, has_gpus=has_gpus)
+        # The GPUs of a release are those of its replicas.
+        self.has_gpus = bool(order.recipe.gpus) and not order.rollout
+        self.waiting = Waiting(self.job, self.tracking, self.log.say, has_gpus=self.has_gpus)
         self.keeping: Keeping | None = None
         self.home, self.view = Home(self.log.say), cache.view_of(self.job.pod_name)
-        self.pruning = Thread(target=cache.prune, args=(run["cache_size"],), daemon=True)
+        self.pruning = Thread(target=cache.prune, args=(order.cache_size,), daemon=True)
         signal.signal(signal.SIGTERM, lambda *_: self.job.stopping.set())
         signal.signal(signal.SIGIO, signal.SIG_IGN)
         Thread(target=self.log.serve, daemon=True).start()
 
     def main(self) -> int:
-        code, problem = 1, ("", "")
+        result = Result(1)
         try:
-            self.keeping = Keeping(self.run, self.job, self.log)
+            self.keeping = Keeping(self.order, self.job, self.log)
             self.job.wait_for_predecessors()
-            code = self.work(self.keeping)
-            problem = self.diagnosis(code)
+            # The code counts also if the diagnosis fails.
+            result = Result(self.work(self.keeping))
+            result = self.diagnosed(result.exit_code)
         except StoppedError:
             pass
         except RunError as error:
-            problem = (error.args[0], error.args[1])
+            result = replace(result, problem=error.problem, remedy=error.remedy)
         except RequestError as error:
-            problem = (f"A request has failed: {error}", "Try again.")
+            result = replace(result, problem=f"A request has failed: {error}", remedy="Try again.")
         except Exception as error:
             self.log.say(traceback.format_exc())
-            problem = (f"The run could not be prepared: {error}", DISK_REMEDY if "No space" in str(error) else "")
-        return self.finish(code, *problem)
+            remedy = DISK_REMEDY if "No space" in str(error) else ""
+            result = replace(result, problem=f"The run could not be prepared: {error}", remedy=remedy)
+        return self.finish(result)
 
     def work(self, keeping: Keeping) -> int:
-        run, wait = self.run, self.waiting.when_possible
-        # The last pod was evicted just as it had reported its result, or a backup has brought the Job back.
-        job = self.job.api("GET", f"jobs/{self.job.name}")
-        annotations = job["metadata"]["annotations"] if job else {}
-        if RESULT in annotations:
-            return int(json.loads(annotations[RESULT])["exit_code"])
-        if WAITS in annotations:
-            self.job.note_wait(None)
-        tags, stored, has_notes = wait(lambda: self.fetch(keeping))
+        """Prepares and runs the program, or the release. Returns its exit code."""
+        recipe, when_possible = self.recipe, self.waiting.when_possible
+        if job := self.job.api("GET", f"jobs/{self.job.name}"):
+            # The last pod was evicted just as it had reported its result, or a backup has brought the Job back.
+            if reported := Result.of_job(job):
+                return reported.exit_code
+            if WAITS in job["metadata"]["annotations"]:
+                self.job.note_wait(None)
+        tags, stored, has_notes = when_possible(lambda: self.fetch(keeping))
         if EXIT_CODE in tags:
             return int(tags[EXIT_CODE])
-        prefix = wait(lambda: self.install(is_resolved="requirements.lock" in stored)) if run["needs"] else None
-        wait(self.provide_data)
-        if not run["has_node_keeper"]:
+        prefix = None
+        if needs := recipe.needs:
+            prefix = when_possible(lambda: self.install(needs, is_resolved="requirements.lock" in stored))
+        when_possible(self.provide_data)
+        if not self.order.has_node_keeper:
             self.pruning.start()
-        if run["kind"] == "release":
-            if run["resumes"]:
+        if self.order.rollout:
+            if recipe.resumes:
                 keeping.note_code()
                 keeping.restore(self.waiting, self.tracking)
-            Release(run, self.job, self.tracking, self.waiting, self.log).roll_out()
+            Release(self.order.rollout, self.job, self.tracking, self.waiting, self.log).roll_out()
             return 0
-        first = self.job.meet_peers()
-        (CODE / run["saved"]).mkdir(parents=True, exist_ok=True)
+        first_address = self.job.meet_peers()
+        (CODE / recipe.saved).mkdir(parents=True, exist_ok=True)
         keeping.note_code()
         # Other ranks may have saved since the artifacts were listed.
-        if has_notes or SNAPSHOTS in stored or run["resumes"] or run["nodes"] > 1:
+        if has_notes or SNAPSHOTS in stored or recipe.resumes or recipe.nodes > 1:
             keeping.restore(self.waiting, self.tracking)
-        return self.supervise(keeping, self.start_script(prefix, first, is_new="logs" not in stored))
+        return self.supervise(keeping, self.start_script(prefix, first_address, is_new="logs" not in stored))
 
     def fetch(self, keeping: Keeping) -> tuple[dict[str, str], dict[str, Json], bool]:
         """Unpacks the code. Returns the run's tags, the top of its artifacts, and whether files wait on a node."""
         with ThreadPoolExecutor() as pool:
             unpacked = pool.submit(self.unpack)
-            record = pool.submit(self.tracking.get, "runs/get", run_id=self.run["run"])
+            record = pool.submit(self.tracking.get, "runs/get", run_id=self.identity.run)
             # In this order, because a node's keeper removes its note after it has committed.
             has_notes = keeping.has_notes()
-            stored = self.tracking.entries(self.run["artifacts"])
+            stored = self.tracking.entries(self.identity.artifacts)
             unpacked.result()
         return tags_of(record.result()["run"]), stored, has_notes
 
     def unpack(self) -> None:
         shutil.rmtree(CODE, ignore_errors=True)
-        if model := self.run.get("model"):
+        if model := self.recipe.model:
             for name in self.tracking.files(model):
                 self.tracking.download(f"{model}/{name}", CODE / name)
         else:
             try:
-                fetch_code(self.tracking, self.run["code"], CODE, cache.CACHE / "code")
+                fetch_code(self.tracking, self.recipe.code, CODE, cache.CACHE / "code")
             except FormatError as error:
-                self.tracking.post("runs/set-tag", run_id=self.run["run"], key=DAMAGED_CODE, value="true")
+                self.tracking.post("runs/set-tag", run_id=self.identity.run, key=DAMAGED_CODE, value="true")
                 remedy = "Start it anew from the project's folder, which sends all of the code again."
                 raise RunError(f"The stored code is not the one that was sent: {error}.", remedy) from None
-        (CODE / self.run["folder"]).mkdir(parents=True, exist_ok=True)
+        (CODE / self.recipe.folder).mkdir(parents=True, exist_ok=True)
 
-    def install(self, *, is_resolved: bool) -> Path:
-        run, lock = self.run, f"{self.run['artifacts']}/requirements.lock"
-        folder = CODE / run["needs"]["folder"]
+    def install(self, needs: Needs, *, is_resolved: bool) -> Path:
+        """Installs the packages, with the versions of the run's first pod. Returns their environment."""
+        lock, folder = f"{self.identity.artifacts}/requirements.lock", CODE / needs.folder
         if is_resolved:
             locked = self.tracking.download(lock).decode()
         else:
-            locked = environment.resolve(run["needs"], CODE)
+            locked = environment.resolve(needs, CODE)
             self.waiting.when_possible(lambda: self.tracking.upload(lock, locked.encode()))
-        if run["gpus"] and run["kind"] != "release":
+        if self.has_gpus:
             self.check_driver(locked)
 
         def install(prefix: Path, *options: str) -> None:
@@ -159,12 +167,13 @@ class Agent:
                 self.log.say(f"installing the packages ({count}) on {os.environ['NODE']}")
             environment.install(locked, prefix, folder, options)
 
-        if run["kind"] == "release":
-            install(prefix := WORK / "environment", "--link-mode=copy")
+        if self.order.rollout:
+            prefix = WORK / "environment"
+            install(prefix, "--link-mode=copy")
         else:
             key = sys.version + environment.shared_part(locked)
-            if run["kind"] == "notebook":
-                key += run["id"]  # People install more packages there, so its environment is its own.
+            if self.recipe.kind == "notebook":
+                key += self.identity.id  # People install more packages there, so its environment is its own.
             prefix = cache.environment_for(key, install, say=self.log.say)
         environment.install_local(locked, prefix, folder)
         return prefix
@@ -177,27 +186,32 @@ class Agent:
                 return
 
     def provide_data(self) -> None:
-        sets = DataSets(self.run["cache_size"], self.log.say, self.job.stopping)
-        for number, url in enumerate(self.run["data"].values()):
+        sets = DataSets(self.order.cache_size, self.log.say, self.job.stopping)
+        for number, url in enumerate(self.recipe.data.values()):
             # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
             for path in (self.view / str(number)).glob("*"):
                 remove(path)
             sets.provide(Source(url, os.environ, retry_seconds=60), self.view / str(number))
 
-    def start_script(self, prefix: Path | None, first: str, *, is_new: bool) -> str:
-        """What the program's container reads before it starts the program."""
-        group = {"MASTER_ADDR": first, "MASTER_PORT": 29500, "NODE_RANK": self.job.rank, "NNODES": self.job.size}
-        values = {"PET_NPROC_PER_NODE": self.run["gpus"] or 1, **{f"PET_{key}": group[key] for key in group}}
+    def start_script(self, prefix: Path | None, first_address: str, *, is_new: bool) -> str:
+        """Returns the script that the program's container reads before it starts the program."""
+        group = {
+            "MASTER_ADDR": first_address,
+            "MASTER_PORT": 29500,
+            "NODE_RANK": self.job.rank,
+            "NNODES": self.job.size,
+        }
+        values = {"PET_NPROC_PER_NODE": self.recipe.gpus or 1, **{f"PET_{key}": group[key] for key in group}}
         if self.job.size > 1:
             values |= {**group, "RANK": self.job.rank, "WORLD_SIZE": self.job.size, "LOCAL_RANK": 0}
         # MLflow would fail a second process that logs another value for a parameter.
-        if self.run["is_continued"] and is_new and self.job.rank == "0":
-            values["MLFLOW_RUN_ID"] = self.run["run"]
-        lines = [f"cd {shlex.quote(str(CODE / self.run['folder']))}", "umask 002"]
+        if self.recipe.is_continued and is_new and self.job.rank == "0":
+            values["MLFLOW_RUN_ID"] = self.identity.run
+        lines = [f"cd {shlex.quote(str(CODE / self.recipe.folder))}", "umask 002"]
         if prefix:
             values |= {"VIRTUAL_ENV": prefix, "UV_PROJECT_ENVIRONMENT": prefix, "UV_NO_SYNC": 1}
             lines.append(f'export PATH="{SITE}/bin:{prefix}/bin:$PATH"')
-        own = {name: value for name, value in values.items() if name not in self.run["env"]}
+        own = {name: value for name, value in values.items() if name not in self.recipe.env}
         return "\n".join([*lines, *(f"export {name}={shlex.quote(str(value))}" for name, value in own.items())])
 
     def supervise(self, keeping: Keeping, script: str) -> int:
@@ -214,7 +228,7 @@ class Agent:
                 raise RunError(f"The image did not start: {state.get('message')}", "It needs `sh` and `sleep`.")
         keeping.start_saving(program)
         Thread(target=watch_disk, args=(SCRATCH, self.job.take_blame_for_disk), daemon=True).start()
-        idle = IdleWatch(self.run["idle"], CODE, self.log) if self.run["kind"] == "notebook" else None
+        idle = IdleWatch(self.recipe.idle, CODE, self.log) if self.recipe.kind == "notebook" else None
         while not program.ended.wait(_LOG_SAVED_EVERY):
             with suppress(RequestError):
                 self.job.leave_with_peers()
@@ -226,16 +240,20 @@ class Agent:
         return program.exit_code
 
     def program_state(self) -> Json:
-        """What the kubelet reports about the program's container once it has ended."""
+        """Returns what the kubelet reports about the program's container once it has ended."""
         pod = self.job.pods().get(self.job.pod_name)
         return state_of(pod, "program").get("terminated", {}) if pod else {}
 
-    def diagnosis(self, code: int) -> tuple[str, str]:
+    def diagnosed(self, code: int) -> Result:
+        """Returns the result of the program, with the cause of its failure if there is evidence for one."""
         if not code or self.job.stopping.is_set():
-            return "", ""
+            return Result(code)
         if code == 128 + signal.SIGKILL and self.has_run_out_of_memory():
-            return f"It ran out of memory ({self.run['memory'] or 'that of its node'}).", MEMORY_REMEDY
-        return next((said for text, said in _SYMPTOMS.items() if text in self.log.tail), ("", ""))
+            return Result(code, f"It ran out of memory ({self.recipe.memory or 'that of its node'}).", MEMORY_REMEDY)
+        for symptom, (problem, remedy) in _SYMPTOMS.items():
+            if symptom in self.log.tail:
+                return Result(code, problem, remedy)
+        return Result(code)
 
     def has_run_out_of_memory(self) -> bool:
         for _ in range(15):
@@ -254,40 +272,41 @@ class Agent:
         is_from_a_signal = 128 < code <= 128 + signal.SIGRTMAX and not is_from_our_signal
         return Ending.KILLED if is_from_a_signal or _DISK_IS_FULL in self.log.tail else Ending.INTERRUPTED
 
-    def finish(self, code: int, problem: str, remedy: str) -> int:
-        """Saves everything, and reports the result unless another pod goes on."""
+    def finish(self, result: Result) -> int:
+        """Saves everything, and reports the result unless another pod goes on. Returns this container's exit code."""
         job, keeping = self.job, self.keeping
-        if problem and not job.stopping.is_set():
-            self.log.say(problem)
+        if result.problem and not job.stopping.is_set():
+            self.log.say(result.problem)
         lost = keeping.finish(self.ending()) if keeping else ""
         # If it gave up while the API is away, the Job would run the program again.
         job.api.server.retry_seconds = float("inf")
-        if code:
+        if result.exit_code:
             job.leave_with_peers()
-        pod, now = job.pods().get(job.pod_name), job.api("GET", f"jobs/{job.name}")
-        is_complete = not (code or lost or self.program.was_stopped) and job.size == 1
+        pod, present_job = job.pods().get(job.pod_name), job.api("GET", f"jobs/{job.name}")
+        is_complete = not (result.exit_code or lost or self.program.was_stopped) and job.size == 1
         is_stopped = not is_complete and (job.stopping.is_set() or pod is None or is_leaving(pod))
-        if lost and not code:
-            code, problem, remedy = 1, f"Not all results were saved: {lost[:2000]}", ""
-        is_unreported = now is not None and RESULT not in now["metadata"]["annotations"]
-        reports = is_unreported and not is_stopped and (bool(code) or job.size == 1)
-        if now is None:
+        if lost and not result.exit_code:
+            result = Result(1, f"Not all results were saved: {lost[:2000]}")
+        may_report = present_job is not None and not Result.of_job(present_job) and not is_stopped
+        # One copy that succeeds does not decide for the others.
+        reports = may_report and (bool(result.exit_code) or job.size == 1)
+        if present_job is None:
             status = "KILLED"
-        elif "FailureTarget" in conditions(now) or (code and not is_stopped):
+        elif "FailureTarget" in conditions(present_job) or (result.exit_code and not is_stopped):
             status = "FAILED"
-        elif is_unreported and not is_stopped and job.rank == "0":
+        elif may_report and job.rank == "0":
             status = "FINISHED"
         else:
             status = ""
         if keeping:
-            keeping.leave(status, code if reports else None)
+            keeping.leave(status, result.exit_code if reports else None)
         if is_stopped:
             return 128 + signal.SIGTERM
         if reports:
-            job.report(code, problem, remedy)
+            job.report(result)
         if self.pruning.is_alive():
             self.pruning.join(60)
-        return code
+        return result.exit_code
 
 
 def keep_compiled() -> None:
@@ -303,7 +322,7 @@ def keep_compiled() -> None:
 def main() -> int:
     program, code = Program(CONTROL), 1
     try:
-        code = Agent(json.loads(Path("/etc/mlops/run/run.json").read_text("utf-8")), program).main()
+        code = Agent(Order.from_json(Path(ORDER_FILE).read_text("utf-8")), program).main()
     finally:
         program.skip(code)
     with suppress(Exception):  # The run's result is reported already.

@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from .scan import Version
 from .snapshot import FOLDER, Entry, is_inside
 
-DEFAULT_LIMIT = 5 * 2**30
 _MOST_CHOICES = 100
 """A folder with more entries is kept whole or not at all: a part of a data set would be taken for all of it."""
 _CHECKPOINT = re.compile(r"(checkpoint|ckpt|step|epoch|iter)\D?\d|\.ckpt$", re.IGNORECASE)

@@ -142,7 +142,7 @@ def _entries_in(folder: int, shelf: str) -> Iterator[CacheEntry]:
                     yield from _entries_in(inner, path)
                 finally:
                     os.close(inner)
-            elif path != CHECKED or found.about.st_size:
+            elif path != CHECKED or found.status.st_size:
                 yield _measured(found, path, _kind(shelf, found))
         except FileNotFoundError:
             continue
@@ -156,7 +156,7 @@ def _kind(shelf: str, found: Found) -> Kind:
         return Kind.TRASH
     if not shelf and found.name == "uv" and found.is_folder:
         return Kind.UV
-    if shelf == LOCKS and found.is_file and not found.about.st_size:
+    if shelf == LOCKS and found.is_file and not found.status.st_size:
         return Kind.LOCK
     return _KINDS_BY_FOLDER.get(shelf, Kind.OTHER) if found.is_folder else Kind.OTHER
 
@@ -169,20 +169,20 @@ def _measured(top: Found, path: str, kind: Kind) -> CacheEntry:
         # Without this file it was left half made.
         used = 0.0
         with suppress(OSError):
-            used = look_at(top.parent, f"{top.name}/used").about.st_mtime
+            used = look_at(top.parent, f"{top.name}/used").status.st_mtime
     elif kind is Kind.VIEW or path.startswith("code/"):
-        used = top.about.st_mtime
+        used = top.status.st_mtime
     return CacheEntry(path, kind, size, used)
 
 
 def _share(found: Found) -> int:
     """The shares of all links to a file add up to its size, so it counts once without a list of all files."""
-    return found.about.st_blocks * 512 // (1 if found.is_folder else max(found.about.st_nlink, 1))
+    return found.status.st_blocks * 512 // (1 if found.is_folder else max(found.status.st_nlink, 1))
 
 
 def _last_use(found: Found) -> float:
     # The access time of a folder is that of the last measurement. A time in the future, as from an archive, is no use.
-    times = (found.about.st_mtime, found.about.st_atime) if found.is_file else (found.about.st_mtime,)
+    times = (found.status.st_mtime, found.status.st_atime) if found.is_file else (found.status.st_mtime,)
     soon = time.time() + _SETTLED
     return max((moment for moment in times if moment < soon), default=0.0)
 
@@ -233,9 +233,9 @@ def _locked(root: Path, entry: CacheEntry) -> Iterator[int | None]:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise SparedError("a pod uses it") from None
-        if not (about := os.fstat(lock)).st_nlink:
+        if not (status := os.fstat(lock)).st_nlink:
             raise SparedError("another pod prunes it")
-        yield about.st_ino
+        yield status.st_ino
     finally:
         os.close(lock)
 
@@ -247,8 +247,8 @@ def _check_unused(parent: int, entry: CacheEntry, lock: int | None) -> None:
         if lock is None and time.time() - _last_use(found) < _SETTLED:
             raise SparedError("it is being written or read")
         # uv links one file into all environments, so it is open in all of them when one is in use.
-        is_shared = entry.kind in (Kind.ENVIRONMENT, Kind.UV) and found.about.st_nlink > 1
-        if not found.is_file or is_shared or found.about.st_ino == lock:
+        is_shared = entry.kind in (Kind.ENVIRONMENT, Kind.UV) and found.status.st_nlink > 1
+        if not found.is_file or is_shared or found.status.st_ino == lock:
             continue
         try:
             if is_open(found):

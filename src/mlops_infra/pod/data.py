@@ -65,10 +65,11 @@ class DataSets:
                 Path(file).unlink()
         if not missing:
             return True
-        if (whole := sum(one.size for one in wanted.values())) > self.limit:
+        if (whole := sum(entry.size for entry in wanted.values())) > self.limit:
             brief = f"{source.url} has {size_text(whole)}, and a node caches at most {size_text(self.limit)}."
             raise RunError(brief, f"{_REMEDY}a larger `workbench.cache_size`.")
-        self._make_room(source, size := sum(one.size for one in missing.values()))
+        size = sum(entry.size for entry in missing.values())
+        self._make_room(source, size)
         self.say(f"fetching {len(missing)} of the {len(wanted)} files of {source.url} ({size_text(size)})")
 
         def fetch(version: str) -> bool:
@@ -118,7 +119,7 @@ def _folders(source: Source, listed: Mapping[str, Entry]) -> set[str]:
     folders = {""}
     for path in listed:
         *parents, name = parts = path.split("/")
-        is_long = len(path) > 63 and max(len(one.encode()) for one in parts) > 255
+        is_long = len(path) > 63 and max(len(part.encode()) for part in parts) > 255
         if (
             "" in parents
             or "." in parts

@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from .contract import Needs
 from .job import DISK_REMEDY, RunError
-from .web import Json
 
 WORK = Path("/work")
 CODE, SITE, CONTROL = WORK / "code", WORK / "site", WORK / ".mlops"
@@ -38,33 +38,43 @@ def uv(*words: str | Path, folder: Path, text: str = "", program: str | Path = "
     raise RunError(f"The dependencies cannot be installed.\n{done.stderr.strip()[-3000:]}", remedy)
 
 
-def resolve(needs: Json, code: Path, *options: str, program: str | Path = "uv") -> str:
-    """The exact versions, as a requirements.txt. `needs` is the result of `project.dependencies`."""
-    folder, source, plain = code / needs["folder"], needs["source"], ("--no-header", "--no-annotate")
-    lines, files = list(needs["packages"]), [source] if source else []
-    chosen = needs.get("options", ())
-    if source == "uv.lock":
+def resolve(needs: Needs, code: Path, *options: str, program: str | Path = "uv") -> str:
+    """Returns the exact versions, as a requirements.txt."""
+    folder, plain = code / needs.folder, ("--no-header", "--no-annotate")
+    lines = list(needs.packages)
+    sources: list[str] = []
+    if needs.source == "uv.lock":
         # Not `uv sync`, which would ask the addresses in the file instead of the site's index.
-        package = ["--package", needs["member"]] if needs.get("member") else []
-        exported = uv("export", "--frozen", "--no-hashes", *package, *chosen, *plain, folder=folder, program=program)
-        lines, files, chosen = [*exported.splitlines(), *lines], [], ()
-    elif source and needs.get("is_script"):
-        exported = uv("export", "--script", source, "--no-hashes", *plain, folder=folder, program=program)
-        lines, files = [*exported.splitlines(), *lines], []
-    if files or needs["packages"] or (lines and options):
+        words = ["export", "--frozen", "--no-hashes", *needs.options, *plain]
+        if needs.member:
+            words += ["--package", needs.member]
+        lines = [*uv(*words, folder=folder, program=program).splitlines(), *lines]
+    elif needs.source and needs.is_script:
+        exported = uv("export", "--script", needs.source, "--no-hashes", *plain, folder=folder, program=program)
+        lines = [*exported.splitlines(), *lines]
+    elif needs.source:
+        sources = [*needs.options, needs.source]
+    if sources or needs.packages or (lines and options):
         # As pip does, it looks for a version in all indexes.
-        words = ("pip", "compile", "--index-strategy=unsafe-best-match", *plain, *options, *chosen, *files, "-")
-        text = "\n".join((*needs["indexes"], *lines))
+        words = ["pip", "compile", "--index-strategy=unsafe-best-match", *plain, *options, *sources, "-"]
         with TemporaryDirectory() as scratch:
             # uv keeps the versions that it finds in its output file, where they fit.
-            (result := Path(scratch, "versions.txt")).write_text("\n".join(needs.get("preferred", ())), "utf-8")
-            uv(*words, "--output-file", result, folder=folder, text=text, program=program)
+            result = Path(scratch, "versions.txt")
+            result.write_text("\n".join(needs.preferred), "utf-8")
+            uv(
+                *words,
+                "--output-file",
+                result,
+                folder=folder,
+                text="\n".join((*needs.indexes, *lines)),
+                program=program,
+            )
             lines = result.read_text("utf-8").splitlines()
-    return "".join(f"{line}\n" for line in (*needs["indexes"], *lines, *needs["local"]))
+    return "".join(f"{line}\n" for line in (*needs.indexes, *lines, *needs.local))
 
 
 def shared_part(locked: str) -> str:
-    """The lines that do not depend on the working tree."""
+    """Returns the lines that do not depend on the working tree."""
     return "".join(f"{line}\n" for line in locked.splitlines() if not _LOCAL.match(line))
 
 
@@ -81,28 +91,17 @@ def install_local(locked: str, environment: Path, folder: Path) -> None:
     for name in ("SETUPTOOLS_SCM_PRETEND_VERSION", "PDM_BUILD_SCM_VERSION", "UV_DYNAMIC_VERSIONING_BYPASS"):
         os.environ.setdefault(name, "0.0.0")
     if lines := [line for line in locked.splitlines() if _LOCAL.match(line)]:
-        uv(
-            "pip",
-            "install",
-            "--no-deps",
-            "--python",
-            environment,
-            "--target",
-            SITE,
-            "-r",
-            "-",
-            folder=folder,
-            text="\n".join(lines),
-        )
+        words = ("pip", "install", "--no-deps", "--python", str(environment), "--target", str(SITE))
+        uv(*words, "-r", "-", folder=folder, text="\n".join(lines))
 
 
 def check_driver(locked: str, report: str) -> None:
     """Raises RunError if the packages need a newer driver. `report` is the text of DRIVER."""
     driver = re.match(r"(\d{3,})\.\d+", report)
-    cuda = max(
-        map(int, re.findall(r"(?m)^(?:nvidia-\S+-cu|cuda-toolkit\S*==|torch==\S+\+cu)(\d\d)", locked)), default=0
-    )
-    if driver and int(driver[1]) < (oldest := _OLDEST_DRIVERS.get(min(cuda, max(_OLDEST_DRIVERS)), 0)):
+    majors = re.findall(r"(?m)^(?:nvidia-\S+-cu|cuda-toolkit\S*==|torch==\S+\+cu)(\d\d)", locked)
+    cuda = max(map(int, majors), default=0)
+    oldest = _OLDEST_DRIVERS.get(min(cuda, max(_OLDEST_DRIVERS)), 0)
+    if driver and int(driver[1]) < oldest:
         raise RunError(
             f"These packages use CUDA {cuda}, which needs NVIDIA's driver {oldest}. This node has {driver[1]}.",
             "Ask who runs the platform for a newer driver, or take a torch for an older CUDA at download.pytorch.org.",

@@ -26,15 +26,15 @@ class Found(NamedTuple):
 
     parent: int
     name: str
-    about: os.stat_result
+    status: os.stat_result
 
     @property
     def is_folder(self) -> bool:
-        return stat.S_ISDIR(self.about.st_mode)
+        return stat.S_ISDIR(self.status.st_mode)
 
     @property
     def is_file(self) -> bool:
-        return stat.S_ISREG(self.about.st_mode)
+        return stat.S_ISREG(self.status.st_mode)
 
 
 def look_at(parent: int, name: str) -> Found:
@@ -45,13 +45,13 @@ def open_inside(parent: int, name: str, rights: int, flags: int = 0) -> int:
     """Opens a file or folder to read it, and first gives its owner these rights. Refuses links and mount points."""
     handle = os.open(name, os.O_PATH | os.O_NOFOLLOW | flags, dir_fd=parent)
     try:
-        about, itself = os.fstat(handle), Path(f"/proc/self/fd/{handle}")
-        if stat.S_IFMT(about.st_mode) not in (stat.S_IFDIR, stat.S_IFREG):
+        status, itself = os.fstat(handle), Path(f"/proc/self/fd/{handle}")
+        if stat.S_IFMT(status.st_mode) not in (stat.S_IFDIR, stat.S_IFREG):
             raise OSError(errno.EINVAL, "it is neither a file nor a folder", name)
-        if stat.S_ISDIR(about.st_mode) and about.st_dev != os.fstat(parent).st_dev:
+        if stat.S_ISDIR(status.st_mode) and status.st_dev != os.fstat(parent).st_dev:
             raise OSError(errno.EXDEV, "another file system is mounted there", name)
-        if about.st_mode & rights != rights and about.st_uid == os.geteuid():
-            itself.chmod(stat.S_IMODE(about.st_mode) | rights)
+        if status.st_mode & rights != rights and status.st_uid == os.geteuid():
+            itself.chmod(stat.S_IMODE(status.st_mode) | rights)
         return os.open(itself, os.O_RDONLY | os.O_NONBLOCK)
     finally:
         os.close(handle)
@@ -117,8 +117,8 @@ def erase(parent: int, name: str, problems: list[OSError]) -> int:
         try:
             with suppress(FileNotFoundError):
                 (os.rmdir if found.is_folder else os.unlink)(found.name, dir_fd=found.parent)
-                if found.is_folder or found.about.st_nlink == 1:
-                    freed += found.about.st_blocks * 512
+                if found.is_folder or found.status.st_nlink == 1:
+                    freed += found.status.st_blocks * 512
         except OSError as error:
             problems.append(error)
     return freed

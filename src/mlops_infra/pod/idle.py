@@ -15,6 +15,8 @@ JUPYTER_PORT = 8888
 
 
 class IdleWatch:
+    """Watches one notebook, and ends it after `seconds` without use."""
+
     def __init__(self, seconds: int, folder: Path, log: Log) -> None:
         self._seconds, self._folder, self._log = seconds, folder, log
         self._jupyter = Server(f"http://127.0.0.1:{JUPYTER_PORT}/api/", f"token {os.environ['JUPYTER_TOKEN']}")
@@ -27,8 +29,8 @@ class IdleWatch:
             sessions = [*self._jupyter.call("GET", "kernels"), *self._jupyter.call("GET", "terminals")]
             paths = (*self._folder.rglob("*"), *CONTROL.glob("ssh"))
             changed = max((path.lstat().st_mtime for path in paths), default=0)
-            activity = changed, [one["last_activity"] for one in sessions]
-            if activity != self._activity or any(one.get("execution_state") == "busy" for one in sessions):
+            activity = changed, [session["last_activity"] for session in sessions]
+            if activity != self._activity or any(session.get("execution_state") == "busy" for session in sessions):
                 self._activity, self._since = activity, time.monotonic()
             elif time.monotonic() - self._since >= self._seconds:
                 self._log.say("the notebook is idle, and ends")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import time
 from collections.abc import Iterator
@@ -10,12 +9,11 @@ from threading import Event
 from typing import NoReturn
 
 from .api import Api
+from .contract import RESULT, Order, Result
 from .web import Json
 
 ID = "mlops/id"
 """The label of a run's Job and pods."""
-RESULT = "mlops/result"
-"""The annotation of a Job whose program has ended: its exit code, and perhaps a problem with its remedy."""
 RANK = "batch.kubernetes.io/job-completion-index"
 _PEERS = "mlops/peers"
 WAITS = "mlops/waits"
@@ -29,16 +27,21 @@ MEMORY_REMEDY = "Ask for more with --memory, or use smaller batches and fewer Da
 
 
 class RunError(Exception):
-    """The run cannot go on. The arguments are the problem and its remedy."""
+    """The run cannot go on."""
+
+    def __init__(self, problem: str, remedy: str) -> None:
+        super().__init__(problem)
+        self.problem, self.remedy = problem, remedy
 
 
 class StoppedError(Exception):
     """This pod has to end, but not because of its program."""
 
 
-def conditions(one: Json) -> dict[str, Json]:
-    """The conditions of an object that hold, by type."""
-    return {each["type"]: each for each in one.get("status", {}).get("conditions", ()) if each["status"] == "True"}
+def conditions(resource: Json) -> dict[str, Json]:
+    """Returns the conditions of an object that hold, by type."""
+    listed = resource.get("status", {}).get("conditions", ())
+    return {condition["type"]: condition for condition in listed if condition["status"] == "True"}
 
 
 def has_ended(pod: Json) -> bool:
@@ -53,7 +56,7 @@ def is_leaving(pod: Json) -> bool:
 
 def state_of(pod: Json, container: str) -> Json:
     statuses = pod["status"].get("containerStatuses", ())
-    return next((one["state"] for one in statuses if one["name"] == container), {})
+    return next((status["state"] for status in statuses if status["name"] == container), {})
 
 
 def refuse_another_eviction(earlier: list[Json], size: int) -> None:
@@ -78,11 +81,14 @@ def refuse_another_eviction(earlier: list[Json], size: int) -> None:
 
 
 class Job:
-    """The Job has no `podFailurePolicy`, with which the pod of a dead node would never be replaced. It retries every
-    failure instead, until a pod whose program has failed takes its retries away."""
+    """This pod's Job, with the other pods of its run.
 
-    def __init__(self, run: Json) -> None:
-        self.name, self.id, self.size = f"{run['kind']}-{run['id']}", run["id"], run["nodes"]
+    The Job has no `podFailurePolicy`, with which the pod of a dead node would never be replaced. It retries every
+    failure instead, until a pod whose program has failed takes its retries away.
+    """
+
+    def __init__(self, order: Order) -> None:
+        self.name, self.id, self.size = order.job_name, order.identity.id, order.recipe.nodes
         self.pod_name, self.rank = os.environ["POD"], os.environ["JOB_COMPLETION_INDEX"]
         self.stopping = Event()
         self.peers: list[str] = []
@@ -90,9 +96,8 @@ class Job:
         self.api = Api(os.environ["NAMESPACE"], retry_seconds=60)
 
     def pods(self) -> dict[str, Json]:
-        return {
-            one["metadata"]["name"]: one for one in self.api("GET", "pods", labelSelector=f"{ID}={self.id}")["items"]
-        }
+        listed = self.api("GET", "pods", labelSelector=f"{ID}={self.id}")["items"]
+        return {pod["metadata"]["name"]: pod for pod in listed}
 
     def start_again(self) -> NoReturn:
         """Ends this pod without a result, so that the Job makes another."""
@@ -115,13 +120,14 @@ class Job:
     def wait_for_predecessors(self) -> None:
         """Waits until earlier pods have saved their results. Raises RunError if the run has exhausted a node."""
         for _ in self.every(1):
-            earlier = [one for name, one in self.pods().items() if name != self.pod_name and is_leaving(one)]
+            earlier = [pod for name, pod in self.pods().items() if name != self.pod_name and is_leaving(pod)]
             self.has_predecessors = self.has_predecessors or bool(earlier)
             refuse_another_eviction(earlier, self.size)
             if all(map(has_ended, earlier)):
                 # Until the pod of a dead node is gone the Job cannot end, and the queue keeps its GPUs reserved.
-                for lost in (one for one in earlier if one["status"]["phase"] not in ("Succeeded", "Failed")):
-                    self.api("DELETE", f"pods/{lost['metadata']['name']}", gracePeriodSeconds=0)
+                for pod in earlier:
+                    if pod["status"]["phase"] not in ("Succeeded", "Failed"):
+                        self.api("DELETE", f"pods/{pod['metadata']['name']}", gracePeriodSeconds=0)
                 return
 
     def meet_peers(self) -> str:
@@ -130,19 +136,19 @@ class Job:
             return "127.0.0.1"
         self._annotate(_PEERS, "")
         for _ in self.every(0.5):
-            free = {
-                pod["metadata"]["annotations"][RANK]: pod
-                for pod in self.pods().values()
-                if (peers := pod["metadata"]["annotations"].get(_PEERS)) is not None
-                and (not peers or self.pod_name in peers.split() or pod["status"]["phase"] == "Succeeded")
-                and not is_leaving(pod)
-                and pod["status"].get("podIP")
-            }
+            free = {pod["metadata"]["annotations"][RANK]: pod for pod in self.pods().values() if self._can_join(pod)}
             if len(free) == self.size:
                 break
         self.peers = [pod["metadata"]["name"] for pod in free.values()]
         self._annotate(_PEERS, " ".join(self.peers))
         return str(free["0"]["status"]["podIP"])
+
+    def _can_join(self, pod: Json) -> bool:
+        """Whether a pod is prepared, and has not started with other peers than this one."""
+        peers = pod["metadata"]["annotations"].get(_PEERS)
+        if peers is None or is_leaving(pod) or not pod["status"].get("podIP"):
+            return False
+        return not peers or self.pod_name in peers.split() or pod["status"]["phase"] == "Succeeded"
 
     def leave_with_peers(self) -> None:
         """Deletes this pod if another rank is lost: the ranks can only start again together."""
@@ -151,9 +157,10 @@ class Job:
             self.api("DELETE", f"pods/{self.pod_name}")
             self.stopping.set()
 
-    def report(self, code: int, problem: str = "", remedy: str = "") -> None:
-        result = json.dumps({"exit_code": code, "problem": problem, "remedy": remedy})
-        patch = {"metadata": {"annotations": {RESULT: result}}, "spec": {"backoffLimit": 0} if code else {}}
+    def report(self, result: Result) -> None:
+        patch: Json = {"metadata": {"annotations": {RESULT: result.to_json()}}}
+        if result.exit_code:
+            patch["spec"] = {"backoffLimit": 0}
         self.api("PATCH", f"jobs/{self.name}", patch)
 
     def note_wait(self, reason: str | None) -> None:

@@ -9,18 +9,19 @@ import shutil
 import time
 import traceback
 from contextlib import suppress
+from dataclasses import asdict
 from datetime import datetime
 from threading import Thread
 
 from .api import Api
 from .cache import CACHE
+from .contract import Order
 from .environment import CODE, CONTROL, SCRATCH
 from .ignore import Ignored
 from .job import Job, RunError
 from .log import Log
 from .notes import KEPT_SECONDS, Note, Origin, end_run, obstacle, read_notes, remove_note, write_note
 from .program import Program
-from .restore import Earlier
 from .results import Results
 from .resume import OutdatedError, Restored, restore_run, tell_about, watch_after
 from .saver import Saver
@@ -31,28 +32,26 @@ from .text import time_text
 from .tracking import Tracking, log_name
 from .waiting import Waiting, present_login
 from .watch import Ending, Watch
-from .web import Json, RequestError
+from .web import RequestError
 
 _WITH_KEEPER, _WITHOUT_KEEPER = 15, 3600
 """The seconds for which the last upload waits for a store that is away."""
 
 
 class Keeping:
-    """Without a keeper on the node, as on a platform of release 0.3, nothing outlasts the pod."""
+    """The results and the log of one pod.
 
-    def __init__(self, run: Json, job: Job, log: Log) -> None:
-        self._run, self._job, self._log, self._has_keeper = run, job, log, run["has_node_keeper"]
+    Without a keeper on the node, as on a platform of release 0.3, nothing outlasts the pod.
+    """
+
+    def __init__(self, order: Order, job: Job, log: Log) -> None:
+        self._recipe, self._identity, self._has_keeper = order.recipe, order.identity, order.has_node_keeper
+        self._job, self._log = job, log
         self._tracking, self._api = Tracking(os.environ, retry_seconds=5), Api(job.api.namespace)
-        pod = job.pods()[job.pod_name]
-        created = pod["metadata"]["creationTimestamp"]
-        own = {"pod": job.pod_name, "node": os.environ["NODE"], "rank": int(job.rank), "submitted": created}
-        own["generation"] = int(datetime.fromisoformat(created.replace("Z", "+00:00")).timestamp())
-        own["logs"] = f"{run['artifacts']}/logs/{log_name(pod)}"
-        own["command"] = run["tags"].get("mlops.command", "")[:200]
         folder = CACHE / UNSAVED / job.pod_name if self._has_keeper else CONTROL / UNSAVED
-        self._spool = Spool.create(folder, Origin.of(run | own))
-        outputs = posixpath.normpath(f"{run['folder']}/outputs")
-        self._scanner = Scanner(CODE, outputs, Ignored(run["ignored"]), (*SCRATCH, CACHE))
+        self._spool = Spool.create(folder, _origin_of(order, job))
+        outputs = posixpath.normpath(f"{order.recipe.folder}/outputs")
+        self._scanner = Scanner(CODE, outputs, Ignored(order.recipe.ignored), (*SCRATCH, CACHE))
         self._code: dict[str, Version] = {}
         self._restored = Restored()
         self._saving: tuple[Watch, Results, Saver] | None = None
@@ -60,9 +59,9 @@ class Keeping:
 
     def has_notes(self) -> bool:
         """Whether files of an earlier pod of this run wait on a node."""
-        if not self._has_keeper or self._run["kind"] == "release":
+        if not self._has_keeper or self._recipe.kind == "release":
             return False
-        return any(note.origin.id == self._run["id"] for note in read_notes(self._job.api))
+        return any(note.origin.id == self._identity.id for note in read_notes(self._job.api))
 
     def note_code(self) -> None:
         """Takes the project's folder as it is now for the code, of which only changes are saved."""
@@ -70,20 +69,19 @@ class Keeping:
 
     def restore(self, waiting: Waiting, tracking: Tracking) -> None:
         """Lays the last committed snapshots over the code."""
-        run, origin = self._run, self._spool.origin
-        earlier = Earlier(**run["resumes"]) if run["resumes"] else None
-        if self._has_keeper and run["kind"] != "release":
+        origin, earlier = self._spool.origin, self._recipe.resumes
+        if self._has_keeper and origin.kind != "release":
             for note in waiting.for_unsaved_files():
                 self._log.say(f"going on without the last files on {note.origin.node}, which has not saved them")
                 remove_note(self._job.api, note.origin.pod)
         try:
             self._restored = waiting.when_possible(
-                lambda: restore_run(tracking, run["artifacts"], earlier, CODE, rank=origin.rank, size=run["nodes"])
+                lambda: restore_run(tracking, origin.artifacts, earlier, CODE, rank=origin.rank, size=origin.nodes)
             )
         except OutdatedError:
             self._job.start_again()
         except FormatError as error:
-            remedy = f"`mlops pull {earlier.id if earlier else run['id']}` fetches the files that are whole."
+            remedy = f"`mlops pull {earlier.id if earlier else origin.id}` fetches the files that are whole."
             raise RunError(f"The saved files cannot be restored: {error}.", remedy) from None
         if earlier and not (self._restored.snapshots or self._restored.files):
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
@@ -92,8 +90,8 @@ class Keeping:
     def prepare_saving(self) -> None:
         """Call this after `restore`, and before the program starts."""
         watch = watch_after(self._restored, self._scanner, self._code)
-        empty = Snapshot(folder=self._run["folder"], outputs=self._run["saved"])
-        results = Results(watch, self._spool, self._tracking, empty, self._run["save_limit"])
+        empty = Snapshot(folder=self._recipe.folder, outputs=self._recipe.saved)
+        results = Results(watch, self._spool, self._tracking, empty, self._recipe.save_limit)
         if self._restored.snapshots or self._restored.files or self._job.has_predecessors:
             results.begin_with(self._restored.own)
         saver = Saver(watch, results, self._spool, self._tracking, say=self._log.say, report=self._report)
@@ -135,7 +133,7 @@ class Keeping:
         """Gives MLflow the run's status, if it has ended. What is not done yet is left to the node's keeper."""
         if status and not (self._obstacle and self._has_keeper):
             try:
-                end_run(self._tracking, self._run["run"], status, exit_code)
+                end_run(self._tracking, self._identity.run, status, exit_code)
             except RequestError as error:
                 self._obstacle = obstacle(error)
         if not self._obstacle:
@@ -178,6 +176,23 @@ class Keeping:
             self._is_noted = True
             with suppress(RequestError):
                 write_note(self._api, Note(self._spool.origin, why, time.time(), until))
+
+
+def _origin_of(order: Order, job: Job) -> Origin:
+    pod = job.pods()[job.pod_name]
+    created = pod["metadata"]["creationTimestamp"]
+    return Origin(
+        **asdict(order.identity),
+        kind=order.recipe.kind,
+        command=order.recipe.tags.get("mlops.command", "")[:200],
+        nodes=order.recipe.nodes,
+        submitted=created,
+        pod=job.pod_name,
+        node=os.environ["NODE"],
+        rank=int(job.rank),
+        generation=int(datetime.fromisoformat(created.replace("Z", "+00:00")).timestamp()),
+        logs=f"{order.identity.artifacts}/logs/{log_name(pod)}",
+    )
 
 
 def _keep_watching(watch: Watch, program: Program) -> None:

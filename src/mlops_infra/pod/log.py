@@ -29,6 +29,8 @@ def _part_path(folder: str, number: int) -> str:
 
 
 class Log:
+    """The output of a pod's program, with the agent's messages. `tail` is its last 4 KiB."""
+
     def __init__(self, path: Path) -> None:
         self.path = path
         self._file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND, 0o600)
@@ -44,7 +46,11 @@ class Log:
             os.write(1, text)
 
     def say(self, text: str) -> None:
-        self.add(b"\n" * (self.tail[-1:] not in b"\n") + f"mlops: {text}\n".encode(errors="replace"))
+        """Adds a message of ours, on a line of its own."""
+        line = f"mlops: {text}\n".encode(errors="replace")
+        if self.tail and not self.tail.endswith(b"\n"):
+            line = b"\n" + line
+        self.add(line)
 
     def save(self, tracking: Tracking, folder: str) -> None:
         end = self._size

@@ -8,11 +8,12 @@ from contextlib import suppress
 from dataclasses import asdict, dataclass, fields
 from typing import Any
 
+from .contract import NOTES_MAP
 from .text import time_text
 from .tracking import Tracking
 from .web import RequestError
 
-NOTES = "configmaps/mlops-unsaved"
+NOTES = f"configmaps/{NOTES_MAP}"
 KEPT_SECONDS = 24 * 3600
 """How long files wait on their node after their pod has ended."""
 STORE_IS_FULL = "the object store is full"

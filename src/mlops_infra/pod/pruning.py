@@ -28,9 +28,9 @@ class Disk:
 
     @classmethod
     def of(cls, folder: Path) -> Disk:
-        about = os.statvfs(folder)
-        lacks_inodes = about.f_favail < about.f_files * _FREE_INODES
-        return cls(about.f_bavail * about.f_frsize, about.f_blocks * about.f_frsize, lacks_inodes)
+        status = os.statvfs(folder)
+        lacks_inodes = status.f_favail < status.f_files * _FREE_INODES
+        return cls(status.f_bavail * status.f_frsize, status.f_blocks * status.f_frsize, lacks_inodes)
 
     @property
     def room(self) -> int:

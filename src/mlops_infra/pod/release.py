@@ -9,6 +9,7 @@ import time
 from collections import Counter
 from contextlib import suppress
 
+from .contract import Rollout
 from .environment import CODE, CONTROL, SITE, WORK
 from .job import Job, RunError, StoppedError, conditions, is_leaving
 from .log import Log
@@ -33,7 +34,7 @@ def is_bad(canary: Counter[str], serving: Counter[str], *, is_final: bool) -> bo
 
 def refuses_callers(canary: Counter[str], serving: Counter[str]) -> bool:
     """Whether the canary answers 4xx far more often. Some of these, counted as `refused`, are the callers' mistakes."""
-    new, old = (one["refused"] / max(one["refused"] + one["all"], 1) for one in (canary, serving))
+    new, old = (counts["refused"] / max(counts["refused"] + counts["all"], 1) for counts in (canary, serving))
     return canary["refused"] >= 5 and new > old + 0.5
 
 
@@ -44,7 +45,7 @@ def is_rolled_out(deployment: Json) -> bool:
 
 
 def switch(template: Json, previous: str) -> list[Json]:
-    """The patch that gives a Deployment this pod template."""
+    """Returns the patch that gives a Deployment this pod template."""
     return [
         {"op": "replace", "path": "/spec/template", "value": template},
         {"op": "add", "path": f"/metadata/annotations/{PREVIOUS.replace('/', '~1')}", "value": previous},
@@ -52,15 +53,13 @@ def switch(template: Json, previous: str) -> list[Json]:
 
 
 class Release:
-    """Every step can be repeated, because this pod may be replaced at any time."""
+    """The roll-out of one version. Every step can be repeated, because this pod may be replaced at any time."""
 
-    def __init__(self, run: Json, job: Job, tracking: Tracking, waiting: Waiting, log: Log) -> None:
-        self.run, self.job, self.tracking, self.waiting, self.log = run, job, tracking, waiting, log
-        self.serving, self.canary = run["serving"], run["canary"]
-        self.name, self.template = (
-            self.serving["deployments"]["metadata"]["name"],
-            self.serving["deployments"]["spec"]["template"],
-        )
+    def __init__(self, rollout: Rollout, job: Job, tracking: Tracking, waiting: Waiting, log: Log) -> None:
+        self.rollout, self.job, self.tracking, self.waiting, self.log = rollout, job, tracking, waiting, log
+        self.serving, self.canary = rollout.serving, rollout.canary
+        deployment = rollout.serving["deployments"]
+        self.name, self.template = deployment["metadata"]["name"], deployment["spec"]["template"]
         self.path = f"deployments/{self.name}"
 
     def roll_out(self) -> None:
@@ -93,13 +92,15 @@ class Release:
         time.sleep(_CONTROLLERS)
 
     def _has_this_version(self, deployment: Json) -> bool:
-        return bool(deployment["spec"]["template"]["metadata"]["labels"][VERSION] == self.run["id"])
+        return bool(deployment["spec"]["template"]["metadata"]["labels"][VERSION] == self.job.id)
 
     def _store(self) -> None:
         self.log.say("storing the code with its environment")
-        with tarfile.open(archive := CONTROL / "version.tar.gz", "w:gz", compresslevel=1) as files:
-            for folder in (one for one in (CODE, SITE, WORK / "environment") if one.exists()):
-                files.add(folder, folder.name)
+        archive = CONTROL / "version.tar.gz"
+        with tarfile.open(archive, "w:gz", compresslevel=1) as files:
+            for folder in (CODE, SITE, WORK / "environment"):
+                if folder.exists():
+                    files.add(folder, folder.name)
         self.waiting.when_possible(
             lambda: self.tracking.upload(self.template["metadata"]["annotations"][STORED], archive)
         )
@@ -124,9 +125,9 @@ class Release:
             self.tracking.delete(template["metadata"]["annotations"][STORED])
 
     def _create(self, objects: Json, **metadata: object) -> None:
-        for kind, one in objects.items():
+        for kind, manifest in objects.items():
             try:
-                self.job.api("POST", kind, {**one, "metadata": {**one["metadata"], **metadata}})
+                self.job.api("POST", kind, {**manifest, "metadata": {**manifest["metadata"], **metadata}})
             except RequestError as error:
                 if error.status != 409:
                     raise
@@ -140,7 +141,7 @@ class Release:
             self._create({kind: self.canary[kind] for kind in ("deployments", "services")}, ownerReferences=owner)
             self._wait(name)
             self._create(self.canary, ownerReferences=owner)
-            self.log.say(f"the canary gets a tenth of the requests, for up to {self.run['trial']} s")
+            self.log.say(f"the canary gets a tenth of the requests, for up to {self.rollout.trial} s")
             self._judge(name)
         finally:
             if self.job.api("DELETE", f"ingresses/{name}"):
@@ -153,7 +154,7 @@ class Release:
         for seconds in self.job.every(1):
             self._check_pods(name)
             canary, serving = self._requests(name), self._requests(self.name) - before
-            is_final = canary["all"] >= _ENOUGH or seconds > self.run["trial"]
+            is_final = canary["all"] >= _ENOUGH or seconds > self.rollout.trial
             if refuses_callers(canary, serving):
                 raise self._refused(name, f"it has refused {canary['refused']} requests (4xx), unlike the old version")
             if is_bad(canary, serving, is_final=is_final):
@@ -161,60 +162,82 @@ class Release:
             if is_final and canary["pods"]:
                 self.log.say(f"the canary has answered {canary['all']} requests, and takes over")
                 return
-            if seconds > self.run["trial"] + 60:
+            if seconds > self.rollout.trial + 60:
                 raise self._refused(name, "its metrics cannot be read")
 
     def _pods(self, name: str) -> list[Json]:
         pods = self.job.api("GET", "pods", labelSelector=f"app.kubernetes.io/name={name}")["items"]
-        return [one for one in pods if not is_leaving(one)]
+        return [pod for pod in pods if not is_leaving(pod)]
 
     def _new_pods(self, name: str) -> list[Json]:
-        return [one for one in self._pods(name) if one["metadata"]["labels"][VERSION] == self.run["id"]]
+        return [pod for pod in self._pods(name) if pod["metadata"]["labels"][VERSION] == self.job.id]
 
     def _requests(self, name: str) -> Counter[str]:
+        """Counts the requests that the ready pods of a Deployment have answered, and as `pods` those that tell."""
         counts = Counter[str]()
-        for address in (one["status"]["podIP"] for one in self._pods(name) if "Ready" in conditions(one)):
-            with suppress(RequestError):
-                host = f"[{address}]" if ":" in address else address
-                text = Server(f"http://{host}:{METRICS_PORT}").send("GET", "/metrics").decode()
-                counts["pods"] += 1
-                for code, count in re.findall(r'requests_total\{.*code="(\d+)"\} (\d+)', text):
-                    counts.update(refused=int(count) * (code[0] == "4"))
-                    counts.update(all=int(count) * (code[0] != "4"), failed=int(count) * (code[0] == "5"))
+        for pod in self._pods(name):
+            if "Ready" in conditions(pod):
+                with suppress(RequestError):
+                    counts += _counted(_metrics_of(pod))
         return counts
 
     def _wait(self, name: str) -> None:
-        said = ""
+        last_obstacle = ""
         for seconds in self.job.every(1):
-            if (deployment := self.job.api("GET", f"deployments/{name}")) is None:
+            deployment = self.job.api("GET", f"deployments/{name}")
+            if deployment is None:
                 raise self._refused(name, "its Deployment was deleted")
             if is_rolled_out(deployment):
                 return
             self._check_pods(name)
-            states = (one for pod in self._new_pods(name) for one in pod["status"].get("conditions", ()))
-            why = next((one["message"] for one in states if one.get("reason") == "Unschedulable"), "")
-            why = why or conditions(deployment).get("ReplicaFailure", {}).get("message", "")
-            if why not in ("", said):
-                self.log.say(f"a replica waits: {(said := why)}")
-            if seconds > self.run["start_timeout"]:
-                raise self._refused(name, f"it was not ready in {self.run['start_timeout']} s (--start-timeout). {why}")
+            obstacle = _why_unscheduled(self._new_pods(name))
+            obstacle = obstacle or conditions(deployment).get("ReplicaFailure", {}).get("message", "")
+            if obstacle and obstacle != last_obstacle:
+                self.log.say(f"a replica waits: {obstacle}")
+                last_obstacle = obstacle
+            if seconds > (limit := self.rollout.start_timeout):
+                raise self._refused(name, f"it was not ready in {limit} s (--start-timeout). {obstacle}")
 
     def _check_pods(self, name: str) -> None:
-        for one in (one for pod in self._new_pods(name) for one in pod["status"].get("containerStatuses", ())):
-            if end := one["state"].get("terminated") or one["lastState"].get("terminated"):
-                raise self._refused(
-                    name, f"it has ended with {end['exitCode']} ({end.get('message') or end['reason']})"
-                )
-            if one["state"].get("waiting", {}).get("reason") in ("ImagePullBackOff", "InvalidImageName"):
-                raise self._refused(name, f"its image {one['image']} cannot be pulled")
+        for pod in self._new_pods(name):
+            for status in pod["status"].get("containerStatuses", ()):
+                if end := status["state"].get("terminated") or status["lastState"].get("terminated"):
+                    cause = end.get("message") or end["reason"]
+                    raise self._refused(name, f"it has ended with {end['exitCode']} ({cause})")
+                if status["state"].get("waiting", {}).get("reason") in ("ImagePullBackOff", "InvalidImageName"):
+                    raise self._refused(name, f"its image {status['image']} cannot be pulled")
 
     def _refused(self, name: str, why: str) -> RunError:
         with suppress(RequestError):
-            for pod in self._new_pods(name)[:1]:
-                self.log.add(self.job.api.last_lines(pod["metadata"]["name"]))
+            if pods := self._new_pods(name):
+                self.log.add(self.job.api.last_lines(pods[0]["metadata"]["name"]))
         return RunError(
             f"The new version is turned down: {why.strip(' .')}.", "Correct it, and run `mlops serve` again."
         )
+
+
+def _metrics_of(pod: Json) -> str:
+    address = pod["status"]["podIP"]
+    host = f"[{address}]" if ":" in address else address
+    return Server(f"http://{host}:{METRICS_PORT}").send("GET", "/metrics").decode()
+
+
+def _counted(metrics: str) -> Counter[str]:
+    """Returns the counts of one gateway. A request that was refused as the caller's mistake is not among `all`."""
+    counts = Counter(pods=1)
+    for status, count in re.findall(r'requests_total\{.*code="(\d+)"\} (\d+)', metrics):
+        counts["refused" if status.startswith("4") else "all"] += int(count)
+        if status.startswith("5"):
+            counts["failed"] += int(count)
+    return counts
+
+
+def _why_unscheduled(pods: list[Json]) -> str:
+    for pod in pods:
+        for condition in pod["status"].get("conditions", ()):
+            if condition.get("reason") == "Unschedulable":
+                return str(condition["message"])
+    return ""
 
 
 def _previous(deployment: Json) -> str:

@@ -48,15 +48,6 @@ class Saved:
         return f"{self.artifacts}/{SNAPSHOTS}/{packs_name(self.rank)}"
 
 
-@dataclass(frozen=True)
-class Earlier:
-    """The run that `--resume` names. `saved` is the folder that it has kept, if it is one of release 0.3."""
-
-    id: str
-    artifacts: str
-    saved: str
-
-
 def last_snapshots(tracking: Tracking, artifacts: str) -> list[Saved]:
     """Returns the snapshot of each copy of a run that has one, the lowest rank first."""
     found = []

@@ -7,8 +7,9 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from .contract import Earlier
 from .packs import PackError
-from .restore import Earlier, Saved, fetch_plain_files, last_snapshots, restore
+from .restore import Saved, fetch_plain_files, last_snapshots, restore
 from .scan import Scanner, Version
 from .snapshot import FOLDER, Snapshot
 from .text import some_of, time_text
@@ -44,7 +45,8 @@ def restore_run(
 
     plain: list[str] = []
     # A rank's first snapshot has all that it has inherited.
-    if earlier and (without_snapshot := set(range(size)) - {copy.rank for copy in saved}):
+    without_snapshot = set(range(size)) - {copy.rank for copy in saved}
+    if earlier and without_snapshot:
         inherited = last_snapshots(tracking, earlier.artifacts)
         saved += (copy for copy in inherited if heir(copy) in without_snapshot)
         if not inherited and 0 in without_snapshot:

@@ -40,7 +40,7 @@ def own_name(stored: str) -> str:
 
 
 def tags_of(run: Json) -> dict[str, str]:
-    return {one["key"]: one["value"] for one in run["data"].get("tags", ())}
+    return {tag["key"]: tag["value"] for tag in run["data"].get("tags", ())}
 
 
 def log_name(pod: Json) -> str:
@@ -101,14 +101,17 @@ class Tracking:
     def entries(self, folder: str) -> dict[str, Json]:
         """What is directly in a folder, by name."""
         found = self.server.call("GET", _ARTIFACTS, path=folder).get("files", ())
-        return {posixpath.basename(one["path"]): one for one in found}
+        return {posixpath.basename(entry["path"]): entry for entry in found}
 
     def files(self, folder: str) -> Iterator[str]:
         """The paths of all files below a folder, relative to it."""
         for name, entry in sorted(self.entries(folder).items()):
             if name in ("", ".", "..") or "\\" in name:
                 raise RequestError(self.server.url, 400, f"{folder} has a file with the name {name!r}")
-            yield from (f"{name}/{one}" for one in self.files(f"{folder}/{name}")) if entry.get("is_dir") else [name]
+            if entry.get("is_dir"):
+                yield from (f"{name}/{inner}" for inner in self.files(f"{folder}/{name}"))
+            else:
+                yield name
 
     def log(self, folder: str, offset: int = 0) -> Iterator[bytes]:
         """The stored log of one pod, from this byte on."""

@@ -9,13 +9,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
+from .contract import LOGIN_FOLDER
 from .job import Job
 from .notes import LOGIN_IS_REFUSED, STORE_IS_FULL, Note, obstacle, read_notes
 from .tracking import Tracking
 from .web import RequestError
 
-LOGIN = Path("/etc/mlops/login")
-"""The run's Secret. Unlike the variables, these files change when `mlops login` brings a new grant."""
 _RETRIED_EVERY = 5
 _WITH_GPUS = 120
 """The seconds for which a run waits before it lets others have its GPUs for a while."""
@@ -27,12 +26,12 @@ _Result = TypeVar("_Result")
 def present_login() -> dict[str, str]:
     """Returns this pod's variables, with the login that its Secret has now."""
     with suppress(OSError):
-        return {**os.environ, **{file.name: file.read_text("utf-8") for file in LOGIN.glob("MLFLOW_*")}}
+        return {**os.environ, **{file.name: file.read_text("utf-8") for file in Path(LOGIN_FOLDER).glob("MLFLOW_*")}}
     return dict(os.environ)
 
 
 class Waiting:
-    """Both methods raise StoppedError when the pod is told to stop."""
+    """The waits of one pod. Both methods raise StoppedError when the pod is told to stop."""
 
     def __init__(self, job: Job, tracking: Tracking, say: Callable[[str], None], *, has_gpus: bool) -> None:
         self._job, self._tracking, self._say, self._has_gpus = job, tracking, say, has_gpus

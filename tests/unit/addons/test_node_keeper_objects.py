@@ -48,7 +48,7 @@ def test_it_mounts_the_cache_of_each_namespace_where_its_settings_say():
     assert {name: mounted[folder] for name, folder in caches.items()} == {
         name: f"/var/lib/mlops-infra/cache/{name}" for name in ("a" * 63, "vision")
     }
-    assert max(map(len, on_host)) <= 63 and "node_keeper.py" in files
+    assert max(map(len, on_host)) <= 63 and "mlops_infra.pod.node_keeper.py" in files
 
 
 def test_only_other_logins_or_teams_replace_its_pods():

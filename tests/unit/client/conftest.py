@@ -1,4 +1,4 @@
-"""A project's folder, git without the developer's settings, and a stand-in for MLflow's artifacts."""
+"""A project's folder, git without the developer's settings, and stand-ins for MLflow's artifacts and a platform."""
 
 import os
 import signal
@@ -7,7 +7,10 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from stand_in_platform import StandInPlatform
 from stand_in_store import StandInStore
+
+from mlops_infra.client.api import Client
 
 
 @pytest.fixture(autouse=True)
@@ -59,3 +62,17 @@ def roomy_node(monkeypatch):
 @pytest.fixture
 def store():
     return StandInStore()
+
+
+@pytest.fixture
+def platform(tmp_path, monkeypatch, roomy_node):
+    return StandInPlatform(tmp_path / "node", monkeypatch)
+
+
+@pytest.fixture
+def client(platform, write):
+    """The Python API on `platform`, for an empty project. Its notices are in `client.said`."""
+    said = []
+    client = Client(write({}), say=said.append)
+    client.session, client.said = platform.session(), said
+    return client

@@ -4,7 +4,7 @@ from threading import Event
 
 import pytest
 
-from mlops_infra.client.options import data_sets
+from mlops_infra.client.run_options import data_sets
 from mlops_infra.errors import UsageError
 from mlops_infra.pod import data
 from mlops_infra.pod.job import RunError

@@ -8,6 +8,7 @@ import pytest
 
 from mlops_infra.client import options
 from mlops_infra.client.main import run
+from mlops_infra.client.run_options import Options
 from mlops_infra.pod.web import RequestError
 
 
@@ -15,11 +16,11 @@ from mlops_infra.pod.web import RequestError
     ("text", "size"), [("16G", "16Gi"), ("1.5 gb", "1536Mi"), ("512Mi", "512Mi"), ("1T", "1024Gi")]
 )
 def test_sizes(text, size):
-    assert options.sizes(0, None, text, "1d1h30m") == {"gpus": 0, "memory": size, "seconds": 91800}
+    assert Options(gpus=0, memory=text, time="1d1h30m").limits() == {"gpus": 0, "memory": size, "seconds": 91800}
 
 
 def test_a_variable_may_have_any_value():
-    assert options.surroundings(["A=b=c", "B="], [], "", "", [])["env"] == {"A": "b=c", "B": ""}
+    assert options.variables(["A=b=c", "B="]) == {"A": "b=c", "B": ""}
 
 
 @pytest.mark.parametrize(
@@ -57,10 +58,10 @@ def test_wrong_input_as_text_and_as_json(capsys, line, code, message):
     [(401, "", 1, "mlops login"), (503, "", 4, "Try again"), (0, "CERTIFICATE_VERIFY_FAILED", 1, "--ca")],
 )
 def test_failures_of_mlflow_have_a_remedy(monkeypatch, capsys, status, text, code, remedy):
-    def stand_in_session():
+    def stand_in_client(screen):
         raise RequestError("https://mlflow.invalid", status, text)
 
-    monkeypatch.setattr(options, "session", stand_in_session)
+    monkeypatch.setattr(options, "client", stand_in_client)
     assert run(["ps", "--json"]) == code
     assert remedy in json.loads(capsys.readouterr().out)["error"]["remedy"]
 
@@ -73,5 +74,5 @@ def test_the_help_imports_no_client_library():
 
 
 def test_the_commands_need_no_module_that_windows_lacks():
-    modules = ", ".join(f"mlops_infra.client.{name}" for name in ("attached", "pull", "serve", "ssh", "submit"))
+    modules = ", ".join(f"mlops_infra.client.{name}" for name in ("api", "attached", "ssh"))
     subprocess.run([sys.executable, "-c", f"import sys; sys.modules['fcntl'] = None; import {modules}"], check=True)

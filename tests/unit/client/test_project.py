@@ -61,18 +61,18 @@ def read(write):
 )
 def test_the_source_is_found_from_a_folder_below(read, files, source, is_installed):
     needs, _ = read(files, ["more"], "scripts")
-    assert (needs["source"], bool(needs["local"]), needs["packages"][-1]) == (source, is_installed, "more")
+    assert (needs.source, bool(needs.local), needs.packages[-1]) == (source, is_installed, "more")
 
 
 def test_the_nearest_project_wins(read):
     needs, _ = read({TOML: PROJECT, "uv.lock": "version = 1", f"demo/{LIST}": ""}, folder="demo")
-    assert (needs["source"], needs["folder"]) == (LIST, "demo")
+    assert (needs.source, needs.folder) == (LIST, "demo")
 
 
 @pytest.mark.parametrize("end", ["\n", "\r\n", " \n", "\n\n"])
 def test_a_header_wins(read, end):
     needs, python = read({TOML: PROJECT, "train.py": "\ufeff" + HEADER.replace("\n", end)})
-    assert (needs["source"], needs["packages"], python) == ("", ["b"], "3.11")
+    assert (needs.source, needs.packages, python) == ("", ["b"], "3.11")
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_a_header_wins(read, end):
     ],
 )
 def test_the_notation_of_poetry(read, given, lines):
-    assert read({TOML: f"{TABLE}a = {given}"})[0]["packages"] == lines
+    assert read({TOML: f"{TABLE}a = {given}"})[0].packages == lines
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_the_notation_of_poetry(read, given, lines):
     ],
 )
 def test_other_indexes_are_kept(read, files):
-    assert read(files)[0]["indexes"] == [f"--extra-index-url {URL}"]
+    assert read(files)[0].indexes == [f"--extra-index-url {URL}"]
 
 
 @pytest.mark.parametrize(

@@ -6,12 +6,14 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from stand_in_store import ARTIFACTS, AWAY, Pod, contents
+from stand_in_store import ARTIFACTS, AWAY, Pod, StandInApi, contents
 
 from mlops_infra.client.code import Code
 from mlops_infra.client.pull import pull
+from mlops_infra.client.saved import Kept
 from mlops_infra.client.tree import read_tree
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.restore import last_snapshots
 from mlops_infra.pod.web import RequestError
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
@@ -26,7 +28,7 @@ def pulled(write, store, monkeypatch):
 
     def run(kind="run", overwrite=False):
         about = SimpleNamespace(id="a1", kind=kind, artifacts=ARTIFACTS, has_ended=True)
-        return pull(SimpleNamespace(tracking=store), about, None, overwrite=overwrite)
+        return pull(SimpleNamespace(tracking=store, api=StandInApi()), about, None, Path(), overwrite=overwrite)
 
     return run
 
@@ -106,7 +108,8 @@ def test_files_beside_outputs_come_too_with_times_modes_links_and_empty_folders(
     assert contents(top) == expected | {"best": Path("runs/exp")} and (top / "runs/empty").is_dir()
     assert [(top / name).stat().st_mtime for name in ("project-files/model", "runs")] == [5, 5]
     assert (top / "project-files/model").stat().st_mode & 0o777 == 0o750
-    assert not result.loss() and "kept 4 files (3 B)" in result.kept.summary()
+    run = SimpleNamespace(id="a1")
+    assert not result.problem and "kept 4 files (3 B)" in Kept(run, last_snapshots(store, ARTIFACTS)).summary()
 
 
 def test_copies_that_disagree_both_arrive(pulled, store, tmp_path):
@@ -121,7 +124,7 @@ def test_a_snapshot_that_is_not_the_last_is_named(pulled, store, tmp_path):
     pod = Pod(tmp_path / "pod", store)
     pod.write({"outputs/a": "1"})
     pod.wait(5)
-    assert "is lost" in pulled().loss() and files()["outputs/a1/a"] == "1"
+    assert "is lost" in pulled().problem.brief and files()["outputs/a1/a"] == "1"
 
 
 def test_whole_files_arrive_beside_a_damaged_one(pulled, store, tmp_path):
@@ -129,7 +132,7 @@ def test_whole_files_arrive_beside_a_damaged_one(pulled, store, tmp_path):
     pod.write({"outputs/a": "1", "outputs/large": b"x" * 2**20})
     pod.finish()
     del store[max(store, key=lambda path: len(store[path]))]
-    assert pulled().damaged == ["large"] and contents(Path("outputs/a1")) == {"a": "1"}
+    assert pulled().problem.brief.endswith("in the store: large") and contents(Path("outputs/a1")) == {"a": "1"}
 
 
 def test_the_journal_of_an_earlier_pull_does_not_undo_the_database(pulled, store, tmp_path):

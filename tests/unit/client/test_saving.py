@@ -12,10 +12,11 @@ import pytest
 from stand_in_store import ARTIFACTS, AWAY, FULL, RUN, Pod, StandInApi, contents
 
 from mlops_infra.pod import results, scan, spool
+from mlops_infra.pod.contract import Earlier
 from mlops_infra.pod.ignore import Ignored
 from mlops_infra.pod.packs import remove
 from mlops_infra.pod.rescue import rescue
-from mlops_infra.pod.restore import Earlier, last_snapshots
+from mlops_infra.pod.restore import last_snapshots
 from mlops_infra.pod.resume import OutdatedError
 from mlops_infra.pod.snapshot import FILE, LINK, Entry, FormatError, Snapshot
 from mlops_infra.pod.watch import Ending

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -26,6 +25,7 @@ from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.team_volumes import free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
+from mlops_infra.pod import contract
 from mlops_infra.resources import ApiObjects, ApiReady
 
 __all__ = ["ADDON"]
@@ -52,8 +52,8 @@ _ENDPOINT = {
     "policy": "poddisruptionbudgets",
 }
 _RIGHTS = {
-    "mlops-run": [*_OWN_JOB, UNSAVED_RULE],
-    "mlops-release": [
+    contract.RUN_ACCOUNT: [*_OWN_JOB, UNSAVED_RULE],
+    contract.RELEASE_ACCOUNT: [
         *_OWN_JOB,
         *(_rule(group, kind, "get create patch delete") for group, kind in _ENDPOINT.items()),
         _rule("", "pods/log", "get"),
@@ -75,7 +75,9 @@ def _variables(cluster: Cluster) -> dict[str, str]:
     if own.hf_endpoint:
         found["HF_ENDPOINT"] = own.hf_endpoint
     if own.ca_file:
-        found |= dict.fromkeys(("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "GIT_SSL_CAINFO"), "/etc/mlops/site/ca.crt")
+        found |= dict.fromkeys(
+            ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "GIT_SSL_CAINFO"), f"{contract.SITE_FOLDER}/ca.crt"
+        )
     if proxy := proxy_environment(cluster):
         mirrors = (urlsplit(url).hostname or "" for url in (index, own.hf_endpoint) if url)
         proxy["NO_PROXY"] = ",".join((proxy["NO_PROXY"], "127.0.0.1", mlflow, s3, *mirrors))
@@ -85,7 +87,7 @@ def _variables(cluster: Cluster) -> dict[str, str]:
 
 class Workbench(RunsOnHosts, HasInputs, IsMonitored, Reports):
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
-        return ("workbench",) * cluster.workbench.enabled
+        return ("workbench",) if cluster.workbench.enabled else ()
 
     def with_inputs(self, cluster: Cluster, context: PhaseContext, base: Path) -> PhaseContext:
         name = cluster.workbench.ca_file
@@ -120,30 +122,34 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored, Reports):
         return [disk.summary for disk in report.disks if disk.has_notable_caches] if report else []
 
     def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
+        claims = {contract.TOOLS_CLAIM: "/opt/mlops"}
+        if cluster.ml.shared:
+            claims[contract.SHARED_CLAIM] = "/shared"
         for name in cluster.user_namespaces:
             team = name if name in cluster.team_names else ""
-            settings = {
-                "team": team,
-                "image": self.images(cluster)[0],
-                "domain": cluster.ingress.domain,
-                "cache_size": size_of(cluster.workbench.cache_size),
-                "variables": _variables(cluster),
-                "claims": {"mlops-tools": "/opt/mlops"} | ({"mlops-shared": "/shared"} if cluster.ml.shared else {}),
-                "has_queue": cluster.ml.queue,
-                "gpu_grace": preemption_grace(cluster),
-                "has_node_keeper": True,
-            }
+            settings = contract.Settings(
+                team=team,
+                image=self.images(cluster)[0],
+                domain=cluster.ingress.domain or "",
+                cache_size=size_of(cluster.workbench.cache_size),
+                variables=_variables(cluster),
+                claims=claims,
+                has_queue=cluster.ml.queue,
+                gpu_grace=preemption_grace(cluster),
+                has_node_keeper=True,
+            )
             login = serving_login(Stores(cluster, context), team)
             variables = login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
             files = {
-                "settings.json": json.dumps(settings, indent=1),
+                contract.SETTINGS_FILE: settings.to_json(),
                 "ca.crt": context.texts.get(_CA, ""),
                 "passwd": _USERS,
             }
-            folders = {"mlops-cache": f"{CACHE}/{name}", "mlops-tools": TOOLS}
+            folders = {contract.CACHE_CLAIM: f"{CACHE}/{name}", contract.TOOLS_CLAIM: TOOLS}
             yield from manifests(
-                "workbench/team", cluster, team=name, folders=folders, files=files, login=variables, rights=_RIGHTS
-            )
+                "workbench/team", cluster, team=name, folders=folders, files=files, login=variables, rights=_RIGHTS,
+                settings_map=contract.SETTINGS_MAP, notes_map=contract.NOTES_MAP, serving_login=contract.SERVING_LOGIN,
+            )  # fmt: skip
         yield from node_keeper_objects(Stores(cluster, context))
 
 

@@ -13,7 +13,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
-from mlops_infra.pod import shipping
+from mlops_infra.pod import contract, shipping
 
 __all__ = ["NODE_KEEPER", "TRACKING_URI", "UNSAVED_RULE", "node_keeper_objects"]
 
@@ -22,7 +22,7 @@ TRACKING_URI = f"http://mlflow.{NAMESPACE}:5000"
 UNSAVED_RULE = {
     "apiGroups": [""],
     "resources": ["configmaps"],
-    "resourceNames": ["mlops-unsaved"],
+    "resourceNames": [contract.NOTES_MAP],
     "verbs": ["get", "patch"],
 }
 """The right to note which results wait on a node."""

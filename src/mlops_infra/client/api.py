@@ -1,0 +1,189 @@
+"""The Python API of `mlops`: docs/reference/python-client.md. The commands call it too."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Sequence
+from functools import cached_property
+from pathlib import Path
+
+from mlops_infra.client import endpoints, runs
+from mlops_infra.client.endpoints import Endpoint
+from mlops_infra.client.failures import explaining
+from mlops_infra.client.follow import Follower, decoding
+from mlops_infra.client.login import current
+from mlops_infra.client.pull import Pulled, pull
+from mlops_infra.client.releases import NewVersion
+from mlops_infra.client.run_options import EndpointOptions, Options, check_words
+from mlops_infra.client.runs import Run
+from mlops_infra.client.saved import after_stop, final_state
+from mlops_infra.client.session import Session
+from mlops_infra.client.submit import Submission, check_request
+from mlops_infra.errors import InfraError, UsageError
+
+__all__ = ["Client", "Endpoint", "EndpointOptions", "InfraError", "Options", "Pulled", "Run"]
+
+_DEFAULTS, _ENDPOINT_DEFAULTS = Options(), EndpointOptions()
+
+
+def _ignore(_: str) -> None:
+    pass
+
+
+class Client:
+    """The platform, as the stored login of `mlops login` reaches it. All methods raise InfraError.
+
+    `folder` takes the place of the commands' current folder, and `say` gets their notices.
+    """
+
+    def __init__(self, folder: str | os.PathLike[str] = ".", *, say: Callable[[str], None] | None = None) -> None:
+        self._folder, self._say = Path(folder), say or _ignore
+
+    @cached_property
+    def session(self) -> Session:
+        return Session(current())
+
+    @explaining()
+    def run(
+        self, command: Sequence[str] = (), options: Options = _DEFAULTS, *, again: str = "", resume: str = ""
+    ) -> Run:
+        """Starts a run, and returns it at once."""
+        return runs.run_of(self.prepare_run(command, options, again=again, resume=resume).start())
+
+    @explaining()
+    def get(self, run: Run | str) -> Run:
+        """Returns a run as it is now."""
+        return runs.with_notes(self._find(run), runs.notes_by_run(self.session))
+
+    @explaining()
+    def wait(self, run: Run | str, *, show: Callable[[str], None] | None = None, timeout: float | None = None) -> Run:
+        """Waits until a run has ended and its files are saved, and returns it, also if it has failed.
+
+        `show` gets its log as it grows. After `timeout` seconds TimeoutError is raised, and the run goes on.
+        """
+        began = time.monotonic()
+        with Follower(self.session, self._find(run), decoding(show or _ignore), self._say) as follower:
+            follower.show_stored()
+            for present in follower.steps():
+                if present.cannot_get_its_image:
+                    raise InfraError(f"{present.id} cannot start: {present.reason}", remedy=f"mlops stop {present.id}")
+                if timeout is not None and time.monotonic() - began > timeout:
+                    raise TimeoutError(f"{present.id} is still {present.state}")
+        return final_state(self.session, follower.run)[0]
+
+    @explaining()
+    def logs(self, run: Run | str) -> dict[str, str]:
+        """Returns a run's log so far, by pod. The oldest pod is the first."""
+        parts: dict[str, bytearray] = {}
+
+        def add(pod: str, data: bytes) -> None:
+            parts.setdefault(pod, bytearray()).extend(data)
+
+        Follower(self.session, self._find(run), add, self._say).show_so_far()
+        return {pod: parts[pod].decode(errors="replace") for pod in sorted(parts)}
+
+    @explaining()
+    def pull(
+        self,
+        run: Run | str,
+        to: str | os.PathLike[str] | None = None,
+        *,
+        overwrite: bool = False,
+        allow_incomplete: bool = False,
+    ) -> Pulled:
+        """Fetches a run's files. If some are lost or not saved yet, it fetches the others, and raises InfraError.
+
+        With `allow_incomplete` that error is the result's `problem` instead.
+        """
+        found = self._find(run)
+        if found.has_ended:
+            runs.wait_until_saved(self.session, [found], self._say)
+        pulled = pull(self.session, found, Path(to) if to else None, self._folder, overwrite=overwrite)
+        if pulled.problem and not allow_incomplete:
+            raise pulled.problem
+        return pulled
+
+    @explaining()
+    def stop(self, run: Run | str) -> Run:
+        """Stops a run, and waits until its last files are saved. Raises InfraError if they are not."""
+        stopped = runs.stop(self.session, self._find(run))
+        runs.wait_until_saved(self.session, [stopped], self._say)
+        _, problem = after_stop(self.session, stopped)
+        if problem:
+            raise problem
+        return stopped
+
+    @explaining()
+    def serve(
+        self,
+        what: str | Sequence[str],
+        endpoint: EndpointOptions = _ENDPOINT_DEFAULTS,
+        options: Options = _DEFAULTS,
+        *,
+        resume: str = "",
+    ) -> Run:
+        """Starts the release of a model of MLflow, or of a server's command. `wait` tells whether it took over."""
+        return self.prepare_version(what, endpoint, options, resume=resume).release()
+
+    @explaining()
+    def endpoint(self, name: str) -> Endpoint:
+        """Returns an endpoint as it is now."""
+        return endpoints.endpoint_named(self.session, name)
+
+    @explaining()
+    def key(self, name: str) -> str:
+        """Returns the key that the callers of an endpoint need."""
+        return endpoints.key_of(self.session, name)
+
+    @explaining()
+    def rollback(self, name: str) -> Endpoint:
+        """Serves the previous version of an endpoint again, and waits until all replicas do."""
+        return endpoints.roll_back(self.session, name, self._say)
+
+    @explaining()
+    def remove(self, name: str) -> None:
+        """Removes an endpoint with its key and its versions."""
+        endpoints.remove(self.session, name)
+
+    def prepare_run(self, command: Sequence[str], options: Options, *, again: str, resume: str) -> Submission:
+        """Returns what `run` starts. This is for the commands, and not a part of the API."""
+        check_words("the command", command)
+        check_request(command, options, self._folder, again=again, resume=resume)
+        earlier = self._find(again or resume) if again or resume else None
+        if earlier and not command:
+            submission = Submission.again(self.session, earlier, options, self._say)
+        else:
+            recipe = options.recipe("run", command)
+            submission = Submission.of_tree(self.session, recipe, options.packages, self._folder, self._say)
+        if earlier and resume:
+            submission.resume(earlier, has_own_limit=options.save_limit is not None)
+        return submission
+
+    def prepare_version(
+        self, what: str | Sequence[str], endpoint: EndpointOptions, options: Options, *, resume: str
+    ) -> NewVersion:
+        """Returns what `serve` releases. This is for the commands, and not a part of the API."""
+        words = [what] if isinstance(what, str) and what.startswith("models:") else what
+        check_words("the command", words)
+        if options.limits().keys() - {"gpus", "cpus", "memory"} or options.data or options.experiment:
+            raise UsageError("An endpoint takes no nodes, time, priority, save_limit, data or experiment")
+        is_model = len(words) == 1 and words[0].startswith("models:")
+        if is_model:
+            is_complete = not (endpoint.port or endpoint.health)
+        else:
+            is_complete = bool(words and endpoint.name and endpoint.port)
+        if not is_complete:
+            brief = "Give models:/NAME@ALIAS, or else --name, --port and a command"
+            raise UsageError(brief, remedy="mlops serve --help")
+        if is_model and resume:
+            raise UsageError("--resume is for your own server", remedy="A model of MLflow has its files. Leave it out.")
+        if is_model:
+            return NewVersion.of_model(self.session, words[0], endpoint, options)
+        version = NewVersion.of_tree(self.session, words, endpoint, options, self._folder, self._say)
+        if resume:
+            version.submission.resume(self._find(resume), has_own_limit=False)
+        return version
+
+    def _find(self, run: Run | str) -> Run:
+        return runs.find_run(self.session, run.id if isinstance(run, Run) else run)

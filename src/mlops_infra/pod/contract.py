@@ -1,0 +1,245 @@
+"""What the platform tells `mlops`, what `mlops` tells a pod, and what the pod answers.
+
+Laptops and platforms are upgraded separately. So a new field has a default, which stands for the releases that did not
+write it, and FORMAT rises only when an earlier release would misread a text. Release 0.3 wrote format 1 without its
+number, and does not check it.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass, field, fields
+from typing import Any
+
+FORMAT = 1
+
+SETTINGS_MAP, SETTINGS_FILE = "mlops-workbench", "settings.json"
+"""The ConfigMap that `up` puts into each namespace, and its key with the `Settings`."""
+SITE_FOLDER = "/etc/mlops/site"
+"""Where the containers of `mlops` have the files of that ConfigMap."""
+NOTES_MAP = "mlops-unsaved"
+"""The ConfigMap with the notes about files that wait on a node."""
+SERVING_LOGIN = "mlops-serving"
+"""The Secret with the platform's own login for served models, which does not expire."""
+CACHE_CLAIM, TOOLS_CLAIM, SHARED_CLAIM = "mlops-cache", "mlops-tools", "mlops-shared"
+"""The claims with the node's cache, with the programs for `mlops ssh`, and with the team's shared folder."""
+RUN_ACCOUNT, RELEASE_ACCOUNT = "mlops-run", "mlops-release"
+"""The service accounts of runs and notebooks, and of releases."""
+ORDER, ORDER_FILE = "mlops/run", "/etc/mlops/run/run.json"
+"""The annotation of a pod that has its `Order`, and the file in which the agent finds that."""
+LOGIN_FOLDER = "/etc/mlops/login"
+"""The agent's copy of the run's Secret. Unlike its variables, it changes when `mlops login` brings a new grant."""
+RESULT = "mlops/result"
+"""The annotation of a Job that has the `Result` of its program."""
+DEFAULT_SAVE_LIMIT = 5 * 2**30
+
+
+class NewerFormatError(ValueError):
+    """A later release has written something that this one cannot read."""
+
+
+def _read(text: str | bytes) -> dict[str, Any]:
+    values = dict(json.loads(text))
+    if values.pop("format", 1) > FORMAT:
+        raise NewerFormatError
+    return values
+
+
+def _known(values: Mapping[str, Any], of: type) -> dict[str, Any]:
+    """Returns those of the values that are fields of this dataclass."""
+    return {known.name: values[known.name] for known in fields(of) if known.name in values}
+
+
+@dataclass(frozen=True, kw_only=True)
+class Settings:
+    """What the platform tells `mlops` about one namespace."""
+
+    image: str
+    """uv's image, in which our programs run."""
+    domain: str
+    cache_size: int
+    variables: dict[str, str]
+    """What all containers get."""
+    team: str = ""
+    claims: dict[str, str] = field(default_factory=dict)
+    """The folder at which a run's program gets each claim."""
+    has_queue: bool = False
+    gpu_grace: int = 0
+    """The seconds that a pod with GPUs has after SIGTERM, if teams can take GPUs back."""
+    has_node_keeper: bool = False
+
+    def to_json(self) -> str:
+        return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
+
+    @classmethod
+    def from_json(cls, text: str) -> Settings:
+        """Passes over the fields of later releases. Raises NewerFormatError."""
+        return cls(**_known(_read(text), cls))
+
+
+@dataclass(frozen=True, kw_only=True)
+class Needs:
+    """Where a project's packages come from."""
+
+    source: str = ""
+    """The file that names them, relative to `folder`."""
+    folder: str = "."
+    packages: list[str] = field(default_factory=list)
+    """Requirements besides those of `source`."""
+    indexes: list[str] = field(default_factory=list)
+    """Lines of a requirements.txt that name package indexes."""
+    local: list[str] = field(default_factory=list)
+    """Lines of a requirements.txt that install the project itself."""
+    is_script: bool = False
+    """Whether `source` is a script with its dependencies in a header."""
+    member: str = ""
+    """The project's name in a workspace of uv."""
+    options: list[str] = field(default_factory=list)
+    """uv's options for extras and groups."""
+    preferred: list[str] = field(default_factory=list)
+    """The versions in another tool's lock file."""
+
+
+@dataclass(frozen=True)
+class Earlier:
+    """The run that `--resume` names. `saved` is the folder that it has kept, if it is one of release 0.3."""
+
+    id: str
+    artifacts: str
+    saved: str
+
+
+@dataclass(frozen=True, kw_only=True)
+class Recipe:
+    """All that is needed to repeat a run. It is stored with the run, and has only the names of secrets."""
+
+    kind: str = "run"
+    """`run`, `notebook`, or `release` for a new version of an endpoint."""
+    command: list[str]
+    code: str = ""
+    """The path of the stored code among MLflow's artifacts."""
+    model: str = ""
+    """The path of a model that is served instead of code."""
+    folder: str = "."
+    """Where the command starts, relative to the top of the project."""
+    saved: str = ""
+    """The folder whose content `pull` puts at the top."""
+    save_limit: int = DEFAULT_SAVE_LIMIT
+    """The most bytes that are kept outside `outputs/`."""
+    ignored: dict[str, str] = field(default_factory=dict)
+    """The text of each `.mlopsignore`, by its folder."""
+    resumes: Earlier | None = None
+    needs: Needs | None = None
+    """It is None with an `image`."""
+    python: str = ""
+    image: str = ""
+    gpus: int = 0
+    cpus: float = 0.0
+    memory: str = ""
+    nodes: int = 1
+    seconds: int = 0
+    """The time limit, if there is one."""
+    idle: int = 0
+    """The seconds without use after which a notebook ends."""
+    priority: str = "normal"
+    data: dict[str, str] = field(default_factory=dict)
+    """Addresses in S3, by the folder that shows them."""
+    env: dict[str, str] = field(default_factory=dict)
+    secrets: list[str] = field(default_factory=list)
+    experiment: str = ""
+    is_continued: bool = False
+    """Whether the program's own `mlflow.start_run()` continues the run."""
+    tags: dict[str, str] = field(default_factory=dict)
+
+    def to_json(self) -> str:
+        return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
+
+    @classmethod
+    def from_json(cls, text: str | bytes) -> Recipe:
+        """Raises NewerFormatError also for an unknown field, without which the run would be another one."""
+        values = _read(text)
+        needs = values.get("needs") or {}
+        if values != _known(values, cls) or needs != _known(needs, Needs):
+            raise NewerFormatError
+        return _recipe_among(values)
+
+
+def _recipe_among(values: Mapping[str, Any]) -> Recipe:
+    known = _known(values, Recipe)
+    for name, kind in (("needs", Needs), ("resumes", Earlier)):
+        if known.get(name):
+            known[name] = kind(**_known(known[name], kind))
+    return Recipe(**known)
+
+
+@dataclass(frozen=True)
+class Identity:
+    """A run's id, who has started it, and its place in MLflow. A draft has no place yet."""
+
+    id: str
+    person: str
+    run: str = ""
+    experiment_id: str = ""
+    artifacts: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Rollout:
+    """What a release creates. The objects are by the plural of their kind, and the times are seconds."""
+
+    serving: dict[str, dict[str, Any]]
+    canary: dict[str, dict[str, Any]]
+    trial: int
+    start_timeout: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class Order:
+    """What `mlops` tells the agent in a run's pod. Its text is one object with the fields of all its parts."""
+
+    recipe: Recipe
+    identity: Identity
+    cache_size: int
+    has_node_keeper: bool = False
+    rollout: Rollout | None = None
+
+    @property
+    def job_name(self) -> str:
+        return f"{self.recipe.kind}-{self.identity.id}"
+
+    def to_json(self) -> str:
+        values = {"format": FORMAT, **asdict(self.recipe), **asdict(self.identity)}
+        if self.rollout:
+            values |= asdict(self.rollout)
+        return json.dumps(values | {"cache_size": self.cache_size, "has_node_keeper": self.has_node_keeper})
+
+    @classmethod
+    def from_json(cls, text: str) -> Order:
+        """Passes over the fields of later releases. Raises NewerFormatError."""
+        values = _read(text)
+        return cls(
+            recipe=_recipe_among(values),
+            identity=Identity(**_known(values, Identity)),
+            cache_size=values["cache_size"],
+            has_node_keeper=values.get("has_node_keeper", False),
+            rollout=Rollout(**_known(values, Rollout)) if "serving" in values else None,
+        )
+
+
+@dataclass(frozen=True)
+class Result:
+    """How a run's program has ended, with the problem that the agent has recognized."""
+
+    exit_code: int
+    problem: str = ""
+    remedy: str = ""
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @classmethod
+    def of_job(cls, job: Mapping[str, Any]) -> Result | None:
+        """Returns None while no pod has reported one."""
+        text = job["metadata"]["annotations"].get(RESULT)
+        return cls(**_known(json.loads(text), cls)) if text else None

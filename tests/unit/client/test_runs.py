@@ -1,0 +1,202 @@
+"""Runs from their submission to their files: the Python API and the agent, on a platform in memory."""
+
+import json
+import signal
+from dataclasses import replace
+
+import pytest
+from stand_in_platform import SETTINGS, stored_recipe
+from stand_in_store import AWAY
+
+from mlops_infra.client.api import InfraError, Options
+from mlops_infra.client.submit import renew_logins
+from mlops_infra.errors import UnreachableError, UsageError
+from mlops_infra.pod import contract
+
+IN_IMAGE = Options(image="debian")
+"""Then the agent installs nothing."""
+COUNT = "echo step >>outputs/steps; cat outputs/steps"
+
+
+def start(client, script, options=IN_IMAGE):
+    return client.run(["sh", "-c", script], options)
+
+
+def pulled(client, run):
+    return {path.name: path.read_text() for path in client.pull(run).files}
+
+
+def test_a_run_gets_its_files_and_variables_and_its_results_are_kept(platform, client, write):
+    write({"input": "sent\n"})
+    run = start(client, 'cat input; echo "$A"; mkdir runs; echo 1 >runs/best', replace(IN_IMAGE, env={"A": "$(B) $$"}))
+    assert (run.state, platform.run_pod(run)) == ("waiting", 0)
+    shown = []
+    ended = client.wait(run, show=shown.append)
+    assert (ended.state, ended.exit_code, "".join(shown)) == ("finished", 0, "sent\n$(B) $$\n")
+    assert list(client.logs(run).values()) == ["sent\n$(B) $$\n"] and pulled(client, run) == {"best": "1\n"}
+    assert platform.mlflow.runs[0]["info"]["status"] == "FINISHED"
+
+
+def test_a_failure_is_diagnosed_and_not_retried(platform, client):
+    run = start(client, "echo ModuleNotFoundError; exit 7")
+    assert platform.run_pod(run) == 7
+    ended = client.wait(run)
+    assert (ended.state, ended.exit_code, ended.reason) == ("failed", 7, "A module is missing.")
+    assert platform.kubernetes[f"jobs/{run.job}"]["spec"]["backoffLimit"] == 0
+
+
+def test_an_evicted_pod_reports_nothing_and_the_next_goes_on_from_its_files(platform, client):
+    def evict(agent, text):
+        if text == b"step\n":
+            agent.job.stopping.set()
+            platform.containers[0].terminate()
+
+    run = start(client, f"{COUNT}; [ $(wc -l <outputs/steps) = 2 ] || exec sleep 60")
+    assert platform.run_pod(run, evict) == 128 + signal.SIGTERM and not client.get(run).has_ended
+    assert platform.run_pod(run) == 0
+    assert pulled(client, run) == {"steps": "step\nstep\n"}
+
+
+@pytest.mark.parametrize("is_from_a_backup", [False, True])
+def test_a_program_that_has_ended_does_not_run_again(platform, client, is_from_a_backup):
+    run = start(client, f"{COUNT}; exit 3")
+    platform.run_pod(run)
+    if is_from_a_backup:
+        del platform.kubernetes[f"jobs/{run.job}"]["metadata"]["annotations"][contract.RESULT]
+    assert platform.run_pod(run) == 3
+    assert pulled(client, run) == {"steps": "step\n"}
+
+
+def test_a_run_is_resumed_or_repeated_after_its_job_is_gone(platform, client):
+    platform.run_pod(first := start(client, COUNT, replace(IN_IMAGE, gpus=1)))
+    del platform.kubernetes[f"jobs/{first.job}"]
+    platform.run_pod(resumed := client.run(options=Options(memory="1G"), resume=first.id))
+    platform.run_pod(repeated := client.run(again=first.id))
+    assert (pulled(client, resumed), pulled(client, repeated)) == ({"steps": "step\nstep\n"}, {"steps": "step\n"})
+    assert (resumed.gpus, stored_recipe(platform, resumed)["memory"]) == (1, "1Gi")
+
+
+def test_code_that_was_changed_in_the_store_does_not_run(platform, client):
+    run = start(client, "echo ran")
+    platform.mlflow[stored_recipe(platform, run)["code"]] += b"\0"
+    assert platform.run_pod(run) == 1
+    assert "not the one that was sent" in client.wait(run).reason and "ran\n" not in str(client.logs(run))
+
+
+def test_files_that_wait_on_the_node_are_not_taken_for_saved(platform, client):
+    run = start(client, "echo ready; sleep 0.2; echo 1 >outputs/model")
+    platform.run_pod(run, lambda *_: platform.mlflow.fail(AWAY, "PUT"))
+    assert client.get(run).state == "saving"
+    with pytest.raises(TimeoutError):
+        client.wait(run, timeout=0)
+    for call in (client.pull, client.stop):
+        with pytest.raises(InfraError, match="not saved yet"):
+            call(run)
+    assert "not saved yet" in client.pull(run, allow_incomplete=True).problem.brief
+
+
+def test_a_stopped_run_is_gone_from_the_queue_and_killed_in_mlflow(platform, client):
+    run = start(client, "true")
+    assert client.stop(run).state == client.wait(run).state == "stopped"
+    assert f"jobs/{run.job}" not in platform.kubernetes and platform.mlflow.runs[0]["info"]["status"] == "KILLED"
+
+
+def test_a_submission_needs_few_round_trips_and_shows_no_secret(platform, client, monkeypatch):
+    monkeypatch.setenv("TOKEN", "s3cr3t")
+    platform.kubernetes.requests.clear()
+    run = start(client, "true", Options(secrets=["TOKEN"]))
+    assert (len(platform.kubernetes.requests), platform.mlflow.requests.total()) == (7, 4)
+    secret = platform.kubernetes.pop(f"secrets/{run.job}")
+    assert secret["stringData"]["TOKEN"] == "s3cr3t" and secret["metadata"]["ownerReferences"][0]["name"] == run.job
+    assert not any(text in f"{platform.kubernetes}{platform.mlflow}" for text in ("s3cr3t", "the password"))
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        (Options(gpus=3), "could never start"),
+        (Options(priority="high"), "which this platform lacks"),
+        (Options(secrets=["NOT_SET_HERE"]), "is not set"),
+        (Options(data=["s3://datasets/a:/data"]), "has no key"),
+        (Options(packages=["a @ https://user:password@example.test/a.whl"]), "has a password"),
+    ],
+)
+def test_a_run_that_is_refused_leaves_nothing(platform, client, options, message):
+    before = set(platform.kubernetes)
+    with pytest.raises(InfraError, match=message):
+        start(client, "true", options)
+    assert set(platform.kubernetes) == before and not platform.mlflow.runs
+
+
+def test_a_failed_upload_starts_nothing_and_has_a_remedy(platform, client):
+    platform.mlflow.fail(AWAY, "PUT")
+    with pytest.raises(UnreachableError) as failure:
+        start(client, "true")
+    assert "ml status" in failure.value.remedy and platform.mlflow.runs[0]["info"]["status"] == "KILLED"
+    assert not [name for name in platform.kubernetes if name.startswith(("jobs/", "secrets/"))]
+
+
+def test_ctrl_c_during_the_submission_leaves_no_secret(platform, client):
+    def interrupt(method, what):
+        if (method, what) == ("POST", "jobs"):
+            raise KeyboardInterrupt
+
+    platform.kubernetes.before = interrupt
+    with pytest.raises(KeyboardInterrupt):
+        start(client, "true")
+    assert not [name for name in platform.kubernetes if name.startswith(("jobs/", "secrets/"))]
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"gpus": "1"},
+        {"gpus": True},
+        {"nodes": 0},
+        {"memory": 16},
+        {"packages": "torch"},
+        {"env": {"A": 1}},
+        {"cpus": "2"},
+    ],
+)
+def test_a_value_of_the_wrong_type_is_refused(given):
+    with pytest.raises(UsageError):
+        Options(**given)
+
+
+def test_a_command_is_a_list(client):
+    with pytest.raises(UsageError, match="list"):
+        client.run("python train.py")
+
+
+def test_a_platform_of_release_0_3_works_and_is_named_as_older(platform, client):
+    settings = json.loads(SETTINGS.to_json())
+    platform.tell(json.dumps({key: settings[key] for key in settings.keys() - {"format", "has_node_keeper"}}))
+    platform.run_pod(run := start(client, COUNT))
+    assert "upgrade mlops-infra" in client.said[0] and pulled(client, run) == {"steps": "step\n"}
+
+
+def test_a_newer_platform_works_until_its_format_changes(platform, client):
+    settings = json.loads(SETTINGS.to_json()) | {"added_later": True}
+    platform.tell(json.dumps(settings))
+    assert platform.session().settings == SETTINGS
+    platform.tell(json.dumps(settings | {"format": contract.FORMAT + 1}))
+    with pytest.raises(InfraError, match="newer than your `mlops`"):
+        start(client, "true")
+
+
+@pytest.mark.parametrize("change", [{"format": contract.FORMAT + 1}, {"added_later": 1}, {"needs": {"conda": "a"}}])
+def test_the_run_of_a_newer_client_is_not_repeated_as_another(platform, client, change):
+    run = start(client, "true")
+    platform.mlflow[f"{run.artifacts}/mlops.json"] = json.dumps(stored_recipe(platform, run) | change).encode()
+    with pytest.raises(InfraError, match="A newer `mlops`"):
+        client.run(again=run.id)
+
+
+def test_a_new_grant_reaches_a_run_but_not_its_own_secrets(platform, client, monkeypatch):
+    monkeypatch.setenv("MLFLOW_TRACKING_USERNAME", "of another server")
+    run = start(client, "true", Options(secrets=["MLFLOW_TRACKING_USERNAME"]))
+    session = platform.session()
+    session.login = replace(session.login, variables=session.login.variables | {"MLFLOW_TRACKING_PASSWORD": "new"})
+    assert renew_logins(session) == [run.id]
+    assert list(platform.kubernetes[f"secrets/{run.job}"]["stringData"].values()) == ["of another server", "new"]
