@@ -26,6 +26,13 @@ SHOP = """
 
     ThreadingHTTPServer(("", 8000), Handler).serve_forever()
 """
+ODD_KEYS = """
+    import boto3
+    for key in ("a", "a/b", "a//b"):
+        boto3.client("s3").put_object(Bucket="speech", Key=key, Body=b"1")
+    print("kept", file=open("outputs/model", "w"))
+"""
+"""It runs in a pod, because Traefik would merge the slashes."""
 
 
 @pytest.fixture(scope="module")
@@ -108,11 +115,12 @@ def test_a_second_version_takes_over_by_canary_and_is_rolled_back(lab):
 
 def test_a_backup_names_the_keys_that_no_file_can_have_and_brings_back_all_else(lab, tmp_path):
     user, sam = User.granted(lab, "bea"), Member.logged_in(lab, "sam", "operator", "--team", "speech")
-    run = sam.json("run", "--cpus=0.1", "sh", "-c", "echo kept >outputs/model")["id"]
+    sam.write("train.py", ODD_KEYS)
+    sam.write("requirements.txt", "boto3\n")
+    sam.mirror()
+    run = sam.json("run", "--cpus=0.1", "python", "train.py")["id"]
     saved, later = tmp_path / "saved.json", tmp_path / "later.json"
-    saved.write_text(json.dumps(user.does("write", "a/b")))
-    for key in ("a", "a//b"):
-        user.does("put_object", key)
+    saved.write_text(json.dumps(user.does("write", "saved")))
     backup = lab.run("--lab", "backup", "volumes")
     assert backup.returncode == 3 and "a//b" in backup.stdout + backup.stderr, backup
     later.write_text(json.dumps(user.does("write", "later")))
