@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import TYPE_CHECKING
 
 from mlops_infra.addons import addons, having
 from mlops_infra.addons.capabilities import GuardsPlans
 from mlops_infra.addons.declaration import Addon
+from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Change, Facts, Phase, Plan
 from mlops_infra.model.cluster import Cluster
@@ -16,9 +16,6 @@ from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_inventory import Owned, some
 from mlops_infra.resources.api_ownership import ADOPTED
-
-if TYPE_CHECKING:
-    from mlops_infra.app.platform import Request
 
 __all__ = ["deletions", "object_findings"]
 

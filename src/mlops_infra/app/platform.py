@@ -254,8 +254,18 @@ class Platform:
             phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
         found = (*self.truth.findings(running.context, self.request, seen), *kept, *doubts, *downloads)
-        proposal = running._proposal(plan, found, phases, seen, engine)
-        return judged(replace(proposal, containerd=containerd, record=self.truth.record), phases, away)
+        plan, findings = judged(
+            plan,
+            context=running.context,
+            request=running.request,
+            phases=phases,
+            selection=engine.settings.selection,
+            seen=seen,
+            earlier_findings=found,
+            notes=away,
+        )
+        proposal = running._proposal(plan, findings, phases, seen, engine)
+        return replace(proposal, containerd=containerd, record=self.truth.record)
 
     def plan_only(self, phases: Iterable[Phase], findings: tuple[PreflightFinding, ...] = ()) -> Proposal:
         """What these phases alone would change, on whatever hosts they name. `findings`: preflight's, made before."""

@@ -5,17 +5,20 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from mlops_infra.addons import having
 from mlops_infra.addons.capabilities import GuardsPlans
 from mlops_infra.app.object_guards import object_findings
-from mlops_infra.app.scope import selected_phases
+from mlops_infra.app.scope import Request, selected_phases
+from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.guards import downgrade_findings
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
 from mlops_infra.app.site.signing_keys import fetch_document
 from mlops_infra.app.status import orphans_of
 from mlops_infra.core import API, HostProblem, Phase, Plan, Probe
+from mlops_infra.engine.observation import Observation
+from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
@@ -25,9 +28,6 @@ from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
 from mlops_infra.phases.running_versions import version_probes
 from mlops_infra.phases.user_addons.resources import BROKEN
-
-if TYPE_CHECKING:
-    from mlops_infra.app.platform import Proposal
 
 __all__ = ["exit_code_of_plan", "judged", "preflight_probes", "problems_of", "refuse", "refuse_problems", "remarks_of"]
 
@@ -45,17 +45,26 @@ def preflight_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
     return {**asked, API: version_probes().union(*(addon.plan_probes(cluster) for addon in having(GuardsPlans)))}
 
 
-def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]) -> Proposal:
-    """With the findings of preflight."""
-    plan, seen, engine = proposal.plan, proposal.observation, proposal.engine
-    context, cluster, request = proposal.platform.context, proposal.platform.cluster, proposal.platform.request
-    if (chosen := engine.settings.selection.hosts) is not None:
+def judged(
+    plan: Plan,
+    *,
+    context: SiteContext,
+    request: Request,
+    phases: tuple[Phase, ...],
+    selection: Selection,
+    seen: Observation,
+    earlier_findings: Iterable[PreflightFinding],
+    notes: tuple[str, ...],
+) -> tuple[Plan, tuple[PreflightFinding, ...]]:
+    """Returns the plan with the findings of preflight among its problems and notes, and all these findings."""
+    cluster = context.cluster
+    if (chosen := selection.hosts) is not None:
         # The engine also connects to masters that are switched off for maintenance.
         expected = context.maintenance - chosen
         plan = replace(plan, problems=tuple(p for p in plan.problems if p.host not in expected or not p.unreachable))
     findings = (
         *judge(cluster, {**seen.facts, API: seen.api}, adopt=request.adopt, replace=request.replace),
-        *proposal.findings,
+        *earlier_findings,
         *downgrade_findings(cluster, request, phases, plan, seen),
         *_broken_addons(plan),
         *object_findings(context, request, phases, plan, seen.api),
@@ -68,13 +77,13 @@ def judged(proposal: Proposal, phases: tuple[Phase, ...], notes: tuple[str, ...]
     stay: tuple[str, ...] = ()
     if cluster.is_adopted:
         known = {**{name: seen.of(name) for name in seen.facts}, API: seen.api}
-        stay = left_alone(selected_phases(phases, engine.settings.selection), known, in_full=request.adopt)
+        stay = left_alone(selected_phases(phases, selection), known, in_full=request.adopt)
     plan = replace(
         plan,
         problems=(*plan.problems, *problems_of(findings)),
         notes=(*plan.notes, *remarks_of(findings), *notes, *stay, *orphans),
     )
-    return replace(proposal, plan=plan, findings=findings)
+    return plan, findings
 
 
 def _broken_addons(plan: Plan) -> Iterable[PreflightFinding]:

@@ -13,7 +13,7 @@ from typing import Any
 from mlops_infra.app.ansible.groups import Groups
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.limits import INVENTORY_LINE
-from mlops_infra.model.loading.masking import masked_line
+from mlops_infra.model.loading.masked_lines import masked_line
 
 __all__ = ["parse_ini"]
 

@@ -3,45 +3,24 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
+from mlops_infra.model.loading.masked_lines import KEY_NAMES, SECRET_KEY, masked_line, stars_from, without_logins
 from mlops_infra.model.loading.problem import Problem
+from mlops_infra.model.loading.tree import Keys, Tree
 from mlops_infra.model.sections.secret import MASK
 
-if TYPE_CHECKING:
-    from mlops_infra.model.loading.tree import Keys, Tree
+__all__ = ["without_secrets"]
 
-__all__ = ["masked_line", "without_secrets"]
-
-_NAME = (
-    r"pas{1,3}w|pass(?![a-z])|passphrase|pwd|secret(?!s)|token|(?:routing|api|access)[_-]?key|(?<![a-z])url(?![a-z])"
-)
-_KEY = re.compile(
-    rf"(?:{_NAME}|slack|pagerduty|discord|msteams)[\w-]{{0,30}}+['\"]?[ \t]*+(?:[:=]|(?<=[ \t]))[ \t]*+", re.IGNORECASE
-)
-_SOURCE = re.compile(r"\{\s*(file|env|generate)\s*:[^{}]*\}?")
 _ITS_SOURCE = re.compile(r"\{?\s*(file|env|generate):\s")
-_SECRET = re.compile(_NAME, re.IGNORECASE)
-_URL_LOGIN = re.compile(r"(?<=://)\S{1,500}(?=@)|(?<=\w:)[^\s/:@'\"]{1,500}(?=@[\w.-]+:[0-9])")
+_SECRET = re.compile(KEY_NAMES, re.IGNORECASE)
 _SOURCES = ("file", "env", "generate")
 _CHANNELS = ("slack", "webhook", "pagerduty", "msteams", "discord", "telegram", "opsgenie")
 _PUBLIC = ("channel", "chat_id")
 """The keys of channels that hold no secret."""
 _LONGEST = 600
 """Characters of a message: it may repeat a value of any length."""
-
-
-def masked_line(lines: Sequence[str], number: int) -> str:
-    """This line of a text that cannot be parsed, with stars for all that may be a secret. Its length stays."""
-    line = _without_logins(lines[number])
-    before = next((one for one in reversed(lines[:number]) if one.strip()[:1] not in "#"), "")
-    # A value can begin or go on in the line after its key.
-    if _KEY.search(before) and _indent(line) > _indent(before) and not re.match(r"\s*(file|env|generate):", line):
-        return _stars(line, _indent(line))
-    found = next((key for key in _KEY.finditer(line) if not _SOURCE.match(line, key.end())), None)
-    return _stars(line, found.end()) if found else line
 
 
 def without_secrets(problems: Iterable[Problem], tree: Tree) -> list[Problem]:
@@ -69,7 +48,7 @@ def _secrets_at(keys: Keys, raw: str) -> Iterable[tuple[str, str]]:
     # A password may be given as the name of its variable by mistake.
     if not names or (names[-1] in _SOURCES and (names[-1] != "env" or raw.isidentifier())):
         return
-    if (glued := _KEY.search(names[-1])) and glued.end() < len(names[-1]):
+    if (glued := SECRET_KEY.search(names[-1])) and glued.end() < len(names[-1]):
         yield "key", names[-1][glued.end() :]  # `{password:hunter2}`
     elif len(names) > 1 and _is_secret(keys[:-1]) and names[-1] != "value" and not raw:
         yield "key", names[-1]  # `password: {hunter2}`
@@ -79,7 +58,7 @@ def _secrets_at(keys: Keys, raw: str) -> Iterable[tuple[str, str]]:
         yield "value", raw  # `slack: URL`
     elif raw and len(names) > 1 and names[-2] in _CHANNELS and names[-1] not in _PUBLIC:
         yield "value", raw
-    elif (glued := _KEY.search(raw)) and (glued[0].rstrip()[-1] in ":=" or " " not in raw[: glued.start()]):
+    elif (glued := SECRET_KEY.search(raw)) and (glued[0].rstrip()[-1] in ":=" or " " not in raw[: glued.start()]):
         yield "value", raw[glued.end() :]  # `password:hunter2` in a block
 
 
@@ -90,15 +69,13 @@ def _is_secret(keys: Keys) -> bool:
 
 
 def _masked(problem: Problem, secrets: list[tuple[int, str]]) -> Problem:
-    text = _without_logins(problem.mark.text)
-    words = [
-        _without_logins(one[:_LONGEST]) for one in (problem.message, problem.hint, problem.offending, problem.path)
-    ]
+    text = without_logins(problem.mark.text)
+    words = [without_logins(one[:_LONGEST]) for one in (problem.message, problem.hint, problem.offending, problem.path)]
     for column, secret in secrets:
         # The mask has the same length, so that the caret stays below its character. With escapes, a tag or an anchor
         # the text in the file differs from the value: mask the rest of the line.
         is_there = secret and secret in text and text[column - 1 : column] not in ("!", "&")
-        text = text.replace(secret, "*" * len(secret)) if is_there else _stars(text, column - 1)
+        text = text.replace(secret, "*" * len(secret)) if is_there else stars_from(text, column - 1)
         if secret and column == problem.mark.column:
             words = [_without(one, secret) for one in words]
     message, hint, offending, path = words
@@ -108,15 +85,3 @@ def _masked(problem: Problem, secrets: list[tuple[int, str]]) -> Problem:
 
 def _without(text: str, secret: str) -> str:
     return re.sub(rf"(?<![\w*]){re.escape(secret[: _LONGEST // 2])}(?![\w*])", MASK, text)
-
-
-def _without_logins(text: str) -> str:
-    return _URL_LOGIN.sub(lambda found: "*" * len(found[0]), text)
-
-
-def _stars(line: str, start: int) -> str:
-    return line[:start] + "*" * len(line[start:].rstrip())
-
-
-def _indent(line: str) -> int:
-    return len(line) - len(line.lstrip(" \t-"))

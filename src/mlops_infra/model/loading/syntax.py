@@ -14,7 +14,7 @@ from ruamel.yaml.events import CollectionEndEvent, CollectionStartEvent
 
 from mlops_infra.model.limits import NESTING, VALUES
 from mlops_infra.model.loading.files import TOO_DEEP, Unreadable
-from mlops_infra.model.loading.masking import masked_line
+from mlops_infra.model.loading.masked_lines import masked_line
 from mlops_infra.model.loading.problem import ConfigProblems, Mark, Problem
 
 __all__ = ["TOO_MANY", "compose", "events"]
