@@ -35,6 +35,7 @@ SETTINGS = {
     "app/user_files/tls.py": "ingress.domain ingress.tls",  # it reads all certificate files
     "cli/lab.py": "ingress.domain",
     "doctor/checks/backup.py": "monitoring.backup_max_age",  # the key applies without monitoring too
+    "doctor/evidence/prometheus.py": "has_monitoring",  # whether the alerts of other add-ons can be asked for
     "doctor/probes.py": "ingress.component",  # HAProxy's backend
     "mirror/versions.py": "ml_store",  # a mirror also has the store to which a platform would migrate
     "phases/kubeadm/config.py": "metallb.enabled",  # kube-proxy in IPVS mode would answer ARP for its addresses

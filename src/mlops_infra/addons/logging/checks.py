@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 from mlops_infra.addons.logging.addon import ADDON
 from mlops_infra.addons.logging.journals import STATE, UNIT
 from mlops_infra.addons.logging.shared import has_store
-from mlops_infra.addons.monitoring.evidence import alert_check
 from mlops_infra.addons.smoke import Result, SmokeCheck, SmokeTest, failed
 from mlops_infra.core import Command
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, on_host
 from mlops_infra.doctor.evidence.addons import LAST, runs_check
+from mlops_infra.doctor.evidence.prometheus import alert_check
 from mlops_infra.doctor.view import View
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster

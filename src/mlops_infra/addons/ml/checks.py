@@ -14,11 +14,11 @@ from mlops_infra.addons.ml.registry import registry_address
 from mlops_infra.addons.ml.shared import NAMESPACE, S3_PORT, instances_of
 from mlops_infra.addons.ml.stages import own_stores, ready_instances
 from mlops_infra.addons.ml.streaming import STREAMING, streaming_in
-from mlops_infra.addons.monitoring.evidence import alert_check
 from mlops_infra.addons.smoke import Result, SmokeCheck, SmokeTest, failed, pod_test, python_pod
 from mlops_infra.core import ApiObject, Facts, Probe, Unknown
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict
 from mlops_infra.doctor.evidence.addons import LAST, runs_check
+from mlops_infra.doctor.evidence.prometheus import alert_check
 from mlops_infra.doctor.view import View
 from mlops_infra.model.checks.ml import outdated_store
 from mlops_infra.model.cluster import Cluster

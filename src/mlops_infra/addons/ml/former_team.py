@@ -7,7 +7,6 @@ from shlex import join
 
 from mlops_infra.addons.ml.shared import DATABASE
 from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
-from mlops_infra.addons.workbench.host import CACHE
 from mlops_infra.app.access.listing import read_register
 from mlops_infra.app.access.revoke import Revocation, Revoke
 from mlops_infra.app.change import Person, PlatformChange
@@ -16,6 +15,7 @@ from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.access import team_record, team_role
+from mlops_infra.phases.addon.team_volumes import CACHE
 
 __all__ = ["DeleteTeamData", "TeamData", "TeamDataDeleted"]
 

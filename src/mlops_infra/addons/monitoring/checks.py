@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from mlops_infra.addons.monitoring.addon import ADDON
-from mlops_infra.addons.monitoring.evidence import OFF, SILENT, answer
 from mlops_infra.addons.smoke import SmokeTest
 from mlops_infra.core import ApiObject
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, api_probes, first_lines, kubectl
 from mlops_infra.doctor.evidence.addons import LAST, deployment_check, runs_check
 from mlops_infra.doctor.evidence.objects import objects_finding, pods_of, volume_nodes
+from mlops_infra.doctor.evidence.prometheus import OFF, SILENT, answer
 from mlops_infra.doctor.probes import OBJECTS, kubelet_of_masters
 from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Pod

@@ -12,7 +12,7 @@ from mlops_infra.addons.capabilities import HasInputs, IsMonitored, Reports, Run
 from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
-from mlops_infra.addons.workbench.host import CACHE, HOSTS_PHASE, TOOLS, hosts_phase
+from mlops_infra.addons.workbench.host import HOSTS_PHASE, TOOLS, hosts_phase
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
 from mlops_infra.addons.workbench.report import REPORT, Report
 from mlops_infra.core import API, ApiObject, Facts, Phase, Probe, Resource, StepId
@@ -22,7 +22,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
-from mlops_infra.phases.addon.team_volumes import free_released_volumes
+from mlops_infra.phases.addon.team_volumes import CACHE, free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
 from mlops_infra.pod import contract

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.team_volumes import CACHE
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import plain_templates
 from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
 
-__all__ = ["CACHE", "HOSTS_PHASE", "REPORTS", "TOOLS", "hosts_phase"]
+__all__ = ["HOSTS_PHASE", "REPORTS", "TOOLS", "hosts_phase"]
 
-CACHE = "/var/lib/mlops-infra/cache"
 REPORTS = f"{CACHE}/.node-keeper"
 """Where the node keeper writes what it has measured. No run can reach it, and no namespace has such a name."""
 HOSTS_PHASE = "workbench-hosts"

@@ -7,12 +7,13 @@ from typing import NamedTuple
 
 from mlops_infra.addons.ml.login import node_keeper_login
 from mlops_infra.addons.ml.shared import NAMESPACE, Stores
-from mlops_infra.addons.workbench.host import CACHE, REPORTS
+from mlops_infra.addons.workbench.host import REPORTS
 from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
+from mlops_infra.phases.addon.team_volumes import CACHE
 from mlops_infra.pod import contract, shipping
 
 __all__ = ["NODE_KEEPER", "TRACKING_URI", "UNSAVED_RULE", "node_keeper_objects"]

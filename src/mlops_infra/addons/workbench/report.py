@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 
-from mlops_infra.addons.workbench.host import CACHE, REPORTS
+from mlops_infra.addons.workbench.host import REPORTS
 from mlops_infra.core import ReadText
+from mlops_infra.phases.addon.team_volumes import CACHE
 
 __all__ = ["REPORT", "Cache", "CacheDisk", "Report", "gib"]
 

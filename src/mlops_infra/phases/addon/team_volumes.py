@@ -1,12 +1,14 @@
-"""The PersistentVolumes that are reserved for one claim of a team."""
+"""The storage of teams: their caches on nodes, and the PersistentVolumes that are reserved for their claims."""
 
 from __future__ import annotations
 
 from mlops_infra.core import Shell
 from mlops_infra.resources import kubectl_prelude
 
-__all__ = ["free_released_volumes"]
+__all__ = ["CACHE", "free_released_volumes"]
 
+CACHE = "/var/lib/mlops-infra/cache"
+"""This folder of a node has the cache of each team, under the name of its namespace."""
 _FREE_VOLUMES = """\
 released=$(kubectl get pv -l mlops/team -o 'jsonpath={.items[?(@.status.phase=="Released")].metadata.name}')
 for name in $released; do
