@@ -2,11 +2,11 @@
 
 from dataclasses import replace
 
-from mlops_infra.addons import addons
 from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.releases.addons import components
 from mlops_infra.phases.addon.manifests import pinned_files
+from mlops_infra.phases.addon.registry import addons
 
 ARTIFACTS = (*pinned_files(*components()), LOG_PLUGIN)
 

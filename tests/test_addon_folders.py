@@ -9,14 +9,14 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.addons import FOLDERS, addons
-from mlops_infra.addons.capabilities import IsMonitored
-from mlops_infra.addons.declaration import Addon
 from mlops_infra.addons.monitoring.dashboard_json import board_json
 from mlops_infra.cli.parts import PARTS
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.mirror.versions import DEFAULT_COMPONENTS, Versions
 from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.phases.addon.capabilities import IsMonitored
+from mlops_infra.phases.addon.declaration import Addon
+from mlops_infra.phases.addon.registry import FOLDERS, addons
 
 ROOT = Path(__file__).parents[1]
 SOURCE = ROOT / "src/mlops_infra"
@@ -89,10 +89,11 @@ def test_the_lists_have_every_folder_and_the_declaration_stays_small():
 
 
 @pytest.mark.parametrize("folder", FOLDERS)
-def test_a_declaration_can_be_imported_first_and_loads_no_higher_layer(folder):
+def test_a_declaration_can_be_imported_first_and_loads_only_capabilities_from_higher_layers(folder):
     code = f"import sys, mlops_infra.addons.{folder}.addon; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True)
-    assert re.findall(r"mlops_infra\.(?:app|cli|doctor|lab|mirror|ui)\b\S*", loaded) == []
+    higher = re.findall(r"mlops_infra\.(?:app|builds|cli|doctor|lab|mirror|ui)\b\S*", loaded)
+    assert [name for name in higher if not re.fullmatch(r"mlops_infra\.(app|ui)(\.capabilities\S*)?", name)] == []
 
 
 def test_the_architecture_page_shows_the_real_tree():

@@ -9,8 +9,10 @@ import shutil
 import subprocess
 import sys
 import warnings
+from graphlib import TopologicalSorter
 from pathlib import Path
 
+import grimp
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -57,6 +59,12 @@ def test_every_module_imports_only_its_own_package_and_the_ones_below() -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout
+
+
+def test_the_imports_form_no_circle() -> None:
+    """Imports in functions and under TYPE_CHECKING count too. The CycleError lists the modules of a circle."""
+    graph = grimp.build_graph("mlops_infra", cache_dir=None)
+    TopologicalSorter({module: graph.find_modules_directly_imported_by(module) for module in graph.modules}).prepare()
 
 
 def test_modules_hold_one_idea_and_stay_short() -> None:

@@ -17,9 +17,9 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
-from mlops_infra.addons import addons
 from mlops_infra.mirror import default_directory
 from mlops_infra.model.sections.versions import Versions
+from mlops_infra.phases.addon.registry import addons
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000), pytest.mark.long]
 

@@ -17,12 +17,12 @@ from difflib import unified_diff
 from importlib.resources import files
 
 from maintenance.upstream import packaged
-from mlops_infra.addons import addons
 from mlops_infra.errors import InfraError
 from mlops_infra.mirror.homes import Homes
 from mlops_infra.model.releases.data import minor_of, parse_version, releases
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.versions import Versions
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.ui.console import write
 
 __all__ = ["main", "proposal", "remarks"]

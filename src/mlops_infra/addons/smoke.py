@@ -1,13 +1,12 @@
-"""What add-ons need to declare their tests for `smoke --full`, and the result of every smoke test."""
+"""What add-ons need to declare their tests for `smoke --full`."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
-from enum import StrEnum
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
+from mlops_infra.app.smoke.result import Result, SmokeCheck, failed
 from mlops_infra.model.releases.addons import PYTHON
 from mlops_infra.phases.addon.objects import Manifest, pod_security
 from mlops_infra.render import render
@@ -15,41 +14,9 @@ from mlops_infra.render import render
 if TYPE_CHECKING:
     from mlops_infra.app.smoke.addons import Smoke
 
-__all__ = ["Output", "Result", "Smoke", "SmokeCheck", "SmokeTest", "failed", "pod_test", "python_pod"]
-
-Output = Mapping[str, Sequence[str]]
-"""Of the lines `= KIND REST` that a script has printed: every REST of a kind."""
-
-
-class Result(StrEnum):
-    OK = "ok"
-    FAILED = "failed"
-    SKIPPED = "skipped"
-
-
-@dataclass(frozen=True, slots=True)
-class SmokeCheck:
-    """One line of the report. `source`: the hosts that probed."""
-
-    id: str
-    title: str
-    result: Result
-    source: str = ""
-    details: str = ""
-    cause: str = ""
-    remedy: str = ""
-    seconds: float = 0.0
-
-    @property
-    def is_ok(self) -> bool:
-        return self.result is Result.OK
-
+__all__ = ["Smoke", "SmokeTest", "pod_test", "python_pod"]
 
 SmokeTest = Callable[["Smoke"], SmokeCheck | tuple[SmokeCheck, ...]]
-
-
-def failed(id: str, title: str, details: str, cause: str, remedy: str, *, source: str = "") -> SmokeCheck:
-    return SmokeCheck(id, title, Result.FAILED, source, details[:1500], cause, remedy)
 
 
 def python_pod(name: str, program: str, container: Mapping[str, Any] | None = None, **spec: Any) -> Manifest:

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import KeepsData
+from mlops_infra.app.capabilities.data import ManagesCopies
 from mlops_infra.app.nodes.situation import Situation
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
+from mlops_infra.phases.addon.registry import having
 
 __all__ = ["copies_on", "recover"]
 
 
-def copies_on(now: Situation, node: str) -> dict[KeepsData, list[str]]:
+def copies_on(now: Situation, node: str) -> dict[ManagesCopies, list[str]]:
     """The claims on this node that their add-on can make again."""
     claims = [f"{one.namespace}/{one.name}" for one in now.claims if one.node == node]
-    keepers = having(KeepsData, now.cluster)
+    keepers = having(ManagesCopies, now.cluster)
     return {one: found for one in keepers if (found := list(filter(one.data(now.cluster).is_copy, claims)))}
 
 
@@ -27,7 +27,7 @@ def recover(platform: Platform, empty: Sequence[str]) -> tuple[tuple[str, ...], 
     Returns those that no add-on fills again in the next `up`, and the errors.
     """
     left, errors = list(empty), []
-    for addon in having(KeepsData, platform.cluster):
+    for addon in having(ManagesCopies, platform.cluster):
         data = addon.data(platform.cluster)
         claims = {text.partition(" on ")[0]: text for text in empty}
         own = [name for name in claims if any(fnmatchcase(name, pattern) for pattern in data.left_out)]

@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import Reports
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.kubeconfig import Fetched, fetch_kubeconfig
 from mlops_infra.app.nodes.rollout import apply_with_restarts
@@ -20,6 +18,8 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.capabilities import Reports
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.kubeadm.renewal import BEFORE_END, restart_phases, restart_probes
 from mlops_infra.phases.programs import renewal_phases
 from mlops_infra.phases.x509 import expiry_of

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from mlops_infra.addons import addons, having
-from mlops_infra.addons.capabilities import GuardsPlans
-from mlops_infra.addons.declaration import Addon
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Change, Facts, Phase, Plan
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.declaration import Addon
+from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import ApiObjects

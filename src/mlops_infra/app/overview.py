@@ -7,8 +7,6 @@ from dataclasses import asdict, dataclass, field, replace
 from datetime import UTC, datetime
 from typing import Any
 
-from mlops_infra.addons import addons, having
-from mlops_infra.addons.capabilities import Reports, StatusLines
 from mlops_infra.app.certificates import Certificate, certificates_of
 from mlops_infra.app.doctor.diagnose import diagnosis_shape, examine, workstation_state
 from mlops_infra.app.json_shapes import status_shape
@@ -22,6 +20,8 @@ from mlops_infra.doctor.view import View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.patch import boot_state
+from mlops_infra.phases.addon.capabilities import Reports, StatusLines
+from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.lifecycle.patch import kernel_probe, updates_of
 from mlops_infra.phases.user_addons.resources import Broken, UserResource
 

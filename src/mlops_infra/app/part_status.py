@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import Any
 
-from mlops_infra.addons import addons
 from mlops_infra.app.overview import Overview, overview_of, overview_shape
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.scope import scope
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.registry import addons
 
 __all__ = ["PartStatus", "part_shape", "part_status"]
 

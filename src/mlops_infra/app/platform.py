@@ -9,8 +9,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import GuardsPlans
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
@@ -40,6 +39,7 @@ from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.first_master import choose_seed
 from mlops_infra.phases.lifecycle.restarts import restarting_masters, with_detours

@@ -7,8 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import GuardsPlans
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.object_guards import object_findings
 from mlops_infra.app.scope import Request, selected_phases
 from mlops_infra.app.site.context import SiteContext
@@ -22,6 +21,7 @@ from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge

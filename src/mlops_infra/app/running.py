@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import replace
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import KeepsData
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kept import with_earlier_readings
 from mlops_infra.app.site.record import record_of
@@ -15,6 +13,8 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import nodes_in
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.phases.addon.capabilities import KeepsData
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.adopted import managed_components
 from mlops_infra.phases.kubeadm.drift import cluster_version
 from mlops_infra.phases.lifecycle.outage import maintained

@@ -6,8 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from mlops_infra.addons import addons, having
-from mlops_infra.addons.capabilities import HasWebPages
 from mlops_infra.app.site.generated import STATS_PASSWORD
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
@@ -28,6 +26,8 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.kube import node as kube
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addon.capabilities import HasWebPages
+from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.lb.phase import BACKENDS, DISABLED, PROXIED
 from mlops_infra.phases.lifecycle.outage import maintained
 

@@ -8,8 +8,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from mlops_infra import __version__
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import KeepsData
 from mlops_infra.app.change import Person, change
 from mlops_infra.app.kubeconfig import fetch_after
 from mlops_infra.app.nodes.rollout import apply_with_restarts
@@ -26,6 +24,8 @@ from mlops_infra.core import Plan, Sha256, StepId
 from mlops_infra.engine.plan_json import SavedPlan, load_saved_plan
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
+from mlops_infra.phases.addon.capabilities import KeepsData
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.record import CONFIG_COPY, record_phase
 from mlops_infra.phases.record import NAME as RECORD
 

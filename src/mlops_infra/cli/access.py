@@ -37,8 +37,9 @@ def kubeconfig(
     services do not know the logins yet.
     """
     from mlops_infra.app.access.grant import Granted
+    from mlops_infra.app.access.grant_record import Grant
     from mlops_infra.app.access.kubeconfig import GrantAccess
-    from mlops_infra.app.access.listing import Grant, parse_span
+    from mlops_infra.app.access.listing import parse_span
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import Request, open_platform
     from mlops_infra.ui.access import granted_shape, granted_text

@@ -41,17 +41,17 @@ def drill(
     if not (context.cluster.backup.saves_volumes or volume):
         out.answer(drill_shape(done))
         return done.exit_code
-    from mlops_infra.addons import having
-    from mlops_infra.addons.capabilities import KeepsData
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.volumes.drill import drill_volume
+    from mlops_infra.phases.addon.registry import having
     from mlops_infra.ui import volumes
+    from mlops_infra.ui.capabilities import DrillsBackup
 
     with open_platform(flow.request_of(options_of(ctx)), out.ask_secret) as platform:
         tried = drill_volume(platform, volume)
         out.text(volumes.drill_text(tried, out.style))
         is_ok, fields = done.ok and not (tried and tried.different), {}
-        for addon in having(KeepsData):
+        for addon in having(DrillsBackup):
             works, text, fields[addon.name] = addon.drill(platform, out.style)
             is_ok = is_ok and works
             if text:

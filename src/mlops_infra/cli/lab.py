@@ -185,11 +185,11 @@ def run(
 
     Example:  mlops-infra lab run --name shop -- curl -k https://shop.ml.example.com
     """
-    from mlops_infra.addons import having
-    from mlops_infra.addons.capabilities import HasWebPages
     from mlops_infra.lab.clients import local_command
     from mlops_infra.lab.status import current
     from mlops_infra.model.load import load_cluster
+    from mlops_infra.phases.addon.capabilities import HasWebPages
+    from mlops_infra.phases.addon.registry import having
 
     cluster = load_cluster(current(_named(options_of(ctx))).config, strict=False).cluster
     own = (name for addon in having(HasWebPages, cluster) for name in addon.subdomains(cluster))

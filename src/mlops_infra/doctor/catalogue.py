@@ -6,11 +6,11 @@ from dataclasses import replace
 from importlib import import_module
 from pkgutil import walk_packages
 
-from mlops_infra.addons import addons
 from mlops_infra.core import Change
 from mlops_infra.doctor import checks
 from mlops_infra.doctor.check import Check
 from mlops_infra.doctor.checks.plan import plan_drift
+from mlops_infra.phases.addon.registry import addons
 
 __all__ = ["CHECKS"]
 

@@ -10,10 +10,10 @@ import re
 from collections.abc import Iterator
 from shlex import quote
 
-from mlops_infra.addons import addons
 from mlops_infra.doctor import scripts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.registry import addons
 
 __all__ = ["api_script", "host_script", "sections"]
 

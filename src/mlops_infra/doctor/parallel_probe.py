@@ -6,9 +6,9 @@ import ipaddress
 from collections.abc import Iterable, Iterator
 from shlex import quote
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import Reports
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.capabilities import Reports
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.preflight.ports import is_ipv4, node_connections
 
 __all__ = ["PROGRAM", "dns_address", "from_masters", "from_nodes"]

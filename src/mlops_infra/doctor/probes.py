@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
 
-from mlops_infra.addons import addons
 from mlops_infra.core import ApiList, ApiObject, Command, Facts, Probe, ReadText, Stat, Swaps, System, Unit
 from mlops_infra.doctor import scripts
 from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.lb.phase import BACKENDS
 from mlops_infra.phases.running_versions import WORKLOADS
 from mlops_infra.phases.x509 import expiry_of

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.addons import addons
 from mlops_infra.lab.builds.prebuilt import prebuilt
 from mlops_infra.lab.twin import Twin, nas_path
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.registry import addons
 
 __all__ = ["APT_PORT", "REGISTRIES", "REGISTRY_PORT", "make_overlay"]
 

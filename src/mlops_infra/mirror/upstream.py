@@ -12,8 +12,6 @@ import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.errors import InfraError
 from mlops_infra.mirror.cache import sha256_file
 from mlops_infra.mirror.debian import closure
@@ -25,6 +23,8 @@ from mlops_infra.mirror.progress import MirrorError, Say
 from mlops_infra.mirror.upstream_apt import SignedRepository, pick
 from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.mirror.versions import PLATFORM_PACKAGES, MirrorPlan
+from mlops_infra.phases.addon.capabilities import RunsOnHosts
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
 from mlops_infra.render.catalogue import HELM, Artifact, fetch
 

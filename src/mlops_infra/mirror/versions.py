@@ -6,15 +6,15 @@ from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields, make_dataclass, replace
 from typing import Any
 
-from mlops_infra.addons import addons
-from mlops_infra.addons.capabilities import addon_packages
-from mlops_infra.addons.declaration import Addon
 from mlops_infra.mirror.debian import CODENAMES
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import addon_images, components, supported_addons
 from mlops_infra.model.releases.data import etcd_image, parse_version
 from mlops_infra.model.sections.versions import following, tested_with
+from mlops_infra.phases.addon.capabilities import addon_packages
+from mlops_infra.phases.addon.declaration import Addon
+from mlops_infra.phases.addon.registry import addons
 
 __all__ = [
     "ASKED_COMPONENTS",

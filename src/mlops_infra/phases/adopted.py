@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from mlops_infra.addons import addons
 from mlops_infra.core import API, Facts, Phase, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import LeftAlone, parts_of

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 
-from mlops_infra.addons import addons, having
-from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.core import Phase, Resource, Step
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.restore import Restore
 from mlops_infra.phases.access import access_phase
+from mlops_infra.phases.addon.capabilities import RunsOnHosts
+from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.backup import backup_phase
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.firewall import firewall_kept_phase, firewall_phase

@@ -6,11 +6,11 @@ import json
 from collections.abc import Mapping
 from fnmatch import fnmatchcase
 
-from mlops_infra.addons import addons
-from mlops_infra.addons.capabilities import data_of
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.phases.addon.capabilities import data_of
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.backup import assignments, backup_timer, bucket_url, known_host, window_of
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.phases.kubeadm.first_master import seed_of

@@ -7,7 +7,8 @@ from datetime import datetime
 from typing import Any
 
 from mlops_infra.app.access.grant import Granted, Revoked
-from mlops_infra.app.access.listing import Grant, Register
+from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.access.listing import Register
 from mlops_infra.app.access.revoke import Revocation
 from mlops_infra.ui.console import Style, table
 

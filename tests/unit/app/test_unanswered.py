@@ -14,7 +14,8 @@ import pytest
 from world import CONFIG, Person, Wire, World
 
 from mlops_infra.addons.ml.addon import MlServices
-from mlops_infra.app.access.listing import Grant, bindings
+from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.access.listing import bindings
 from mlops_infra.app.backup import run_restore
 from mlops_infra.app.backup.bundle import KEYS
 from mlops_infra.app.backup.create import StepTimer

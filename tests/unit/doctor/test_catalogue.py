@@ -16,7 +16,6 @@ from test_failures import with_allow_list, with_claimed_name, with_volume, with_
 from test_more_checks import ADVISED, MORE, POOL, has, watched
 from test_obstacles import dead_webhook, two_budgets
 
-from mlops_infra.addons import addons
 from mlops_infra.addons.gpu.report import REPORT
 from mlops_infra.addons.ingress.checks import INGRESS_LB
 from mlops_infra.addons.logging.checks import WAITING
@@ -30,6 +29,7 @@ from mlops_infra.doctor.diagnosis import Diagnosed
 from mlops_infra.doctor.view import Local
 from mlops_infra.model.sections.addons import UserAddon
 from mlops_infra.model.sections.gpu import Gpu
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.user_addons.resources import Broken
 
 

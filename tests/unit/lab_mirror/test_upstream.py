@@ -170,7 +170,7 @@ def world(site: Upstream, key: SigningKey, tmp_path: Path, monkeypatch: pytest.M
     pinned = Artifact(
         "flannel", "0.26.7", public, hashlib.sha256(manifest).hexdigest(), "flannel/v0.26.7/kube-flannel.yml"
     )
-    monkeypatch.setattr("mlops_infra.addons.declaration.artifact", lambda *_: pinned)
+    monkeypatch.setattr("mlops_infra.phases.addon.declaration.artifact", lambda *_: pinned)
     site.put("/raw.githubusercontent.com/x/v0.26.7/kube-flannel.yml", manifest)
 
     kubernetes = debs(

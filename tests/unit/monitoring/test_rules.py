@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from alert_cases import CASES, RECORDED, Case
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import IsMonitored
 from mlops_infra.addons.monitoring.alert_rules import alert_rules, shipped_rules, with_delay
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.capabilities import IsMonitored
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.render import parse_documents
 
 SHIPPED = shipped_rules()

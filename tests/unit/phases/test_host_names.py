@@ -4,7 +4,6 @@ from dataclasses import replace
 
 import pytest
 
-from mlops_infra.addons import addons
 from mlops_infra.addons.ingress import traefik
 from mlops_infra.addons.ingress.addon import ADDON as INGRESS
 from mlops_infra.addons.ingress.reserved import policy_objects, reserved_hosts
@@ -13,6 +12,7 @@ from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.core import ABSENT, Facts, Secret
 from mlops_infra.model.checks.cluster import check_access
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.running_versions import WORKLOADS
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_objects import probe_of

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.addons import addons
 from mlops_infra.app.platform import Request, scope
 from mlops_infra.cli.parts import PARTS
 from mlops_infra.core import ABSENT, API, Facts, Stat, StatFact, Step, StepId
@@ -14,6 +13,7 @@ from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.programs import INSTALL, install_phases
 

@@ -13,12 +13,12 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.addons import addons
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.mirror.versions import MirrorPlan
 from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.model.releases.data import releases
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.render.catalogue import Artifact, ArtifactError, artifact, fetch, version_key
 from pinned import ARTIFACTS, all_images
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.capabilities import GuardsPlans, HostPort, RunsOnHosts, UsesPorts
 from mlops_infra.addons.flannel.direct_routes import direct_routes
 from mlops_infra.addons.flannel.manifest import BACKEND, patched
 from mlops_infra.addons.flannel.pod_interfaces import pod_interfaces
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import traits
+from mlops_infra.phases.addon.capabilities import HostPort, RunsOnHosts, UsesPorts
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.kubeadm.first_master import seed_of
 from mlops_infra.phases.preflight.finding import PreflightFinding

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from mlops_infra.addons.capabilities import IsMonitored, OnHost, Reports, RunsOnHosts, StatusLines
 from mlops_infra.addons.gpu.host import DRIVER, SETTINGS, SOURCE, gpu_hosts, hosts_phase, is_managed
 from mlops_infra.addons.gpu.report import PODS, driver_findings, probes_of, status_line
 from mlops_infra.core import ApiObject, Facts, Phase, Probe, Resource, StepId
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.capabilities import IsMonitored, OnHost, Reports, RunsOnHosts, StatusLines
 from mlops_infra.phases.addon.manifests import find_object
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.shared import addon_resources

@@ -6,10 +6,10 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
-from mlops_infra.addons.capabilities import PackageSource
 from mlops_infra.core import FailurePolicy, Handler, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.capabilities import PackageSource
 from mlops_infra.phases.context import TEXTFILES, AptKey, PhaseContext
 from mlops_infra.phases.host.distribution import DistributionRepository
 from mlops_infra.render import to_yaml

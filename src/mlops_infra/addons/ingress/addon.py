@@ -12,7 +12,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.addons.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.addons.ingress import nginx as ingress_nginx
 from mlops_infra.addons.ingress import traefik as ingress_traefik
 from mlops_infra.addons.ingress.certificate import certificate, no_certificate
@@ -24,6 +23,7 @@ from mlops_infra.core import ApiObject, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Deployment
+from mlops_infra.phases.addon.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import ApiObjects, ApiReady

@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import re
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import HasWebPages
 from mlops_infra.addons.ingress.entry_points import NAMESPACE
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.capabilities import HasWebPages
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
+from mlops_infra.phases.addon.registry import having
 
 __all__ = ["claims", "has_policy", "policy_objects", "reserved_hosts"]
 

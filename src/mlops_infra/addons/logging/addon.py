@@ -7,16 +7,17 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.capabilities import GuardsPlans, HasInputs, HasWebPages, IsMonitored, OnHost, RunsOnHosts
 from mlops_infra.addons.ingress.names import node_url, web_url
 from mlops_infra.addons.logging.journals import journals_phase
 from mlops_infra.addons.logging.shared import LOG_PASSWORD, NAMES, NAMESPACE
 from mlops_infra.addons.logging.store import NAME, TITLE, before_store, log_loss_findings, logging_objects
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.core import ApiObject, Facts, Phase, Plan, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.phases.addon.capabilities import HasInputs, HasWebPages, IsMonitored, OnHost, RunsOnHosts
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from mlops_infra.addons.logging.addon import ADDON
 from mlops_infra.addons.logging.journals import STATE, UNIT
 from mlops_infra.addons.logging.shared import has_store
-from mlops_infra.addons.smoke import Result, SmokeCheck, SmokeTest, failed
+from mlops_infra.addons.smoke import SmokeTest
+from mlops_infra.app.smoke.result import Result, SmokeCheck, failed
 from mlops_infra.core import Command
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Verdict, on_host
 from mlops_infra.doctor.evidence.addons import LAST, runs_check

@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.capabilities import GuardsPlans, HostPort, IsMonitored, Reports, StatusLines, UsesPorts
 from mlops_infra.addons.metallb.address_guard import address_findings
 from mlops_infra.addons.metallb.objects import NAMESPACE, metallb_resources
 from mlops_infra.addons.metallb.state import ASSIGNMENTS, POOLS, SERVICES, state_of
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.core import ApiObject, Facts, Plan, Probe, Resource
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import traits
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.capabilities import HostPort, IsMonitored, Reports, StatusLines, UsesPorts
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mlops_infra.addons.capabilities import Reports, UsesPorts
 from mlops_infra.core import ApiObject, Resource
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.capabilities import Reports, UsesPorts
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.shared import addon_resources

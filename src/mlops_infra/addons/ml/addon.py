@@ -8,18 +8,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.capabilities import (
-    AddonData,
-    GrantsLogins,
-    GuardsPlans,
-    HasInputs,
-    HasWebPages,
-    IsMonitored,
-    KeepsData,
-    LoginStore,
-    Reports,
-    RunsOnHosts,
-)
 from mlops_infra.addons.ml.database import OPERATOR
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.guards import refusals
@@ -29,14 +17,19 @@ from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, secr
 from mlops_infra.addons.ml.stages import stages
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, hosts_phase
 from mlops_infra.addons.ml.tracking import MLFLOW
+from mlops_infra.app.capabilities.data import ManagesCopies
+from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.app.capabilities.logins import GrantsLogins, LoginStore
 from mlops_infra.core import ApiObject, Facts, Phase, Plan, Probe, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE, STORE_NAMES
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addon.capabilities import AddonData, HasInputs, HasWebPages, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.ui.capabilities import DrillsBackup
 
 if TYPE_CHECKING:
     from mlops_infra.app.platform import Platform
@@ -50,7 +43,9 @@ _API_SECONDS = 180
 """After a restore all pods start at once, and an API server that was ready can miss its check."""
 
 
-class MlServices(RunsOnHosts, HasInputs, GuardsPlans, KeepsData, GrantsLogins, HasWebPages, IsMonitored, Reports):
+class MlServices(
+    RunsOnHosts, HasInputs, GuardsPlans, ManagesCopies, DrillsBackup, GrantsLogins, HasWebPages, IsMonitored, Reports
+):
     lasting_secrets = (ROOT,)
     login_label = LOGIN_LABEL
 

@@ -14,7 +14,8 @@ from mlops_infra.addons.ml.registry import registry_address
 from mlops_infra.addons.ml.shared import NAMESPACE, S3_PORT, instances_of
 from mlops_infra.addons.ml.stages import own_stores, ready_instances
 from mlops_infra.addons.ml.streaming import STREAMING, streaming_in
-from mlops_infra.addons.smoke import Result, SmokeCheck, SmokeTest, failed, pod_test, python_pod
+from mlops_infra.addons.smoke import SmokeTest, pod_test, python_pod
+from mlops_infra.app.smoke.result import Result, SmokeCheck, failed
 from mlops_infra.core import ApiObject, Facts, Probe, Unknown
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Verdict
 from mlops_infra.doctor.evidence.addons import LAST, runs_check

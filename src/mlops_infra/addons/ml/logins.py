@@ -10,14 +10,14 @@ from pathlib import Path
 from shlex import quote
 from typing import Any
 
-from mlops_infra.addons.capabilities import Logins
 from mlops_infra.addons.ingress.authority import ingress_ca
 from mlops_infra.addons.ml.login import Login, user_name
 from mlops_infra.addons.ml.registry import password_hash
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, STATE, public_host
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, LOGINS_SCRIPT
-from mlops_infra.app.access.listing import Grant
+from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.capabilities.logins import Logins
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.kubeconfig import store

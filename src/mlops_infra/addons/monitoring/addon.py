@@ -7,18 +7,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.capabilities import (
-    GuardsPlans,
-    HasInputs,
-    HasWebPages,
-    HostPort,
-    IsMonitored,
-    OnHost,
-    Reports,
-    RunsOnHosts,
-    UserFiles,
-    UsesPorts,
-)
 from mlops_infra.addons.ingress.names import node_url, web_url
 from mlops_infra.addons.monitoring.alertmanager import secret_name
 from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN, PINNED_PLUGIN_FROM
@@ -32,6 +20,7 @@ from mlops_infra.addons.monitoring.login import (
 )
 from mlops_infra.addons.monitoring.objects import monitoring_resources
 from mlops_infra.addons.monitoring.scrape import scrape_secret
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.core import ApiObject, Facts, Plan, Resource, Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import references_in
@@ -39,6 +28,17 @@ from mlops_infra.model.releases.addons import PYTHON, addon_images
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.secret import SecretSource
+from mlops_infra.phases.addon.capabilities import (
+    HasInputs,
+    HasWebPages,
+    HostPort,
+    IsMonitored,
+    OnHost,
+    Reports,
+    RunsOnHosts,
+    UserFiles,
+    UsesPorts,
+)
 from mlops_infra.phases.context import MonitoringInputs, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.ports import metrics_ports

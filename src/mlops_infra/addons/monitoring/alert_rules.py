@@ -6,10 +6,10 @@ import re
 from collections.abc import Mapping
 from itertools import zip_longest
 
-from mlops_infra.addons import addons, having
-from mlops_infra.addons.capabilities import IsMonitored
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
+from mlops_infra.phases.addon.capabilities import IsMonitored
+from mlops_infra.phases.addon.registry import addons, having
 
 __all__ = ["alert_rules", "shipped_rules", "with_delay"]
 

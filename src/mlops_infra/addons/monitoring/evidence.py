@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import quote_plus
 
-from mlops_infra.addons import addons
 from mlops_infra.addons.monitoring.login import HEADER_FILE
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.preflight.ports import is_ipv4
 
 __all__ = ["queries"]

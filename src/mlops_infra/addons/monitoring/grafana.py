@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from urllib.parse import urlsplit
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import IsMonitored
 from mlops_infra.addons.ingress.names import web_url
 from mlops_infra.addons.logging.shared import PORT, store_host
 from mlops_infra.addons.monitoring.dashboard_json import LOG_SOURCE, Board, board_json
@@ -15,8 +13,10 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import PYTHON, addon_images
 from mlops_infra.model.releases.data import addon_files
 from mlops_infra.model.releases.upgrade_path import is_older
+from mlops_infra.phases.addon.capabilities import IsMonitored
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, config_map, config_maps, digest, secret, volume_claim
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.render import plain_templates, to_yaml

@@ -9,10 +9,10 @@ from urllib.parse import quote as url_quote
 
 from mlops_infra.addons.monitoring.login import asking_prelude
 from mlops_infra.addons.monitoring.queries import ACTIVE_TARGETS, active_targets
-from mlops_infra.addons.smoke import Output, Result, SmokeCheck, failed
 from mlops_infra.app.smoke.addons import Smoke
 from mlops_infra.app.smoke.full_checks import json_or, parse_output
 from mlops_infra.app.smoke.hosts import REMINDER, SmokeRun
+from mlops_infra.app.smoke.result import Output, Result, SmokeCheck, failed
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import InfraError
 from mlops_infra.render import render

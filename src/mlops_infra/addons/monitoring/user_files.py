@@ -10,7 +10,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.addons.capabilities import UserFiles
 from mlops_infra.addons.monitoring.alertmanager import INTEGRATIONS, secret_name
 from mlops_infra.addons.monitoring.grafana import shipped_boards
 from mlops_infra.addons.monitoring.scrape import scrape_secret
@@ -26,6 +25,7 @@ from mlops_infra.model.loading.tree import Keys, parse_tree
 from mlops_infra.model.references import Reference, referenced_path, references_in
 from mlops_infra.model.sections.base import FileName
 from mlops_infra.model.sections.receivers import Receiver
+from mlops_infra.phases.addon.capabilities import UserFiles
 from mlops_infra.render import to_yaml
 
 __all__ = ["MonitoringFiles", "monitoring_files", "own_settings"]

@@ -5,15 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons.capabilities import GuardsPlans, IsMonitored
 from mlops_infra.addons.gpu.host import resource_of
 from mlops_infra.addons.queue.kueue import KUEUE, QUOTA, WORKLOADS, guaranteed_resource, kueue_objects
 from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.core import Facts, Plan, Probe, Resource
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.node import NODES
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.capabilities import IsMonitored
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.shared import addon_resources, until_accepted
 from mlops_infra.phases.context import PhaseContext

@@ -6,7 +6,8 @@ import json
 from typing import TYPE_CHECKING
 
 from mlops_infra.addons.queue.addon import ADDON
-from mlops_infra.addons.smoke import Result, SmokeCheck, SmokeTest, failed, python_pod
+from mlops_infra.addons.smoke import SmokeTest, python_pod
+from mlops_infra.app.smoke.result import Result, SmokeCheck, failed
 from mlops_infra.doctor.evidence.addons import LAST, runs_check
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.render import render

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from mlops_infra.addons.capabilities import IsMonitored, OnHost, RunsOnHosts
 from mlops_infra.addons.shared.host import NFS_CLIENT, hosts_phase, ready_phase
 from mlops_infra.addons.shared.report import LINKS, MEMBER
 from mlops_infra.core import API, Phase, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.capabilities import IsMonitored, OnHost, RunsOnHosts
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.team_volumes import free_released_volumes
 from mlops_infra.phases.context import PhaseContext

@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 
-from mlops_infra.addons import addons
-from mlops_infra.addons.declaration import Addon
 from mlops_infra.core import API, ApiObject, Resource, StepId
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.declaration import Addon
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import PhaseContext
 

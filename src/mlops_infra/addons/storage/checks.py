@@ -6,8 +6,9 @@ import json
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from mlops_infra.addons.smoke import Result, SmokeCheck, SmokeTest, failed, python_pod
+from mlops_infra.addons.smoke import SmokeTest, python_pod
 from mlops_infra.addons.storage.addon import ADDON
+from mlops_infra.app.smoke.result import Result, SmokeCheck, failed
 from mlops_infra.doctor.evidence.addons import LAST, runs_check
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.objects import metadata

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
@@ -20,6 +19,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
+from mlops_infra.phases.addon.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.team_volumes import CACHE, free_released_volumes

@@ -14,17 +14,17 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import GrantsLogins
+from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.capabilities.logins import GrantsLogins
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.core import API, Absent, ApiList, ApiObject, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError
+from mlops_infra.phases.addon.registry import having
 
 __all__ = [
     "LABEL",
-    "Grant",
     "Register",
     "Role",
     "bindings",
@@ -51,38 +51,6 @@ SHORTEST, LONGEST = timedelta(seconds=600), timedelta(days=365)
 """The signer accepts no shorter time (`expirationSeconds` of a CertificateSigningRequest is at least 600), and by
 default
 signs for at most a year (`--cluster-signing-duration` of kube-controller-manager)."""
-
-
-@dataclass(frozen=True, slots=True)
-class Grant:
-    """Access of one user. `expires`: the end of the certificate."""
-
-    id: str
-    name: str
-    role: str
-    expires: datetime
-    issued: datetime
-    issued_by: str = ""
-    namespaces: tuple[str, ...] = ()
-    """The namespaces in which an operator may deploy, or that of the team."""
-    is_partly_revoked: bool = False
-    """It has no rights at the API anymore, but its logins for the ML services may still work."""
-    team: str = ""
-
-    @property
-    def user(self) -> str:
-        """The user name for the API server and its audit log."""
-        return f"{self.name}:{self.id}"
-
-    def has_expired(self, now: datetime) -> bool:
-        return self.expires <= now
-
-    def as_note(self) -> str:
-        """The value of the annotation."""
-        return json.dumps(
-            {"for": self.name, "role": self.role, "expires": _stamp(self.expires), "issued": _stamp(self.issued),
-             "by": self.issued_by, **({"team": self.team} if self.team else {})}
-        )  # fmt: skip
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,10 +148,6 @@ def _grant(binding: Mapping[str, Any], namespaces: tuple[str, ...]) -> Grant | N
 
 def _id(binding: Mapping[str, Any]) -> str:
     return str(binding["metadata"]["labels"][LABEL])
-
-
-def _stamp(at: datetime) -> str:
-    return at.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def bindings(grant: Grant, viewer: str, operator: str) -> Iterable[dict[str, Any]]:

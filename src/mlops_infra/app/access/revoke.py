@@ -5,9 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from datetime import datetime
 
-from mlops_infra.addons.capabilities import GrantsLogins
 from mlops_infra.app.access.grant import Revoked, revoke
-from mlops_infra.app.access.listing import Grant, read_register, select_grants
+from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.access.listing import read_register, select_grants
+from mlops_infra.app.capabilities.logins import GrantsLogins
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 

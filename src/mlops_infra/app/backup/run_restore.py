@@ -8,7 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from mlops_infra.app.access.listing import Grant, read_register
+from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.access.listing import read_register
 from mlops_infra.app.addon_data import recover
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer

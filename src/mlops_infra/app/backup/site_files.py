@@ -10,7 +10,6 @@ import os
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from mlops_infra.addons import addons
 from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import secret_sources
@@ -22,6 +21,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import spell
 from mlops_infra.model.references import Reference, references_in
 from mlops_infra.operations.packed import tar_of
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.transport.known_hosts import HostKey, read_known_hosts
 
 __all__ = ["check_named", "site_archive", "site_files"]

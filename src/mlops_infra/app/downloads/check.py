@@ -7,8 +7,7 @@ from contextlib import closing
 from dataclasses import replace
 from functools import cached_property, partial
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import GuardsPlans
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.downloads.containerd import other_containerd
 from mlops_infra.app.downloads.images import image_findings
 from mlops_infra.app.downloads.packages import Offer, package_findings, read_offer
@@ -18,6 +17,7 @@ from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import Facts, Phase, Plan, Secret
 from mlops_infra.engine.connect import Connections, in_threads
 from mlops_infra.engine.observation import Observation
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.needs import ImageNeed, Needs, companion_needs, needs_of_plan
 from mlops_infra.transport import Transport

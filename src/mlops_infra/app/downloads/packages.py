@@ -7,10 +7,10 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
-from mlops_infra.addons.capabilities import addon_packages
 from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.capabilities import addon_packages
 from mlops_infra.phases.host.mirror_logins import apt_logins
 from mlops_infra.phases.host.proxy import apt_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding

@@ -11,11 +11,11 @@ from datetime import UTC, datetime, timedelta
 from shlex import quote
 from typing import Literal
 
-from mlops_infra.addons import addons
 from mlops_infra.app.hosts import chosen, exit_code
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.transport import Session, Target, Transport
 
 __all__ = [

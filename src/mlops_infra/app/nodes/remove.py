@@ -6,8 +6,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import KeepsData
 from mlops_infra.app.follow_up import plan_follow_up
 from mlops_infra.app.nodes.departure import (
     Departing,
@@ -29,6 +27,8 @@ from mlops_infra.model.edit import edited_text, remove_value, set_value
 from mlops_infra.model.load import load_text
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Reason
+from mlops_infra.phases.addon.capabilities import KeepsData
+from mlops_infra.phases.addon.registry import having
 
 __all__ = ["RemoveNode"]
 

@@ -7,8 +7,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import KeepsData
 from mlops_infra.app.site.package_sources import check_package_sources
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.errors import ConfigError
@@ -20,6 +18,8 @@ from mlops_infra.model.loading.problem import Problem
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addon.capabilities import KeepsData
+from mlops_infra.phases.addon.registry import having
 
 if TYPE_CHECKING:
     from mlops_infra.phases.user_addons.inputs import Prepared

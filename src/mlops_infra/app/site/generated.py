@@ -8,8 +8,6 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import HasInputs
 from mlops_infra.app.backup.keys import ensure_key, key_path, key_state, new_key
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import Record, ask_masters
@@ -19,6 +17,8 @@ from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addon.capabilities import HasInputs
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.transport import Transport
 
 __all__ = [

@@ -8,8 +8,6 @@ from functools import cache
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import HasInputs
 from mlops_infra.app.backup.timer_inputs import scheduled_inputs
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import (
@@ -30,7 +28,9 @@ from mlops_infra.model.loading.files import Unreadable
 from mlops_infra.model.references import referenced_path, referenced_text
 from mlops_infra.model.releases.addons import pinned_digests
 from mlops_infra.model.sections.timeouts import without_timeouts
+from mlops_infra.phases.addon.capabilities import HasInputs
 from mlops_infra.phases.addon.manifests import pinned_files
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import AptKey, BackupInputs, PhaseContext
 from mlops_infra.phases.user_addons.inputs import Prepared
 from mlops_infra.render.catalogue import artifact, fetch, version_key

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from mlops_infra.addons import addons
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster
@@ -13,6 +12,7 @@ from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import parse_version
+from mlops_infra.phases.addon.registry import addons
 
 __all__ = ["check_pinned", "load_for_mirror"]
 

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 
-from mlops_infra.addons.smoke import Output
 from mlops_infra.app.smoke.full_checks import parse_output
 from mlops_infra.app.smoke.hosts import SmokeRun
+from mlops_infra.app.smoke.result import Output
 from mlops_infra.app.wait import attempts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.render import render

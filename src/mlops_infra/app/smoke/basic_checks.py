@@ -6,7 +6,7 @@ import struct
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from mlops_infra.addons.smoke import Result, SmokeCheck
+from mlops_infra.app.smoke.result import Result, SmokeCheck
 from mlops_infra.core import IF_SLOW
 
 __all__ = [

@@ -13,7 +13,6 @@ from functools import partial
 from threading import Thread
 from typing import Any, TypeVar
 
-from mlops_infra.addons import addons
 from mlops_infra.app.smoke.addons import Smoke
 from mlops_infra.app.smoke.basic_checks import Deployed, ProbeResult, Result, SmokeCheck, parse_probes
 from mlops_infra.app.smoke.from_workstation import families_at, prediction_at, repeat
@@ -28,6 +27,7 @@ from mlops_infra.app.smoke.full_checks import (
 )
 from mlops_infra.app.smoke.hosts import SmokeRun
 from mlops_infra.errors import InfraError
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
 from mlops_infra.resources.api_wait import LONGEST_WAIT

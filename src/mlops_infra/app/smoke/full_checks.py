@@ -7,8 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.addons.smoke import Output, failed
 from mlops_infra.app.smoke.basic_checks import ProbeResult, Result, SmokeCheck
+from mlops_infra.app.smoke.result import Output, failed
 
 __all__ = [
     "FAMILIES",

@@ -7,9 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import GuardsPlans
 from mlops_infra.app.backup.store import newest
+from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.downloads.upgrade import download_findings
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
@@ -31,6 +30,7 @@ from mlops_infra.model.releases.upgrade_path import is_older, upgrade_path
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.versions import Versions, following
 from mlops_infra.operations.service import Reason
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.adopted import managed_components, not_yet_managed
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.kubeadm.undeclared import undeclared_findings

@@ -6,8 +6,6 @@ from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import HasInputs, UserFiles
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.pinned_manifests import check_pinned
@@ -18,6 +16,8 @@ from mlops_infra.core import Facts, Phase
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems, Problem
+from mlops_infra.phases.addon.capabilities import HasInputs, UserFiles
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
 

@@ -7,7 +7,6 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from mlops_infra.addons import addons
 from mlops_infra.errors import InfraError
 from mlops_infra.model.checks.addons import misdirected
 from mlops_infra.model.checks.finding import ConfigFinding
@@ -18,6 +17,7 @@ from mlops_infra.model.loading.files import Unreadable, parse_json, read_bytes, 
 from mlops_infra.model.loading.tree import spell
 from mlops_infra.model.references import Reference, referenced_path, references_in
 from mlops_infra.model.sections.base import FileName
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.host.openpgp import check_key
 
 __all__ = ["check_secrets_and_keys", "image_digests", "secret_doubts"]

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import HasInputs
 from mlops_infra.app.site.context import SiteContext, open_site, with_noted_store
 from mlops_infra.app.user_files.secrets_and_keys import check_secrets_and_keys
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.ml import check_store
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addon.capabilities import HasInputs
+from mlops_infra.phases.addon.registry import having
 
 __all__ = ["validate_site"]
 

@@ -6,7 +6,6 @@ import json
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from mlops_infra.addons.capabilities import data_of
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.nodes.situation import Situation, look
 from mlops_infra.app.platform import Platform
@@ -14,6 +13,7 @@ from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.app.volumes.restore import VolumeRestore, new_home, put_volume
 from mlops_infra.errors import InfraError
 from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.phases.addon.capabilities import data_of
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.volumes import LEFT_OUT
 from mlops_infra.render import render

@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Any
 
-from mlops_infra.addons.capabilities import data_of
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.nodes.situation import Situation, look
@@ -20,6 +19,7 @@ from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.phases.addon.capabilities import data_of
 from mlops_infra.render import render
 
 __all__ = ["RestoreVolume", "VolumeRestore", "VolumeRestored", "new_home", "next_step", "put_volume"]

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from shlex import join
 
-from mlops_infra.addons.capabilities import data_of
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.staleness import why_not_prune
@@ -17,6 +16,7 @@ from mlops_infra.app.volumes.restic import Line, Restic
 from mlops_infra.core.left_out import LeftOut, parse_left_out
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.model.sections.storage import LOCAL_PATH
+from mlops_infra.phases.addon.capabilities import data_of
 from mlops_infra.phases.volumes import DECLARING, is_selected
 
 __all__ = ["Saved", "save_volumes"]

@@ -6,9 +6,6 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Any
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import Reports
-from mlops_infra.addons.declaration import Addon
 from mlops_infra.core import ApiObject, Probe
 from mlops_infra.doctor.check import Check, Finding, Severity, Skipped, Verdict
 from mlops_infra.doctor.evidence.objects import pods_of, volume_nodes
@@ -18,6 +15,9 @@ from mlops_infra.doctor.view import View
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.capabilities import Reports
+from mlops_infra.phases.addon.declaration import Addon
+from mlops_infra.phases.addon.registry import having
 
 __all__ = ["LAST", "deployment_check", "disk_user_needs", "disk_users", "runs_check", "self_checked"]
 

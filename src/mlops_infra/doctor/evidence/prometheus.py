@@ -8,7 +8,6 @@ from dataclasses import replace
 from shlex import quote
 from typing import Any
 
-from mlops_infra.addons.declaration import Addon
 from mlops_infra.core import Probe
 from mlops_infra.doctor.check import OK, Check, Finding, Severity, Skipped, Verdict
 from mlops_infra.doctor.evidence.addons import disk_user_needs, disk_users
@@ -16,6 +15,7 @@ from mlops_infra.doctor.probes import kubelet, kubelet_of_masters, output_of
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.declaration import Addon
 
 __all__ = ["OFF", "SILENT", "alert_check", "answer"]
 

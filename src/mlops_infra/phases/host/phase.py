@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.capabilities import added_to, host_needs
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step
 from mlops_infra.model.cluster import AUDIT_POLICY, Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ranges import is_address
+from mlops_infra.phases.addon.capabilities import added_to, host_needs
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import AptKey, PhaseContext
 from mlops_infra.phases.host.container_signals import NodeSysctls

@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.capabilities import host_needs
 from mlops_infra.core import (
     Change,
     Facts,
@@ -24,6 +23,7 @@ from mlops_infra.core import (
 )
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.declared import declared_file

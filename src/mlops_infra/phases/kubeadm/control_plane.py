@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.capabilities import added_to
 from mlops_infra.core import API, FailurePolicy, Phase, Resource, Stat, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.kubeadm import Joiner, kubeadm_init, kubeadm_join
+from mlops_infra.phases.addon.capabilities import added_to
 from mlops_infra.phases.adopted import kept
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.only_where import OnlyWhere

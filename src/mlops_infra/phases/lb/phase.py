@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from mlops_infra.addons.capabilities import added_to
 from mlops_infra.core import API, Command, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT
 from mlops_infra.operations.service import Reason, ServingNode
+from mlops_infra.phases.addon.capabilities import added_to
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.keepalived import vip_resources
 from mlops_infra.phases.lb.proxy_protocol import AsItIs, ProxyOn

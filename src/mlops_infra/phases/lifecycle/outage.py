@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.core import Facts, FailurePolicy, Operation, Phase, Step, StepId
 from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Deployment, Drain, Reason, ServingNode
+from mlops_infra.phases.addon.capabilities import RunsOnHosts
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.lb.phase import DISABLED, haproxy_file
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mlops_infra.addons.capabilities import host_needs
 from mlops_infra.core import Command, Phase, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.patch import DriverUpdate, Updates, boot_probe, reboot, start_kubelet
+from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.host.phase import MODULES
 
 __all__ = ["kernel_probe", "kubelet_phase", "reboot_phase", "update_phases", "updates_of"]

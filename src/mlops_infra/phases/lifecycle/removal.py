@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.core import FailurePolicy, Phase, Step
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import NodeRemoval, peer_url, reset_host
+from mlops_infra.phases.addon.capabilities import RunsOnHosts
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.host.phase import host_names
 from mlops_infra.phases.lb.keepalived import VipGone
 from mlops_infra.resources import Removals

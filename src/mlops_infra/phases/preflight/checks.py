@@ -7,13 +7,13 @@ from shlex import quote
 from statistics import median
 from typing import Any
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import RunsOnHosts, host_needs
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
+from mlops_infra.phases.addon.capabilities import RunsOnHosts, host_needs
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.host.declared import DECLARED
 from mlops_infra.phases.host.distribution import ARCHITECTURES, SUPPORTED, is_supported
 from mlops_infra.phases.kubeadm.config import RESOLVED, accepts_cgroup_v1

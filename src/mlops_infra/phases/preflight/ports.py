@@ -10,11 +10,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-from mlops_infra.addons import having
-from mlops_infra.addons.capabilities import HostPort, UsesPorts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host, Role
 from mlops_infra.model.sections.ranges import is_address
+from mlops_infra.phases.addon.capabilities import HostPort, UsesPorts
+from mlops_infra.phases.addon.registry import having
 
 __all__ = [
     "CLIENTS",

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from urllib.parse import urlsplit
 
-from mlops_infra.addons import addons, having
-from mlops_infra.addons.capabilities import RunsOnHosts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.capabilities import RunsOnHosts
+from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.host.proxy import proxy_of
 from mlops_infra.transport.registry import ImageName, origin_of
 

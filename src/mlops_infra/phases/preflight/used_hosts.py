@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterator
 from shlex import join, quote
 
-from mlops_infra.addons.capabilities import host_needs
 from mlops_infra.core import Facts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.host.distribution import TIME_SERVICES, base_packages, time_service
 from mlops_infra.phases.host.node_packages import containerd_packages, kubernetes_packages
 from mlops_infra.phases.preflight.finding import PreflightFinding, Severity

@@ -7,10 +7,10 @@ import hmac
 import json
 from collections.abc import Iterator, Mapping
 
-from mlops_infra.addons import addons
 from mlops_infra.core import API, Phase, Resource, Shell, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.objects import Manifest
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.addon.shared import addon_phase
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.passes.waits import READY

@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from mlops_infra.addons.gpu.host import TOOLKIT
 from mlops_infra.lab.builds.addon_images import AddonImages
 from mlops_infra.lab.builds.golang import GoProgram, Toolchain
 from mlops_infra.lab.builds.recipes import AddonRecipe
@@ -16,6 +15,7 @@ from mlops_infra.mirror.oci import Image
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.versions import DRIVER_PACKAGE, Versions
 from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.phases.addon.capabilities import addon_packages
 
 __all__ = ["DRIVER_PACKAGE", "DRIVER_VERSIONS", "RECIPE", "driver_package"]
 
@@ -54,7 +54,8 @@ def _packages(maker: AddonImages) -> Iterator[Deb]:
     """The toolkit's package, without the runtime and the unit that nothing here uses, and the driver's update."""
     names = ("nvidia-ctk", "nvidia-cdi-hook")
     programs = tuple(DebFile(f"/usr/bin/{name}", maker.programs["nvidia-toolkit"] / name, 0o755) for name in names)
-    yield Deb(TOOLKIT, f"{maker.versions.nvidia_toolkit}-1", "NVIDIA Container Toolkit Base", programs, section="utils")
+    package = next(name for name, component in addon_packages().items() if component == "nvidia_toolkit")
+    yield Deb(package, f"{maker.versions.nvidia_toolkit}-1", "NVIDIA Container Toolkit Base", programs, section="utils")
     yield driver_package(DRIVER_VERSIONS[-1], maker.cache, maker.toolchain)
 
 

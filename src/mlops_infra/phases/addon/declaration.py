@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -80,12 +81,12 @@ class Addon(ABC):
 
     @cached_property
     def folder(self) -> Path:
-        return Path(__file__).with_name(type(self).__module__.split(".")[-2])
+        return Path(inspect.getfile(type(self))).parent
 
     @property
     def checks(self) -> ModuleType:
         """Its checks.py, which `up` does not import: `CHECKS` for doctor, and optionally `smoke_tests(cluster)`."""
-        return import_module(f"{__package__}.{self.folder.name}.checks")
+        return import_module(f"mlops_infra.addons.{self.folder.name}.checks")
 
     @property
     def release(self) -> Mapping[str, Any]:

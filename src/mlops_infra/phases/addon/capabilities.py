@@ -1,4 +1,7 @@
-"""What only some add-ons do. Each inherits those that it has, and other code asks all that are `having` one."""
+"""What only some add-ons do. Each inherits those that it has, and other code asks all that are `having` one.
+
+The capabilities that need the types of higher layers are in `app.capabilities` and `ui.capabilities`.
+"""
 
 from __future__ import annotations
 
@@ -7,42 +10,32 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
-from mlops_infra.addons import having
-from mlops_infra.addons.declaration import Addon
-from mlops_infra.core import ApiObject, Facts, Phase, Plan, Probe, Resource
+from mlops_infra.core import ApiObject, Facts, Phase, Probe, Resource
 from mlops_infra.engine.observation import Observation
-from mlops_infra.errors import InfraError
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addon.declaration import Addon
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import AptKey, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.render import parse_documents
 from mlops_infra.render.yaml import constant_as_json
 
 if TYPE_CHECKING:
-    from mlops_infra.app.access.listing import Grant
-    from mlops_infra.app.platform import Platform
-    from mlops_infra.app.scope import Request
-    from mlops_infra.app.site.context import SiteContext
     from mlops_infra.operations.service import Deployment
-    from mlops_infra.ui.console import Style
 
 __all__ = [
     "AddonData",
-    "GrantsLogins",
-    "GuardsPlans",
     "HasInputs",
     "HasWebPages",
     "HostPort",
     "IsMonitored",
     "KeepsData",
-    "LoginStore",
-    "Logins",
     "OnHost",
     "PackageSource",
     "Reports",
@@ -100,18 +93,6 @@ class AddonData:
 
     def is_copy(self, claim: str) -> bool:
         return any(fnmatchcase(claim, pattern) for pattern in self.copies)
-
-
-@dataclass(frozen=True, slots=True)
-class Logins:
-    """`path`: the file with the variables. `problem`: why the services do not know them yet.
-
-    `others`: the files to which the variables refer, besides the kubeconfig.
-    """
-
-    path: Path
-    problem: InfraError | None = None
-    others: tuple[Path, ...] = ()
 
 
 class HostPort(NamedTuple):
@@ -200,31 +181,8 @@ class HasInputs(Addon):
         return ()
 
 
-class GuardsPlans(Addon):
-    """It judges plans, also while it is off."""
-
-    def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
-        """The queries to the API that its resources do not make."""
-        return ()
-
-    @abstractmethod
-    def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]: ...
-
-    def findings_from(self, node: str, site: SiteContext, forward: Callable[..., Any]) -> Iterable[PreflightFinding]:
-        """Tries the site's own servers before the add-on is changed. `forward` opens a port through this node."""
-        return ()
-
-    def upgrade_findings(self, site: SiteContext, parts: Mapping[str, tuple[str, str]]) -> Iterable[PreflightFinding]:
-        """Judges an upgrade. `parts` has the old and the new version of each component that changes."""
-        return ()
-
-    def pending(self, cluster: Cluster) -> tuple[str, ...]:
-        """Notes about what the user still has to choose."""
-        return ()
-
-
 class KeepsData(Addon):
-    """It replicates and backs up its own data. What works on a platform raises InfraError."""
+    """It replicates and backs up its own data. `app.capabilities.data` adds the work on a running platform."""
 
     @abstractmethod
     def data(self, cluster: Cluster) -> AddonData: ...
@@ -243,41 +201,6 @@ class KeepsData(Addon):
     @abstractmethod
     def kept_settings(self, before: Cluster, after: Cluster) -> Mapping[str, Any]:
         """The keys of its section whose defaults must not follow the removal of a node."""
-
-    @abstractmethod
-    def spare(self, platform: Platform, node: str) -> None:
-        """Makes sure that other nodes have all data of which this one has copies."""
-
-    @abstractmethod
-    def discard(self, platform: Platform, claims: Sequence[str]) -> None:
-        """Deletes these copies, so that their pods get new claims."""
-
-    @abstractmethod
-    def recover(self, platform: Platform, empty: Sequence[str]) -> None:
-        """Lets the next `up` fill the claims that a restore has created empty."""
-
-    @abstractmethod
-    def drill(self, platform: Platform, style: Style) -> tuple[bool, str, Mapping[str, Any] | None]:
-        """Tries its backup: whether that works, and the report as text and for JSON."""
-
-
-class LoginStore(Protocol):
-    """The functions of an add-on's logins.py."""
-
-    def files_of(self, cluster: Cluster, kubeconfig: Path) -> Iterable[Path]: ...
-    def add_logins(self, platform: Platform, grant: Grant, kubeconfig: Path) -> Logins: ...
-    def remove_logins(self, platform: Platform, grants: Iterable[Grant]) -> InfraError | None: ...
-    def grant_of(self, stored: Mapping[str, Any]) -> Grant | None: ...
-
-
-class GrantsLogins(Addon):
-    """People with a grant get logins for its services. They are Secrets in its namespace, with `login_label`."""
-
-    login_label: str
-
-    @property
-    @abstractmethod
-    def logins(self) -> LoginStore: ...
 
 
 class HasWebPages(Addon):
