@@ -23,6 +23,7 @@ SOURCE = ROOT / "src/mlops_infra"
 THEIR_OWN = (
     "model/",
     "lab/",
+    "builds/",
     "cli/logs.py",
     *(f"addons/{name}/" for name in FOLDERS),
     *(f"cli/{name}.py" for name in FOLDERS),

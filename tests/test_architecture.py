@@ -105,7 +105,7 @@ def _has_text_encoding(call: ast.Call, name: str) -> bool:
 @pytest.mark.parametrize("module", MODULES, ids=lambda m: str(m.relative_to(SOURCE)))
 def test_text_files_have_an_encoding_that_no_locale_changes(module: Path) -> None:
     """The copy of cluster.yaml on the masters must not depend on who runs `up`. Lab and mirror do not write it."""
-    if module.relative_to(SOURCE).parts[0] in ("lab", "mirror", "testing"):
+    if module.relative_to(SOURCE).parts[0] in ("builds", "lab", "mirror", "testing"):
         return
     calls = [
         (node, node.func.attr)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab.builds.python_image import python_image
+from mlops_infra.builds.python_image import python_image
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files

@@ -13,7 +13,7 @@ from platform_lab import wait_for
 from ruamel.yaml import YAML
 
 from mlops_infra.addons.gpu.addon import ADDON as GPU
-from mlops_infra.lab.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
+from mlops_infra.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
 

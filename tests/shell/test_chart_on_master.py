@@ -7,12 +7,12 @@ from sandbox import NONCE, Sandbox
 from mlops_infra.app.user_addons.helm import Helm
 from mlops_infra.app.user_addons.on_master import rendered_on_master
 from mlops_infra.app.user_addons.prepare import prepare
+from mlops_infra.builds.conda import helm_from_conda
 from mlops_infra.core import Secret
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
 from mlops_infra.engine.protocol.observe import ApiEndpoint, compile_observe
 from mlops_infra.engine.protocol.parse import parse_answers
-from mlops_infra.lab.builds.conda import helm_from_conda
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.model.cluster import Cluster

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab.builds.mirror import ensure_built
+from mlops_infra.builds.mirror import ensure_built
 from mlops_infra.lab.requirements import missing_packages
 from mlops_infra.mirror import MirrorPlan, default_directory
 from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS

@@ -70,7 +70,7 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     """
     from mlops_infra.app.site.pinned_manifests import load_for_mirror
     from mlops_infra.app.user_addons.mirror import mirror_addons
-    from mlops_infra.lab.builds.mirror import build_mirror
+    from mlops_infra.builds.mirror import build_mirror
     from mlops_infra.mirror import Homes, MirrorPlan, default_directory, facts_of
     from mlops_infra.ui import mirror as ui
     from mlops_infra.ui.lab import progress

@@ -6,9 +6,9 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
+from mlops_infra.builds.golang import find_go
+from mlops_infra.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS, driver_package
 from mlops_infra.core import Emit
-from mlops_infra.lab.builds.golang import find_go
-from mlops_infra.lab.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS, driver_package
 from mlops_infra.lab.clients import ssh_command
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.shell import succeeds

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from ruamel.yaml import YAML
 
+from mlops_infra.builds.mirror import ensure_built, usable_source
 from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, keys, machine, mirroring, network, state
-from mlops_infra.lab.builds.mirror import ensure_built, usable_source
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.gpu import install_driver

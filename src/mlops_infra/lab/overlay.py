@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.lab.builds.prebuilt import prebuilt
+from mlops_infra.builds.prebuilt import prebuilt
 from mlops_infra.lab.twin import Twin, nas_path
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.registry import addons
@@ -89,7 +89,7 @@ def make_overlay(
             "max_open_files": _open_files(cluster, open_files),
         },
         "kubelet": {"config": (_NO_EVICTION if shared_disk else {}) | ({"failCgroupV1": False} if cgroup_v1 else {})},
-        # The version that the lab can build without a public registry (lab/builds/ingress.py). Its digest differs from
+        # The version that the lab can build without a public registry (builds/ingress.py). Its digest differs from
         # upstream.
         "versions": {"ingress_nginx": INGRESS_VERSION, **older},
         "ingress": {"image": f"registry.k8s.io/ingress-nginx/controller:v{INGRESS_VERSION}"},

@@ -13,8 +13,8 @@ from mlops_infra.app.scope import Request
 from mlops_infra.app.user_addons.helm import Helm, cached, chart_path
 from mlops_infra.app.user_addons.mirror import mirror_addons
 from mlops_infra.app.user_addons.prepare import prepare
+from mlops_infra.builds.conda import helm_from_conda
 from mlops_infra.core import Facts, Secret, Shell
-from mlops_infra.lab.builds.conda import helm_from_conda
 from mlops_infra.mirror import Homes, default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.progress import MirrorError

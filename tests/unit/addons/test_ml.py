@@ -19,9 +19,9 @@ from mlops_infra.addons.ml.shared import ROOT, STATE, Stores
 from mlops_infra.addons.queue.addon import ADDON as QUEUE
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.user_files.validate import validate_site
+from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.source import MODULES
 from mlops_infra.core import ABSENT, Facts, Secret
-from mlops_infra.lab.builds.golang import Toolchain
-from mlops_infra.lab.builds.source import MODULES
 from mlops_infra.model.checks.ml import check_ml
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.model.site import Site

@@ -29,10 +29,10 @@ from mlops_infra.addons.ml.copier import copy_script
 from mlops_infra.addons.ml.garage import _settings
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.ml.site_stores import login_findings
+from mlops_infra.builds.prebuilt import prebuilt
+from mlops_infra.builds.recipes.ml import garage_program, rclone_program
 from mlops_infra.core import Secret
 from mlops_infra.core.left_out import parse_left_out
-from mlops_infra.lab.builds.prebuilt import prebuilt
-from mlops_infra.lab.builds.recipes.ml import garage_program, rclone_program
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.versions import Versions

@@ -14,11 +14,11 @@ from mlops_infra.addons.logging.shared import images_of
 from mlops_infra.addons.metrics.addon import ADDON as METRICS
 from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.addons.storage.addon import ADDON as STORAGE
-from mlops_infra.lab.builds import addon_images
-from mlops_infra.lab.builds.addon_images import AddonImages
-from mlops_infra.lab.builds.golang import Toolchain
-from mlops_infra.lab.builds.prebuilt import buildable
-from mlops_infra.lab.builds.recipes import logging, recipes
+from mlops_infra.builds import addon_images
+from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.prebuilt import buildable
+from mlops_infra.builds.recipes import logging, recipes
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.mirror.oci import Image

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from mlops_infra.builds import mirror as building
+from mlops_infra.builds.mirror import build_mirror, ensure_built, usable_source
 from mlops_infra.core import Event
-from mlops_infra.lab.builds import mirror as building
-from mlops_infra.lab.builds.mirror import build_mirror, ensure_built, usable_source
 from mlops_infra.mirror.build import facts_of
 from mlops_infra.mirror.deb import Deb
 from mlops_infra.mirror.layout import MirrorLayout

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from mlops_infra.builds import conda
 from mlops_infra.core import Event
-from mlops_infra.lab.builds import conda
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.progress import Say, silent
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.lab.builds.packages import PackageVersions, containerd_package, kubernetes_packages
+from mlops_infra.builds.packages import PackageVersions, containerd_package, kubernetes_packages
 from mlops_infra.mirror.deb import Deb, DebFile, read_control
 
 pytestmark = pytest.mark.tools

@@ -22,7 +22,7 @@ def test_the_bridge_gets_the_nodes_subnet_and_the_version_of_the_configuration(
     bridge = tmp_path / "bridge"
     bridge.write_text("#!/bin/sh\nexec cat\n")
     bridge.chmod(0o755)
-    plugin = files("mlops_infra.lab.builds.stand_ins").joinpath("flannel-cni").read_text()
+    plugin = files("mlops_infra.builds.stand_ins").joinpath("flannel-cni").read_text()
     # As libcni writes it: without spaces, with sorted keys.
     before = {"cniVersion": version, "interfaces": []}
     given = {"cniVersion": version, "delegate": {"hairpinMode": True}, "name": "cbr0", "prevResult": before}

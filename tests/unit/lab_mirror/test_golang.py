@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.lab.builds import components, golang
-from mlops_infra.lab.builds.golang import Toolchain, build, find_go, libraries_of
-from mlops_infra.lab.builds.recipes.logging import victorialogs, vmauth
+from mlops_infra.builds import components, golang
+from mlops_infra.builds.golang import Toolchain, build, find_go, libraries_of
+from mlops_infra.builds.recipes.logging import victorialogs, vmauth
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.progress import Compiling, MirrorError, say_through
 

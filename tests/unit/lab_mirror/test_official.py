@@ -7,7 +7,7 @@ import tarfile
 
 import pytest
 
-from mlops_infra.lab.builds.official import like_official, official
+from mlops_infra.builds.official import like_official, official
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.oci import Image, LayerFile, layer_of_files
 from mlops_infra.mirror.progress import MirrorError

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.addons.ingress.addon import ADDON as INGRESS
-from mlops_infra.lab.builds.golang import Toolchain
-from mlops_infra.lab.builds.traefik import build_traefik
+from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.traefik import build_traefik
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.progress import MirrorError, say_through
 from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS, MirrorPlan

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from mlops_infra.app.user_addons.mirror import mirror_addons
-from mlops_infra.lab.builds.mirror import build_mirror, ensure_built
+from mlops_infra.builds.mirror import build_mirror, ensure_built
 from mlops_infra.mirror import upstream
 from mlops_infra.mirror.apt_repository import SigningKey, packages_index
 from mlops_infra.mirror.deb import Deb, DebFile

@@ -12,10 +12,10 @@ import pytest
 
 from mlops_infra.addons.flannel import manifest as flannel
 from mlops_infra.addons.metallb import objects as metallb
+from mlops_infra.builds import components
+from mlops_infra.builds.golang import MACHINE_GO, Toolchain
+from mlops_infra.builds.source import MODULES
 from mlops_infra.core import Facts
-from mlops_infra.lab.builds import components
-from mlops_infra.lab.builds.golang import MACHINE_GO, Toolchain
-from mlops_infra.lab.builds.source import MODULES
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster

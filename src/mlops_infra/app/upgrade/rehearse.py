@@ -29,12 +29,12 @@ from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.app.upgrade.apply import Upgrade, Upgraded
 from mlops_infra.app.upgrade.availability import INGRESSES, PATIENCE, Polled, Targets, polling, settled, urls_of
+from mlops_infra.builds.mirror import ensure_built
 from mlops_infra.core import API, ApiList, Emit
 from mlops_infra.doctor.evidence.objects import name_of
 from mlops_infra.engine.interrupt import interruptible
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UsageError
 from mlops_infra.lab import lifecycle, state
-from mlops_infra.lab.builds.mirror import ensure_built
 from mlops_infra.lab.enter import lab_network
 from mlops_infra.lab.poll import READABLE, request
 from mlops_infra.lab.status import need_free_machine

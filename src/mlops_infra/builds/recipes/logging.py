@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from importlib.resources import as_file, files
 
-from mlops_infra.lab.builds.addon_images import AddonImages
-from mlops_infra.lab.builds.golang import GoProgram
-from mlops_infra.lab.builds.opensearch import opensearch_home
-from mlops_infra.lab.builds.python_image import python_image
-from mlops_infra.lab.builds.recipes import AddonRecipe
+from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.golang import GoProgram
+from mlops_infra.builds.opensearch import opensearch_home
+from mlops_infra.builds.python_image import python_image
+from mlops_infra.builds.recipes import AddonRecipe
 from mlops_infra.mirror.debian import java_packages
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files
 from mlops_infra.mirror.versions import Versions
@@ -76,7 +76,7 @@ def _elk(maker: AddonImages, reference: str, purpose: str) -> Image:
         home = opensearch_home(maker.versions.opensearch, maker.cache, maker.say)
         parts = [*files_below(java), *files_below(home, "/opensearch")]
         layers.append(layer_of_files(parts, maker.cache, "opensearch"))
-    with as_file(files("mlops_infra.lab.builds.stand_ins").joinpath("elk.py")) as script:
+    with as_file(files("mlops_infra.builds.stand_ins").joinpath("elk.py")) as script:
         layers.append(layer_of_files([LayerFile(script, "/elk.py")], maker.cache, "elk"))
     return Image(reference, tuple(layers), ("python3", "/elk.py", purpose))
 

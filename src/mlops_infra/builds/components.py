@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mlops_infra.lab.builds.golang import GoProgram
+from mlops_infra.builds.golang import GoProgram
 from mlops_infra.model.releases.addons import traits
 
 __all__ = [

@@ -11,7 +11,7 @@ import shutil
 from importlib.resources import files
 from pathlib import Path
 
-from mlops_infra.lab.builds.golang import Toolchain
+from mlops_infra.builds.golang import Toolchain
 from mlops_infra.mirror.cache import Cache, Recipe
 from mlops_infra.mirror.progress import MirrorError, Say
 
@@ -33,7 +33,7 @@ def build_traefik(version: str, cache: Cache, toolchain: Toolchain, say: Say) ->
 
     Raises MirrorError if the release is not available, or has other modules.
     """
-    sources = {name: files("mlops_infra.lab.builds.stand_ins").joinpath(name).read_text() for name in _STAND_INS}
+    sources = {name: files("mlops_infra.builds.stand_ins").joinpath(name).read_text() for name in _STAND_INS}
     recipe: Recipe = {
         "kind": "traefik", "version": version, "forks": _FORKS, "stand-ins": sources, "go": toolchain.version
     }  # fmt: skip

@@ -9,9 +9,9 @@ from dataclasses import dataclass
 from importlib.resources import files
 from pathlib import Path
 
-from mlops_infra.lab.builds.golang import Toolchain
-from mlops_infra.lab.builds.prebuilt import from_debian
-from mlops_infra.lab.builds.prometheus import build_monitoring
+from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.prebuilt import from_debian
+from mlops_infra.builds.prometheus import build_monitoring
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.debian import base_packages, monitoring_packages
 from mlops_infra.mirror.oci import Image, Layer, LayerFile, layer_of_files
@@ -108,7 +108,7 @@ class AddonImages:
         return self.cache.product(name, recipe, make) / "root"
 
     def _grafana(self, toolchain: Toolchain) -> Path:
-        source = files("mlops_infra.lab.builds.stand_ins").joinpath("grafana.go").read_text()
+        source = files("mlops_infra.builds.stand_ins").joinpath("grafana.go").read_text()
         recipe: Recipe = {"kind": "grafana stand-in", "source": source, "go": toolchain.version}
 
         def make(into: Path) -> None:

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from mlops_infra.lab.builds import components as programs
-from mlops_infra.lab.builds.addon_images import AddonImages
-from mlops_infra.lab.builds.conda import helm_from_conda, kubernetes_from_conda
-from mlops_infra.lab.builds.golang import GoProgram, Toolchain, build, find_go, libraries_of
-from mlops_infra.lab.builds.images import ImageMaker
-from mlops_infra.lab.builds.packages import PackageVersions, containerd_package, kubernetes_packages
-from mlops_infra.lab.builds.recipes import recipes
-from mlops_infra.lab.builds.traefik import build_traefik
+from mlops_infra.builds import components as programs
+from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.conda import helm_from_conda, kubernetes_from_conda
+from mlops_infra.builds.golang import GoProgram, Toolchain, build, find_go, libraries_of
+from mlops_infra.builds.images import ImageMaker
+from mlops_infra.builds.packages import PackageVersions, containerd_package, kubernetes_packages
+from mlops_infra.builds.recipes import recipes
+from mlops_infra.builds.traefik import build_traefik
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.deb import Deb
 from mlops_infra.mirror.debian import BASE_CODENAME, closure, ingredients

@@ -9,9 +9,9 @@ from functools import partial
 from pathlib import Path
 from typing import Literal
 
+from mlops_infra.builds.prebuilt import buildable
+from mlops_infra.builds.source import fill_from_source
 from mlops_infra.core import Emit
-from mlops_infra.lab.builds.prebuilt import buildable
-from mlops_infra.lab.builds.source import fill_from_source
 from mlops_infra.mirror.build import MirrorFacts, Origin, facts_of, fill_mirror
 from mlops_infra.mirror.homes import Homes
 from mlops_infra.mirror.layout import MirrorLayout
@@ -92,7 +92,7 @@ def _made_by() -> str:
     digest, builds = hashlib.sha256(), Path(__file__).parent
     # These do not affect the contents of a mirror.
     ignored = {"httpd.py", "server.py", "__init__.py", "progress.py", "wheels.py", "models.py", "hub.py", "download.py"}
-    source = builds.parents[1]
+    source = builds.parent
     for file in sorted((*builds.rglob("*"), *source.glob("mirror/*"), *source.glob("addons/*/release.toml"))):
         if file.is_file() and file.name not in ignored and file.parent.name != "__pycache__":
             digest.update(file.name.encode() + file.read_bytes())

@@ -6,7 +6,7 @@ import os
 from dataclasses import replace
 from typing import Any
 
-from mlops_infra.lab.builds.prometheus import COMMANDS
+from mlops_infra.builds.prometheus import COMMANDS
 from mlops_infra.mirror.versions import MirrorPlan, Versions
 from mlops_infra.model.releases.addons import components
 from mlops_infra.model.releases.data import minor_of

@@ -15,9 +15,9 @@ from collections.abc import Iterator
 from importlib.resources import as_file, files
 from pathlib import Path
 
-from mlops_infra.lab.builds.components import INGRESS_MODULE
-from mlops_infra.lab.builds.golang import Toolchain
-from mlops_infra.lab.builds.official import official
+from mlops_infra.builds.components import INGRESS_MODULE
+from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.official import official
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.debian import ingress_packages
 from mlops_infra.mirror.oci import BIND_CAPABILITY, Image, layer_of_tar
@@ -26,6 +26,8 @@ from mlops_infra.mirror.progress import MirrorError, Say
 
 __all__ = ["adapted_template", "ingress_image", "pack"]
 
+_REVISION = "3f89ba3a3ce315f64134f96fa624c753b4e0800feab7c483086364618a96b68f"
+"""This stands for the code below in the key of the cache. Give it any new value when that code builds other files."""
 USER = 101
 """The user of the public image, which the manifest also sets."""
 _GROUP = 82
@@ -63,11 +65,12 @@ def ingress_image(reference: str, programs: Path, *, toolchain: Toolchain, cache
     scratch.mkdir(parents=True, exist_ok=True)
     upstream = toolchain.module(*INGRESS_MODULE, scratch) / "rootfs" / "etc" / "nginx"
     debs, may_bind = ingress_packages(cache, say), official(reference).may_bind
-    with as_file(files("mlops_infra.lab.builds.stand_ins").joinpath("lua")) as lua:
-        inputs = [*debs.glob("*.deb"), *programs.iterdir(), *lua.iterdir(), Path(__file__)]
+    with as_file(files("mlops_infra.builds.stand_ins").joinpath("lua")) as lua:
+        inputs = [*debs.glob("*.deb"), *programs.iterdir(), *lua.iterdir()]
+        digests = {path.name: sha256_file(path) for path in sorted(inputs) if path.is_file()}
         recipe: Recipe = {
             "kind": "ingress-root",
-            "inputs": {path.name: sha256_file(path) for path in sorted(inputs) if path.is_file()},
+            "inputs": {**digests, "ingress.py": _REVISION},
             "module": list(INGRESS_MODULE),
             "may_bind": may_bind,
         }

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from mlops_infra.lab.builds.addon_images import AddonImages
-from mlops_infra.lab.builds.golang import GoProgram
-from mlops_infra.lab.builds.recipes import AddonRecipe
+from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.golang import GoProgram
+from mlops_infra.builds.recipes import AddonRecipe
 from mlops_infra.mirror.oci import Image
 
 __all__ = ["RECIPE"]

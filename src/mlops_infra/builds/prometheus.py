@@ -9,7 +9,7 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
-from mlops_infra.lab.builds.golang import Toolchain
+from mlops_infra.builds.golang import Toolchain
 from mlops_infra.mirror.cache import Cache, Recipe
 from mlops_infra.mirror.progress import Say
 

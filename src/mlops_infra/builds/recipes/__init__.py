@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from importlib import import_module
 from importlib.util import find_spec
 
-from mlops_infra.lab.builds.addon_images import AddonImages
-from mlops_infra.lab.builds.golang import GoProgram
+from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.golang import GoProgram
 from mlops_infra.mirror.deb import Deb
 from mlops_infra.mirror.oci import Image
 from mlops_infra.mirror.versions import MirrorPlan, Versions

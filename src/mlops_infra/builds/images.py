@@ -8,13 +8,13 @@ from dataclasses import replace
 from importlib.resources import as_file, files
 from pathlib import Path
 
-from mlops_infra.lab.builds.addon_images import AddonImages
-from mlops_infra.lab.builds.components import CONTROL_PLANE, flannel
-from mlops_infra.lab.builds.golang import Toolchain
-from mlops_infra.lab.builds.ingress import ingress_image
-from mlops_infra.lab.builds.official import like_official, official
-from mlops_infra.lab.builds.python_image import python_image
-from mlops_infra.lab.builds.recipes import recipes
+from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.components import CONTROL_PLANE, flannel
+from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.ingress import ingress_image
+from mlops_infra.builds.official import like_official, official
+from mlops_infra.builds.python_image import python_image
+from mlops_infra.builds.recipes import recipes
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.debian import BASE_CODENAME, base_packages
 from mlops_infra.mirror.oci import Image, Layer, LayerFile, files_below, layer_of_files
@@ -105,7 +105,7 @@ class ImageMaker:
         name."""
         reference = addon_images("flannel", self._plan.versions)["plugin"]
         self._say(f"image {reference} (substitute)")
-        with as_file(files("mlops_infra.lab.builds.stand_ins").joinpath("flannel-cni")) as plugin:
+        with as_file(files("mlops_infra.builds.stand_ins").joinpath("flannel-cni")) as plugin:
             layer = layer_of_files([LayerFile(plugin, "/flannel")], self._cache, "flannel-cni")
         return Image(reference, (layer,))
 

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from mlops_infra.lab.builds.addon_images import AddonImages
-from mlops_infra.lab.builds.golang import GoProgram, Toolchain
-from mlops_infra.lab.builds.recipes import AddonRecipe
+from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.golang import GoProgram, Toolchain
+from mlops_infra.builds.recipes import AddonRecipe
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.mirror.oci import Image

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
-from mlops_infra.lab.builds.addon_images import AddonImages
-from mlops_infra.lab.builds.conda import program_from_conda
-from mlops_infra.lab.builds.golang import GoProgram
-from mlops_infra.lab.builds.prebuilt import CONDA_GARAGE
-from mlops_infra.lab.builds.python_image import python_image, with_packages
-from mlops_infra.lab.builds.recipes import AddonRecipe
+from mlops_infra.builds.addon_images import AddonImages
+from mlops_infra.builds.conda import program_from_conda
+from mlops_infra.builds.golang import GoProgram
+from mlops_infra.builds.prebuilt import CONDA_GARAGE
+from mlops_infra.builds.python_image import python_image, with_packages
+from mlops_infra.builds.recipes import AddonRecipe
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.debian import base_packages, image_packages
 from mlops_infra.mirror.oci import Image, LayerFile, files_below, layer_of_files

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from mlops_infra.lab.builds.golang import GoProgram
-from mlops_infra.lab.builds.recipes import AddonRecipe
+from mlops_infra.builds.golang import GoProgram
+from mlops_infra.builds.recipes import AddonRecipe
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.releases.addons import addon_images
 

@@ -46,7 +46,7 @@ class Official:
 
 @cache
 def _data() -> dict[str, Any]:
-    return tomllib.loads(files("mlops_infra.lab.builds").joinpath("official_images.toml").read_text("utf-8"))
+    return tomllib.loads(files("mlops_infra.builds").joinpath("official_images.toml").read_text("utf-8"))
 
 
 def _numbers(tag: str) -> list[int]:
