@@ -26,7 +26,7 @@ _ANNOUNCED = 16 * 2**20
 
 
 class Code:
-    """The same files always give the same packs and the same list."""
+    """A tree as packs and their list. The same files always give the same ones."""
 
     def __init__(self, tree: Tree) -> None:
         self._files = tree.files
@@ -62,7 +62,7 @@ class Code:
         tracking.upload(path, self._list)
 
     def _packs(self) -> Iterator[list[Part]]:
-        """A pack ends after a file by that file's name and size, so an edit leaves the other packs as they are."""
+        """Yields the parts of each pack. A file's name and size decide whether one ends, so an edit changes few."""
         sizes = {name: self._files.size_of(name) for name in sorted(self._files)}
         usual = min(max(2 ** (sum(sizes.values()) // _PACKS).bit_length(), _SMALLEST_PACK), _LARGEST_PACK)
         shared: list[Part] = []

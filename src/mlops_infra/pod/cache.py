@@ -38,7 +38,7 @@ def _lock(path: Path, how: int) -> int:
 
 @contextmanager
 def entry(kind: str, key: str, cache: Path, say: Callable[[str], None]) -> Iterator[Path]:
-    """The folder for this key. One pod fills it at a time, and none deletes it while this process runs."""
+    """Yields the folder for this key. One pod fills it at a time, and none deletes it while this process runs."""
     name = hashlib.sha256(key.encode()).hexdigest()[:20]
     _lock(cache / "locks" / name, fcntl.LOCK_SH)
     (notice := Timer(5, say, ["waiting while another run on this node fetches the same files"])).start()
@@ -63,7 +63,7 @@ def environment_for(
 
 
 def view_of(pod: str, cache: Path = CACHE) -> Path:
-    """The folder with a pod's data sets. It is deleted when this process ends, or else by pruning."""
+    """Returns the folder with a pod's data sets. It is deleted when this process ends, or else by pruning."""
     _lock(lock := cache / "locks" / pod, fcntl.LOCK_SH)
     atexit.register(lock.unlink, missing_ok=True)
     atexit.register(shutil.rmtree, cache / VIEWS / pod, ignore_errors=True)

@@ -60,7 +60,10 @@ class SparedError(Exception):
 
 @dataclass(frozen=True)
 class CacheEntry:
-    """`path` is relative to the cache. `size` has a share of each file with several links. `used` is a time."""
+    """What pruning deletes as a whole. `path` is relative to the cache, and `used` is a time.
+
+    `size` has a share of each file with several links.
+    """
 
     path: str
     kind: Kind
@@ -176,7 +179,7 @@ def _measured(top: Found, path: str, kind: Kind) -> CacheEntry:
 
 
 def _share(found: Found) -> int:
-    """The shares of all links to a file add up to its size, so it counts once without a list of all files."""
+    """Returns one link's share of a file's size. So the file counts once, without a list of all files."""
     return found.status.st_blocks * 512 // (1 if found.is_folder else max(found.status.st_nlink, 1))
 
 

@@ -30,7 +30,7 @@ _REMEDY = "Choose a part of it, read it from S3 in your program, or ask who runs
 
 @dataclass(frozen=True)
 class DataSets:
-    """`limit` is the size of the cache."""
+    """The data sets in a node's cache, which may have `limit` bytes."""
 
     limit: int
     say: Callable[[str], None]
@@ -115,7 +115,7 @@ def _version(entry: Entry) -> str:
 
 
 def _folders(source: Source, listed: Mapping[str, Entry]) -> set[str]:
-    """All folders of these paths. Raises RunError for a key that a file system cannot have."""
+    """Returns all folders of these paths. Raises RunError for a key that a file system cannot have."""
     folders = {""}
     for path in listed:
         *parents, name = parts = path.split("/")

@@ -55,7 +55,7 @@ class Home:
         self._name(self._paths())
 
     def _paths(self) -> list[Path]:
-        """Hidden files are the settings and caches of libraries."""
+        """Returns what is in HOME, without hidden files: those are the settings and caches of libraries."""
         return [path for path in sorted(WORK.iterdir()) if path not in (CODE, SITE) and not path.name.startswith(".")]
 
     def _name(self, paths: list[Path]) -> None:

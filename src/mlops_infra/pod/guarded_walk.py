@@ -59,7 +59,7 @@ def open_inside(parent: int, name: str, rights: int, flags: int = 0) -> int:
 
 @contextmanager
 def entered(top: Path, names: Sequence[str], rights: int) -> Iterator[int]:
-    """The descriptor of a folder below `top`."""
+    """Yields the descriptor of a folder below `top`."""
     folder = os.open(top, os.O_RDONLY | os.O_DIRECTORY)
     try:
         for name in names:
@@ -71,7 +71,7 @@ def entered(top: Path, names: Sequence[str], rights: int) -> Iterator[int]:
 
 
 def walk(parent: int, name: str, rights: int, problems: list[OSError], depth: int = 0) -> Iterator[Found]:
-    """All that has this name or is below it, each folder after its content. What cannot be read goes to `problems`."""
+    """Yields all at or below this name, each folder after its content. What cannot be read goes to `problems`."""
     try:
         found = look_at(parent, name)
         if found.is_folder:

@@ -24,7 +24,7 @@ class IdleWatch:
         self._since = time.monotonic()
 
     def check(self) -> None:
-        """A running cell, output in a terminal, a changed file and SSH are use. Without an answer nothing changes."""
+        """Ends the notebook if it is idle. A running cell, output in a terminal, a changed file and SSH are use."""
         with suppress(RequestError, OSError):
             sessions = [*self._jupyter.call("GET", "kernels"), *self._jupyter.call("GET", "terminals")]
             paths = (*self._folder.rglob("*"), *CONTROL.glob("ssh"))

@@ -88,7 +88,7 @@ class Keeping:
         tell_about(self._restored, earlier, self._code, origin.node, self._log.say)
 
     def prepare_saving(self) -> None:
-        """Call this after `restore`, and before the program starts."""
+        """Takes the folder as the starting point of all snapshots. That is after `restore`, and before the program."""
         watch = watch_after(self._restored, self._scanner, self._code)
         empty = Snapshot(folder=self._recipe.folder, outputs=self._recipe.saved)
         results = Results(watch, self._spool, self._tracking, empty, self._recipe.save_limit)

@@ -139,7 +139,7 @@ def _largest_spared(cache: Contents) -> list[str]:
 
 
 def _disk_report(disk: Disk, caches: Mapping[str, Contents]) -> Json:
-    """As addons/workbench/report.py reads it."""
+    """Returns a disk's part of the report that addons/workbench/report.py reads."""
     return {
         "free": disk.free,
         "total": disk.total,

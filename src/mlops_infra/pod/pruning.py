@@ -71,7 +71,7 @@ def restore_reserve(caches: Sequence[Contents]) -> None:
 
 
 def _oldest_first(caches: Sequence[Contents]) -> Iterator[tuple[Contents, CacheEntry]]:
-    """The entries in the order in which they go. The caller tries each before it asks for the next.
+    """Yields the entries in the order of their deletion. The caller tries each before it asks for the next.
 
     Environments are hard links to uv's files, so they free little before these go. While uv's stay, they come last.
     """

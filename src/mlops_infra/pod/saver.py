@@ -24,7 +24,10 @@ _HOW_TO_KEEP = "To keep such files, raise --save-limit, or write them to outputs
 
 
 class Saver:
-    """`report` gets the obstacle whenever that changes, and an empty text when all is saved again."""
+    """Decides when a snapshot is due, and uploads it.
+
+    `report` gets the obstacle whenever that changes, and an empty text when all is saved again.
+    """
 
     def __init__(
         self,

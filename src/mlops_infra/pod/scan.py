@@ -123,7 +123,7 @@ class Scanner:
         return target if target.exists() and any(map(target.is_relative_to, self.scratch)) else None
 
     def _target_of(self, link: str) -> str:
-        """A link within the project is made relative, so that it also works where the files are pulled to."""
+        """Returns a link's target. One within the project is made relative, so that it also works after a pull."""
         target = os.readlink(self.top / link)  # noqa: PTH115 - a Path would normalize it
         if Path(target).is_relative_to(self.top):
             return os.path.relpath(target, (self.top / link).parent)

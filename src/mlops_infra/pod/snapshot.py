@@ -90,7 +90,7 @@ class Snapshot:
     """Whether it was taken after the program had ended."""
 
     def to_bytes(self) -> bytes:
-        """The same snapshot always gives the same bytes."""
+        """Returns the stored list. The same snapshot always gives the same bytes."""
         numbers = {pack: number for number, pack in enumerate(sorted(self.packs))}
         entries = {}
         for path, entry in self.entries.items():
@@ -162,7 +162,7 @@ def packs_name(rank: int) -> str:
 
 
 def generations(names: Iterable[str]) -> dict[int, list[int]]:
-    """The generations of each rank among the names in the folder SNAPSHOTS. The last one is the one that counts."""
+    """Returns the generations of each rank among the names in the folder SNAPSHOTS. The last one counts."""
     found: dict[int, list[int]] = {}
     for rank, generation in sorted((int(name[1]), int(name[2])) for name in map(_LIST_NAME.fullmatch, names) if name):
         found.setdefault(rank, []).append(generation)
@@ -177,7 +177,7 @@ def collides(path: str, entry: Entry, others: Mapping[str, Stored]) -> bool:
 
 
 def shown(snapshots: Mapping[int, Snapshot]) -> dict[str, Stored]:
-    """The results of all copies of a run, by the paths with which `mlops pull` and MLflow show them.
+    """Returns the results of all copies of a run, by the paths with which `mlops pull` and MLflow show them.
 
     Where two copies have different files with one path, that of the higher rank is below `rank-N`.
     """
@@ -198,7 +198,7 @@ def _is_same(first: Entry, second: Entry) -> bool:
 
 
 def _shown_entries(snapshot: Snapshot) -> dict[str, Entry]:
-    """What was in `outputs/` is at the top, and so is what was beside it, unless that would take a name twice."""
+    """Returns the entries with `outputs/` at the top. What was beside it is there too, unless its name is taken."""
     start = f"{snapshot.outputs}/"
     taken = {path[len(start) :].partition("/")[0] for path in snapshot.entries if path.startswith(start)}
     elsewhere = _ELSEWHERE

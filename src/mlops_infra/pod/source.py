@@ -17,7 +17,7 @@ class Source:
         self.url, self.bucket = url, Bucket(name, variables, retry_seconds)
 
     def files(self, page: int = 1000) -> Iterator[tuple[str, Entry]]:
-        """Each object with its path in the folder. Raises RunError if there is none, or the store refuses."""
+        """Yields each object with its path in the folder. Raises RunError if there is none, or the store refuses."""
         prefix, entry = self._path and f"{self._path}/", None
         try:
             for entry in self.bucket.entries(prefix, page):

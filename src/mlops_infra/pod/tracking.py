@@ -25,17 +25,17 @@ _ARTIFACTS, _PRESIGNED = "/api/2.0/mlflow-artifacts/artifacts", "/api/2.0/mlflow
 
 
 def artifact_path(uri: str) -> str:
-    """The path of a URI such as `mlflow-artifacts:/1/RUN/artifacts`."""
+    """Returns the path of a URI such as `mlflow-artifacts:/1/RUN/artifacts`."""
     return urlsplit(uri).path.strip("/")
 
 
 def stored_name(name: str) -> str:
-    """A file's path as an artifact. MLflow refuses or decodes some characters."""
+    """Returns a file's path as an artifact. MLflow refuses or decodes some characters."""
     return name.translate(_ESCAPES)
 
 
 def own_name(stored: str) -> str:
-    """The reverse of `stored_name`."""
+    """Reverses `stored_name`."""
     return re.sub("|".join(_ESCAPES.values()), lambda found: chr(int(found[0][1:], 16)), stored)
 
 
@@ -44,7 +44,7 @@ def tags_of(run: Json) -> dict[str, str]:
 
 
 def log_name(pod: Json) -> str:
-    """The folder of a pod's log below `logs`. These names sort by age."""
+    """Returns the folder of a pod's log below `logs`. These names sort by age."""
     return f"{pod['metadata']['creationTimestamp'].replace(':', '')}-{pod['metadata']['name']}"
 
 
@@ -99,12 +99,12 @@ class Tracking:
         self.server.send("DELETE", f"{_ARTIFACTS}/{quote(path)}")
 
     def entries(self, folder: str) -> dict[str, Json]:
-        """What is directly in a folder, by name."""
+        """Returns what is directly in a folder, by name."""
         found = self.server.call("GET", _ARTIFACTS, path=folder).get("files", ())
         return {posixpath.basename(entry["path"]): entry for entry in found}
 
     def files(self, folder: str) -> Iterator[str]:
-        """The paths of all files below a folder, relative to it."""
+        """Yields the paths of all files below a folder, relative to it."""
         for name, entry in sorted(self.entries(folder).items()):
             if name in ("", ".", "..") or "\\" in name:
                 raise RequestError(self.server.url, 400, f"{folder} has a file with the name {name!r}")
@@ -114,7 +114,7 @@ class Tracking:
                 yield name
 
     def log(self, folder: str, offset: int = 0) -> Iterator[bytes]:
-        """The stored log of one pod, from this byte on."""
+        """Yields the stored log of one pod, from this byte on."""
         for number, (name, entry) in enumerate(sorted(self.entries(folder).items())):
             if number * LOG_PART + int(entry.get("file_size", 0)) > offset:
                 yield self.download(f"{folder}/{name}")[max(offset - number * LOG_PART, 0) :]

@@ -36,7 +36,7 @@ def _is_numbered(folder: str) -> bool:
 
 
 def _form(path: str) -> tuple[str, str]:
-    """What the checkpoints of a series have in common: their folder, and their name without its numbers."""
+    """Returns what the checkpoints of a series share: their folder, and their name without its numbers."""
     folder, name = posixpath.split(path)
     return folder, re.sub(r"\d+", "0", name)
 

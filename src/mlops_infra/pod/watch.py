@@ -57,7 +57,7 @@ class Observation:
 
 
 class Watch:
-    """`code` is the folder as it was before the program started. Several threads may use a watch."""
+    """The observer of a project's folder, which several threads may use. `code` is the folder before the program."""
 
     def __init__(self, scanner: Scanner, code: Mapping[str, Version], clock: Callable[[], float] = time.monotonic):
         self.top, self.outputs, self.code, self.clock = scanner.top, scanner.outputs, code, clock
