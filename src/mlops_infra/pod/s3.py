@@ -1,4 +1,7 @@
-"""Lists and reads a bucket. The image has no S3 client, and another container would delay the start by seconds."""
+"""Signs requests to an S3 store, and lists and reads a bucket.
+
+The images have no S3 client, and another container would delay the start of a run by seconds.
+"""
 
 from __future__ import annotations
 
@@ -30,14 +33,20 @@ class Entry(NamedTuple):
     size: int
 
 
-def signed(login: Mapping[str, str], host: str, path: str, query: str) -> dict[str, str]:
-    """The headers of a GET with AWS Signature Version 4."""
+def signed(
+    login: Mapping[str, str], host: str, path: str, query: str, *, method: str = "GET", content_type: str = ""
+) -> dict[str, str]:
+    """Returns the headers of a request without a body, with AWS Signature Version 4. `login` has AWS's variables."""
     moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     scope = f"{moment[:8]}/{_region(login)}/s3/aws4_request"
     headers = {"host": host, "x-amz-content-sha256": _NO_BODY, "x-amz-date": moment}
-    headers |= {"x-amz-security-token": token} if (token := login.get("AWS_SESSION_TOKEN")) else {}
+    if content_type:
+        headers["content-type"] = content_type
+    if token := login.get("AWS_SESSION_TOKEN"):
+        headers["x-amz-security-token"] = token
+    headers = dict(sorted(headers.items()))
     names = ";".join(headers)
-    request = "\n".join(("GET", path, query, *map(":".join, headers.items()), "", names, _NO_BODY))
+    request = "\n".join((method, path, query, *map(":".join, headers.items()), "", names, _NO_BODY))
     text = "\n".join(("AWS4-HMAC-SHA256", moment, scope, hashlib.sha256(request.encode()).hexdigest()))
     key = f"AWS4{login['AWS_SECRET_ACCESS_KEY']}".encode()
     for part in (*scope.split("/"), text):
@@ -54,7 +63,7 @@ class Bucket:
     """A bucket of the store that the AWS variables name. Each thread keeps a connection. Raises RequestError."""
 
     def __init__(self, name: str, variables: Mapping[str, str], retry_seconds: float) -> None:
-        self._login, self._patience, self._own = dict(variables), retry_seconds, threading.local()
+        self._login, self._retry_seconds, self._own = dict(variables), retry_seconds, threading.local()
         endpoint = variables.get("AWS_ENDPOINT_URL") or f"https://s3.{_region(variables)}.amazonaws.com"
         self.url = f"{endpoint.rstrip('/')}/{name}"
         self._parts = urlsplit(self.url)
@@ -68,14 +77,16 @@ class Bucket:
             except ElementTree.ParseError:
                 raise RequestError(self.url, 0, "that is not the answer of an S3 store") from None
             decoded = unquote_plus if root.findtext("EncodingType") == "url" else str
-            for one in root.iter("Contents"):
-                yield Entry(decoded(one.findtext("Key", "")), one.findtext("ETag", ""), int(one.findtext("Size", "")))
+            for listed in root.iter("Contents"):
+                yield Entry(
+                    decoded(listed.findtext("Key", "")), listed.findtext("ETag", ""), int(listed.findtext("Size", ""))
+                )
             if root.findtext("IsTruncated") != "true":
                 return
             query["continuation-token"] = root.findtext("NextContinuationToken", "")
 
     def read(self, entry: Entry, into: BinaryIO) -> None:
-        """The status is 404 or 412 if the object is no longer the listed one."""
+        """Writes the object into a file. The status of the error is 404 or 412 if it is no longer the listed one."""
         self._get(f"/{quote(entry.key)}", "", {"If-Match": entry.etag}, into)
         if into.tell() != entry.size:
             raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
@@ -103,22 +114,22 @@ class Bucket:
                     raise
                 raise RequestError(self.url, 0, str(error)) from None
 
-        repeated(once, self._patience)
+        repeated(once, self._retry_seconds)
 
     def _connection(self) -> HTTPConnection:
-        made: HTTPConnection | None = getattr(self._own, "connection", None)
-        if made:
-            return made
+        connection: HTTPConnection | None = getattr(self._own, "connection", None)
+        if connection:
+            return connection
         host = self._parts.netloc
         if self._parts.scheme == "https":
             proxy = urlsplit("" if proxy_bypass(host) else getproxies().get("https", ""))
             user, _, through = proxy.netloc.rpartition("@")
             trust = ssl.create_default_context(cafile=self._login.get("AWS_CA_BUNDLE"))
-            made = HTTPSConnection(through or host, timeout=40, context=trust)
+            connection = HTTPSConnection(through or host, timeout=40, context=trust)
             if through:
                 login = {"Proxy-Authorization": f"Basic {base64.b64encode(unquote(user).encode()).decode()}"}
-                made.set_tunnel(host, headers=login if user else {})
+                connection.set_tunnel(host, headers=login if user else {})
         else:
-            made = HTTPConnection(host, timeout=40)
-        self._own.connection = made
-        return made
+            connection = HTTPConnection(host, timeout=40)
+        self._own.connection = connection
+        return connection

@@ -34,7 +34,7 @@ class Programs:
 
     @property
     def files(self) -> dict[str, str]:
-        """The data of the ConfigMap."""
+        """Returns the data of the ConfigMap."""
         return {_key_of(path): self._sources[path] for path in sorted(self._sources)}
 
     def volume(self, config_map: str) -> dict[str, Any]:
@@ -53,12 +53,20 @@ def command(module: str, *arguments: str, compiled_in: str = "") -> list[str]:
     return ["python3", *options, "-c", start, *arguments]
 
 
+def entry(module: str) -> str:
+    """Returns the text of a file that runs a module, for a path that callers rely on.
+
+    It belongs into the ConfigMap of the programs, and its folder is a second mount of all of that ConfigMap.
+    """
+    return f"{_source_of('mlops_infra.pod.entry')}\n\nrun({FOLDER!r}, {module!r})\n"
+
+
 def _path_of(module: str) -> str:
     return f"{module.replace('.', '/')}.py"
 
 
 def _key_of(path: str) -> str:
-    """A key of a ConfigMap cannot have a slash."""
+    """Returns the key of a file in the ConfigMap, which cannot have a slash."""
     return path.replace("/", ".")
 
 

@@ -6,14 +6,7 @@ import sys
 import pytest
 
 from mlops_infra.pod.shipping import Programs
-
-
-def mounted(programs, folder):
-    """Writes the files as the kubelet does."""
-    for item in programs.volume("any")["configMap"]["items"]:
-        (folder / item["path"]).parent.mkdir(parents=True, exist_ok=True)
-        (folder / item["path"]).write_text(programs.files[item["key"]], "utf-8")
-    return folder
+from shipped import mounted
 
 
 @pytest.mark.parametrize("name", ["agent", "fetch", "gateway", "node_keeper"])
