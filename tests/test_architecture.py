@@ -17,7 +17,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
 SOURCE = ROOT / "src" / "mlops_infra"
-MODULES = sorted(one for one in SOURCE.rglob("*.py") if "templates" not in one.relative_to(SOURCE).parts)
+MODULES = sorted(SOURCE.rglob("*.py"))
 LONG = 400
 """Lines above which a module gets a warning here: one idea a file, near 300 lines."""
 TOO_LONG = 600
@@ -82,6 +82,8 @@ def test_text_reaches_the_terminal_only_through_ui_console(module: Path) -> None
     """Text of hosts and pods may hold control characters; `ui.console.write` shows them without their effect."""
     name = str(module.relative_to(SOURCE))
     if name == "ui/console.py":
+        return
+    if name.startswith("addons/") and "/programs/" in name:  # Their output is the log of their pod.
         return
     shows = name.startswith(("ui/", "cli/"))
     calls = {

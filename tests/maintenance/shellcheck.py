@@ -128,7 +128,7 @@ def _commands(asked: Iterable[object]) -> Iterator[tuple[str, str]]:
 def _constants() -> Iterator[tuple[str, str]]:
     """The probes of all modules, and their constants named `…COMMAND`, which exchanges with hosts run."""
     for found in pkgutil.walk_packages(mlops_infra.__path__, "mlops_infra."):
-        if ".pod." in found.name:  # These run in pods, with other packages.
+        if ".pod." in found.name or ".programs." in found.name:  # These run in pods, with other packages.
             continue
         constants = vars(importlib.import_module(found.name))
         yield from _commands(constants.values())

@@ -167,7 +167,7 @@ def test_where_nothing_would_change_there_is_no_question() -> None:
 def modules(*packages: str) -> Iterator[tuple[str, str]]:
     """Name and text of each module."""
     for path in (
-        path for package in packages for path in (SOURCE / package).rglob("*.py") if "templates" not in path.parts
+        path for package in packages for path in (SOURCE / package).rglob("*.py") if "programs" not in path.parts
     ):
         yield ".".join(("mlops_infra", *path.relative_to(SOURCE).with_suffix("").parts)), path.read_text()
 

@@ -1,9 +1,12 @@
-"""The script that counts the cluster's events, with answers of the API from memory."""
+"""The program that counts the cluster's events, with answers of the API from memory."""
 
 import io
 import json
 
-from mlops_infra.render import plain_templates
+import pytest
+
+from mlops_infra.addons.monitoring.programs import events as program
+from mlops_infra.pod.metrics import UnavailableError
 
 
 def event(uid, reason="BackOff", **more):
@@ -11,9 +14,7 @@ def event(uid, reason="BackOff", **more):
     return {"metadata": {"uid": uid, "namespace": "ml"}, **about, **more}
 
 
-def test_listed_events_are_counted_and_follow_their_changes():
-    script = {"__name__": "events"}
-    exec(plain_templates("monitoring", ".py")["events"], script)
+def test_listed_events_are_counted_and_follow_their_changes(monkeypatch):
     pages = {
         "": {"metadata": {"resourceVersion": "7", "continue": "more"}, "items": [event("a", count=2), event("b")]},
         "more": {"metadata": {"resourceVersion": "7"}, "items": [event("c", 'a "b"', series={"count": 4})]},
@@ -26,11 +27,12 @@ def test_listed_events_are_counted_and_follow_their_changes():
         assert query["resourceVersion"] == "7"
         return io.StringIO("\n".join(json.dumps({"type": kind, "object": one}) for kind, one in changes))
 
-    script["get"] = get
-    events = script["Events"]()
-    assert events.metrics() is None
+    monkeypatch.setattr(program, "get", get)
+    events = program.Events()
+    with pytest.raises(UnavailableError):
+        events.page("/metrics")
     events.follow()
-    assert events.metrics().splitlines()[1:] == [
+    assert events.page("/metrics").splitlines()[1:] == [
         'kube_customresource_event_count{namespace="ml",type="Warning",reason="BackOff",kind="Pod"} 6',
         r'kube_customresource_event_count{namespace="ml",type="Warning",reason="a \"b\"",kind="Pod"} 4',
     ]

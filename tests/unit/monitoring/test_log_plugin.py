@@ -14,6 +14,7 @@ import pytest
 
 from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN
 from mlops_infra.addons.monitoring.objects import monitoring_objects
+from mlops_infra.addons.monitoring.programs import log_plugin
 from mlops_infra.core import Secret
 
 NEW = {"versions": {"grafana": "12.4.15"}, "logging": {"store": "victorialogs"}}
@@ -71,9 +72,9 @@ def test_only_the_pinned_archive_is_installed_and_grafana_starts_anyway(
     container = installer(cluster, replace(context, mirror_logins={mirror: Secret(login)}))
     (variable,) = container["env"]
     assert login not in str(container)
-    *arguments, pinned, _ = container["args"]
+    url, pinned, _ = container["args"]
     assert pinned == LOG_PLUGIN.sha256
-    command = [sys.executable, *arguments, hashlib.sha256(content).hexdigest(), tmp_path]
+    command = [sys.executable, log_plugin.__file__, url, hashlib.sha256(content).hexdigest(), tmp_path]
     done = subprocess.run(command, env={variable["name"]: login}, capture_output=True, text=True, check=True)
     assert said in done.stdout
     assert os.access(tmp_path / "victoriametrics-logs-datasource/backend", os.X_OK) is (not said)

@@ -13,9 +13,9 @@ import bcrypt
 import pytest
 
 from mlops_infra.addons.monitoring.objects import monitoring_objects
+from mlops_infra.addons.monitoring.programs import failover
 from mlops_infra.addons.monitoring.spread_dns import SpreadDns
 from mlops_infra.core import Facts, Secret
-from mlops_infra.render import plain_templates
 
 
 def named(cluster, context, kind):
@@ -71,7 +71,7 @@ def test_only_pages_with_a_login_get_a_name(make, context, login, names):
 def test_the_proxy_prefers_the_first_service_and_closes_connections_when_it_changes():
     with socket.create_server(("127.0.0.13", 0)) as second:
         port = second.getsockname()[1]
-        words = [sys.executable, "-c", plain_templates("monitoring", ".py")["failover"], "127.0.0.11"]
+        words = [sys.executable, "-m", failover.__name__, "127.0.0.11"]
         with subprocess.Popen([*words, f"{port}=127.0.0.12,127.0.0.13"], stderr=subprocess.DEVNULL) as proxy:
             try:
                 with _through(port, second) as old, socket.create_server(("127.0.0.12", port)) as first:

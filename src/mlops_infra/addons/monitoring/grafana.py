@@ -19,7 +19,8 @@ from mlops_infra.phases.addon.objects import Manifest, config_map, config_maps, 
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_of
-from mlops_infra.render import plain_templates, to_yaml
+from mlops_infra.pod import shipping
+from mlops_infra.render import to_yaml
 from mlops_infra.render.catalogue import Artifact
 
 __all__ = ["GRAFANA", "LOG_PLUGIN", "PINNED_PLUGIN_FROM", "grafana_objects", "provisioning", "shipped_boards"]
@@ -28,6 +29,8 @@ GRAFANA = "grafana"
 PINNED_PLUGIN_FROM = "12.4"
 """Older releases of Grafana keep the pod that running platforms have, which installs the latest plugin for logs."""
 _PLUGINS = "/var/lib/grafana/plugins"
+_PLUGIN_INSTALLER = "mlops_infra.addons.monitoring.programs.log_plugin"
+_PROVISIONING = "grafana-provisioning"
 
 
 LOG_PLUGIN = Artifact("grafana_logs_plugin", **addon_files()["monitoring"]["downloads"]["grafana_logs_plugin"])
@@ -40,9 +43,14 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
     boards |= {f"own-{name}": text for name, text in context.monitoring.dashboards.items()}
     shown, volume = config_maps("grafana-dashboards", NAMESPACE, boards, "dashboards")
     logins = {"log-reader": context.logging.reader.reveal()} if _reads_logs(cluster) else {}
+    is_pinned = not is_older(cluster.versions.grafana, PINNED_PLUGIN_FROM)
+    programs_volume = None
+    if is_pinned and _reads_logs(cluster):
+        programs = shipping.Programs(_PLUGIN_INSTALLER)
+        files |= programs.files
+        programs_volume = programs.volume(_PROVISIONING)
     # That password is random. A variable that leaves the pod would not count as a change.
     config = digest(*files.values(), *logins.values(), *filter(None, [url]))
-    is_pinned = not is_older(cluster.versions.grafana, PINNED_PLUGIN_FROM)
     mirror_login = context.mirror_logins.get(urlsplit(cluster.mirrors.files or "").netloc)
     if mirror_login and is_pinned and _reads_logs(cluster):
         logins["mirror-login"] = mirror_login.reveal()
@@ -52,10 +60,12 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
         "annotations": {"mlops-infra/password": mark, "mlops-infra/config": config},
         "instances": instances(cluster, GRAFANA, ["prometheus"]),
         "plugin": _reads_logs(cluster) and plugin,
+        "programs": programs_volume,
+        "programs_folder": shipping.FOLDER,
     }
     return (
         secret(GRAFANA_PASSWORD, NAMESPACE, logins),
-        config_map("grafana-provisioning", NAMESPACE, files),
+        config_map(_PROVISIONING, NAMESPACE, files),
         *shown,
         *volume_claim(cluster, GRAFANA, NAMESPACE, settings.volume),
         *manifests("monitoring/grafana", cluster, url=url, dashboards=volume, downloads_nothing=is_pinned, **values),
@@ -83,11 +93,16 @@ def _pinned_plugin(cluster: Cluster, *, has_login: bool) -> Manifest:
     """Installs the plugin for logs from the mirror, or else from its project through the site's proxy."""
     mirror, login = cluster.mirrors.files, {"secretKeyRef": {"name": GRAFANA_PASSWORD, "key": "mirror-login"}}
     url = f"{mirror.rstrip('/')}/{LOG_PLUGIN.mirror_path}" if mirror else LOG_PLUGIN.url
-    env: list[Manifest] = [{"name": "MIRROR_LOGIN", "valueFrom": login}] if has_login else []
+    env: list[Manifest] = []
+    if has_login:
+        env.append({"name": "MIRROR_LOGIN", "valueFrom": login})
     if not mirror and (proxy := proxy_of(cluster, url)):
         env.append({"name": "https_proxy", "value": proxy})
-    arguments = ("-c", plain_templates("monitoring", ".py")["log_plugin"], url, LOG_PLUGIN.sha256, _PLUGINS)
-    return {"image": PYTHON, "command": ["python3"], "args": arguments, **({"env": env} if env else {})}
+    command, arguments = shipping.command(_PLUGIN_INSTALLER), [url, LOG_PLUGIN.sha256, _PLUGINS]
+    container: Manifest = {"image": PYTHON, "command": command, "args": arguments}
+    if env:
+        container["env"] = env
+    return container
 
 
 def _latest_plugin(cluster: Cluster) -> Manifest:

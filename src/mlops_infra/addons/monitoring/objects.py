@@ -25,6 +25,7 @@ from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import namespace
 from mlops_infra.phases.addon.shared import addon_resources
 from mlops_infra.phases.context import TEXTFILES, PhaseContext
+from mlops_infra.pod import shipping
 from mlops_infra.render import plain_templates, render
 from mlops_infra.resources import kubectl_prelude
 
@@ -32,6 +33,8 @@ __all__ = ["monitoring_objects", "monitoring_resources"]
 
 NAME = "monitoring"
 _TITLE = "Monitoring"
+_EVENTS = "mlops_infra.addons.monitoring.programs.events"
+_FAILOVER = "mlops_infra.addons.monitoring.programs.failover"
 _READY = (
     "{{range .items}}{{$pod := .metadata}}{{range .status.conditions}}"
     '{{if and (eq .type "Ready") (eq .status "True") (not $pod.deletionTimestamp)}}pod/{{$pod.name}}{{"\\n"}}{{end}}'
@@ -55,25 +58,44 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
     given, has_login = context.monitoring, cluster.has_monitoring_login
     # Only Grafana needs a restart for a new login: the others read it from files.
     grafana = f"{cluster.monitoring.grafana.user}:{given.grafana_password.reveal()}{given.login.reveal()}"
-    # From 2.15 on kube-state-metrics describes only kinds with a custom resource definition, so a script counts events.
-    ending = ".yaml" if is_older(cluster.versions.kube_state_metrics, "2.15") else ".py"
-    events = {f"events{ending}": plain_templates(NAME, ending)["events"]}
     config, url = alertmanager_config(cluster, given.secrets), protected_url(cluster, "alertmanager")
     alertmanager = manifests("monitoring/alertmanager", cluster, config=config, url=url, mark=_mark(context, config))
-    proxy = plain_templates(NAME, ".py")["failover"]
-    return (
-        namespace(NAMESPACE, privileged=True),
-        *([login_secret(cluster, given.login, context.stats_password)] if has_login else []),
-        *manifests("monitoring/exporters", cluster, files=events, textfiles=TEXTFILES),
-        *with_login(cluster, alertmanager),
-        # After Alertmanager: an alert that does not reach it is sent again only after a minute.
-        *prometheus_objects(cluster, given.rules, scrape_files(cluster, given.secrets)),
-        *grafana_objects(cluster, context, _mark(context, grafana)),
-        *(manifests("monitoring/failover", cluster, script=proxy) if cluster.has_monitoring_standby else ()),
-        *ingress_for(cluster, "grafana", NAMESPACE, "grafana"),
-        *(ingress_for(cluster, "prometheus", NAMESPACE, "prometheus-server") if has_login else ()),
-        *(ingress_for(cluster, "alertmanager", NAMESPACE, "alertmanager") if has_login else ()),
-    )
+    objects = [namespace(NAMESPACE, privileged=True)]
+    if has_login:
+        objects.append(login_secret(cluster, given.login, context.stats_password))
+    objects += _exporters(cluster)
+    objects += with_login(cluster, alertmanager)
+    # After Alertmanager: an alert that does not reach it is sent again only after a minute.
+    objects += prometheus_objects(cluster, given.rules, scrape_files(cluster, given.secrets))
+    objects += grafana_objects(cluster, context, _mark(context, grafana))
+    if cluster.has_monitoring_standby:
+        objects += _failover(cluster)
+    objects += ingress_for(cluster, "grafana", NAMESPACE, "grafana")
+    if has_login:
+        objects += ingress_for(cluster, "prometheus", NAMESPACE, "prometheus-server")
+        objects += ingress_for(cluster, "alertmanager", NAMESPACE, "alertmanager")
+    return tuple(objects)
+
+
+def _exporters(cluster: Cluster) -> tuple[dict[str, Any], ...]:
+    if is_older(cluster.versions.kube_state_metrics, "2.15"):
+        files = {"events.yaml": plain_templates(NAME, ".yaml")["events"]}
+        return manifests("monitoring/exporters", cluster, files=files, textfiles=TEXTFILES)
+    # Later releases describe only kinds with a custom resource definition, so a program of ours counts the events.
+    programs = shipping.Programs(_EVENTS)
+    return manifests(
+        "monitoring/exporters", cluster, files=programs.files, textfiles=TEXTFILES,
+        command=shipping.command(_EVENTS), programs=programs.volume("kube-state-metrics"),
+        programs_folder=shipping.FOLDER,
+    )  # fmt: skip
+
+
+def _failover(cluster: Cluster) -> tuple[dict[str, Any], ...]:
+    programs = shipping.Programs(_FAILOVER)
+    return manifests(
+        "monitoring/failover", cluster, files=programs.files,
+        command=shipping.command(_FAILOVER), programs=programs.volume("failover"), programs_folder=shipping.FOLDER,
+    )  # fmt: skip
 
 
 def _checked(cluster: Cluster, context: PhaseContext) -> tuple[Shell, ...]:

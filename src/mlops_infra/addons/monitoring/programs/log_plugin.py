@@ -1,7 +1,7 @@
-"""Installs a plugin of Grafana, with Python's standard library only. Written by mlops-infra.
+"""Installs a plugin of Grafana.
 
-Arguments: the URL of its archive, the archive's sha256, and Grafana's directory of plugins. MIRROR_LOGIN can hold
-`USER:PASSWORD`. A failure is no error: the dashboards of metrics are needed most when something else is down.
+The arguments are the URL of its archive, the archive's sha256, and Grafana's directory of plugins. MIRROR_LOGIN can
+hold `USER:PASSWORD`. A failure is no error: the dashboards of metrics are needed most when something else is down.
 """
 
 import hashlib
@@ -19,7 +19,7 @@ from urllib.error import HTTPError
 
 SECONDS = 180
 PAUSES = (1, 4, 10, 20, 25)
-"""Between attempts: DNS and the pod network may not work yet when a platform starts."""
+"""These are the seconds between attempts: DNS and the pod network may not work yet when a platform starts."""
 
 
 def install(url: str, sha256: str, plugins: str) -> None:
@@ -40,7 +40,7 @@ def install(url: str, sha256: str, plugins: str) -> None:
             archive.extractall(plugins)  # noqa: S202 - the pinned archive
 
 
-def insist(*arguments: str) -> None:
+def install_with_retries(*arguments: str) -> None:
     for pause in PAUSES:
         try:
             return install(*arguments)
@@ -59,7 +59,7 @@ if __name__ == "__main__":
     signal.signal(signal.SIGALRM, too_slow)
     signal.alarm(SECONDS)
     try:
-        insist(*sys.argv[1:])
+        install_with_retries(*sys.argv[1:])
     except (OSError, HTTPException, ValueError) as error:
         message = f"Grafana starts without the plugin for logs: {sys.argv[1]}: {error}\n"
         sys.stdout.write(message)

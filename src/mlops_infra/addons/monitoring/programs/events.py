@@ -1,4 +1,4 @@
-"""Counts the events of the cluster for Prometheus, with Python's standard library only. Written by mlops-infra.
+"""Counts the events of the cluster for Prometheus. The argument is the port.
 
 The metric has the name that kube-state-metrics gives it in releases that can count events.
 """
@@ -6,40 +6,28 @@ The metric has the name that kube-state-metrics gives it in releases that can co
 from __future__ import annotations
 
 import json
-import os
 import signal
-import ssl
 import sys
-import threading
 import time
 from collections import Counter
-from http.client import HTTPException, HTTPResponse, HTTPSConnection
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
-from typing import Any
+from http.client import HTTPException, HTTPResponse
 from urllib.parse import urlencode
 
-ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.metrics import MetricsServer, UnavailableError, as_text, escaped
+from mlops_infra.pod.web import Json
+
 METRIC = "kube_customresource_event_count"
 WATCH_SECONDS = 600
 Counts = dict[str, tuple[str, int]]
-"""By the uid of an event: its labels, and how often it was reported."""
+"""For the uid of each event, this has its labels and how often it was reported."""
 
 
-def get(query: dict[str, Any]) -> HTTPResponse:
-    context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
-    # Python 3.13 would refuse a cluster's CA without the optional extensions.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    link = HTTPSConnection(os.environ["KUBERNETES_SERVICE_HOST"], 443, timeout=WATCH_SECONDS + 30, context=context)
-    login = {"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}", "Connection": "close"}
-    link.request("GET", f"/api/v1/events?{urlencode(query)}", headers=login)
-    answer = link.getresponse()
-    if answer.status != 200:
-        raise OSError(f"the API responds with {answer.status}")
-    return answer
+def get(query: Json) -> HTTPResponse:
+    return Api().stream(f"/api/v1/events?{urlencode(query)}", timeout=WATCH_SECONDS + 30)
 
 
-def note(counts: Counts, event: dict[str, Any]) -> None:
+def note(counts: Counts, event: Json) -> None:
     labels = {
         "namespace": event["metadata"].get("namespace"),
         "type": event.get("type"),
@@ -48,10 +36,6 @@ def note(counts: Counts, event: dict[str, Any]) -> None:
     }
     text = ",".join(f'{name}="{escaped(value or "")}"' for name, value in labels.items())
     counts[event["metadata"]["uid"]] = text, (event.get("series") or event).get("count") or 1
-
-
-def escaped(value: str) -> str:
-    return value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
 class Events:
@@ -77,33 +61,24 @@ class Events:
                 elif change["type"] in ("ADDED", "MODIFIED"):
                     note(counts, change["object"])
 
-    def metrics(self) -> str | None:
-        if (counts := self.counts) is None:
-            return None
+    def page(self, path: str) -> str:
+        """Returns the metrics. Any other path than /metrics is a probe, and gets an empty page."""
+        if path != "/metrics":
+            return ""
+        counts = self.counts
+        if counts is None:
+            raise UnavailableError
         sums: Counter[str] = Counter()
         for labels, count in counts.copy().values():
-            sums[labels] += count
-        return f"# TYPE {METRIC} gauge\n" + "".join(f"{METRIC}{{{labels}}} {n}\n" for labels, n in sums.items())
+            sums[f"{METRIC}{{{labels}}}"] += count
+        return f"# TYPE {METRIC} gauge\n{as_text(sums)}"
 
 
 def main() -> None:
     # The first process of a container has no default handler.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     events = Events()
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self) -> None:
-            text = events.metrics() if self.path == "/metrics" else ""
-            self.send_response(503 if text is None else 200)
-            self.send_header("Content-Type", "text/plain; version=0.0.4")
-            self.end_headers()
-            self.wfile.write((text or "").encode())
-
-        def log_message(self, *_: Any) -> None:
-            pass
-
-    server = ThreadingHTTPServer(("", int(sys.argv[1])), Handler)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
+    MetricsServer(int(sys.argv[1]), events.page).serve_in_background()
     while True:
         try:
             events.follow()

@@ -1,7 +1,7 @@
-"""Forwards TCP connections to the first of several Services that accepts them. Written by mlops-infra.
+"""Forwards TCP connections to the first of several Services that accepts them.
 
-Arguments: the address to listen on, then `PORT=FIRST,SECOND` for each port. When another Service takes over, open
-connections are closed: those to a dead node would hang, and nobody should keep working with the standby.
+The arguments are the address to listen on, then `PORT=FIRST,SECOND` for each port. When another Service takes over,
+open connections are closed: those to a dead node would hang, and nobody should keep working with the standby.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ TIMEOUT = 2
 
 
 class Forwarder:
-    """One port."""
+    """A forwarder serves one port."""
 
     def __init__(self, port: int, names: list[str]) -> None:
         self.port, self.names = port, names
@@ -83,9 +83,9 @@ async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> No
 async def main(address: str, routes: list[str]) -> None:
     work = []
     for port, _, names in (route.partition("=") for route in routes):
-        one = Forwarder(int(port), names.split(","))
-        server = await asyncio.start_server(one.serve, address, one.port)
-        work += [server.serve_forever(), one.resolve(), one.watch()]
+        forwarder = Forwarder(int(port), names.split(","))
+        server = await asyncio.start_server(forwarder.serve, address, forwarder.port)
+        work += [server.serve_forever(), forwarder.resolve(), forwarder.watch()]
     await asyncio.gather(*work)
 
 
