@@ -152,7 +152,7 @@ def main() -> int:
         without = noop(lab)
         install(lab, "victorialogs")
         longer = noop(lab) - without
-        memory, _ = usage(lab, "^/(victoria-logs|vlagent|vmauth)|sidecar.py|mlops-infra-journal")
+        memory, _ = usage(lab, "^/(victoria-logs|vlagent|vmauth)|logging.programs.sidecar|mlops-infra-journal")
         lines = [
             f"- memory of store, vmauth, sidecar, six vlagents and seven senders: {memory:.0f} MiB (target {MOST_MIB})",
             f"- `up` without changes: logs add {longer:.2f} s to {without:.2f} s (target {MOST_SECONDS})",

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import runpy
 import socket
 import subprocess
 import time
@@ -14,9 +13,10 @@ from typing import Any
 import pytest
 from products import VICTORIA_LOGS
 
+from mlops_infra.addons.logging.programs.victorialogs import VictoriaLogs
+
 pytestmark = pytest.mark.skipif(VICTORIA_LOGS is None, reason="the lab has not built VictoriaLogs")
 
-SIDECAR = runpy.run_path(str(Path(__file__).parents[2] / "src/mlops_infra/addons/logging/templates/sidecar.py"))
 OLD, NEW = "10.244.1.2", "10.244.1.3"
 
 
@@ -28,7 +28,7 @@ def store(tmp_path: Path) -> Iterator[Any]:
     with subprocess.Popen(words, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as server:
         try:
             assert server.stderr and any("started server" in line for line in server.stderr)
-            yield SIDECAR["VictoriaLogs"]({"store_port": port})
+            yield VictoriaLogs({"store_port": port})
         finally:
             server.kill()
 

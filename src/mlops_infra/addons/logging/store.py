@@ -27,7 +27,7 @@ from mlops_infra.phases.access import FOR_VIEWERS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.context import LoggingInputs, PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.render import plain_templates
+from mlops_infra.pod import shipping
 from mlops_infra.resources import kubectl_prelude
 from mlops_infra.resources.api_inventory import Inventory
 
@@ -35,6 +35,7 @@ __all__ = ["NAME", "TITLE", "before_store", "log_loss_findings", "logging_object
 
 NAME = "logging"
 TITLE = "Central logs"
+_SIDECAR = "mlops_infra.addons.logging.programs.sidecar"
 # Others may have a Service `elasticsearch` here: only one in the inventory is changed.
 _FREE_PORT = """\
 listed=$(kubectl -n kube-system get configmap mlops-infra-{inventory} -o 'jsonpath={{.data.objects}}')
@@ -54,7 +55,7 @@ def log_loss_findings(cluster: Cluster, plan: Plan, api: Facts) -> Iterator[Pref
     """Refuses a plan that deletes an installed store."""
     if not any(change.resource == f"api:{TITLE}" for step in plan.steps for change in step.changes):
         return
-    installed = {one.name for one in Inventory(NAME, ()).dropped(api) if one.kind == "Deployment"}
+    installed = {dropped.name for dropped in Inventory(NAME, ()).dropped(api) if dropped.kind == "Deployment"}
     for store, name in NAMES.items():
         if name not in installed or store == cluster.logging.store:
             continue
@@ -65,10 +66,13 @@ def log_loss_findings(cluster: Cluster, plan: Plan, api: Facts) -> Iterator[Pref
 
 def logging_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[str, Any], ...]:
     settings, given, name = cluster.logging, context.logging, store_name(cluster)
-    size = size_of(settings.volume)
+    size, programs = size_of(settings.volume), shipping.Programs(_SIDECAR)
     values = {
         "users": _users(cluster, given),
-        "files": _sidecar_files(cluster),
+        "files": programs.files | {"settings.json": _sidecar_settings(cluster)},
+        "command": shipping.command(_SIDECAR),
+        "programs": programs.volume("log-store"),
+        "programs_folder": shipping.FOLDER,
         "images": images_of(cluster),
         "most_bytes": int(size * USED_SHARE),
         "free_bytes": int(size * FREE_SHARE),
@@ -90,14 +94,14 @@ def _free_port(cluster: Cluster) -> Shell:
     return Shell("free the node port of an earlier log store", kubectl_prelude() + script, 60)
 
 
-def _sidecar_files(cluster: Cluster) -> dict[str, str]:
-    """Its program and its settings: sizes in bytes, the retention in seconds."""
+def _sidecar_settings(cluster: Cluster) -> str:
+    """Returns the sidecar's settings.json, with sizes in bytes and the retention in seconds."""
     size = size_of(cluster.logging.volume)
     settings: dict[str, Any] = {"port": SIDECAR_PORT, "store_port": STORE_PORT, "volume": size}
     if cluster.logging.is_elk:
         settings |= {"index": elk.INDEX, "retention": seconds_of(cluster.logging.retention)}
         settings |= {"most_bytes": int(size * USED_SHARE), "most_lines": elk.MOST_LINES}
-    return {"sidecar.py": plain_templates("logging", ".py")["sidecar"], "settings.json": json.dumps(settings)}
+    return json.dumps(settings)
 
 
 def _users(cluster: Cluster, given: LoggingInputs) -> str:

@@ -1,4 +1,4 @@
-# The log store, its collectors, and what the logs say. log_* are the metrics of logging/sidecar.py.
+# The log store, its collectors, and what the logs say. log_* are the metrics of programs/server.py.
 groups:
   - name: logging
     rules:

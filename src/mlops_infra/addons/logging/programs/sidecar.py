@@ -1,0 +1,52 @@
+"""The sidecar of the log store: it serves its health and metrics, maintains it, and prints the cluster's events.
+
+Its argument is a JSON file with its settings, which addons/logging/store.py writes.
+"""
+
+import json
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from mlops_infra.addons.logging.programs.events import Events
+from mlops_infra.addons.logging.programs.output import say
+from mlops_infra.addons.logging.programs.search import Search
+from mlops_infra.addons.logging.programs.server import Server
+from mlops_infra.addons.logging.programs.victorialogs import VictoriaLogs
+
+
+def repeat(work: Callable[[], None], seconds: float) -> None:
+    """Repeats work in the background, for ever. A failure is printed once, and tried again soon."""
+
+    def loop() -> None:
+        last_failure = ""
+        while True:
+            try:
+                work()
+                last_failure = ""
+            except Exception as error:
+                if repr(error) != last_failure:
+                    say(f"cannot {work.__name__}, trying again: {error!r}")
+                last_failure = repr(error)
+            time.sleep(3 if last_failure else seconds)
+
+    threading.Thread(target=loop, daemon=True).start()
+
+
+def main() -> None:
+    # The first process of a container has no default handler.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    settings = json.loads(Path(sys.argv[1]).read_text("utf-8"))
+    store = Search(settings) if "index" in settings else VictoriaLogs(settings)
+    server = Server(settings["port"], store)
+    repeat(server.count, 30)
+    repeat(Events().watch, 1)
+    repeat(store.maintain, 30)
+    server.serve_forever()
+
+
+if __name__ == "__main__":
+    main()
