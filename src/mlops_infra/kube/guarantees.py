@@ -44,12 +44,14 @@ class Consumer:
     def __post_init__(self) -> None:
         self.team, self.uid = self.source.namespace, str(self.source.metadata["uid"])
         self.size: Amounts = {"pods": Decimal(1), **requests_of(self.template)}
-        admitted = self.state != "waiting" and self.source.conditions.get("QuotaReserved", {}).get("lastTransitionTime")
+        admitted = None
+        if self.state != "waiting":
+            admitted = self.source.conditions.get("QuotaReserved", {}).get("lastTransitionTime")
         self.since: str = admitted or self.source.metadata["creationTimestamp"]
         self.rank = (-self.source.spec.get("priority", 0), self.since, self.source.name)
 
     def nodes(self, *, as_reserved: bool) -> list[str]:
-        """The node of each pod. kube-scheduler may have chosen another one than Kueue has reserved."""
+        """Returns the node of each pod. kube-scheduler may have chosen another one than Kueue has reserved."""
         if as_reserved and self.state != "served":
             return [node for count, node in reserved_nodes(self.source) for _ in range(count)]
         return [pod.spec["nodeName"] for pod in self.pods if pod.spec.get("nodeName")]
@@ -61,22 +63,23 @@ class Consumer:
 
 
 def _consumers(workloads: Iterable[Object], pods: Iterable[Object]) -> Iterator[Consumer]:
-    """Pods that are terminating count as gone: nothing more has to be stopped for their room."""
+    """Yields Jobs and other pods. Terminating pods count as gone: nothing more has to be stopped for their room."""
     of_workload = defaultdict[str, list[Object]](list)
-    for pod in (one for one in pods if "deletionTimestamp" not in one.metadata):
-        of_workload[f"{pod.namespace}/{pod.annotations.get(_WORKLOAD, '')}"].append(pod)
-    for one in workloads:
-        own, (asked, *_) = of_workload.pop(one.full_name, []), one.spec["podSets"]
-        done = sum(each["count"] for each in one.status.get("reclaimablePods", ()))
-        is_delayed = "requeueAt" in (one.status.get("requeueState") or {}) and not holds(one, "Requeued")
-        if holds(one, "Finished"):
+    for pod in pods:
+        if "deletionTimestamp" not in pod.metadata:
+            of_workload[f"{pod.namespace}/{pod.annotations.get(_WORKLOAD, '')}"].append(pod)
+    for workload in workloads:
+        own, (asked, *_) = of_workload.pop(workload.full_name, []), workload.spec["podSets"]
+        done = sum(pod_set["count"] for pod_set in workload.status.get("reclaimablePods", ()))
+        is_delayed = "requeueAt" in (workload.status.get("requeueState") or {}) and not holds(workload, "Requeued")
+        if holds(workload, "Finished"):
             continue
-        if "admission" in one.status and not holds(one, "Evicted"):
-            count = min(one.status["admission"]["podSetAssignments"][0]["count"], asked["count"] - done)
-            yield Consumer(one, Object(asked["template"]), count, "borrowed", own)
-        elif one.spec.get("active", True) and one.spec.get("queueName") == "default" and not is_delayed:
+        if "admission" in workload.status and not holds(workload, "Evicted"):
+            count = min(workload.status["admission"]["podSetAssignments"][0]["count"], asked["count"] - done)
+            yield Consumer(workload, Object(asked["template"]), count, "borrowed", own)
+        elif workload.spec.get("active", True) and workload.spec.get("queueName") == "default" and not is_delayed:
             count = min(asked.get("minCount", asked["count"]), asked["count"] - done)
-            yield Consumer(one, Object(asked["template"]), count, "waiting")
+            yield Consumer(workload, Object(asked["template"]), count, "waiting")
     yield from (Consumer(pod, pod, 1, "served", [pod]) for others in of_workload.values() for pod in others)
 
 
@@ -87,9 +90,9 @@ class Shares:
         self, gpu: str, guarantees: Mapping[str, int], workloads: Iterable[Object], pods: Iterable[Object]
     ) -> None:
         self.gpu, self.guarantees = gpu, Counter(guarantees)
-        self.all = sorted(_consumers(workloads, pods), key=lambda one: one.rank)
-        for one in self.all:
-            one.gpus = int(one.size.get(gpu, 0)) * one.count
+        self.all = sorted(_consumers(workloads, pods), key=lambda consumer: consumer.rank)
+        for consumer in self.all:
+            consumer.gpus = int(consumer.size.get(gpu, 0)) * consumer.count
         for team, gpus in self.for_jobs().items():
             jobs = [job for job in self.with_gpus("borrowed") if job.team == team]
             # A small urgent Job must not turn a large one that was there first into a borrower.
@@ -98,18 +101,16 @@ class Shares:
                 job.state = "guaranteed"
 
     def with_gpus(self, *states: str) -> list[Consumer]:
-        return [one for one in self.all if one.gpus and one.state in states]
+        return [consumer for consumer in self.all if consumer.gpus and consumer.state in states]
 
     def for_jobs(self) -> Counter[str]:
-        """The guaranteed GPUs that the served models of each team leave."""
+        """Returns the guaranteed GPUs that the served models of each team leave."""
         return self.guarantees - _by_team(self.with_gpus("served"))
 
     def next_in_line(self, weights: Mapping[str, int]) -> Iterator[Consumer]:
-        """The waiting Jobs in the order in which they would start if all fitted."""
-        held, lines = (
-            _by_team(self.with_gpus("served", "guaranteed", "borrowed")),
-            defaultdict[str, list[Consumer]](list),
-        )
+        """Yields the waiting Jobs in the order in which they would start if all fitted."""
+        held = _by_team(self.with_gpus("served", "guaranteed", "borrowed"))
+        lines = defaultdict[str, list[Consumer]](list)
         for job in self.with_gpus("waiting"):
             lines[job.team].append(job)
 
@@ -117,23 +118,25 @@ class Shares:
             return max(held[job.team] + job.gpus - self.guarantees[job.team], 0) / weights.get(job.team, 1), job.since
 
         while heads := [line[0] for line in lines.values() if line]:
-            yield (job := lines[min(heads, key=turn).team].pop(0))
+            job = lines[min(heads, key=turn).team].pop(0)
+            yield job
             held[job.team] += job.gpus
 
     def reclaims(self, nodes: Iterable[Object], given_up: Collection[str] = ()) -> dict[Consumer, list[Consumer]]:
-        """Who waits for guaranteed GPUs and can get them, each with the Jobs that must stop for that."""
+        """Returns who waits for guaranteed GPUs and can get them, each with the Jobs that must stop for that."""
         usable = [node for node in nodes if node.is_ready and not node.spec.get("unschedulable")]
-        running, found = [one for one in self.all if one.state != "waiting"], dict[Consumer, list[Consumer]]()
+        running = [consumer for consumer in self.all if consumer.state != "waiting"]
+        found: dict[Consumer, list[Consumer]] = {}
         room, left = _Room(self.gpu, usable, running, as_reserved=False), self.guarantees.copy()
         # A served pod is beyond the guarantee only if that was lowered.
-        for one in sorted(self.with_gpus("served", "guaranteed"), key=lambda one: one.without_room):
-            left[one.team] -= one.gpus
-            is_due = one.without_room and left[one.team] >= 0 and one.uid not in given_up
-            if is_due and (stopped := room.take(one, one.without_room)) is not None:
-                found[one] = stopped
+        for consumer in sorted(self.with_gpus("served", "guaranteed"), key=lambda consumer: consumer.without_room):
+            left[consumer.team] -= consumer.gpus
+            is_due = consumer.without_room and left[consumer.team] >= 0 and consumer.uid not in given_up
+            if is_due and (stopped := room.take(consumer, consumer.without_room)) is not None:
+                found[consumer] = stopped
         left -= _by_team(self.with_gpus("borrowed"))
         gone = {job for stopped in found.values() for job in stopped}
-        room = _Room(self.gpu, usable, [one for one in running if one not in gone], as_reserved=True)
+        room = _Room(self.gpu, usable, [consumer for consumer in running if consumer not in gone], as_reserved=True)
         for job in self.with_gpus("waiting"):
             is_due = job.gpus <= left[job.team] and job.uid not in given_up
             if is_due and (stopped := room.take(job, job.count)) is not None:
@@ -143,11 +146,11 @@ class Shares:
 
 
 def _by_team(consumers: Iterable[Consumer]) -> Counter[str]:
-    return Counter(one.team for one in consumers for _ in range(one.gpus))
+    return Counter(consumer.team for consumer in consumers for _ in range(consumer.gpus))
 
 
 def _covered(jobs: Iterable[Consumer], gpus: Mapping[str, int]) -> list[Consumer]:
-    """The Jobs that fit into their team's GPUs, taken in this order."""
+    """Returns the Jobs that fit into their team's GPUs, taken in this order."""
     left, found = Counter(gpus), []
     for job in jobs:
         if job.gpus <= left[job.team]:
@@ -163,11 +166,13 @@ class _Room:
         self._gpu, self._nodes, self._free = gpu, nodes, defaultdict[tuple[str, str], Decimal](Decimal)
         for node in nodes:
             self._free |= {(node.name, name): quantity(has) for name, has in node.status["allocatable"].items()}
-        self._places = {one: one.nodes(as_reserved=as_reserved) for one in running}
-        self._borrowers = [one for one in running if one.gpus and one.state == "borrowed"]
-        self._guaranteed = [one for one in running if one.state == "guaranteed" and not one.without_room]
-        for one in running:
-            self._add(one, self._places[one], -1)
+        self._places = {consumer: consumer.nodes(as_reserved=as_reserved) for consumer in running}
+        self._borrowers = [consumer for consumer in running if consumer.gpus and consumer.state == "borrowed"]
+        self._guaranteed = [
+            consumer for consumer in running if consumer.state == "guaranteed" and not consumer.without_room
+        ]
+        for consumer in running:
+            self._add(consumer, self._places[consumer], -1)
 
     def take(self, claimant: Consumer, count: int) -> list[Consumer] | None:
         """Reserves room for so many pods, and returns the borrowers that lose theirs. None if that would not help."""
@@ -191,7 +196,7 @@ class _Room:
         return None
 
     def _swaps(self, allowed: Iterable[str], count: int) -> Iterator[tuple[list[Consumer], list[Consumer]]]:
-        """The guaranteed Jobs and the borrowers: as they are, and then with the guarantees moved off some nodes.
+        """Yields the guaranteed Jobs and the borrowers: as they are, and then with the guarantees moved off some nodes.
 
         Otherwise a team could hold all nodes, with one guaranteed Job on each.
         """
@@ -207,15 +212,15 @@ class _Room:
             if _by_team(guaranteed) == kept:
                 yield guaranteed, [job for job in jobs if job not in guaranteed]
 
-    def _slots(self, one: Consumer, nodes: Iterable[str]) -> list[str]:
-        """A node's name for each pod that fits on it. Full nodes come first, as with Kueue."""
+    def _slots(self, consumer: Consumer, nodes: Iterable[str]) -> list[str]:
+        """Returns a node's name for each pod that fits on it. Full nodes come first, as with Kueue."""
         return [
             node
             for node in sorted(nodes, key=lambda node: self._free[node, self._gpu])
-            for _ in range(int(min(self._free[node, name] // amount for name, amount in one.size.items())))
+            for _ in range(int(min(self._free[node, name] // amount for name, amount in consumer.size.items())))
         ]
 
-    def _add(self, one: Consumer, nodes: Iterable[str], sign: int) -> None:
+    def _add(self, consumer: Consumer, nodes: Iterable[str], sign: int) -> None:
         for node in nodes:
-            for name, amount in one.size.items():
+            for name, amount in consumer.size.items():
                 self._free[node, name] += sign * amount

@@ -4,21 +4,20 @@ import base64
 import json
 from types import SimpleNamespace
 
-import placement
 import pytest
-import sidecar
-from kube import RequestError
 
 from mlops_infra.addons.ml.status import MlState
 from mlops_infra.addons.ml.view import state_text
 from mlops_infra.addons.queue.addon import _busy_queues
 from mlops_infra.addons.queue.jobs import QUEUES, jobs_in
 from mlops_infra.addons.queue.kueue import QUEUED_PODS, QUOTA, WORKLOADS, _other_resources
+from mlops_infra.addons.queue.programs import placement, sidecar, webhooks
 from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
 from mlops_infra.core import ABSENT, Facts, Unknown
 from mlops_infra.errors import UnreachableError
 from mlops_infra.kube.node import NODES
 from mlops_infra.kube.pod import PODS
+from mlops_infra.pod.web import RequestError
 from mlops_infra.ui.console import Style
 
 GPU, HOST = "nvidia.com/gpu", "kubernetes.io/hostname"
@@ -234,7 +233,7 @@ class Api:
 
 def reviewed(api, resource, one):
     asked = {"uid": "1", "namespace": "apps", "resource": {"resource": resource}, "object": {"metadata": {}} | one}
-    return sidecar.review(api, asked | {"userInfo": {"username": "ada:0123abcd"}}, {"grace": 0, "guarantees": {}})
+    return webhooks.review(api, asked | {"userInfo": {"username": "ada:0123abcd"}}, {"grace": 0, "guarantees": {}})
 
 
 def changes(*arguments):
@@ -297,7 +296,7 @@ def test_a_workload_waits_for_the_node_of_its_bound_claim():
         api.patched = []
         sidecar.follow_volumes(api, [one])
         assert bool(api.patched) == is_deleted
-    api.objects["persistentvolumes/v"] = RequestError("no answer")
+    api.objects["persistentvolumes/v"] = RequestError("", 0, "no answer")
     assert reviewed(api, "workloads", workload(asking({"cpu": "1"}, volumes=volumes)))["allowed"] is False
 
 
@@ -306,7 +305,7 @@ def test_a_workload_waits_for_the_node_of_its_bound_claim():
     [("7", {"ADDED", "MODIFIED"}, 0), ("7", {"DELETED"}, 1), ("7", {"ERROR"}, 1), ("", set(), 1)],
 )
 def test_kueue_retries_when_another_pod_has_ended_or_may_have(monkeypatch, since, events, retries):
-    monkeypatch.setattr(sidecar, "watch", lambda _: events)
+    monkeypatch.setattr(sidecar, "watch", lambda *_: events)
     api = Api()
     assert sidecar.retry_if_freed(api, "root", since) == "8"
     assert len(api.patched) == retries

@@ -4,8 +4,8 @@ import time
 from types import SimpleNamespace
 
 import pytest
-from pauses import pause_and_resume
 
+from mlops_infra.addons.queue.programs.pauses import pause_and_resume
 from mlops_infra.kube.guarantees import PAUSED_UNTIL
 from mlops_infra.kube.objects import Object
 

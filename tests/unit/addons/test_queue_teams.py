@@ -3,14 +3,12 @@
 import itertools
 import json
 
-import placement
 import pytest
-import teams
-import usage
-from kube import RequestError
 
+from mlops_infra.addons.queue.programs import placement, teams, usage
 from mlops_infra.kube.guarantees import Shares
 from mlops_infra.kube.objects import Object
+from mlops_infra.pod.web import RequestError
 
 GPU, CLOCK = "nvidia.com/gpu", itertools.count(10**6)
 GUARANTEES = {"vision": 2, "speech": 2}
@@ -158,7 +156,7 @@ def test_a_job_gets_its_person_and_a_short_grace():
 def test_gpu_seconds_outlast_a_restart_and_an_unknown_load_is_not_idle(clock, monkeypatch):
     def node_exporter(_, url, **__):
         if "//b:" in url:
-            raise RequestError("no answer")
+            raise RequestError(url, 0, "no answer")
         holders = (f'gpu_allocation_info{{gpu="0",uid="{uid}"}} 1' for uid in ("x", "y", "ended"))
         return "\n".join(('gpu_utilization_ratio{gpu="0"} 0.5', *holders)).encode()
 

@@ -1,7 +1,7 @@
 """Kueue for Jobs only: upstream's definitions, role and webhooks, and the rest of what its kustomization makes.
 
 Its release manifest is in no source that Go's checksum database covers, and has webhooks for all pods.
-Kueue's pod has a sidecar of ours, whose program is in templates/sidecar.
+Kueue's pod has a sidecar of ours, whose program is in programs/.
 """
 
 from __future__ import annotations
@@ -9,18 +9,16 @@ from __future__ import annotations
 import json
 import string
 from collections.abc import Iterator
-from pathlib import Path
 
 from mlops_infra.addons.gpu.host import resource_of
 from mlops_infra.core import ApiList, ApiObject
-from mlops_infra.kube import fit, guarantees, objects
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.addon.manifests import brief_documents, manifests, pinned_files
 from mlops_infra.phases.addon.objects import Manifest, metadata, never_deleted
 from mlops_infra.phases.addon.placement import LEASE_SECONDS, RENEW_SECONDS, on_masters
 from mlops_infra.phases.context import PhaseContext
-from mlops_infra.render.loader import plain_templates
+from mlops_infra.pod import shipping
 
 __all__ = [
     "GROUP",
@@ -45,6 +43,7 @@ QUOTA = {"cpu": "80k", "memory": "625Ti", "nvidia.com/gpu": "10k", "nvidia.com/g
 The proportions decide the fair shares: one GPU counts as 8 CPUs or 64 GiB. With a quota for `pods`, a Job that
 requests nothing crashes Kueue 0.17.8.
 """
+_SIDECAR = "mlops_infra.addons.queue.programs.sidecar"
 _METRICS_PORT = 9445
 _SERVICE = {"name": "kueue-webhook-service", "namespace": KUEUE.namespace}
 _CONVERTED = ("localqueues", "clusterqueues", "workloads", "cohorts", "multikueueclusters")
@@ -52,15 +51,14 @@ _CONVERTED = ("localqueues", "clusterqueues", "workloads", "cohorts", "multikueu
 
 
 def kueue_objects(cluster: Cluster, context: PhaseContext) -> tuple[Manifest, ...]:
-    modules = plain_templates("queue/sidecar", ".py") | {"kube": plain_templates("ml/keeper", ".py")["kube"]}
-    files = {f"{module}.py": text for module, text in modules.items()}
+    programs = shipping.Programs(_SIDECAR)
+    files = programs.files
     files["config.yaml"] = "".join(f"{key}: {json.dumps(value)}\n" for key, value in _settings(cluster).items())
     files["settings.json"] = json.dumps(_sidecar_settings(cluster), indent=1)
-    for module in (objects, fit, guarantees):
-        files[f"{module.__name__}.py"] = Path(str(module.__file__)).read_text("utf-8")
-    paths = [{"key": name, "path": name.replace(".", "/", name.count(".") - 1)} for name in files]
-    values = {"files": files, "paths": paths, "metrics_port": _METRICS_PORT}
-    *others, workload = manifests("queue/kueue", cluster, upstream=list(_upstream(cluster, context)), **values)
+    *others, workload = manifests(
+        "queue/kueue", cluster, upstream=list(_upstream(cluster, context)), files=files, metrics_port=_METRICS_PORT,
+        command=shipping.command(_SIDECAR), programs=programs.volume(KUEUE.name), programs_folder=shipping.FOLDER,
+    )  # fmt: skip
     on_masters(cluster, workload)
     return *others, workload
 
@@ -94,9 +92,9 @@ def _teams(cluster: Cluster) -> Manifest:
 
 def _upstream(cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
     files = dict.fromkeys(item.name for item in pinned_files("kueue"))
-    for one in (document for name in files for document in brief_documents(context, name, cluster.versions.kueue)):
-        if one["kind"] == "CustomResourceDefinition":
-            spec = one["spec"]
+    for manifest in (document for name in files for document in brief_documents(context, name, cluster.versions.kueue)):
+        if manifest["kind"] == "CustomResourceDefinition":
+            spec = manifest["spec"]
             spec["versions"] = [v for v in spec["versions"] if v["name"] == VERSION]
             if spec["names"]["plural"] in _CONVERTED:
                 hook = {
@@ -105,23 +103,23 @@ def _upstream(cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
                 }
                 spec["conversion"] = {"strategy": "Webhook", "webhook": hook}
             # Workloads have finalizers, so without Kueue their definition could not be deleted.
-            yield never_deleted(one)
-        elif one["kind"] == "ClusterRole":
+            yield never_deleted(manifest)
+        elif manifest["kind"] == "ClusterRole":
             volumes = {
                 "apiGroups": [""],
                 "resources": ["persistentvolumeclaims", "persistentvolumes"],
                 "verbs": ["get"],
             }
-            yield one | {"metadata": metadata(KUEUE.name), "rules": [*one["rules"], volumes]}
+            yield manifest | {"metadata": metadata(KUEUE.name), "rules": [*manifest["rules"], volumes]}
         else:
-            hooks = [h for h in one["webhooks"] if h["rules"][0]["apiGroups"] in (["batch"], [GROUP])]
+            hooks = [h for h in manifest["webhooks"] if h["rules"][0]["apiGroups"] in (["batch"], [GROUP])]
             for hook in hooks:
                 hook["clientConfig"]["service"] |= _SERVICE
                 if hook["rules"][0]["apiGroups"] == ["batch"]:
                     hook["namespaceSelector"] = _teams(cluster)
-            if one["kind"] == "MutatingWebhookConfiguration":
+            if manifest["kind"] == "MutatingWebhookConfiguration":
                 hooks += manifests("queue/sidecar-webhooks", cluster, teams=_teams(cluster))
-            yield one | {"metadata": metadata(f"kueue-{one['metadata']['name']}"), "webhooks": hooks}
+            yield manifest | {"metadata": metadata(f"kueue-{manifest['metadata']['name']}"), "webhooks": hooks}
 
 
 def _other_resources() -> list[str]:

@@ -5,21 +5,22 @@ import logging
 import time
 from itertools import islice
 
-from kube import Api, Object
-from placement import KUEUE
-
+from mlops_infra.addons.queue.programs.placement import KUEUE
 from mlops_infra.kube.fit import used_on_nodes
 from mlops_infra.kube.guarantees import Consumer, Shares, person_of
-from mlops_infra.kube.objects import Object as View
+from mlops_infra.kube.objects import Object
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import Json
 
 CONFIG_MAPS = "/api/v1/namespaces/kueue-system/configmaps"
 _JOB = "kueue.x-k8s.io/job-uid"
-_PATIENCE, _PAUSE = 180, 1800
-"""Seconds. Who has not started by then lacks something else, such as a volume, and stops nobody for a while."""
+_START_TIMEOUT, _PAUSE = 180, 1800
+"""Who has not started within the first number of seconds lacks something else, such as a volume. It then stops nobody
+until the second has passed."""
 log = logging.getLogger("sidecar")
 
 
-def publish(api: Api, name: str, stored: Object | None, content: Object) -> None:
+def publish(api: Api, name: str, stored: Json | None, content: Json) -> None:
     """Replaces the ConfigMap `stored`. That fails if another replica has changed it meanwhile."""
     data = {"json": json.dumps(content, default=str, separators=(",", ":"), sort_keys=True)}
     if stored is None:
@@ -29,48 +30,57 @@ def publish(api: Api, name: str, stored: Object | None, content: Object) -> None
 
 
 class Teams:
-    def __init__(self, settings: Object) -> None:
+    def __init__(self, settings: Json) -> None:
         self.settings = settings
         self.claims: dict[str, float] = {}
         """When room was first made for each Job or pod that still waits for it."""
 
-    def watch(self, api: Api, workloads: list[View], pods: list[View]) -> None:
+    def watch(self, api: Api, workloads: list[Object], pods: list[Object]) -> None:
         shares = Shares(self.settings["gpu"], self.settings["guarantees"], workloads, pods)
         due = self.reclaim(api, shares) if shares.guarantees else []
         running = shares.with_gpus("served", "guaranteed", "borrowed")
         # A ConfigMap holds 1 MiB.
         listed = (*running, *islice(shares.next_in_line(self.settings["weights"]), 1000))
         queue = [
-            {"team": one.team, "person": person_of(one.template), "gpus": one.gpus, "state": one.state}
-            | {"job": one.source.labels.get(_JOB, "")}
-            for one in listed
+            {
+                "team": consumer.team,
+                "person": person_of(consumer.template),
+                "gpus": consumer.gpus,
+                "state": consumer.state,
+            }
+            | {"job": consumer.source.labels.get(_JOB, "")}
+            for consumer in listed
         ]
-        board = {"guarantees": shares.guarantees, "queue": queue, "used": used_on_nodes(pods)}
-        board["due"] = [one.source.labels.get(_JOB, "") for one in due]
+        board: Json = {"guarantees": shares.guarantees, "queue": queue, "used": used_on_nodes(pods)}
+        board["due"] = [consumer.source.labels.get(_JOB, "") for consumer in due]
         publish(api, "mlops-queue", api.get(f"{CONFIG_MAPS}/mlops-queue"), board)
 
     def reclaim(self, api: Api, shares: Shares) -> list[Consumer]:
         """Returns those for whom room is made."""
-        now, waiting = time.monotonic(), {one.uid for one in shares.all if one.state == "waiting" or one.without_room}
-        given_up = {uid: at for uid, at in self.claims.items() if uid in waiting and _PATIENCE < now - at < _PAUSE}
-        found = shares.reclaims(map(View, api.items("/api/v1/nodes")), given_up)
+        now = time.monotonic()
+        waiting = {consumer.uid for consumer in shares.all if consumer.state == "waiting" or consumer.without_room}
+        given_up = {uid: at for uid, at in self.claims.items() if uid in waiting and _START_TIMEOUT < now - at < _PAUSE}
+        found = shares.reclaims(map(Object, api.items("/api/v1/nodes")), given_up)
         # First, or Kueue would give the freed GPUs to the next borrower.
         self.set_quotas(api, shares, may_borrow=not found)
         for claimant, jobs in found.items():
             for job in jobs:
                 preempt(api, job, claimant)
-        recent = {uid: at for uid, at in self.claims.items() if now - at <= _PATIENCE}
-        self.claims = given_up | {one.uid: recent.get(one.uid, now) for one in found}
+        recent = {uid: at for uid, at in self.claims.items() if now - at <= _START_TIMEOUT}
+        self.claims = given_up | {claimant.uid: recent.get(claimant.uid, now) for claimant in found}
         return list(found)
 
     def set_quotas(self, api: Api, shares: Shares, *, may_borrow: bool) -> None:
-        """Each namespace has a Cohort of its own, whose quota `up` leaves alone."""
-        present = {one["metadata"]["name"]: one["spec"] for one in api.items(f"{KUEUE}/cohorts")}
+        """Sets the GPUs in the Cohort of each namespace, whose quota `up` leaves alone."""
+        present = {cohort["metadata"]["name"]: cohort["spec"] for cohort in api.items(f"{KUEUE}/cohorts")}
         for team in self.settings["weights"]:
             quota = {"name": shares.gpu, "nominalQuota": str(shares.for_jobs()[team])}
-            flavor = {"name": "mlops-infra", "resources": [quota if may_borrow else quota | {"borrowingLimit": "0"}]}
+            if not may_borrow:
+                quota["borrowingLimit"] = "0"
+            flavor = {"name": "mlops-infra", "resources": [quota]}
             groups = [{"coveredResources": [shares.gpu], "flavors": [flavor]}]
-            if (name := f"team-{team}") in present and present[name].get("resourceGroups") != groups:
+            name = f"team-{team}"
+            if name in present and present[name].get("resourceGroups") != groups:
                 api.patch(f"{KUEUE}/cohorts/{name}", {"spec": {"resourceGroups": groups}})
 
 
@@ -81,7 +91,7 @@ def preempt(api: Api, job: Consumer, claimant: Consumer) -> None:
     evicted["lastTransitionTime"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
     changes = {
         "metadata": {"resourceVersion": workload.metadata["resourceVersion"]},
-        "status": {"conditions": list((workload.conditions | {"Evicted": evicted}).values())},
+        "status": {"conditions": list({**workload.conditions, "Evicted": evicted}.values())},
     }
     api.patch(f"{KUEUE}/namespaces/{workload.namespace}/workloads/{workload.name}/status", changes)
     log.warning("%s: %s", workload.full_name, message)

@@ -3,19 +3,19 @@
 import logging
 import time
 
-from kube import Api
-from placement import KUEUE
-
+from mlops_infra.addons.queue.programs.placement import KUEUE
 from mlops_infra.kube.guarantees import PAUSED_UNTIL
-from mlops_infra.kube.objects import Object as View
+from mlops_infra.kube.objects import Object
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import Json
 
 _ASKS = "mlops/pause"
 _SECONDS = 300
 log = logging.getLogger("sidecar")
 
 
-def pause_and_resume(api: Api, workloads: list[View], pods: list[View]) -> None:
-    """Kueue suspends the Job of an inactive Workload, and gives its GPUs to others."""
+def pause_and_resume(api: Api, workloads: list[Object], pods: list[Object]) -> None:
+    """Deactivates and reactivates Workloads. Kueue suspends the Job of an inactive one, and gives its GPUs away."""
     asking = {
         owner["uid"]
         for pod in pods
@@ -25,6 +25,7 @@ def pause_and_resume(api: Api, workloads: list[View], pods: list[View]) -> None:
     for workload in workloads:
         until = workload.metadata.get("annotations", {}).get(PAUSED_UNTIL)
         is_asked = workload.labels.get("kueue.x-k8s.io/job-uid") in asking
+        changes: Json
         if until and time.time() > int(until):
             changes = {"metadata": {"annotations": {PAUSED_UNTIL: None}}, "spec": {"active": True}}
         elif is_asked and workload.spec.get("active", True):

@@ -8,11 +8,11 @@ import re
 from collections.abc import Iterator
 from urllib.parse import quote
 
-from kube import Api, Object
-
 from mlops_infra.kube.fit import requests_of, reserved_nodes
 from mlops_infra.kube.guarantees import PERSON
-from mlops_infra.kube.objects import Object as View
+from mlops_infra.kube.objects import Object
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import Json
 
 KUEUE = "/apis/kueue.x-k8s.io/v1beta2"
 GATE = "kueue.x-k8s.io/topology"
@@ -23,8 +23,8 @@ _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
 
 
-def unpin(api: Api, namespace: str, pod: Object) -> list[Object]:
-    """The JSON patch that makes a new pod prefer the nodes that are reserved for its Job, instead of requiring one."""
+def unpin(api: Api, namespace: str, pod: Json) -> list[Json]:
+    """Returns the JSON patch that makes a new pod prefer the nodes reserved for its Job, instead of requiring one."""
     spec, notes = pod["spec"], pod["metadata"].get("annotations", {})
     gates = spec.get("schedulingGates", [])
     # A Job that asks Kueue for a topology itself has another annotation, and is pinned.
@@ -32,7 +32,7 @@ def unpin(api: Api, namespace: str, pod: Object) -> list[Object]:
         return []
     name = quote(notes["kueue.x-k8s.io/workload"], safe="")
     workload = api.get(f"{KUEUE}/namespaces/{namespace}/workloads/{name}")
-    nodes = [node for _, node in sorted(reserved_nodes(View(workload or {})))]
+    nodes = [node for _, node in sorted(reserved_nodes(Object(workload or {})))]
     affinity = spec.get("affinity", {})
     # Kueue fills all nodes but one. The second term has kube-scheduler do the same, so that both see the same room.
     for group in filter(None, (nodes, nodes[1:])):
@@ -45,8 +45,8 @@ def unpin(api: Api, namespace: str, pod: Object) -> list[Object]:
     ]
 
 
-def request_limits(_: Api, __: str, job: Object) -> list[Object]:
-    """The JSON patch that has a new Job request each resource for which it has only a limit, as its pods will.
+def request_limits(_: Api, __: str, job: Json) -> list[Json]:
+    """Returns the JSON patch that has a new Job request each resource for which it has only a limit, as its pods will.
 
     After a restart Kueue counts only the requests of running Jobs, and would give their GPUs out again.
     """
@@ -59,16 +59,16 @@ def request_limits(_: Api, __: str, job: Object) -> list[Object]:
     return patch
 
 
-def prepare_job(job: Object, user: str, settings: Object) -> list[Object]:
-    """The JSON patch that notes who has created a Job with GPUs, and lets it return borrowed ones in time."""
+def prepare_job(job: Json, user: str, settings: Json) -> list[Json]:
+    """Returns the JSON patch that notes who has created a Job with GPUs, and lets it return borrowed ones in time."""
     template = job["spec"]["template"]
-    if not any(name.startswith("nvidia.com/") for name in requests_of(View(template))):
+    if not any(name.startswith("nvidia.com/") for name in requests_of(Object(template))):
         return []
-    about, granted = template.get("metadata") or {}, re.fullmatch(r"([^:]+):[0-9a-f]{8}", user)
-    notes = about.get("annotations", {})
+    metadata, granted = template.get("metadata") or {}, re.fullmatch(r"([^:]+):[0-9a-f]{8}", user)
+    notes = metadata.get("annotations", {})
     # A CronJob and a restore create Jobs for somebody else.
     person = granted[1] if granted else notes.get(PERSON) or user.rpartition(":")[2]
-    patch = [_set("/spec/template/metadata", about | {"annotations": notes | {PERSON: person}})]
+    patch = [_set("/spec/template/metadata", metadata | {"annotations": notes | {PERSON: person}})]
     if (grace := settings["grace"]) and template["spec"].get("terminationGracePeriodSeconds", 0) > grace:
         patch.append(_set("/spec/template/spec/terminationGracePeriodSeconds", grace))
     if job["metadata"].get("namespace") in settings["guarantees"]:
@@ -77,9 +77,11 @@ def prepare_job(job: Object, user: str, settings: Object) -> list[Object]:
     return patch
 
 
-def complete(api: Api, namespace: str, workload: Object) -> list[Object]:
-    """The JSON patch that adds to the new pod sets of a Workload what Kueue needs to find room: the nodes that their
-    volumes allow, and a request if they have none. The Job and its pods are not changed."""
+def complete(api: Api, namespace: str, workload: Json) -> list[Json]:
+    """Returns the JSON patch that adds to the new pod sets of a Workload what Kueue needs to find room.
+
+    That is the nodes that their volumes allow, and a request if they have none. The Job and its pods are not changed.
+    """
     patch = []
     for index, pods in enumerate(workload["spec"]["podSets"]):
         spec = pods["template"]["spec"]
@@ -94,7 +96,7 @@ def complete(api: Api, namespace: str, workload: Object) -> list[Object]:
             ]
         if affinity:
             patch.append(_set(f"/spec/podSets/{index}/template/spec/affinity", affinity))
-        sizes = (one.get("resources", {}).get("requests", {}) for one in spec["containers"])
+        sizes = (container.get("resources", {}).get("requests", {}) for container in spec["containers"])
         if all(size.get(name, "0") == "0" for size in sizes for name in ("cpu", "memory")):
             # Kueue looks for nodes only if a request has a quota, and crashes at its start over a running Job that has
             # no request at all. It does not compare the overhead with the Job.
@@ -103,7 +105,7 @@ def complete(api: Api, namespace: str, workload: Object) -> list[Object]:
     return patch
 
 
-def has_moved(api: Api, workload: Object) -> bool:
+def has_moved(api: Api, workload: Json) -> bool:
     """Whether a volume of a Workload is on other nodes than when `complete` saw it."""
     for spec in (pods["template"]["spec"] for pods in workload["spec"]["podSets"]):
         required = spec.get("affinity", {}).get("nodeAffinity", {}).get(_REQUIRED, {}).get("nodeSelectorTerms", [{}])
@@ -113,21 +115,22 @@ def has_moved(api: Api, workload: Object) -> bool:
     return False
 
 
-def _includes(term: Object, other: Object) -> bool:
+def _includes(term: Json, other: Json) -> bool:
     return all(rule in term.get(key, ()) for key, rules in other.items() for rule in rules)
 
 
-def _node_terms(api: Api, namespace: str, spec: Object) -> Iterator[list[Object]]:
-    """The node selector terms of a pod's `nodeName`, and of each of its bound volumes."""
+def _node_terms(api: Api, namespace: str, spec: Json) -> Iterator[list[Json]]:
+    """Yields the node selector terms of a pod's `nodeName`, and of each of its bound volumes."""
     if name := spec.get("nodeName"):
         yield [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}]
     for source in filter(None, (volume.get("persistentVolumeClaim") for volume in spec.get("volumes", ()))):
         claim = api.get(f"/api/v1/namespaces/{namespace}/persistentvolumeclaims/{quote(source['claimName'], safe='')}")
-        name = claim and claim["spec"].get("volumeName")
-        volume = api.get(f"/api/v1/persistentvolumes/{name}") if name else None
+        if not claim or not claim["spec"].get("volumeName"):
+            continue
+        volume = api.get(f"/api/v1/persistentvolumes/{claim['spec']['volumeName']}")
         if volume and "nodeAffinity" in volume["spec"]:
             yield volume["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"]
 
 
-def _set(path: str, value: object) -> Object:
+def _set(path: str, value: object) -> Json:
     return {"op": "add", "path": path, "value": value}

@@ -1,0 +1,144 @@
+"""Kueue's sidecar: serves the webhooks, and tells Kueue of freed room, moved volumes and failed indexes.
+
+Beside the replica that leads, it also runs teams.py, usage.py and pauses.py.
+
+The arguments are the port, the directory of Kueue's certificate, and the name of the root Cohort.
+"""
+
+import itertools
+import json
+import logging
+import signal
+import socket
+import sys
+import threading
+import time
+from pathlib import Path
+
+from mlops_infra.addons.queue.programs.pauses import pause_and_resume
+from mlops_infra.addons.queue.programs.placement import KUEUE, has_moved
+from mlops_infra.addons.queue.programs.teams import Teams
+from mlops_infra.addons.queue.programs.usage import Usage
+from mlops_infra.addons.queue.programs.webhooks import WebhookServer
+from mlops_infra.kube.objects import Object
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.metrics import MetricsHandler, MetricsServer, as_text
+from mlops_infra.pod.web import Json, RequestError
+
+SETTINGS = Path("/etc/kueue/settings.json")
+_PODS = "/api/v1/pods?fieldSelector=status.phase!=Succeeded,status.phase!=Failed"
+_OTHER_PODS = f"{_PODS}&labelSelector=%21kueue.x-k8s.io/podset"
+"""The pods outside the queue that hold room. A watch reports one that ends as deleted."""
+_WATCH_SECONDS = 4
+_ROUNDS_PER_LIST = 5
+"""Finished Workloads are listed too, so the list can be long."""
+log = logging.getLogger("sidecar")
+
+
+def retry_if_freed(api: Api, cohort: str, since: str) -> str:
+    """Has Kueue consider the waiting Jobs again if a pod outside the queue has ended after the resource version
+    `since`, or if that is unknown. Returns the version for the next call.
+
+    Kueue 0.17 does not do so itself. Retrying at intervals would starve the end of a long queue, because each retry
+    begins at its head.
+    """
+    # Read first, so that the calls overlap: the second retry comes when Kueue has certainly seen the pod end.
+    now = api.call("GET", f"{_OTHER_PODS}&limit=1")["metadata"]["resourceVersion"]
+    if not since or watch(api, since) & {"DELETED", "ERROR"}:
+        # Any change of a Cohort's spec causes a retry, and the weight of a root Cohort has no other effect.
+        weight = {"weight": str(int(time.time()) % 10**6 + 1)}
+        api.patch(f"{KUEUE}/cohorts/{cohort}", {"spec": {"fairSharing": weight}})
+    return str(now)
+
+
+def follow_volumes(api: Api, workloads: list[Json]) -> None:
+    """Deletes the Workload of each waiting Job whose volume has moved. Kueue creates a new one."""
+    for workload in workloads:
+        meta, status = workload["metadata"], workload.get("status", {})
+        has_ended = any(condition["type"] == "Finished" for condition in status.get("conditions", ()))
+        waits = "admission" not in status and not has_ended and workload["spec"].get("active", True)
+        if waits and meta.get("ownerReferences") and has_moved(api, workload):
+            unchanged = {"preconditions": {"resourceVersion": meta["resourceVersion"]}}
+            api.delete(f"{KUEUE}/namespaces/{meta['namespace']}/workloads/{meta['name']}", unchanged)
+
+
+def mark_started(api: Api, workloads: list[Json]) -> None:
+    """Ends the start timeout of the Jobs in which an index has failed for good.
+
+    Kueue waits until a pod of each index is ready or has succeeded. It would stop the healthy ones for that.
+    """
+    for workload in workloads:
+        meta, conditions = workload["metadata"], workload.get("status", {}).get("conditions", [])
+        holds = {condition["type"] for condition in conditions if condition["status"] == "True"}
+        starting = [
+            condition
+            for condition in conditions
+            if (condition["type"], condition["reason"]) == ("PodsReady", "WaitForStart")
+        ]
+        if not starting or "Admitted" not in holds or "Finished" in holds:
+            continue
+        inside = f"namespaces/{meta['namespace']}"
+        jobs = (api.get(f"/apis/batch/v1/{inside}/jobs/{owner['name']}") for owner in meta.get("ownerReferences", ()))
+        if any(job and job["status"].get("failedIndexes") for job in jobs):
+            starting[0]["reason"] = "WaitForRecovery"
+            changes = {"metadata": {"resourceVersion": meta["resourceVersion"]}, "status": {"conditions": conditions}}
+            api.patch(f"{KUEUE}/{inside}/workloads/{meta['name']}/status", changes)
+
+
+def watch(api: Api, since: str) -> set[str]:
+    """Returns the types of the events of the pods outside the queue, from this version to a few seconds from now."""
+    path = f"{_OTHER_PODS}&watch=true&resourceVersion={since}&timeoutSeconds={_WATCH_SECONDS}"
+    return {change["type"] for change in api.changes(path, timeout=15)}
+
+
+def watch_gpus(api: Api, teams: Teams, usage: Usage) -> None:
+    while True:
+        start = time.thread_time()
+        try:
+            lease = api.get("/apis/coordination.k8s.io/v1/namespaces/kueue-system/leases/kueue.x-k8s.io")
+            if lease and lease["spec"].get("holderIdentity", "").startswith(f"{socket.gethostname()}_"):
+                # The pods first: one whose Workload is not listed counts as outside the queue.
+                pods = [Object(pod) for pod in api.call("GET", _PODS)["items"]]
+                workloads = [Object(workload) for workload in api.items(f"{KUEUE}/workloads")]
+                teams.watch(api, workloads, pods)
+                usage.watch(api, pods)
+                pause_and_resume(api, workloads, pods)
+        except RequestError as error:
+            log.warning("%s", error)
+        except Exception:  # One odd object must not take the webhooks down.
+            log.exception("the GPUs were not checked")
+        # Long lists are read less often.
+        time.sleep(min(max(_WATCH_SECONDS, 20 * (time.thread_time() - start)), 10))
+
+
+class _Metrics(MetricsHandler):
+    timeout = 30
+    logs_errors = True
+
+
+def main(port: str, certificates: str, cohort: str) -> None:
+    logging.basicConfig(format="%(asctime)s %(message)s")
+    # Process 1 ignores signals that it does not handle.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    api, settings = Api(), json.loads(SETTINGS.read_text("utf-8"))
+    usage = Usage(settings)
+    MetricsServer(settings["metrics_port"], lambda _: as_text(usage.totals), _Metrics).serve_in_background()
+    webhooks = WebhookServer(int(port), Path(certificates), api, settings)
+    threading.Thread(target=webhooks.serve_forever, daemon=True).start()
+    threading.Thread(target=watch_gpus, args=(api, Teams(settings), usage), daemon=True).start()
+    since = ""
+    for turn in itertools.count():
+        try:
+            since = retry_if_freed(api, cohort, since)
+            if turn % _ROUNDS_PER_LIST == 0:
+                workloads = api.items(f"{KUEUE}/workloads")
+                mark_started(api, workloads)
+                follow_volumes(api, workloads)
+        except RequestError as error:
+            log.warning("%s", error)
+            since = ""
+            time.sleep(_WATCH_SECONDS)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
