@@ -1,32 +1,12 @@
-"""The modules of MLflow's pods that need no MLflow, and an object store in memory for them."""
+"""An object store in memory for the modules of MLflow's pods."""
 
 import hashlib
-import importlib
 import io
-import sys
-from contextlib import contextmanager
 from datetime import UTC, datetime
-from types import SimpleNamespace
 
 from botocore.exceptions import ClientError
 
-from mlops_infra.addons.ml.tracking import server_programs
-
 RUN = f"1/{'a' * 32}/artifacts"
-
-
-@contextmanager
-def imported(folder, *names):
-    """Imports these modules from a folder that has the files of the ConfigMap."""
-    for name, text in server_programs().items():
-        (folder / name).write_text(text)
-    sys.path.insert(0, str(folder))
-    try:
-        yield SimpleNamespace(**{name: importlib.import_module(name) for name in ("bucket", *names)})
-    finally:
-        sys.path.remove(str(folder))
-        for name in server_programs():
-            sys.modules.pop(name.removesuffix(".py"), None)
 
 
 class MemoryS3:

@@ -17,6 +17,8 @@ from instances import free_instance
 from platform_lab import MAIN, PlatformLab, wait_for
 from ruamel.yaml import YAML
 
+from mlops_infra.pod import shipping
+
 EXAMPLES = Path(__file__).parents[2] / "examples"
 CLUSTER = Path(__file__).with_name("ml_cluster.yaml")
 HOSTS = YAML(typ="safe").load(CLUSTER)["hosts"]
@@ -98,8 +100,9 @@ def prometheus_login(lab):
 
 def keeper(lab, program):
     """Evaluates Python in the keeper's pod, where `store` is a client of Garage's admin API. Returns the value."""
-    start = "import sys; sys.path.append('/etc/keeper'); import garage, json, kube; "
-    start += "store = garage.working(kube.Api(), json.load(open('/etc/keeper/settings.json'))['store']); "
+    start = f"import json, sys; sys.path[0] = {shipping.FOLDER!r}; from mlops_infra.pod.api import Api; "
+    start += "from mlops_infra.addons.ml.programs.keeper import garage; "
+    start += "store = garage.working(Api(), json.load(open('/etc/keeper/settings.json'))['store']); "
     code = shlex.quote(f"{start}print(json.dumps({program}))")
     return json.loads(lab.kubectl(f"-n mlops-ml exec -q deployment/keeper -- python3 -c {code}"))
 

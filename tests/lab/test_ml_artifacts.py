@@ -154,7 +154,9 @@ def test_collect_deletes_only_what_nothing_refers_to(lab, operator):
         return [status == 200 for status, _ in operator("answers", *(f"GET {FILES}/{path}" for path in paths))]
 
     def as_if_all_were_old(*words):
-        later = "import runpy, unused; unused.SPARED_SECONDS = 0; runpy.run_module('admin', run_name='__main__')"
+        package = "mlops_infra.addons.ml.programs.server"
+        later = f"import runpy; from {package} import unused; unused.SPARED_SECONDS = 0; "
+        later += f"runpy.run_module('{package}.admin', run_name='__main__')"
         return lab.kubectl(
             shlex.join(["-n", "mlops-ml", "exec", "deployment/mlflow", "--", "python", "-c", later, *words])
         )

@@ -6,10 +6,11 @@ from contextlib import suppress
 from copy import deepcopy
 from itertools import count
 
-import nodes
-import postgres
 import pytest
-from kube import Api, RequestError
+
+from mlops_infra.addons.ml.programs.keeper import nodes, postgres
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import RequestError
 
 SPACE = "cnpg_keeper_space_written 6\n"
 FULL = (
@@ -54,9 +55,9 @@ class Site(Api):
     def ask(self, what):
         self.asked.add(what)
         if self.fails(what):
-            raise RequestError(f"{what}: timed out")
+            raise RequestError(what, 0, "timed out")
 
-    def call(self, method, path, body=None, content_type=""):
+    def call(self, method, path, body=None):
         what = path.partition("?")[0].split("/namespaces/")[1].partition("/")[2]
         if method != "GET":
             return self.write(method, what, body)

@@ -8,24 +8,20 @@ import pytest
 from botocore.exceptions import ClientError
 
 from ml_cluster import cluster
-from mlflow_programs import MemoryS3, imported
+from mlflow_programs import MemoryS3
 from mlops_infra.addons.ml import collect
 from mlops_infra.addons.ml.collect_view import collected_shape, collected_text, garbage_text
+from mlops_infra.addons.ml.programs.server.bucket import Bucket
+from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.client.serving_objects import ENDPOINT
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.release import PREVIOUS, STORED
-from mlops_infra.pod.snapshot import Snapshot
+from mlops_infra.pod.snapshot import FormatError, Snapshot
 
 NOW, FOLDER = 10**6, "workspaces/vision/1"
 A, B, C = (letter * 64 for letter in "abc")
 PLAIN = SimpleNamespace(warn=str, strong=str)
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with imported(tmp_path_factory.mktemp("mlflow"), "unused") as modules:
-        yield modules
 
 
 @pytest.fixture
@@ -39,22 +35,22 @@ def s3():
 
 
 @pytest.fixture
-def bucket(server, s3):
-    return server.bucket.Bucket("s3://mlflow/top", lambda: s3)
+def bucket(s3):
+    return Bucket("s3://mlflow/top", lambda: s3)
 
 
 @pytest.fixture
-def unused(server, bucket):
+def unused(bucket):
     def names(*tags):
-        found = server.unused.unused_code(bucket, FOLDER, {"1": tags}.get, NOW)
+        found = unused_code(bucket, FOLDER, {"1": tags}.get, NOW)
         return [item.path.removeprefix(f"{FOLDER}/code/") for item in found]
 
     return names
 
 
-def test_all_experiments_of_all_workspaces_are_found(server, s3, bucket):
+def test_all_experiments_of_all_workspaces_are_found(s3, bucket):
     s3.objects |= dict.fromkeys(("top/7/code/a", "top/skills/code/a", "8/code/a"), b"")
-    assert list(server.unused.experiment_folders(bucket)) == ["7", FOLDER]
+    assert list(experiment_folders(bucket)) == ["7", FOLDER]
 
 
 def test_code_stays_while_a_run_refers_to_it(unused):
@@ -68,20 +64,20 @@ def test_young_objects_stay_and_so_do_the_old_packs_of_a_young_list(unused, s3):
     assert unused() == ["bc.json.gz", "earlier/code.tar.gz"]
 
 
-def test_a_list_that_cannot_be_read_stops_its_experiment(server, unused, s3):
+def test_a_list_that_cannot_be_read_stops_its_experiment(unused, s3):
     s3.objects[key := f"top/{FOLDER}/code/ab.json.gz"] = b"damaged"
-    with pytest.raises(server.unused.FormatError, match=r"code/ab\.json\.gz: the list is damaged"):
+    with pytest.raises(FormatError, match=r"code/ab\.json\.gz: the list is damaged"):
         unused("1/code/ab.json.gz")
     s3.failing.add(key)
     with pytest.raises(ClientError):
         unused("1/code/ab.json.gz")
 
 
-def test_only_old_archives_of_no_endpoint_go(server, s3, bucket):
+def test_only_old_archives_of_no_endpoint_go(s3, bucket):
     names = ("served.tar.gz", "young.tar.gz", "unused.tar.gz", "notes.txt", "other/a.tar.gz")
     s3.objects |= {f"top/{FOLDER}/versions/{name}": b"" for name in names}
     s3.times[f"top/{FOLDER}/versions/young.tar.gz"] = NOW
-    found = server.unused.unused_versions(bucket, FOLDER, ["1/versions/served.tar.gz"], NOW)
+    found = unused_versions(bucket, FOLDER, ["1/versions/served.tar.gz"], NOW)
     assert [item.path for item in found] == [f"{FOLDER}/versions/unused.tar.gz"]
 
 

@@ -15,18 +15,14 @@ from contextlib import contextmanager, suppress
 from itertools import count
 
 import boto3
-import buckets
-import dump
-import garage
-import logins
 import pytest
 import urllib3
 from botocore.config import Config
 from botocore.exceptions import ClientError
-from kube import RequestError
 
 from mlops_infra.addons.ml.copier import copy_script
 from mlops_infra.addons.ml.garage import _settings
+from mlops_infra.addons.ml.programs.keeper import buckets, dump, garage, garage_watch, logins
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.ml.site_stores import login_findings
 from mlops_infra.builds.prebuilt import prebuilt
@@ -40,6 +36,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
 from mlops_infra.pod.snapshot import Snapshot, list_name, packs_name
+from mlops_infra.pod.web import RequestError
 from mlops_infra.render import render
 
 pytestmark = pytest.mark.tools
@@ -108,7 +105,7 @@ class Store:
     def watch(self):
         self.memory.pop("next", None)
         self.memory.get("garage", {}).pop("quiet", None)
-        garage.watch(self, self.settings, self.memory)
+        garage_watch.watch(self, self.settings, self.memory)
 
     def is_whole(self):
         self.watch()
@@ -178,7 +175,7 @@ def test_an_idle_store_costs_one_request_until_an_instance_is_gone(store, monkey
     def requests_of_a_round():
         asked.clear()
         store.memory.pop("next", None)
-        garage.watch(store, store.settings, store.memory)
+        garage_watch.watch(store, store.settings, store.memory)
         return len(asked)
 
     # Other tests change the free space of the disk.
@@ -190,8 +187,8 @@ def test_an_idle_store_costs_one_request_until_an_instance_is_gone(store, monkey
 def test_the_new_store_of_a_migration_is_arranged_before_it_gets_keys(store, monkeypatch):
     arranged, arrange, pods_of = [], garage.arrange, garage.pods_of
     monkeypatch.setattr(garage, "pods_of", lambda api, name: pods_of(api, name) if name == "garage" else [])
-    monkeypatch.setattr(garage, "arrange", lambda *words: arranged.append(words[1]) or arrange(*words))
-    garage.watch(store, store.settings | {"garage": {"garage": 3, "new": 3}}, {})
+    monkeypatch.setattr(garage_watch, "arrange", lambda *words: arranged.append(words[1]) or arrange(*words))
+    garage_watch.watch(store, store.settings | {"garage": {"garage": 3, "new": 3}}, {})
     assert arranged == ["garage", "new"]
 
 

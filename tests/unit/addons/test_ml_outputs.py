@@ -6,23 +6,21 @@ import hashlib
 import pytest
 from botocore.exceptions import ClientError
 
-from mlflow_programs import RUN, MemoryS3, imported
+from mlflow_programs import RUN, MemoryS3
+from mlops_infra.addons.ml.programs.server import outputs_tree, outputs_view
+from mlops_infra.addons.ml.programs.server.bucket import Bucket
+from mlops_infra.pod.shipping import Programs
 from mlops_infra.pod.snapshot import FILE, FOLDER, LINK, Entry, Piece, Snapshot, Stored
 from mlops_infra.pod.tracking import own_name, stored_name
+from shipped import mounted
 
 EMPTY = Entry(FILE, 0o644, 0)
 
 
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with imported(tmp_path_factory.mktemp("mlflow"), "outputs_view", "outputs_tree") as modules:
-        yield modules
-
-
 class Run:
-    def __init__(self, server):
-        self.s3, self.module = MemoryS3(), server.outputs_view
-        self.view = self.module.View(server.bucket.Bucket("s3://mlflow", lambda: self.s3))
+    def __init__(self):
+        self.s3 = MemoryS3()
+        self.view = outputs_view.View(Bucket("s3://mlflow", lambda: self.s3))
 
     def save(self, name, files, artifacts=RUN):
         """Each file is a list of pieces, and each piece lies in a pack of its own, behind another byte."""
@@ -38,20 +36,21 @@ class Run:
         ).to_bytes()
 
     def listed(self, path, real=None, artifacts=RUN):
-        return self.view.additions(self.module.place_of(f"{artifacts}/{path}"), real or {})
+        return self.view.additions(outputs_view.place_of(f"{artifacts}/{path}"), real or {})
 
     def read(self, path, wanted=None):
-        place = self.module.place_of(f"{RUN}/{path}")
-        content = self.module.Content(place, self.view.find(place))
+        place = outputs_view.place_of(f"{RUN}/{path}")
+        content = outputs_view.Content(place, self.view.find(place))
         return b"".join(self.view.chunks(content, wanted or range(content.size)))
 
 
 @pytest.fixture
-def run(server):
-    return Run(server)
+def run(tmp_path, monkeypatch):
+    monkeypatch.setattr(outputs_view, "_PROGRAMS", mounted(Programs(outputs_tree.__name__), tmp_path))
+    return Run()
 
 
-def paths_of(server, *files, **links):
+def paths_of(*files, **links):
     """All files of a tree with these files and links. In the name of a link `_` stands for a slash."""
     entries = {name.replace("_", "/"): Entry(LINK, 0o777, 0, target=target) for name, target in links.items()}
     entries |= {name.rstrip("/"): EMPTY._replace(kind=FOLDER if name.endswith("/") else FILE) for name in files}
@@ -60,12 +59,12 @@ def paths_of(server, *files, **links):
         for name, node in folder.items():
             yield from (f"{name}/{path}" for path in walk(node)) if isinstance(node, dict) else [name]
 
-    return set(walk(server.outputs_tree.tree_of({path: Stored(0, entry) for path, entry in entries.items()})))
+    return set(walk(outputs_tree.tree_of({path: Stored(0, entry) for path, entry in entries.items()})))
 
 
 @pytest.mark.parametrize("path", [None, "", "1", "1/code/x", f"{RUN}/logs", f"{RUN}/outputs2", f"{RUN}/a/outputs"])
-def test_other_paths_are_no_business_of_the_view(server, path):
-    assert server.outputs_view.place_of(path) is None
+def test_other_paths_are_no_business_of_the_view(path):
+    assert outputs_view.place_of(path) is None
 
 
 def test_the_last_generation_of_each_rank_is_shown(run):
@@ -121,12 +120,12 @@ def test_a_short_pack_is_an_error(run):
         ("bytes=10-", range(0)),
     ],
 )
-def test_ranges(server, header, expected):
-    assert server.outputs_view.asked_range(header, 10) == expected
+def test_ranges(header, expected):
+    assert outputs_view.asked_range(header, 10) == expected
 
 
 def test_lists_are_read_once_and_forgotten_when_the_cache_is_full(run, monkeypatch):
-    monkeypatch.setattr(run.module, "_CACHE_SIZE", run.module._LEAST_WEIGHT)
+    monkeypatch.setattr(outputs_view, "_CACHE_SIZE", outputs_view._LEAST_WEIGHT)
     other = f"workspaces/vision/{RUN}"
     run.save("0-0", {"a": []})
     run.save("0-0", {"b": []}, other)
@@ -147,24 +146,24 @@ def test_lists_are_read_once_and_forgotten_when_the_cache_is_full(run, monkeypat
 )
 def test_a_bad_list_is_an_error_of_its_folder_only(run, content, reason):
     run.s3.objects |= {f"{RUN}/snapshots/0-0.json.gz": content(), f"{RUN}/outputs/real": b""}
-    with pytest.raises(run.module.UnreadableError, match=reason):
+    with pytest.raises(outputs_view.UnreadableError, match=reason):
         run.listed("outputs")
     assert run.listed("", {"snapshots": None}) == {"outputs": None}
     assert run.listed("outputs/real") == {} and len(run.s3.reads) == 1
 
 
-def test_names_are_escaped_as_the_client_expects(server):
+def test_names_are_escaped_as_the_client_expects():
     name = "".join(map(chr, range(1, 127))) + "ü"
-    assert server.outputs_tree.escaped(name) == stored_name(name) and own_name(stored_name(name)) == name
-    assert server.outputs_tree.escaped("\x7f\udcff\ud800") == "~7F~FF?"
+    assert outputs_tree.escaped(name) == stored_name(name) and own_name(stored_name(name)) == name
+    assert outputs_tree.escaped("\x7f\udcff\ud800") == "~7F~FF?"
 
 
-def test_links_read_as_their_targets(server):
-    found = paths_of(server, "run/7/w", last="run/7", best="last/w", run_again="../last/../7/./w")
+def test_links_read_as_their_targets():
+    found = paths_of("run/7/w", last="run/7", best="last/w", run_again="../last/../7/./w")
     assert found == {"run/7/w", "last/w", "best", "run/again"}
 
 
-def test_other_links_are_not_shown(server):
+def test_other_links_are_not_shown():
     links = {
         "absolute": "/d/f",
         "out": "../d/f",
@@ -174,11 +173,11 @@ def test_other_links_are_not_shown(server):
         "d_here": ".",
         "in": "d/f/x",
     }
-    assert paths_of(server, "d/f", **links) == {"d/f"}
-    assert paths_of(server, "a/f", "b/g", a_b="../b", b_a="../a") == {"a/f", "b/g", "a/b/g"}
+    assert paths_of("d/f", **links) == {"d/f"}
+    assert paths_of("a/f", "b/g", a_b="../b", b_a="../a") == {"a/f", "b/g", "a/b/g"}
 
 
-def test_links_that_multiply_the_paths_are_not_shown(server, monkeypatch):
-    monkeypatch.setattr(server.outputs_tree, "_MOST_PATHS", 1000)
+def test_links_that_multiply_the_paths_are_not_shown(monkeypatch):
+    monkeypatch.setattr(outputs_tree, "_MOST_PATHS", 1000)
     links = {f"{level}_{name}": f"../{level + 1}" for level in range(40) for name in "ab"}
-    assert paths_of(server, "40/f", **links) == {"40/f"}
+    assert paths_of("40/f", **links) == {"40/f"}

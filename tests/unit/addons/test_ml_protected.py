@@ -3,18 +3,14 @@
 import pytest
 from botocore.exceptions import ClientError
 
-from mlflow_programs import RUN, MemoryS3, imported
+from mlflow_programs import RUN, MemoryS3
+from mlops_infra.addons.ml.programs.server.bucket import Bucket
+from mlops_infra.addons.ml.programs.server.protected import Protection
 
 OWN, TAGGED = f"1/{'b' * 32}/artifacts", f"1/{'c' * 32}/artifacts"
 ALWAYS = ["1/code", "1/code/a/code.tar.gz", "1/versions/a.tar.gz", f"{OWN}/mlops.json", f"{OWN}/mlops.json/a"]
 ALWAYS += [f"{OWN}/snapshots/0-1.json.gz", f"{OWN}/snapshots/packs-0/{'0' * 64}"]
 USUAL = ["snapshots/epoch-1.pt", "outputs", "outputs/a", "logs/pod/0", "requirements.lock"]
-
-
-@pytest.fixture(scope="module")
-def server(tmp_path_factory):
-    with imported(tmp_path_factory.mktemp("mlflow"), "protected") as modules:
-        yield modules
 
 
 @pytest.fixture
@@ -25,10 +21,10 @@ def s3():
 
 
 @pytest.fixture
-def protection(server, s3):
+def protection(s3):
     """That of somebody who is an operator only in the team `vision`."""
-    bucket = server.bucket.Bucket("s3://mlflow", lambda: s3)
-    return server.protected.Protection(bucket, lambda workspace: workspace == "vision", lambda run: run in TAGGED)
+    bucket = Bucket("s3://mlflow", lambda: s3)
+    return Protection(bucket, lambda workspace: workspace == "vision", lambda run: run in TAGGED)
 
 
 @pytest.mark.parametrize("path", [*ALWAYS, *(f"{run}/{name}" for run in (RUN, TAGGED) for name in USUAL)])

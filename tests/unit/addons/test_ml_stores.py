@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from types import SimpleNamespace
 
-import dump
 import pytest
 
 from ml_cluster import cluster
 from mlops_infra.addons.ml import drill, migrate, restore, stores, view
 from mlops_infra.addons.ml.addon import ADDON as ML
+from mlops_infra.addons.ml.programs.keeper import dump
 from mlops_infra.addons.ml.shared import ROOT
 from mlops_infra.addons.ml.status import MlState
 from mlops_infra.addons.ml.streaming import STREAMING_SCRIPT

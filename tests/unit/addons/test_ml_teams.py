@@ -4,7 +4,6 @@ import json
 from datetime import timedelta
 from types import SimpleNamespace
 
-import logins
 import pytest
 
 from ml_cluster import S3, cluster
@@ -13,6 +12,7 @@ from mlops_infra.addons.ml import stores
 from mlops_infra.addons.ml.former_team import DeleteTeamData
 from mlops_infra.addons.ml.guards import refusals
 from mlops_infra.addons.ml.login import Login, serving_login
+from mlops_infra.addons.ml.programs.keeper import logins
 from mlops_infra.addons.ml.shared import ROOT, Stores
 from mlops_infra.app.access.grant import new_grant
 from mlops_infra.core import Facts, Secret

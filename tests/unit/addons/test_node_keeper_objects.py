@@ -4,13 +4,13 @@ import base64
 import json
 from types import SimpleNamespace
 
-import logins
 import pytest
 
 from ml_cluster import cluster
 from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.addons.ml.login import Login, node_keeper_login, serving_login
 from mlops_infra.addons.ml.logins import grant_of, keys_of_seaweedfs
+from mlops_infra.addons.ml.programs.keeper import logins
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.addons.ml.tool import LOGIN_LABEL
 from mlops_infra.addons.workbench.addon import ADDON as WORKBENCH

@@ -69,7 +69,7 @@ class Collect(PlatformChange[Garbage, Collected]):
 
 
 def _ask(admin: StoreAdmin, command: str) -> Garbage:
-    """Runs a command of templates/admin.py with the archives that endpoints need now."""
+    """Runs a command of programs/server/admin.py with the archives that endpoints need now."""
     objects = admin.items("deployments,jobs,pods", "--all-namespaces", "-l", _ENDPOINT)
     # Annotations name them, some within JSON: the earlier template of a Deployment, and the plan of a release.
     served = sorted(set(_ARCHIVE.findall(json.dumps(objects))))

@@ -41,7 +41,7 @@ _KEEPER_QUERIES = {
         ],
     },
 }
-"""Metrics for templates/keeper/postgres.py."""
+"""Metrics for programs/keeper/postgres.py."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,9 +43,13 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
     def plan(self, platform: Platform) -> TeamData:
         self._check(platform)
         ml, register = platform.cluster.ml, read_register(platform)
-        grants = tuple(one for one in register.grants if one.team == self.team)
-        parts = ("namespace", "volumes", "caches", *["bucket"] * ml.has_object_store, *["workspace"] * ml.tracking)
-        return TeamData(self.team, parts, Revocation(grants, register.at, register.addons))
+        grants = tuple(grant for grant in register.grants if grant.team == self.team)
+        parts = ["namespace", "volumes", "caches"]
+        if ml.has_object_store:
+            parts.append("bucket")
+        if ml.tracking:
+            parts.append("workspace")
+        return TeamData(self.team, tuple(parts), Revocation(grants, register.at, register.addons))
 
     def apply(self, platform: Platform, person: Person, planned: TeamData) -> TeamDataDeleted:
         team = self.team

@@ -1,4 +1,4 @@
-"""The keeper: a small pod that looks after the ML services between two runs. Its program is in templates/keeper."""
+"""The keeper: a small pod that looks after the ML services between two runs. Its program is in programs/keeper."""
 
 from __future__ import annotations
 
@@ -12,20 +12,25 @@ from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.placement import on_masters
-from mlops_infra.render import plain_templates
+from mlops_infra.pod import shipping
 
 __all__ = ["KEEPER", "keeper_objects"]
 
 KEEPER = ApiObject("apps/v1", "Deployment", "keeper", NAMESPACE)
 _PORT = 9100
+_PROGRAM = "mlops_infra.addons.ml.programs.keeper.main"
 
 
 def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
-    files = {f"{module}.py": text for module, text in plain_templates("ml/keeper", ".py").items()}
+    programs = shipping.Programs(_PROGRAM)
+    files = programs.files | {"main.py": shipping.entry(_PROGRAM)}
     files["settings.json"] = json.dumps(_settings(stores), indent=1)
     secrets = _secrets(stores)
     mark = stores.derived("config", files, secrets)[:16]
-    *others, workload = manifests("ml/keeper", stores.cluster, files=files, secrets=secrets, mark=mark, port=_PORT)
+    *others, workload = manifests(
+        "ml/keeper", stores.cluster, files=files, secrets=secrets, mark=mark, port=_PORT,
+        command=shipping.command(_PROGRAM), programs=programs.volume(KEEPER.name), programs_folder=shipping.FOLDER,
+    )  # fmt: skip
     on_masters(stores.cluster, workload, replicas=1)
     return *others, workload
 

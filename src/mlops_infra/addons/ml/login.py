@@ -63,7 +63,7 @@ class Login(NamedTuple):
 
 
 def user_name(person: str, team: str, id_: str) -> str:
-    """templates/workspaces.py reads the team from it, so a member is confined from the moment that it exists."""
+    """programs/server/workspaces.py reads the team from it, so a member is confined as soon as it exists."""
     return "+".join(filter(None, (person, team, id_)))
 
 

@@ -13,7 +13,7 @@ from mlops_infra.model.sections.ml import Ml
 __all__ = ["Space", "check_room", "parse_space", "space_of"]
 
 _RESERVE, _MARGIN = 0.2, 2 * 2**30
-"""What the keeper's quotas leave free on a disk (templates/keeper/garage.py)."""
+"""What the keeper's quotas leave free on a disk (programs/keeper/garage.py)."""
 
 
 @dataclass(frozen=True, slots=True)

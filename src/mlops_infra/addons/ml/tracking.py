@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from importlib import resources
-
 from mlops_infra.addons.ingress.names import web_url
 from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores
 from mlops_infra.core import ApiObject
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
-from mlops_infra.render import plain_templates
+from mlops_infra.pod import shipping
 
-__all__ = ["MLFLOW", "server_programs", "tracking_objects"]
+__all__ = ["MLFLOW", "tracking_objects"]
 
 MLFLOW = ApiObject("apps/v1", "Deployment", "mlflow", NAMESPACE)
 _DATABASE = "postgresql+psycopg2://?connect_timeout=3&tcp_user_timeout=5000&keepalives_idle=5&keepalives_interval=2"
@@ -25,17 +23,18 @@ grant_default_workspace_access = true
 auth_cache_ttl_seconds = 5
 """
 """Without its cache every request would look its user up in the database."""
-
-
-def server_programs() -> dict[str, str]:
-    """The modules in MLflow's pods, by file name. They read snapshots with the code that writes them."""
-    files = {f"{module}.py": text for module, text in plain_templates("ml", ".py").items()}
-    return files | {"snapshot.py": resources.files("mlops_infra").joinpath("pod/snapshot.py").read_text("utf-8")}
+_PACKAGE = "mlops_infra.addons.ml.programs.server"
+_SERVER = f"{_PACKAGE}.serve"
+_ENTRIES = ("admin", "outputs_tree")
+"""The modules that have a file in /etc/mlflow. Every release of mlops-infra runs the first one there, and a server of
+release 0.3 runs the second one until its pod is replaced."""
 
 
 def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, name = stores.cluster, MLFLOW.name
-    files = {"auth.ini": _LOGINS, **server_programs()}
+    programs = shipping.Programs(_SERVER)
+    entries = {f"{module}.py": shipping.entry(f"{_PACKAGE}.{module}") for module in _ENTRIES}
+    files = {"auth.ini": _LOGINS, **entries, **programs.files}
     secrets = {
         "MLFLOW_AUTH_ADMIN_PASSWORD": stores.context.secrets[ADMIN].reveal(),
         "MLFLOW_FLASK_SERVER_SECRET_KEY": stores.derived("sessions"),
@@ -45,5 +44,8 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     # A name does not match a header with a port.
     hosts = ",".join(f"{host},{host}:*" for host in (*names, "localhost"))
     values = {"url": url, "hosts": hosts, "database": _DATABASE, "place": stores.place("mlflow")}
-    objects = manifests("ml/mlflow", cluster, files=files, secrets=secrets, **values)
+    objects = manifests(
+        "ml/mlflow", cluster, files=files, secrets=secrets, **values,
+        command=shipping.command(_SERVER), programs=programs.volume(name), programs_folder=shipping.FOLDER,
+    )  # fmt: skip
     return stores.served(name, objects, "database", "s3-mlflow", settings=(files, secrets))

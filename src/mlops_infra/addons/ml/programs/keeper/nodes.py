@@ -7,14 +7,16 @@ import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from kube import Api, Object, RequestError, is_ready, path_of
+from mlops_infra.addons.ml.programs.keeper.objects import is_ready, path_of
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import Json, RequestError
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 OVERDUE = 3 / 8
 """The part of its duration after which a lease counts as not renewed. A kubelet renews it after a quarter."""
 
 
-def watch(api: Api, _: Object, memory: Object) -> None:
+def watch(api: Api, _: Json, memory: Json) -> None:
     is_alive = heartbeats(api, memory)
     if all(is_alive.values()):
         return
@@ -26,12 +28,13 @@ def watch(api: Api, _: Object, memory: Object) -> None:
     if not any(is_alive.get(node) for node in reached):
         return
     for pod in pods:
-        if is_alive.get(node := pod["spec"]["nodeName"]) is False and node not in reached:
+        node = pod["spec"]["nodeName"]
+        if is_alive.get(node) is False and node not in reached:
             mark_not_ready(api, pod)
 
 
-def heartbeats(api: Api, memory: Object) -> dict[str, bool]:
-    """By node, whether its kubelet renews its lease. Only the keeper's clock is used, because the nodes' may differ."""
+def heartbeats(api: Api, memory: Json) -> dict[str, bool]:
+    """Returns for each node whether its kubelet renews its lease, by the keeper's clock: the nodes' may differ."""
     # Time in which the API did not answer is no evidence.
     before, renewed, is_alive = memory.pop("renewed", {}), {}, {}
     for lease in api.items(LEASES):
@@ -43,16 +46,18 @@ def heartbeats(api: Api, memory: Object) -> dict[str, bool]:
     return is_alive
 
 
-def port_of(pod: Object) -> int | None:
-    """The port of the pod's readiness probe, on which a ready pod is known to listen."""
+def port_of(pod: Json) -> int | None:
+    """Returns the port of the pod's readiness probe, on which a ready pod is known to listen."""
     for container in pod["spec"]["containers"]:
         probe = container.get("readinessProbe", {})
         if port := (probe.get("httpGet") or probe.get("tcpSocket") or {}).get("port"):
-            return {one.get("name"): one["containerPort"] for one in container.get("ports", ())}.get(port, port)
+            numbers = {declared.get("name"): declared["containerPort"] for declared in container.get("ports", ())}
+            number: int = numbers.get(port, port)
+            return number
     return None
 
 
-def accepts(pod: Object) -> bool:
+def accepts(pod: Json) -> bool:
     try:
         socket.create_connection((pod["status"]["podIP"], port_of(pod)), timeout=1.5).close()
     except OSError:
@@ -60,11 +65,13 @@ def accepts(pod: Object) -> bool:
     return True
 
 
-def mark_not_ready(api: Api, pod: Object) -> None:
+def mark_not_ready(api: Api, pod: Json) -> None:
     name, node = pod["metadata"]["name"], pod["spec"]["nodeName"]
     change = {"status": "False", "reason": "NodeSilent", "message": f"{node} and its pods do not answer"}
     change["lastTransitionTime"] = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
-    conditions = [one | change if one["type"] == "Ready" else one for one in pod["status"]["conditions"]]
+    conditions = [
+        condition | change if condition["type"] == "Ready" else condition for condition in pod["status"]["conditions"]
+    ]
     unchanged = {"resourceVersion": pod["metadata"]["resourceVersion"]}
     try:
         api.patch(path_of(f"pods/{name}/status"), {"metadata": unchanged, "status": {"conditions": conditions}})

@@ -6,8 +6,8 @@ import re
 from collections.abc import Callable
 from typing import NamedTuple
 
-from bucket import Bucket
-from snapshot import SNAPSHOTS
+from mlops_infra.addons.ml.programs.server.bucket import Bucket
+from mlops_infra.pod.snapshot import SNAPSHOTS
 
 _RECIPE = "mlops.json"
 _ALWAYS = re.compile(
@@ -28,7 +28,7 @@ class Location(NamedTuple):
 
 
 def location_of(path: str) -> Location:
-    """Some stores take `a//b`, `a/./b` and `a\\b` for `a/b`."""
+    """Returns the plain spelling of a path. Some stores take `a//b`, `a/./b` and `a\\b` for `a/b`."""
     plain = posixpath.normpath("/" + path.replace("\\", "/").lstrip("/"))[1:]
     if found := re.fullmatch(r"workspaces/([^/]+)/?(.*)", plain, re.DOTALL):
         return Location(found[1], f"workspaces/{found[1]}/", found[2])
@@ -36,20 +36,24 @@ def location_of(path: str) -> Location:
 
 
 class Protection:
-    """`is_operator`: whether the request's login is one in this workspace. `is_tagged`: whether `mlops` has tagged
-    the run with this id, which it does before it stores the recipe."""
+    """Decides which changes of artifacts are refused.
+
+    `is_operator` says whether the request's login is one in a workspace. `is_tagged` says whether `mlops` has tagged
+    the run with an id, which it does before it stores the recipe.
+    """
 
     def __init__(self, bucket: Bucket, is_operator: Callable[[str], bool], is_tagged: Callable[[str], bool]) -> None:
         self.bucket, self.is_operator, self.is_tagged = bucket, is_operator, is_tagged
 
     def refuses_writing(self, path: str) -> bool:
         place = location_of(path)
-        if not (_ALWAYS.fullmatch(place.rest) or _IN_RUNS.fullmatch(place.rest)) or self.is_operator(place.workspace):
+        has_our_name = _ALWAYS.fullmatch(place.rest) or _IN_RUNS.fullmatch(place.rest)
+        if not has_our_name or self.is_operator(place.workspace):
             return False
         return _is_protected(place, self._is_of_mlops)
 
     def refuses_deleting(self, path: str) -> bool:
-        """A deletion takes all that is below its path."""
+        """Whether the path or anything below it is protected: a deletion takes all of that."""
         if self.is_operator(location_of(path).workspace):
             return False
         is_of_mlops = functools.cache(self._is_of_mlops)

@@ -10,15 +10,16 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from inspect import signature
 
-from bucket import Bucket
 from mlflow.exceptions import MlflowException
 from mlflow.protos.databricks_pb2 import PERMISSION_DENIED
 from mlflow.server import auth, handlers
 from mlflow.store.artifact.s3_artifact_repo import S3ArtifactRepository
-from protected import Protection
 from starlette.datastructures import MutableHeaders
 from starlette.types import ASGIApp, Receive, Scope, Send
-from workspaces import login_in
+
+from mlops_infra.addons.ml.programs.server.bucket import Bucket
+from mlops_infra.addons.ml.programs.server.protected import Protection
+from mlops_infra.addons.ml.programs.server.workspaces import login_in
 
 ROLE = "mlops-infra-operator"
 _SECONDS = 5
@@ -65,7 +66,7 @@ def protect(bucket: Bucket) -> None:
 def _key_of(
     self: S3ArtifactRepository, key: str = "", artifact_path: str | None = None, local_file: str = "", **_: object
 ) -> str:
-    """The key that a method of MLflow makes of these arguments."""
+    """Returns the key that a method of MLflow makes of these arguments."""
     _, folder = self.parse_s3_compliant_uri(self.artifact_uri)
     return key or posixpath.join(folder, artifact_path or "", posixpath.basename(local_file))
 
@@ -74,7 +75,9 @@ def _is_operator(workspace: str) -> bool:
     name, _, password = _LOGIN.get().decode(errors="replace").partition(":")
     # MLflow has just checked a login, but it knows other kinds than this header.
     user = auth._authenticate_cached(name, password) if name else None
-    return user is not None and (user.is_admin or _has_role(user.id, workspace, time.monotonic() // _SECONDS))
+    if user is None:
+        return False
+    return user.is_admin or _has_role(user.id, workspace, time.monotonic() // _SECONDS)
 
 
 @functools.lru_cache(256)

@@ -13,22 +13,31 @@ from dataclasses import dataclass
 from itertools import chain
 
 from botocore.exceptions import BotoCoreError, ClientError
-from bucket import Bucket
 from mlflow.entities import FileInfo
 from mlflow.exceptions import MlflowException
 from mlflow.protos.databricks_pb2 import BAD_REQUEST, RESOURCE_DOES_NOT_EXIST, TEMPORARILY_UNAVAILABLE
 from mlflow.server import handlers
 from mlflow.store.artifact.s3_artifact_repo import S3ArtifactRepository
 from mlflow.utils.mime_type_utils import _guess_mime_type
-from outputs_view import BusyError, Content, Place, UnreadableError, View, asked_range, place_of
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.responses import JSONResponse, Response, StreamingResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from mlops_infra.addons.ml.programs.server.bucket import Bucket
+from mlops_infra.addons.ml.programs.server.outputs_view import (
+    BusyError,
+    Content,
+    Place,
+    UnreadableError,
+    View,
+    asked_range,
+    place_of,
+)
+
 
 @dataclass
 class Download:
-    """The file of the view that MLflow lets a request read. `by_url`: it asks for a URL only to learn that."""
+    """The file of the view that MLflow lets a request read. With `by_url` it asks for a URL only to learn that."""
 
     by_url: bool
     content: Content | None = None
@@ -37,7 +46,7 @@ class Download:
 _DOWNLOAD: ContextVar[Download | None] = ContextVar("download", default=None)
 
 
-class Artifacts(S3ArtifactRepository):
+class Artifacts(S3ArtifactRepository):  # type: ignore[misc]  # MLflow is not installed beside mypy
     """MLflow's folder with the view. A real object wins a clash."""
 
     def __init__(self, destination: str) -> None:
@@ -46,15 +55,15 @@ class Artifacts(S3ArtifactRepository):
         self.view = View(self.bucket)
 
     def list_artifacts(self, path: str | None = None) -> list[FileInfo]:
-        real = super().list_artifacts(path)
-        if not (place := place_of(path)):
+        real: list[FileInfo] = super().list_artifacts(path)
+        if not path or not (place := place_of(path)):
             return real
         with _explained(place):
             more = self.view.additions(place, {posixpath.basename(info.path): info.file_size for info in real})
         shown = (FileInfo(posixpath.join(path, name), size is None, size) for name, size in more.items())
         return sorted((*real, *shown), key=lambda info: info.path)
 
-    def download_artifacts(self, artifact_path: str, dst_path: str | None = None) -> str:
+    def download_artifacts(self, artifact_path: str, dst_path: str | None = None) -> object:
         self._divert(artifact_path, is_for_url=False)
         return super().download_artifacts(artifact_path, dst_path)
 
@@ -79,8 +88,9 @@ class Artifacts(S3ArtifactRepository):
 
 def show(destination: str) -> Bucket:
     """Gives MLflow the view, and returns the folder that it reads."""
-    handlers._artifact_repo = Artifacts(destination)
-    return handlers._artifact_repo.bucket
+    artifacts = Artifacts(destination)
+    handlers._artifact_repo = artifacts
+    return artifacts.bucket
 
 
 @contextmanager
@@ -105,14 +115,15 @@ def served(mlflow: ASGIApp) -> ASGIApp:
 
         with noting(by_url=False) as download:
             await mlflow(scope, receive, send_or_keep)
-        if replaced:
-            await (await answer(download.content, scope, replaced[0]))(scope, receive, send)
+        if replaced and download.content:
+            response = await answer(download.content, scope, replaced[0])
+            await response(scope, receive, send)
 
     return app
 
 
 async def answer(content: Content, scope: Scope, start: Message) -> Response:
-    """The file instead of MLflow's answer, which began with `start`."""
+    """Returns the file instead of MLflow's answer, which began with `start`."""
     asked, size, name = Headers(scope=scope), content.size, content.place.names[-1]
     headers = MutableHeaders(raw=start["headers"])  # with MLflow's protections for browsers
     del headers["Content-Length"], headers["Content-Type"]

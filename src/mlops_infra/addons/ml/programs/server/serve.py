@@ -1,4 +1,4 @@
-"""MLflow's server in one process: `python -m serve PORT DESTINATION`, where DESTINATION is the place of artifacts.
+"""Runs MLflow's server in one process. The arguments are the port and the place of artifacts.
 
 `mlflow server` loads all of MLflow only to start uvicorn, and then stays in memory beside it.
 """
@@ -18,17 +18,20 @@ def serve(port: str, destination: str) -> None:
         _MLFLOW_SERVER_SERVE_ARTIFACTS="true",
         _MLFLOW_SGI_NAME="uvicorn",
     )
-    import admin
-    import downloads
-    import operators
-    import outputs
-    import places
-    import transfers
-    import uploads
     import uvicorn
-    import workspaces
     from mlflow import server
     from mlflow.server.auth import sqlalchemy_store as users
+
+    from mlops_infra.addons.ml.programs.server import (
+        admin,
+        downloads,
+        operators,
+        outputs,
+        places,
+        transfers,
+        uploads,
+        workspaces,
+    )
 
     # A child has MLflow loaded already, and its exit releases the lock in the database.
     preparation = multiprocessing.get_context("fork").Process(target=admin.prepare)

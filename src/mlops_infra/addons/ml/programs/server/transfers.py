@@ -4,8 +4,9 @@ from pathlib import Path
 from typing import Any
 
 from mlflow.store.artifact.s3_artifact_repo import S3ArtifactRepository
-from snapshot import PACK_SIZE
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from mlops_infra.pod.snapshot import PACK_SIZE
 
 _GATHERED = 2**21
 
@@ -32,7 +33,7 @@ def gathered(mlflow: ASGIApp) -> ASGIApp:
 
 
 def store_packs_whole() -> None:
-    """boto3 would start threads for each file, and send a pack in four requests."""
+    """Sends a pack in one request. boto3 would start threads for each file, and send a pack in four."""
     upload = S3ArtifactRepository._upload_file
 
     def upload_at_once(self: S3ArtifactRepository, s3_client: Any, local_file: str, bucket: str, key: str) -> None:

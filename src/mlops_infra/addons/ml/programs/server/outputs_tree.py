@@ -9,8 +9,10 @@ import resource
 import sys
 from collections.abc import Iterator, Mapping
 from itertools import islice
+from typing import cast
 
-from snapshot import FILE, FOLDER, FormatError, Snapshot, Stored, packs_name, shown
+from mlops_infra.pod.snapshot import FILE, FOLDER, FormatError, Snapshot, Stored, packs_name, shown
+from mlops_infra.pod.tracking import stored_name
 
 File = tuple[tuple[str, int, int], ...]
 """The ranges with a file's content: the path of a pack below `snapshots`, the start, and the size."""
@@ -23,24 +25,24 @@ _MEMORY, _CPU_SECONDS = 2**29, 20
 _MOST_LINKS = 40
 """How many links one path may lead through, as in Linux."""
 _MOST_PATHS = 10**6
-_ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\\x7f", *range(1, 32))}
-"""What MLflow refuses or decodes. `mlops pull` turns these back."""
-_ESCAPES |= {0xDC00 + byte: f"~{byte:02X}" for byte in range(128, 256)}  # The bytes of a name that is not UTF-8.
+_MORE_ESCAPES = {0x7F: "~7F"} | {0xDC00 + byte: f"~{byte:02X}" for byte in range(128, 256)}
+"""DEL, and the bytes of a name that is not UTF-8."""
 
 
 def escaped(name: str) -> str:
-    return name.translate(_ESCAPES).encode(errors="replace").decode()
+    """Returns a name that MLflow neither refuses nor decodes."""
+    return stored_name(name).translate(_MORE_ESCAPES).encode(errors="replace").decode()
 
 
 def tree_of(entries: Mapping[str, Stored]) -> Folder:
-    """The top folder. It has no loops, so that a client which walks it comes to an end."""
+    """Returns the top folder. It has no loops, so that a client which walks it comes to an end."""
     top: Folder = {}
     links: dict[tuple[str, ...], str] = {}
     for path, (rank, entry) in sorted(entries.items()):
         *parents, name = names = escaped(path).split("/")
         folder = top
         for parent in parents:
-            folder = folder.setdefault(parent, {})
+            folder = cast("Folder", folder.setdefault(parent, {}))
         if entry.kind == FOLDER:
             folder.setdefault(name, {})
         elif entry.kind == FILE:
@@ -55,7 +57,7 @@ def tree_of(entries: Mapping[str, Stored]) -> Folder:
 
 
 def _add_links(top: Folder, links: Mapping[tuple[str, ...], str]) -> None:
-    resolved = [(_target(top, links, path[:-1]), path[-1], _target(top, links, path)) for path in links]
+    resolved = [(cast("Folder", _target(top, links, path[:-1])), path[-1], _target(top, links, path)) for path in links]
     to_folders = []
     for folder, name, target in resolved:
         if isinstance(target, tuple):
@@ -70,11 +72,13 @@ def _add_links(top: Folder, links: Mapping[tuple[str, ...], str]) -> None:
 
 
 def _target(top: Folder, links: Mapping[tuple[str, ...], str], path: tuple[str, ...]) -> Folder | File | None:
-    """What a path leads to; None if that is outside, missing, or behind a loop."""
-    names, nodes, rest, followed = [], [top], list(reversed(path)), 0
+    """Returns what a path leads to, or None if that is outside, missing, or behind a loop."""
+    names: list[str] = []
+    nodes: list[Folder | File] = [top]
+    rest, followed = list(reversed(path)), 0
     while rest:
-        name = rest.pop()
-        if not isinstance(nodes[-1], dict) or (name == ".." and not names):
+        name, folder = rest.pop(), nodes[-1]
+        if not isinstance(folder, dict) or (name == ".." and not names):
             return None
         if name == "..":
             del names[-1], nodes[-1]
@@ -83,9 +87,9 @@ def _target(top: Folder, links: Mapping[tuple[str, ...], str], path: tuple[str, 
             if followed > _MOST_LINKS or not target or target.startswith("/"):
                 return None
             rest += reversed(target.split("/"))
-        elif name in nodes[-1]:
+        elif name in folder:
             names.append(name)
-            nodes.append(nodes[-1][name])
+            nodes.append(folder[name])
         elif name not in ("", "."):
             return None
     return nodes[-1]

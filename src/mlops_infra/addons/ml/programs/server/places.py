@@ -21,18 +21,21 @@ PROMPTS = ("dummy-source", "prompt-template")
 def is_in_workspace(path: str) -> bool:
     """Whether the request may open this part of MLflow's folder. Where MLflow opens all of it, it checks each path."""
     first, second, *_ = *(part for part in path.split("/") if part not in ("", ".")), "", ""
-    return not first or (second if first == "workspaces" else "default") == (get_request_workspace() or "default")
+    if not first:
+        return True
+    owner = second if first == "workspaces" else "default"
+    return owner == (get_request_workspace() or "default")
 
 
 def confine(destination: str) -> None:
-    """Refuses new foreign locations, and opens none that the database already has. `destination`: MLflow's folder."""
+    """Refuses new locations outside `destination`, MLflow's folder, and opens none that the database already has."""
     # MLflow itself checks that such a source lies in the run or the model that the version names.
     sources = "|".join((*(f"{scheme}:/" for scheme in INDIRECT), *(f"{name}$" for name in PROMPTS)))
     os.environ["MLFLOW_CREATE_MODEL_VERSION_SOURCE_VALIDATION_REGEX"] = f"^({sources})"
     store, folder = handlers._get_tracking_store(), destination.rstrip("/") + "/"
     create, repository = store.create_experiment, repositories.get_artifact_repository
 
-    def create_in_own_folder(name: str, artifact_location: str | None = None, tags: list | None = None) -> str:
+    def create_in_own_folder(name: str, artifact_location: str | None = None, tags: object = None) -> object:
         # Also a location in MLflow's folder is refused: it may be that of somebody else's experiment.
         if artifact_location:
             raise MlflowException("This server chooses the artifact location: leave it empty.", PERMISSION_DENIED)

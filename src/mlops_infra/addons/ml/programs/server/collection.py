@@ -13,9 +13,10 @@ from urllib.parse import urlsplit
 import boto3
 import sqlalchemy
 from botocore.exceptions import BotoCoreError, ClientError
-from bucket import Bucket, Object
-from snapshot import FormatError
-from unused import experiment_folders, unused_code, unused_versions
+
+from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
+from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
+from mlops_infra.pod.snapshot import FormatError
 
 _MEMORY = 2**30
 """Users write the lists of code, and the server runs in the same pod."""
@@ -35,7 +36,7 @@ class Amount:
 
 @dataclass
 class Report:
-    """What goes, by kind, and why folders are left as they are."""
+    """A report says what goes, by kind, and why folders are left as they are."""
 
     deleted: dict[str, Amount] = field(
         default_factory=lambda: {kind: Amount() for kind in (*_DELETED, "code", "versions")}
@@ -44,7 +45,7 @@ class Report:
 
 
 class Collection:
-    """`served`: the archives that endpoints refer to. With None that is unknown, and all archives stay."""
+    """One collection of garbage. It keeps the `served` archives, or all of them if that is None."""
 
     def __init__(self, served: Sequence[str] | None) -> None:
         self.served, self.report, client = served, Report(), boto3.client("s3")
@@ -52,14 +53,14 @@ class Collection:
         self.database = sqlalchemy.create_engine(os.environ["MLFLOW_BACKEND_STORE_URI"], poolclass=sqlalchemy.NullPool)
 
     def plan(self) -> Report:
-        """What `apply` would delete."""
+        """Returns what `apply` would delete."""
         with _explained():
             self._count_deleted()
             self._sweep(is_plan=True)
         return self.report
 
     def apply(self, gc: Sequence[str]) -> Report:
-        """`gc`: MLflow's own command. Exits if that fails."""
+        """Runs `gc`, which is MLflow's own command, and then deletes our files. Exits if that command fails."""
         with _explained():
             self._count_deleted()
             if failure := subprocess.run(gc, check=False).returncode:

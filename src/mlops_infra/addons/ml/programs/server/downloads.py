@@ -16,11 +16,12 @@ import urllib.request
 from collections.abc import Iterator
 from http.client import HTTPException, HTTPResponse, IncompleteRead
 
-import outputs
 from mlflow.server import auth
 from starlette.datastructures import MutableHeaders
 from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from mlops_infra.addons.ml.programs.server import outputs
 
 FILES, URLS = "/api/2.0/mlflow-artifacts/artifacts/", "/api/2.0/mlflow-artifacts/presigned/"
 UPLOADS = tempfile.gettempdir()
@@ -36,9 +37,10 @@ def create_app() -> ASGIApp:
             # Uploads pass through a file. On a full disk the pod leaves them to the other one.
             await PlainTextResponse("no space for uploads", 507)(scope, receive, send)
             return
-        is_download = scope.get("method") == "GET" and scope["path"].startswith(FILES)
+        answer = None
+        if scope.get("method") == "GET" and scope["path"].startswith(FILES):
+            answer = await download(mlflow, scope)
         # All else is left to MLflow, and so is every error.
-        answer = await download(mlflow, scope) if is_download else None
         await (answer or with_outputs)(scope, receive, send)
 
     return app
@@ -65,7 +67,7 @@ async def download(mlflow: ASGIApp, scope: Scope) -> Response | None:
 
 
 async def ask_for_url(mlflow: ASGIApp, scope: Scope) -> list[Message]:
-    """MLflow's answer to the same client, had it asked for a presigned URL."""
+    """Returns MLflow's answer to the same client, had it asked for a presigned URL."""
     request, answer = asyncio.Queue[Message](), list[Message]()
     request.put_nowait({"type": "http.request", "body": b""})
 
@@ -78,7 +80,7 @@ async def ask_for_url(mlflow: ASGIApp, scope: Scope) -> list[Message]:
 
 
 def chunks(source: HTTPResponse) -> Iterator[bytes]:
-    """An exception breaks the connection before its last chunk, so that no client takes a part for the whole."""
+    """Yields a body. An exception breaks the connection, so that no client takes a part for the whole."""
     with source:
         while chunk := source.read(2**20):
             yield chunk

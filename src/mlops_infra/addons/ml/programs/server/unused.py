@@ -3,9 +3,9 @@
 import re
 from collections.abc import Callable, Iterable, Iterator
 
-from bucket import Bucket, Object
-from protected import location_of
-from snapshot import LIST_SUFFIX, FormatError, Snapshot
+from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
+from mlops_infra.addons.ml.programs.server.protected import location_of
+from mlops_infra.pod.snapshot import LIST_SUFFIX, FormatError, Snapshot
 
 SPARED_SECONDS = 86400
 """A submission stores its files before anything refers to them."""
@@ -14,13 +14,13 @@ _VERSION = re.compile(r"[^/]+\.tar\.gz")
 
 
 def experiment_folders(bucket: Bucket) -> Iterator[str]:
-    """Yields those of all workspaces, also where the experiment is gone."""
+    """Yields the folders of experiments in all workspaces, also where the experiment is gone."""
     for root in ("", *(f"workspaces/{team}/" for team in bucket.folders("workspaces/"))):
         yield from (root + name for name in bucket.folders(root) if re.fullmatch("[0-9]+", name))
 
 
 def unused_code(bucket: Bucket, folder: str, tags: Callable[[str], Iterable[str]], now: float) -> list[Object]:
-    """The objects of an experiment's code that can go, with the lists before their packs. Raises if a read fails.
+    """Returns the objects of an experiment's code that can go, the lists before their packs. Raises if a read fails.
 
     `tags` gives the values of `mlops.code` that name code of an experiment, from the runs of all experiments.
     """
@@ -41,7 +41,7 @@ def unused_code(bucket: Bucket, folder: str, tags: Callable[[str], Iterable[str]
 
 
 def unused_versions(bucket: Bucket, folder: str, served: Iterable[str], now: float) -> list[Object]:
-    """The archives of an experiment that are not among these paths. Raises if a read fails."""
+    """Returns the archives of an experiment that are not among these paths. Raises if a read fails."""
     named = _without_workspaces(served)
     archives = (item for item in bucket.files(f"{folder}/versions") if _VERSION.fullmatch(item.path.rpartition("/")[2]))
     return [item for item in archives if _is_old(item, now) and location_of(item.path).rest not in named]
@@ -52,7 +52,7 @@ def _is_old(item: Object, now: float) -> bool:
 
 
 def _without_workspaces(paths: Iterable[str]) -> set[str]:
-    """Clients may leave the workspace out. The id of an experiment is unique among all of them."""
+    """Returns the paths from their experiments on, whose ids are unique. Clients may leave the workspace out."""
     return {location_of(path).rest for path in paths}
 
 

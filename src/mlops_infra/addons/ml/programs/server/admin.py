@@ -1,4 +1,4 @@
-"""The administration of MLflow, run in its pods. The argument names one of the functions at the end."""
+"""The administration of MLflow, run in its pods. The first argument names one of the COMMANDS."""
 
 import base64
 import json
@@ -6,7 +6,9 @@ import os
 import sys
 import time
 import urllib.request
+from collections.abc import Callable
 from dataclasses import asdict
+from typing import Any
 
 PASSWORD = os.environ["MLFLOW_AUTH_ADMIN_PASSWORD"]
 TEAMS = os.environ.get("TEAMS", "").split()
@@ -26,15 +28,16 @@ def request(method: str, path: str, body: bytes | None = None, team: str = "", t
     headers = {"Authorization": f"Basic {login}", "Content-Type": "application/json", "X-MLFLOW-WORKSPACE": team}
     asked = urllib.request.Request(f"http://localhost:5000/api/{path}", body, headers, method=method)
     with urllib.request.urlopen(asked, timeout=timeout) as answer:  # noqa: S310 - a constant scheme
-        return answer.read()
+        return bytes(answer.read())
 
 
-def call(method: str, path: str, **fields: object) -> dict:
-    return json.loads(request(method, path, json.dumps(fields).encode() if fields else None) or "{}")
+def call(method: str, path: str, **fields: object) -> Any:
+    body = json.dumps(fields).encode() if fields else None
+    return json.loads(request(method, path, body) or "{}")
 
 
 def workspaces() -> list[str]:
-    """Those of present and former teams."""
+    """Returns the workspaces of present and former teams."""
     import sqlalchemy
 
     engine = sqlalchemy.create_engine(os.environ["MLFLOW_BACKEND_STORE_URI"], poolclass=sqlalchemy.NullPool)
@@ -54,8 +57,10 @@ def prepare() -> None:
         while not lock.scalar(sqlalchemy.text(f"SELECT pg_try_advisory_lock({LOCK})")):
             time.sleep(1)
         # As `mlflow db upgrade`, which cannot create the first tables.
-        is_new = not sqlalchemy.inspect(engine).has_table("alembic_version")
-        (utils._initialize_tables if is_new else utils._upgrade_db)(engine)
+        if sqlalchemy.inspect(engine).has_table("alembic_version"):
+            utils._upgrade_db(engine)
+        else:
+            utils._initialize_tables(engine)
         store = SqlAlchemyStore()
         store.init_db(url)
         if not store.has_user("admin"):
@@ -67,12 +72,12 @@ def prepare() -> None:
             # Otherwise new experiments outside the teams would get another folder than MLflow's own uploads use.
             same = "UPDATE workspaces SET default_artifact_root = 'mlflow-artifacts:/' WHERE name = 'default'"
             lock.execute(sqlalchemy.text(same))
-        present = {(one.name, one.workspace): one for one in store.list_roles()}
+        present = {(role.name, role.workspace): role for role in store.list_roles()}
         for workspace, roles in {"default": {"operator": OPERATOR}, **dict.fromkeys(TEAMS, TEAM_ROLES)}.items():
             for name, rights in roles.items():
                 key = (f"mlops-infra-{name}", workspace)
                 role = present.get(key) or store.create_role(*key)
-                for kind in rights.keys() - {one.resource_type for one in store.list_role_permissions(role.id)}:
+                for kind in rights.keys() - {granted.resource_type for granted in store.list_role_permissions(role.id)}:
                     store.add_role_permission(role.id, kind, "*", rights[kind])
 
 
@@ -90,16 +95,18 @@ def smoke() -> None:
 
 
 def gc_command() -> list[str]:
-    """MLflow's command that removes deleted runs, models and experiments for good. This sets its variables."""
+    """Returns MLflow's command that removes deleted runs, models and experiments for good, and sets its variables."""
     login = {"URI": "http://localhost:5000", "USERNAME": "admin", "PASSWORD": PASSWORD}
     os.environ.update({f"MLFLOW_TRACKING_{name}": value for name, value in login.items()})
     command = ["mlflow", "gc", "--backend-store-uri", os.environ["MLFLOW_BACKEND_STORE_URI"]]
-    return [*command, "--all-workspaces"] if workspaces() else command
+    if workspaces():
+        command.append("--all-workspaces")
+    return command
 
 
 def collect() -> None:
     """Removes what was deleted, and the code that no run refers to. Served versions all stay."""
-    from collection import Collection
+    from mlops_infra.addons.ml.programs.server.collection import Collection
 
     report = Collection(None).apply(gc_command())
     code = report.deleted["code"]
@@ -110,15 +117,15 @@ def collect() -> None:
 
 
 def sweep(*served: str) -> None:
-    """As `collect`, and removes all served versions but these. Its last line is a report for `ml collect`."""
-    from collection import Collection
+    """Collects, and also removes all served versions but these. Its last line is a report for `ml collect`."""
+    from mlops_infra.addons.ml.programs.server.collection import Collection
 
     sys.stdout.write(json.dumps(asdict(Collection(served).apply(gc_command()))) + "\n")
 
 
 def plan_sweep(*served: str) -> None:
     """Prints the report of `sweep`, and changes nothing."""
-    from collection import Collection
+    from mlops_infra.addons.ml.programs.server.collection import Collection
 
     sys.stdout.write(json.dumps(asdict(Collection(served).plan())) + "\n")
 
@@ -132,6 +139,14 @@ def forget(team: str) -> None:
         request("DELETE", f"3.0/mlflow/workspaces/{team}?mode=CASCADE", timeout=86400)
 
 
+COMMANDS: dict[str, Callable[..., None]] = {
+    "prepare": prepare,
+    "smoke": smoke,
+    "collect": collect,
+    "sweep": sweep,
+    "plan-sweep": plan_sweep,
+    "forget": forget,
+}
+
 if __name__ == "__main__":
-    commands = (prepare, smoke, collect, sweep, plan_sweep, forget)
-    {command.__name__.replace("_", "-"): command for command in commands}[sys.argv[1]](*sys.argv[2:])
+    COMMANDS[sys.argv[1]](*sys.argv[2:])

@@ -8,15 +8,17 @@ import os
 import re
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from urllib.parse import quote
 
-from garage import Garage, create_buckets, is_full, working
-from kube import NAMESPACE, Api, Object, RequestError, address, is_ready, path_of, request
+from mlops_infra.addons.ml.programs.keeper.garage import Garage, create_buckets, is_full, working
+from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE, is_ready, path_of
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import Json, RequestError, address, request, unavailable
 
 LABEL = "mlops-infra-login"
 MLFLOW = f"http://mlflow.{NAMESPACE}:5000"
@@ -30,7 +32,7 @@ NONE = "-"
 
 @dataclass(frozen=True)
 class Grant:
-    """The words of the key `login` in the Secret of a grant. `expires`: seconds since 1970."""
+    """A grant has the words of the key `login` in its Secret. `expires` is in seconds since 1970."""
 
     id: str
     expires: str
@@ -59,12 +61,12 @@ class Key:
     expires: int = 0
 
 
-def in_force(grants: list[Grant], settings: Object) -> list[Grant]:
-    """The grants of a team that has left cluster.yaml rest until it returns."""
-    return [one for one in grants if one.is_valid and (not one.team or one.team in settings["teams"])]
+def in_force(grants: list[Grant], settings: Json) -> list[Grant]:
+    """Returns the grants that open something. Those of a team that has left cluster.yaml rest until it returns."""
+    return [grant for grant in grants if grant.is_valid and (not grant.team or grant.team in settings["teams"])]
 
 
-def text_of(secret: Object, key: str) -> str:
+def text_of(secret: Json, key: str) -> str:
     return base64.b64decode(secret["data"][key]).decode()
 
 
@@ -74,16 +76,16 @@ def basic(login: str) -> dict[str, str]:
 
 @contextmanager
 def all_grants(api: Api) -> Iterator[list[Grant]]:
-    """The grants, under a lock: with an older list, one run would undo what another has just done."""
-    with Path(__file__).open() as lock:
+    """Yields the grants under a lock: with an older list, one run would undo what another has just done."""
+    with Path(__file__).open("rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        yield [Grant(*text_of(one, "login").split()) for one in api.items(path_of("secrets"), LABEL)]
+        yield [Grant(*text_of(secret, "login").split()) for secret in api.items(path_of("secrets"), LABEL)]
 
 
 # --- the registry
 
 
-def registry(api: Api, _: Object, grants: list[Grant]) -> None:
+def registry(api: Api, _: Json, grants: list[Grant]) -> None:
     nodes = api.call("GET", path_of("secrets/registry-nodes"))
     pushers = [grant for grant in grants if grant.role == "operator" and grant.hash != NONE]
     lines = [text_of(nodes, "htpasswd"), *(f"{grant.user}:{grant.hash}" for grant in pushers)]
@@ -100,7 +102,7 @@ def registry(api: Api, _: Object, grants: list[Grant]) -> None:
         until_accepted(api, pod, login)
 
 
-def until_accepted(api: Api, pod: Object, login: dict[str, str]) -> None:
+def until_accepted(api: Api, pod: Json, login: dict[str, str]) -> None:
     name = pod["metadata"]["name"]
     for _ in range(60):
         try:
@@ -113,36 +115,46 @@ def until_accepted(api: Api, pod: Object, login: dict[str, str]) -> None:
         # A kubelet updates the files of a pod when the pod changes, and otherwise only after a minute.
         api.patch(path_of(f"pods/{name}"), {"metadata": {"annotations": {"mlops-infra/logins": str(time.time())}}})
         time.sleep(1)
-    raise RequestError(f"{name} has not read the new logins")
+    raise unavailable(f"{name} has not read the new logins")
 
 
 # --- the object store
 
 
-def s3(api: Api, settings: Object, grants: list[Grant], *, retires: bool = True) -> None:
-    keys = [Key(**one) for one in json.loads(os.environ["S3_KEYS"])]
-    for one in grants:
-        if one.access_key == NONE:
-            continue
-        opened = settings["buckets"] + ([one.team] if one.team else [])
-        keys.append(Key(one.user, one.access_key, one.secret_key, opened, one.role == "operator", int(one.expires)))
+def s3(api: Api, settings: Json, grants: list[Grant], *, retires: bool = True) -> None:
+    keys = [Key(**fields) for fields in json.loads(os.environ["S3_KEYS"])]
+    keys += [key_of(grant, settings) for grant in grants if grant.access_key != NONE]
     for store in settings["garage"]:
         garage = working(api, store)
-        present = {one["id"]: one for one in garage("ListKeys")}
-        for id_ in present.keys() - {key.id for key in keys} if retires else ():
-            # Not deleted: Garage never takes the id of a deleted key again, and a restore can bring its owner back.
-            if present[id_]["name"].startswith(OURS) and not present[id_]["expired"]:
-                garage("UpdateKey", {"expiration": "2000-01-01T00:00:00Z"}, id=id_)
+        present = {listed["id"]: listed for listed in garage("ListKeys")}
+        if retires:
+            for id_ in present.keys() - {key.id for key in keys}:
+                retire(garage, present[id_])
         buckets, has_room = garage.buckets(), not is_full(garage.members())
         for key in keys:
-            if (key.id in present and not present[key.id]["expired"]) or add_key(
-                garage, key, is_new=key.id not in present
-            ):
-                allow(garage, key, buckets, writes=key.writes and (has_room or key.buckets is None))
+            is_active = key.id in present and not present[key.id]["expired"]
+            if not is_active:
+                is_active = add_key(garage, key, is_new=key.id not in present)
+            if is_active:
+                may_write = has_room or key.buckets is None
+                allow(garage, key, buckets, writes=key.writes and may_write)
+
+
+def key_of(grant: Grant, settings: Json) -> Key:
+    buckets = list(settings["buckets"])
+    if grant.team:
+        buckets.append(grant.team)
+    return Key(grant.user, grant.access_key, grant.secret_key, buckets, grant.role == "operator", int(grant.expires))
+
+
+def retire(garage: Garage, listed: Json) -> None:
+    """Lets a key of ours expire. Garage never takes the id of a deleted key again, and a restore can bring it back."""
+    if listed["name"].startswith(OURS) and not listed["expired"]:
+        garage("UpdateKey", {"expiration": "2000-01-01T00:00:00Z"}, id=listed["id"])
 
 
 def add_key(garage: Garage, key: Key, *, is_new: bool) -> bool:
-    """Whether Garage takes the key. Older releases refuse those of grants that were made for SeaweedFS."""
+    """Returns whether Garage takes the key. Older releases refuse those of grants that were made for SeaweedFS."""
     try:
         if is_new:
             garage("ImportKey", {"accessKeyId": key.id, "secretAccessKey": key.secret, "name": OURS + key.name})
@@ -150,62 +162,68 @@ def add_key(garage: Garage, key: Key, *, is_new: bool) -> bool:
         if error.status != 400 or key.id.startswith("GK"):
             raise
         return False
-    ends = (
-        {"expiration": datetime.fromtimestamp(key.expires, UTC).isoformat()} if key.expires else {"neverExpires": True}
-    )
+    ends: Json = {"neverExpires": True}
+    if key.expires:
+        ends = {"expiration": datetime.fromtimestamp(key.expires, UTC).isoformat()}
     garage("UpdateKey", {**ends, "allow": {"createBucket": key.buckets is None}}, id=key.id)
     return True
 
 
-def allow(garage: Garage, key: Key, buckets: dict[str, Object], *, writes: bool) -> None:
-    """No key owns a bucket: an owner could delete it, or publish it."""
+def allow(garage: Garage, key: Key, buckets: dict[str, Json], *, writes: bool) -> None:
+    """Sets the rights of a key. No key owns a bucket: an owner could delete it, or publish it."""
     for name, bucket in buckets.items():
         opens = key.buckets is None or name in key.buckets
         wanted = {"read": opens, "write": opens and writes, "owner": False}
-        has = next((one["permissions"] for one in bucket["keys"] if one["accessKeyId"] == key.id), {})
-        for endpoint, value in (("DenyBucketKey", False), ("AllowBucketKey", True)):
-            if change := {right: True for right, may in wanted.items() if may == value != has.get(right, False)}:
+        present: Json = next((entry["permissions"] for entry in bucket["keys"] if entry["accessKeyId"] == key.id), {})
+        wrong = [right for right in wanted if wanted[right] != present.get(right, False)]
+        denied = {right: True for right in wrong if not wanted[right]}
+        allowed = {right: True for right in wrong if wanted[right]}
+        for endpoint, change in (("DenyBucketKey", denied), ("AllowBucketKey", allowed)):
+            if change:
                 garage(endpoint, {"bucketId": bucket["id"], "accessKeyId": key.id, "permissions": change})
 
 
 # --- MLflow
 
 
-def mlflow(_: Api, __: Object, grants: list[Grant]) -> None:
-    def call(method: str, path: str, **fields: object) -> Object:
+def mlflow(_: Api, __: Json, grants: list[Grant]) -> None:
+    def call(method: str, path: str, **fields: object) -> Json:
         admin = basic(f"admin:{os.environ['MLFLOW_PASSWORD']}")
-        return json.loads(request(method, f"{MLFLOW}/api/{path}", fields or None, admin, timeout=60) or "{}")
+        answer: Json = json.loads(request(method, f"{MLFLOW}/api/{path}", fields or None, admin, timeout=60) or "{}")
+        return answer
 
-    present = {one["username"] for one in call("GET", "2.0/mlflow/users/list")["users"]}
-    gone = [name for name in present - {one.user for one in grants} if GRANTED.fullmatch(name)]
+    present = {user["username"] for user in call("GET", "2.0/mlflow/users/list")["users"]}
+    gone = [name for name in present - {grant.user for grant in grants} if GRANTED.fullmatch(name)]
     for name in gone:
         call("DELETE", "2.0/mlflow/users/delete", username=name)
-    roles = {(one["workspace"], one["name"]): one["id"] for one in call("GET", "3.0/mlflow/roles/list")["roles"]}
+    roles = {(role["workspace"], role["name"]): role["id"] for role in call("GET", "3.0/mlflow/roles/list")["roles"]}
     for grant in grants:
         # Outside the teams a viewer needs no role.
         role = roles.get((grant.team or "default", f"mlops-infra-{grant.role}"))
         if role is None and (grant.team or grant.role == "operator"):
-            raise RequestError(f"MLflow has no role for {grant.user} yet: mlops-infra ml apply")
+            raise unavailable(f"MLflow has no role for {grant.user} yet: mlops-infra ml apply")
         if grant.user not in present:
             call("POST", "2.0/mlflow/users/create", username=grant.user, password=grant.password)
-        has = call("GET", f"3.0/mlflow/users/roles/list?username={quote(grant.user)}").get("roles", ())
-        if role is not None and all(one["id"] != role for one in has):
+        assigned = call("GET", f"3.0/mlflow/users/roles/list?username={quote(grant.user)}").get("roles", ())
+        if role is not None and all(other["id"] != role for other in assigned):
             call("POST", "3.0/mlflow/roles/assign", username=grant.user, role_id=role)
     if gone:
         time.sleep(5)  # the replicas have cached their passwords
 
 
-# --- what main.py calls
+# --- the commands of main.py
+
+SERVICES: dict[str, Callable[[Api, Json, list[Grant]], None]] = {"registry": registry, "s3": s3, "mlflow": mlflow}
 
 
-def s3_keys(api: Api, settings: Object) -> None:
+def s3_keys(api: Api, settings: Json) -> None:
     """Adds the keys of the object store. Those from before a rotation stay: the services still use them."""
     with all_grants(api) as grants:
         s3(api, settings, in_force(grants, settings), retires=False)
 
 
-def set_up(api: Api, settings: Object) -> None:
-    """What the services need before they start."""
+def set_up(api: Api, settings: Json) -> None:
+    """Creates what the services need before they start."""
     create_buckets(api, settings)
     s3_keys(api, settings)
     if "registry" in settings["logins"]:
@@ -213,16 +231,17 @@ def set_up(api: Api, settings: Object) -> None:
             registry(api, settings, in_force(grants, settings))
 
 
-def update(api: Api, settings: Object) -> None:
+def update(api: Api, settings: Json) -> None:
     """Updates all services, also if one of them is down, and then deletes the Secrets of expired grants."""
     with all_grants(api) as grants:
         valid, failures = in_force(grants, settings), []
         for name in settings["logins"]:
             try:
-                {"registry": registry, "s3": s3, "mlflow": mlflow}[name](api, settings, valid)
+                SERVICES[name](api, settings, valid)
             except RequestError as error:
                 failures.append(f"the logins are not up to date in {name}: {error}")
         if failures:
             sys.exit("\n".join(failures))
-        for grant in (one for one in grants if one not in valid and not one.is_valid):
-            api.delete(path_of(f"secrets/login-{grant.id}"))
+        for grant in grants:
+            if grant not in valid and not grant.is_valid:
+                api.delete(path_of(f"secrets/login-{grant.id}"))

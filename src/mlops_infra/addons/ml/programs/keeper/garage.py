@@ -13,7 +13,9 @@ from json import loads
 from typing import Any
 from urllib.parse import urlencode
 
-from kube import Api, Object, RequestError, address, path_of, request
+from mlops_infra.addons.ml.programs.keeper.objects import path_of
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import Json, RequestError, address, request, unavailable
 
 RPC_PORT, ADMIN_PORT = 3901, 3903
 PEERS = "mlops-infra/peers"
@@ -27,13 +29,11 @@ TIMEOUTS = {"GetNodeInfo": 4, "GetClusterStatus": 10}
 """Seconds for what an instance answers alone. Other requests can wait 30 s for a silent instance."""
 FETCH_DELAY = 62
 """Seconds after which an instance fetches a block that it lacks: twice its time limit for a request."""
-QUIET_SECONDS = 45
-"""The longest time between two full checks of a store."""
 
 
 @dataclass(frozen=True)
 class Garage:
-    """One instance, through which the whole store is administered."""
+    """A client of one instance, through which the whole store is administered."""
 
     host: str
 
@@ -43,22 +43,22 @@ class Garage:
         login = {"Authorization": f"Bearer {os.environ['GARAGE_ADMIN_TOKEN']}"}
         return loads(request(method, url, body, login, timeout=TIMEOUTS.get(endpoint, 40)) or "null")
 
-    def buckets(self) -> dict[str, Object]:
-        listed = (self("GetBucketInfo", id=one["id"]) for one in self("ListBuckets"))
-        return {name: one for one in listed for name in one["globalAliases"]}
+    def buckets(self) -> dict[str, Json]:
+        listed = (self("GetBucketInfo", id=bucket["id"]) for bucket in self("ListBuckets"))
+        return {name: bucket for bucket in listed for name in bucket["globalAliases"]}
 
-    def members(self) -> list[Object]:
-        """The instances of the layout."""
+    def members(self) -> list[Json]:
+        """Returns the instances of the layout."""
         return [node for node in self("GetClusterStatus")["nodes"] if node["role"]]
 
 
-def pods_of(api: Api, store: str) -> list[Object]:
+def pods_of(api: Api, store: str) -> list[Json]:
     found = api.items(path_of("pods"), f"app.kubernetes.io/name={store}")
     return [pod for pod in found if not pod["metadata"].get("deletionTimestamp")]
 
 
-def answering(pods: Iterable[Object]) -> Iterator[tuple[str, str, Garage]]:
-    """The pod's name, Garage's id and a client, for each instance that responds."""
+def answering(pods: Iterable[Json]) -> Iterator[tuple[str, str, Garage]]:
+    """Yields the pod's name, Garage's id and a client, for each instance that responds."""
     for pod in pods:
         if host := pod["status"].get("podIP"):
             try:
@@ -69,11 +69,11 @@ def answering(pods: Iterable[Object]) -> Iterator[tuple[str, str, Garage]]:
 
 
 def working(api: Api, store: str) -> Garage:
-    """An instance that has a quorum. Raises RequestError."""
+    """Returns an instance that has a quorum. Raises RequestError."""
     for _, _, garage in answering(pods_of(api, store)):
         if garage("GetClusterHealth")["status"] != "unavailable":
             return garage
-    raise RequestError(f"no instance of {store} has a quorum")
+    raise unavailable(f"no instance of {store} has a quorum")
 
 
 # --- the layout
@@ -91,9 +91,9 @@ def arrange(api: Api, store: str, size: int, capacity: int) -> Garage | None:
         return None
     ids, first = {name: node for name, node, _ in found}, found[0][2]
     up = {node["id"] for node in first("GetClusterStatus")["nodes"] if node["isUp"]}
-    if apart := [f"{node}@{address(one.host, RPC_PORT)}" for _, node, one in found if node not in up]:
+    if apart := [f"{node}@{address(instance.host, RPC_PORT)}" for _, node, instance in found if node not in up]:
         first("ConnectClusterNodes", apart)
-    layouts = [(one("GetClusterLayout"), one) for _, _, one in found]
+    layouts = [(instance("GetClusterLayout"), instance) for _, _, instance in found]
     layout, garage = max(layouts, key=lambda pair: pair[0]["version"])
     places = {role["zone"]: role["id"] for role in layout["roles"]}
     if not places:
@@ -114,12 +114,12 @@ def arrange(api: Api, store: str, size: int, capacity: int) -> Garage | None:
     return garage if places or changes else None
 
 
-def first_places(pods: list[Object], ids: dict[str, str], size: int) -> dict[str, str]:
-    """The ids of a new store, by pod; none until all pods run. One for which there is no node gets a placeholder."""
+def first_places(pods: list[Json], ids: dict[str, str], size: int) -> dict[str, str]:
+    """Returns the ids of a new store by pod, but none until all pods run. A pod without a node gets a placeholder."""
     homeless = [
         pod["metadata"]["name"]
         for pod in pods
-        if any(one.get("reason") == "Unschedulable" for one in pod["status"].get("conditions", ()))
+        if any(condition.get("reason") == "Unschedulable" for condition in pod["status"].get("conditions", ()))
     ]
     if len(ids) + len(homeless) != size or len(ids) * 2 <= size:
         return {}
@@ -128,14 +128,14 @@ def first_places(pods: list[Object], ids: dict[str, str], size: int) -> dict[str
 
 def is_moving(garage: Garage) -> bool:
     """Whether an instance of an earlier layout still counts."""
-    return any(one["status"] == "Draining" for one in garage("GetClusterLayoutHistory")["versions"])
+    return any(version["status"] == "Draining" for version in garage("GetClusterLayoutHistory")["versions"])
 
 
 # --- the limits
 
 
-def disk_room(members: list[Object], part: float) -> int | None:
-    """The bytes that fit until a disk has only this part free; None if no instance reports its disk.
+def disk_room(members: list[Json], part: float) -> int | None:
+    """Returns the bytes that fit until a disk has only this part free, or None if no instance reports its disk.
 
     A single disk that something else has filled does not stop the store: the other two still make a quorum.
     """
@@ -145,120 +145,68 @@ def disk_room(members: list[Object], part: float) -> int | None:
     return min((int(disk["available"] - disk["total"] * part) - MARGIN for disk in counted), default=None)
 
 
-def is_full(members: list[Object]) -> bool:
+def is_full(members: list[Json]) -> bool:
     room = disk_room(members, FLOOR)
     return room is not None and room < 0
 
 
-def bytes_in(bucket: Object) -> int:
-    return bucket["bytes"] + bucket["unfinishedMultipartUploadBytes"]
+def bytes_in(bucket: Json) -> int:
+    return int(bucket["bytes"] + bucket["unfinishedMultipartUploadBytes"])
 
 
-def quotas(buckets: dict[str, Object], members: list[Object], limit: int, caps: dict[str, int]) -> dict[str, int]:
-    """The quotas that have to change. Garage has them only for single buckets, so each is offered all that is left,
-    up to its entry in `caps`."""
-    used = {name: bytes_in(one) for name, one in buckets.items()}
+def quotas(buckets: dict[str, Json], members: list[Json], limit: int, caps: dict[str, int]) -> dict[str, int]:
+    """Returns the quotas that have to change.
+
+    Garage has them only for single buckets, so each is offered all that is left, up to its entry in `caps`.
+    """
+    used = {name: bytes_in(bucket) for name, bucket in buckets.items()}
     on_disk = disk_room(members, RESERVE)
-    room = min(limit - sum(used.values()), limit if on_disk is None else on_disk)
-    wanted = {name: max(one["bytes"], used[name] + room) for name, one in buckets.items()}
+    room = limit - sum(used.values())
+    if on_disk is not None:
+        room = min(room, on_disk)
+    wanted = {name: max(bucket["bytes"], used[name] + room) for name, bucket in buckets.items()}
     wanted |= {name: min(cap, wanted[name]) for name, cap in caps.items() if name in wanted}
-    return {
-        name: size
-        for name, size in wanted.items()
-        if (has := buckets[name]["quotas"]["maxSize"]) is None
-        or abs(has - size) > max(room, 0) // 50
-        or (name in caps and has != size)
-    }
+    changed = {}
+    for name, size in wanted.items():
+        present = buckets[name]["quotas"]["maxSize"]
+        tolerance = 0 if name in caps else max(room, 0) // 50
+        if present is None or abs(present - size) > tolerance:
+            changed[name] = size
+    return changed
 
 
-def caps_of(api: Api, settings: Object, store: str) -> dict[str, int]:
-    """The quotas of teams. A store that is being filled has none: a quota may be lower than what its bucket has."""
+def caps_of(api: Api, settings: Json, store: str) -> dict[str, int]:
+    """Returns the quotas of teams. A store that is being filled has none: its buckets may exceed them."""
     if not settings["quotas"] or store != settings["store"]:
         return {}
     noted = (api.get(path_of("configmaps/state")) or {}).get("data", {})
     return {} if noted.get("quotas") == "off" else settings["quotas"]
 
 
-def limit_buckets(garage: Garage, members: list[Object], limit: int, caps: dict[str, int]) -> dict[str, Object]:
+def limit_buckets(garage: Garage, members: list[Json], limit: int, caps: dict[str, int]) -> dict[str, Json]:
     buckets = garage.buckets()
     for name, size in quotas(buckets, members, limit, caps).items():
         garage("UpdateBucket", {"quotas": {"maxSize": size, "maxObjects": None}}, id=buckets[name]["id"])
     return buckets
 
 
-# --- an idle store
+# --- the commands of main.py
 
 
-def outline(members: list[Object]) -> dict[str, object]:
-    """By instance, whether it is up, and its free space in steps of 32 MiB."""
-    return {one["id"]: (one["isUp"], (one.get("dataPartition") or {}).get("available", 0) >> 25) for one in members}
-
-
-def is_unchanged(garage: Garage, before: dict[str, object], until: float) -> bool:
-    """Whether one request shows that a whole store is as it was a short time ago.
-
-    A full check takes over a dozen requests, and Garage computes a password hash for each.
-    """
-    try:
-        return time.monotonic() < until and outline(garage.members()) == before
-    except RequestError:
-        return False  # the full check looks for an instance that answers
-
-
-# --- what main.py calls
-
-
-def watch(api: Api, settings: Object, memory: Object) -> None:
-    import logins  # it imports this module
-
-    if time.monotonic() < memory.get("next", 0):
-        return
-    for store, size in settings["garage"].items():
-        seen = memory.setdefault(store, {})
-        if "quiet" in seen and is_unchanged(*seen["quiet"]):
-            continue
-        seen.pop("quiet", None)
-        garage = arrange(api, store, size, settings["limit"])
-        if garage is None:
-            return
-        members = garage.members()
-        up, full = {node["id"] for node in members if node["isUp"]}, is_full(members)
-        if up - seen.get("up", set()):
-            # Until an instance that was away has caught up, listings show objects that were deleted meanwhile.
-            garage("LaunchRepairOperation", {"repairType": "tables"}, node="*")
-        seen["up"] = up
-        if full != seen.get("full"):
-            # Only this store: the new one of a migration has no quorum until this loop has reached it.
-            logins.s3_keys(api, settings | {"garage": {store: size}})
-            print(f"{store}: {'a disk is nearly full, so no key writes' if full else 'keys can write'}", flush=True)
-            seen["full"] = full
-        buckets = limit_buckets(garage, members, settings["limit"], caps_of(api, settings, store))
-        if full or time.monotonic() > seen.get("cleaning", 0):
-            for one in (one for one in buckets.values() if one["unfinishedUploads"]):
-                garage("CleanupIncompleteUploads", {"bucketId": one["id"], "olderThanSecs": 60 if full else 86400})
-            seen["cleaning"] = time.monotonic() + 3600
-        if store == settings["store"]:
-            sizes = {f'store_bytes{{bucket="{name}"}}': bytes_in(one) for name, one in buckets.items()}
-            memory["metrics"] = {"store_limit_bytes": settings["limit"], **sizes}
-        if len(up) == size and not full:
-            seen["quiet"] = (garage, outline(members), time.monotonic() + QUIET_SECONDS)
-    memory["next"] = time.monotonic() + 4
-
-
-def regroup(api: Api, settings: Object) -> None:
+def regroup(api: Api, settings: Json) -> None:
     """Restarts all instances that have the secret from before a rotation: a rolling update would find no quorum."""
     for pod in (pod for store in settings["garage"] for pod in pods_of(api, store)):
         if pod["metadata"]["annotations"][PEERS] != settings["peers"]:
             api.delete(path_of(f"pods/{pod['metadata']['name']}"))
 
 
-def missing_buckets(api: Api, settings: Object) -> None:
+def missing_buckets(api: Api, settings: Json) -> None:
     """Prints those of the services' buckets that the store lacks: all of them if it is new, or has lost its data."""
     if (store := settings["store"]) in settings["garage"]:
         print(*set(settings["own_buckets"]) - working(api, store).buckets().keys(), end="")
 
 
-def create_buckets(api: Api, settings: Object) -> None:
+def create_buckets(api: Api, settings: Json) -> None:
     """Creates the buckets that are missing, with their quotas."""
     for store in settings["garage"]:
         garage = working(api, store)
@@ -268,7 +216,7 @@ def create_buckets(api: Api, settings: Object) -> None:
 
 
 def still_fetching(garage: Garage, nodes: set[str]) -> int:
-    """The length of the longest queue of blocks that an instance has not caught up with; 0 if all have.
+    """Returns the length of the longest queue of blocks that an instance has not caught up with, or 0 if all have.
 
     A layout is complete when the metadata has arrived; the blocks follow. A queue also has entries for each recent
     write and deletion, so under load it is never empty. But its worker is idle only when no entry is due.
@@ -277,20 +225,22 @@ def still_fetching(garage: Garage, nodes: set[str]) -> int:
     while waiting and time.monotonic() < due + 30:
         for node in [*waiting]:
             is_due, workers = time.monotonic() > due, garage("ListWorkers", {}, node=node)["success"][node]
-            (worker,) = (one for one in workers if one["name"] == "Block resync worker #1")
+            (worker,) = (worker for worker in workers if worker["name"] == "Block resync worker #1")
             waiting[node] = worker["queueLength"]
             if not waiting[node] or (is_due and worker["state"] == "idle"):
                 del waiting[node]
-        time.sleep(bool(waiting))
+        if waiting:
+            time.sleep(1)
     return max(waiting.values(), default=0)
 
 
-def spare(api: Api, settings: Object, node: str) -> None:
+def spare(api: Api, settings: Json, node: str) -> None:
     """Fails unless the instances on the other nodes have all data."""
     store = settings["store"]
-    others = {found for _, found, _ in answering(p for p in pods_of(api, store) if p["spec"].get("nodeName") != node)}
+    elsewhere = [pod for pod in pods_of(api, store) if pod["spec"].get("nodeName") != node]
+    others = {instance for _, instance, _ in answering(elsewhere)}
     garage = working(api, store)
-    others &= {one["id"] for one in garage.members() if one["isUp"]}
+    others &= {member["id"] for member in garage.members() if member["isUp"]}
     if len(others) < 2:
         sys.exit("fewer than two instances of the object store are up on other nodes")
     if is_moving(garage):
@@ -298,15 +248,16 @@ def spare(api: Api, settings: Object, node: str) -> None:
     if lagging := still_fetching(garage, others):
         sys.exit(f"another instance of the object store still has to check {lagging} blocks. Try again later")
     for other in others:
-        if lacking := [one for one in garage("ListBlockErrors", node=other)["success"][other] if one["refcount"]]:
+        errors = garage("ListBlockErrors", node=other)["success"][other]
+        if lacking := [block for block in errors if block["refcount"]]:
             sys.exit(f"an instance of the object store on another node lacks {len(lacking)} blocks")
 
 
-def space(api: Api, settings: Object) -> None:
+def space(api: Api, settings: Json) -> None:
     """Prints for each instance that is up its claim, its used KiB, and the free and the total KiB of its disk."""
     for store in settings["garage"]:
         garage = working(api, store)
         used = sum(map(bytes_in, garage.buckets().values()))
-        for node in (one for one in garage.members() if one["isUp"] and one.get("dataPartition")):
+        for node in (member for member in garage.members() if member["isUp"] and member.get("dataPartition")):
             disk = node["dataPartition"]
             print(f"data-{node['role']['zone']}", -(-used // 1024), disk["available"] // 1024, disk["total"] // 1024)

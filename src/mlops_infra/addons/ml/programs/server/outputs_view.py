@@ -9,19 +9,22 @@ import threading
 from collections import OrderedDict
 from collections.abc import Iterator
 from itertools import islice
+from pathlib import Path
 from typing import NamedTuple
 
-import outputs_tree
-from bucket import Bucket, Object
-from outputs_tree import File, Folder
-from snapshot import SNAPSHOTS, generations, list_name
+from mlops_infra.addons.ml.programs.server import outputs_tree
+from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
+from mlops_infra.addons.ml.programs.server.outputs_tree import File, Folder
+from mlops_infra.pod.snapshot import SNAPSHOTS, generations, list_name
 
 OUTPUTS = "outputs"
 _PATH = re.compile(r"((?:workspaces/[^/]+/)?[0-9]+/[0-9a-f]{32}/artifacts)(?:/(outputs(?:/.*)?)?)?")
 _MOST_OBJECTS, _LARGEST_LISTS = 10_000, 2**25
 _LARGEST_TREE, _CACHE_SIZE, _LEAST_WEIGHT = 2**24, 2**24 + 2**23, 2**14
 """In bytes of `marshal`, about 50 for a file. In memory a tree takes five times as much."""
-_PATIENCE = 15
+_WAIT_SECONDS = 15
+_PROGRAMS = Path(__file__).parents[5]
+"""The folder that has the package `mlops_infra`."""
 _RANGE = re.compile(r"bytes=([0-9]{0,19})-([0-9]{0,19})")
 
 
@@ -60,7 +63,7 @@ class _Known(NamedTuple):
 
 
 def place_of(path: str | None) -> Place | None:
-    """None for a path that has nothing to do with the view."""
+    """Returns the place of a path, or None if it has nothing to do with the view."""
     if not (found := _PATH.fullmatch((path or "").rstrip("/"))):
         return None
     return Place(found[1], tuple(found[2].split("/")) if found[2] else ())
@@ -71,19 +74,21 @@ def size_of(file: File) -> int:
 
 
 def asked_range(header: str, size: int) -> range | None:
-    """The bytes of a file that a header `Range` asks for; None for all. It is empty if the file has none of them."""
+    """Returns the bytes that a header `Range` asks for, or None for all. It is empty if the file has none of them."""
     if not (found := _RANGE.fullmatch(header)) or not any(found.groups()):
         return None
     first, last = found.groups()
     if not first:
         return range(max(size - int(last), 0), size)
-    if last and int(last) < int(first):
+    if not last:
+        return range(int(first), size)
+    if int(last) < int(first):
         return None
-    return range(int(first), min(int(last) + 1, size) if last else size)
+    return range(int(first), min(int(last) + 1, size))
 
 
 class View:
-    """Each question lists the run's snapshots, so that it sees the last commit. Their trees are kept by ETag."""
+    """The outputs of all runs. Each question lists the run's snapshots anew, and their trees are kept by ETag."""
 
     def __init__(self, bucket: Bucket) -> None:
         self.bucket = bucket
@@ -93,14 +98,14 @@ class View:
         self._readers = (threading.Lock(), threading.Lock())
 
     def find(self, place: Place) -> Folder | File | None:
-        """What the view has at a place in `outputs`. Raises UnreadableError and BusyError."""
-        node = self._tree(place.artifacts)
+        """Returns what the view has at a place in `outputs`. Raises UnreadableError and BusyError."""
+        node: Folder | File | None = self._tree(place.artifacts)
         for name in place.names[1:]:
             node = node.get(name) if isinstance(node, dict) else None
         return node
 
     def additions(self, place: Place, real: dict[str, int | None]) -> dict[str, int | None]:
-        """What a listing gets beside its real entries. Both have the size of a file by name, and None for a folder."""
+        """Returns what a listing gets beside its real entries. Both have sizes by name, and None for a folder."""
         if not place.names:
             if SNAPSHOTS in real and OUTPUTS not in real and self._has_something(place):
                 return {OUTPUTS: None}
@@ -115,8 +120,9 @@ class View:
             raise
         if not isinstance(folder, dict) or not folder or self.bucket.has(path):
             return {}
-        free = folder.keys() - real.keys()
-        return {name: None if isinstance(folder[name], dict) else size_of(folder[name]) for name in free}
+        return {
+            name: None if isinstance(node, dict) else size_of(node) for name, node in folder.items() if name not in real
+        }
 
     def chunks(self, content: Content, wanted: range) -> Iterator[bytes]:
         """Yields these bytes of a file, or raises."""
@@ -143,9 +149,10 @@ class View:
             return {}
         if len(stored) > _MOST_OBJECTS:
             raise UnreadableError("there are too many lists")
-        lists = {rank: stored.get(list_name(rank, numbers[-1])) for rank, numbers in ranks.items()}
-        if None in lists.values():
-            raise UnreadableError("the name of a list has a leading zero")
+        try:
+            lists = {rank: stored[list_name(rank, numbers[-1])] for rank, numbers in ranks.items()}
+        except KeyError:
+            raise UnreadableError("the name of a list has a leading zero") from None
         version = hash(tuple((item.path, item.etag) for item in lists.values()))
         known = self._cached(artifacts, version) or self._read_once(artifacts, version, lists)
         if known.problem:
@@ -161,7 +168,7 @@ class View:
 
     def _read_once(self, artifacts: str, version: int, lists: dict[int, Object]) -> _Known:
         reader = self._readers[hash(artifacts) % len(self._readers)]
-        if not reader.acquire(timeout=_PATIENCE):
+        if not reader.acquire(timeout=_WAIT_SECONDS):
             raise BusyError
         try:
             known = self._cached(artifacts, version) or self._read(version, lists)
@@ -181,8 +188,10 @@ class View:
             contents[rank] = self.bucket.read(item.path, room + 1)
             if (room := room - len(contents[rank])) < 0:
                 return too_large
-        program = [sys.executable, "-S", outputs_tree.__file__]
-        done = subprocess.run(program, input=marshal.dumps(contents), stdout=subprocess.PIPE, check=False)
+        program = [sys.executable, "-S", "-m", outputs_tree.__name__]
+        done = subprocess.run(
+            program, input=marshal.dumps(contents), stdout=subprocess.PIPE, cwd=_PROGRAMS, check=False
+        )
         if done.returncode == outputs_tree.DAMAGED:
             return _Known(version, {}, done.stdout.decode())
         if done.returncode == -signal.SIGXCPU or len(done.stdout) > _LARGEST_TREE:

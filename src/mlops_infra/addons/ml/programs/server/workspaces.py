@@ -29,7 +29,7 @@ def switch_on() -> None:
     os.environ["MLFLOW_ENABLE_WORKSPACES"] = "true"
     can_create, can_log = auth._can_create_in_workspace, auth._authorize_create_in_experiment
 
-    def can_log_or_explain(experiment_id: str, *others: object, **named: object) -> bool:
+    def can_log_or_explain(experiment_id: str, *others: object, **named: object) -> object:
         # Clients fall back on this experiment, which belongs to `default`.
         if experiment_id == "0" and get_request_workspace() != "default":
             message = 'A team has no default experiment. Call mlflow.set_experiment("NAME") first.'
@@ -44,7 +44,10 @@ def switch_on() -> None:
 
 
 def report_missing(check: str, parameter: str, fetch: Callable[[str], object]) -> None:
-    """With workspaces MLflow says "permission denied" for what does not exist, which breaks "get it or create it"."""
+    """Has a check of MLflow report what does not exist.
+
+    With workspaces it would say "permission denied", which breaks "get it or create it".
+    """
     permission = getattr(auth, check)
 
     def permission_or_missing() -> object:
@@ -56,7 +59,7 @@ def report_missing(check: str, parameter: str, fetch: Callable[[str], object]) -
 
 
 def login_in(headers: MutableHeaders) -> bytes:
-    """USER:PASSWORD. The header is written anew, so that MLflow cannot read another user in it."""
+    """Returns USER:PASSWORD. The header is written anew, so that MLflow cannot read another user in it."""
     scheme, _, encoded = headers.get("Authorization", "").partition(" ")
     del headers["Authorization"]
     try:
@@ -70,10 +73,14 @@ def login_in(headers: MutableHeaders) -> bytes:
 
 def confined(mlflow: ASGIApp) -> ASGIApp:
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
-        answer = mlflow
-        if "headers" in scope and (granted := GRANTED.match(login_in(headers := MutableHeaders(scope=scope)))):
+        if "headers" not in scope:
+            await mlflow(scope, receive, send)
+            return
+        answer, headers = mlflow, MutableHeaders(scope=scope)
+        if granted := GRANTED.match(login_in(headers)):
             team = (granted[1] or b"").decode()
-            if headers.get(HEADER, "") not in ("", own := team or "default"):
+            own = team or "default"
+            if headers.get(HEADER, "") not in ("", own):
                 message = f"This login works only in the workspace {own}."
                 answer = JSONResponse({"error_code": "PERMISSION_DENIED", "message": message}, 403)
             elif scope["path"] == FEATURES:
@@ -85,7 +92,7 @@ def confined(mlflow: ASGIApp) -> ASGIApp:
 
 
 def without_choice(send: Send) -> Send:
-    """With one workspace there is nothing to choose, and links that name none lead to their page."""
+    """Hides the choice of workspaces from the web page. Links that name no workspace then lead to their page."""
 
     async def changed(message: Message) -> None:
         if "headers" in message:

@@ -1,17 +1,19 @@
 """What CloudNativePG leaves to a person: a primary with a full disk, and a replica that cannot catch up.
 
 The keeper promotes nothing. It deletes the primary's pod, and the operator chooses a successor that has all commits.
-Each instance is asked through its metrics, which include the queries of phases/addons/ml/database.py.
+Each instance is asked through its metrics, which include the queries of addons/ml/database.py.
 """
 
 import re
 import time
 from dataclasses import dataclass
 
-from kube import Api, Object, RequestError, address, is_ready, path_of, request
-from nodes import heartbeats
+from mlops_infra.addons.ml.programs.keeper.nodes import heartbeats
+from mlops_infra.addons.ml.programs.keeper.objects import holds, is_ready, path_of
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import Json, RequestError, address, request
 
-CLUSTER = path_of("clusters/postgres", "postgresql.cnpg.io/v1")
+CLUSTER = path_of("clusters/postgres")
 BEHIND = "mlops-infra/behind"
 """The label of a replica that does not stream. The replicas' disruption budget does not count it."""
 MISSING = "mlops-infra/missing-replicas"
@@ -20,8 +22,9 @@ UNRECOVERABLE = "alpha.cnpg.io/unrecoverable"
 """With this annotation the operator replaces a replica and its volume."""
 NO_SPACE_FOR_WAL = 4
 """The exit code of an instance. While a pod has it, the operator does nothing."""
+DISK_FULL = re.compile(r'^cnpg_errors_total\{[^=]*="keeper_space .*SQLSTATE 53100', re.MULTILINE)
 INTERVAL = 5
-RUNNING_PATIENCE, STOPPED_PATIENCE = 120, 900
+RUNNING_TIMEOUT, STOPPED_TIMEOUT = 120, 900
 """Seconds without progress after which a replica is rebuilt: if its PostgreSQL runs, and if it does not start."""
 
 
@@ -29,7 +32,7 @@ RUNNING_PATIENCE, STOPPED_PATIENCE = 120, 900
 class Instance:
     """A pod, and what its PostgreSQL has said. None stands for unknown."""
 
-    pod: Object
+    pod: Json
     has_space: bool | None
     replayed: str | None
     """The position of a replica in the WAL."""
@@ -38,14 +41,14 @@ class Instance:
 
     @property
     def name(self) -> str:
-        return self.pod["metadata"]["name"]
+        return str(self.pod["metadata"]["name"])
 
     @property
     def is_good(self) -> bool:
         return is_ready(self.pod) and self.has_space is True
 
 
-def watch(api: Api, settings: Object, memory: Object) -> None:
+def watch(api: Api, settings: Json, memory: Json) -> None:
     if time.monotonic() < memory.get("next", 0):
         return
     memory["next"] = time.monotonic() + INTERVAL
@@ -72,34 +75,33 @@ def watch(api: Api, settings: Object, memory: Object) -> None:
         if is_complete and not behind:
             return
         replicas = [examine(pod) for pod in pods.values()]
-        others = [one for one in replicas if one.name not in behind]
-        if not others or not all(one.is_good for one in others):
+        others = [replica for replica in replicas if replica.name not in behind]
+        if not others or not all(replica.is_good for replica in others):
             return
         if not is_complete:
             retry_failed_copy(api, {pod["metadata"]["name"] for pod in listed})
-        for replica in (one for one in replicas if one.name in behind):
-            memory["stuck"] = rebuild_if_stuck(api, replica, stuck, memory)
+        for replica in replicas:
+            if replica.name in behind:
+                memory["stuck"] = rebuild_if_stuck(api, replica, stuck, memory)
 
 
-def is_settled(cluster: Object) -> bool:
+def is_settled(cluster: Json) -> bool:
     """Whether the cluster has a primary, and no failover or switchover is in progress."""
     status = cluster.get("status", {})
     return bool(status.get("currentPrimary")) and status["currentPrimary"] == status.get("targetPrimary")
 
 
-def is_fenced(cluster: Object) -> bool:
+def is_fenced(cluster: Json) -> bool:
     """Whether a person has stopped an instance or the operator, to work on the database."""
-    notes = cluster["metadata"].get("annotations", {})
+    notes: dict[str, str] = cluster["metadata"].get("annotations", {})
     return notes.get("cnpg.io/fencedInstances", "[]") != "[]" or notes.get("cnpg.io/reconciliationLoop") == "disabled"
 
 
-def examine(pod: Object) -> Instance:
+def examine(pod: Json) -> Instance:
     said, has_space = metrics_of(pod), None
     if re.search(r"^cnpg_keeper_space_written ", said, re.MULTILINE):
         has_space = True
-    elif re.search(r'^cnpg_errors_total\{[^=]*="keeper_space .*SQLSTATE 53100', said, re.MULTILINE) or has_ended_full(
-        pod
-    ):
+    elif DISK_FULL.search(said) or has_ended_full(pod):
         has_space = False
     state = re.search(r'^cnpg_keeper_wal_replayed\{role="(\w+)",streams_to="(.*)"\} (\S+)', said, re.MULTILINE)
     role, streams_to, replayed = state.groups() if state else ("", "", "")
@@ -111,22 +113,24 @@ def examine(pod: Object) -> Instance:
     )
 
 
-def metrics_of(pod: Object) -> str:
-    """Empty if the pod does not answer."""
+def metrics_of(pod: Json) -> str:
+    """Returns the metrics of an instance, which are empty if its pod does not answer."""
+    host = pod["status"].get("podIP")
+    if not host:
+        return ""
     try:
-        host = pod["status"].get("podIP")
-        return request("GET", f"http://{address(host, 9187)}/metrics").decode() if host else ""
+        return request("GET", f"http://{address(host, 9187)}/metrics").decode()
     except RequestError:
         return ""
 
 
-def has_ended_full(pod: Object) -> bool:
-    stopped = (one for one in pod["status"].get("containerStatuses", ()) if not one["ready"])
-    ends = (one.get(state, {}).get("terminated", {}) for one in stopped for state in ("state", "lastState"))
+def has_ended_full(pod: Json) -> bool:
+    stopped = (container for container in pod["status"].get("containerStatuses", ()) if not container["ready"])
+    ends = (container.get(state, {}).get("terminated", {}) for container in stopped for state in ("state", "lastState"))
     return any(end.get("exitCode") == NO_SPACE_FOR_WAL for end in ends)
 
 
-def label(api: Api, primary: Instance, replicas: dict[str, Object]) -> None:
+def label(api: Api, primary: Instance, replicas: dict[str, Json]) -> None:
     """Marks the replicas that do not stream. While none streams, none is marked: the last one has to be protected."""
     for name, pod in {primary.name: primary.pod, **replicas}.items():
         is_marked = BEHIND in pod["metadata"]["labels"]
@@ -137,7 +141,7 @@ def label(api: Api, primary: Instance, replicas: dict[str, Object]) -> None:
             change(api, pod, labels={BEHIND: "true"})
 
 
-def refresh_budget(api: Api, streaming: list[Object], wanted: int) -> None:
+def refresh_budget(api: Api, streaming: list[Json], wanted: int) -> None:
     """Has Kubernetes count the replicas of the budget again. It does so only when a pod changes that is still in it."""
     missing = str(wanted - len(streaming)) if len(streaming) < wanted else None
     for pod in streaming:
@@ -145,51 +149,51 @@ def refresh_budget(api: Api, streaming: list[Object], wanted: int) -> None:
             change(api, pod, annotations={MISSING: missing})
 
 
-def change(api: Api, pod: Object, **metadata: Object) -> None:
+def change(api: Api, pod: Json, **metadata: Json) -> None:
     """Patches this pod, and not a later one with its name."""
     api.patch(path_of(f"pods/{pod['metadata']['name']}"), {"metadata": {"uid": pod["metadata"]["uid"], **metadata}})
 
 
 def step_down(api: Api, primary: Instance, replicas: list[Instance]) -> None:
     """Starts a failover. The operator promotes a replica only if it can compare all of them."""
-    if all(one.is_good and one.replayed is not None for one in replicas):
+    if all(replica.is_good and replica.replayed is not None for replica in replicas):
         options = {"preconditions": {"uid": primary.pod["metadata"]["uid"]}, "gracePeriodSeconds": 15}
         api.delete(path_of(f"pods/{primary.name}"), options)
         print(f"postgres: the disk of the primary {primary.name} is full, so its pod is deleted", flush=True)
 
 
-def rebuild_if_stuck(api: Api, replica: Instance, stuck: Object, memory: Object) -> Object:
+def rebuild_if_stuck(api: Api, replica: Instance, stuck: Json, memory: Json) -> Json:
     """Has the operator replace a replica that makes no progress. Returns since when it has been in its state.
 
     A new copy would not help a replica whose node is down, or whose disk is full.
     """
     pod = replica.pod
     if replica.replayed is not None and replica.has_space:
-        patience = RUNNING_PATIENCE
+        timeout = RUNNING_TIMEOUT
     elif pod["status"].get("phase") == "Running" and not is_ready(pod) and replica.has_space is None:
-        patience = STOPPED_PATIENCE
+        timeout = STOPPED_TIMEOUT
     else:
         return {}
     if not heartbeats(api, memory).get(pod["spec"]["nodeName"]):
         return {}
     state, now = f"{pod['metadata']['uid']} {replica.replayed}", time.monotonic()
     since = stuck.get(state, now)
-    if now - since >= patience and UNRECOVERABLE not in pod["metadata"].get("annotations", {}):
+    if now - since >= timeout and UNRECOVERABLE not in pod["metadata"].get("annotations", {}):
         change(api, pod, annotations={UNRECOVERABLE: "true"})
-        print(f"postgres: {replica.name} has made no progress for {patience} s, so it is rebuilt", flush=True)
+        print(f"postgres: {replica.name} has made no progress for {timeout} s, so it is rebuilt", flush=True)
     return {state: since}
 
 
 def retry_failed_copy(api: Api, instances: set[str]) -> None:
     """Deletes a failed Job for a new replica with its unfinished volume. The operator would wait for it for ever."""
-    for job in api.items(path_of("jobs", "batch/v1"), "cnpg.io/cluster=postgres,cnpg.io/jobRole=join"):
+    for job in api.items(path_of("jobs"), "cnpg.io/cluster=postgres,cnpg.io/jobRole=join"):
         name = job["metadata"]["labels"]["cnpg.io/instanceName"]
-        conditions = {one["type"]: one["status"] for one in job["status"].get("conditions", ())}
-        if conditions.get("Failed") != "True" or name in instances:
+        if not holds(job, "Failed") or name in instances:
             continue
-        if claim := api.get(path := path_of(f"persistentvolumeclaims/{name}")):
+        path = path_of(f"persistentvolumeclaims/{name}")
+        if claim := api.get(path):
             if claim["metadata"]["annotations"].get("cnpg.io/pvcStatus") != "initializing":
                 continue
             api.delete(path, {"preconditions": {"uid": claim["metadata"]["uid"]}})
-        api.delete(path_of(f"jobs/{job['metadata']['name']}", "batch/v1"), {"propagationPolicy": "Background"})
+        api.delete(path_of(f"jobs/{job['metadata']['name']}"), {"propagationPolicy": "Background"})
         print(f"postgres: the copy for {name} has failed, so it starts again", flush=True)

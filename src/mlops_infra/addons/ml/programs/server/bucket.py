@@ -18,7 +18,7 @@ class Object(NamedTuple):
 
 
 class Bucket:
-    """All methods raise if the store fails. `client` returns a client of boto3."""
+    """MLflow's folder in a bucket. All methods raise if the store fails. `client` returns a client of boto3."""
 
     def __init__(self, destination: str, client: Callable[[], Any]) -> None:
         place = urlparse(destination)
@@ -49,7 +49,7 @@ class Bucket:
         return True
 
     def read(self, path: str, most: int) -> bytes:
-        """The content of an object, cut off after so many bytes."""
+        """Returns the content of an object, cut off after so many bytes."""
         answer = self.client().get_object(Bucket=self.name, Key=self.prefix + path)
         return b"".join(_chunks(answer["Body"], min(most, answer["ContentLength"]), path))
 
@@ -78,7 +78,7 @@ class Bucket:
 
     def _pages(self, start: str, **options: str) -> Iterator[dict[str, Any]]:
         pages = self.client().get_paginator("list_objects_v2")
-        return pages.paginate(Bucket=self.name, Prefix=self.prefix + start, **options)
+        yield from pages.paginate(Bucket=self.name, Prefix=self.prefix + start, **options)
 
 
 def _chunks(body: Any, size: int, path: str) -> Iterator[bytes]:

@@ -1,0 +1,1 @@
+"""The keeper's program. It needs only the standard library."""

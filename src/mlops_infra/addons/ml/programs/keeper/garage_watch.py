@@ -1,0 +1,68 @@
+"""Watches each store of Garage: it arranges the instances, and keeps the buckets within the limit and the disks."""
+
+import time
+
+from mlops_infra.addons.ml.programs.keeper import logins
+from mlops_infra.addons.ml.programs.keeper.garage import Garage, arrange, bytes_in, caps_of, is_full, limit_buckets
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.web import Json, RequestError
+
+QUIET_SECONDS = 45
+"""The longest time between two full checks of a store."""
+
+
+def watch(api: Api, settings: Json, memory: Json) -> None:
+    if time.monotonic() < memory.get("next", 0):
+        return
+    for store, size in settings["garage"].items():
+        seen = memory.setdefault(store, {})
+        if "quiet" in seen and is_unchanged(*seen["quiet"]):
+            continue
+        seen.pop("quiet", None)
+        garage = arrange(api, store, size, settings["limit"])
+        if garage is None:
+            return
+        members = garage.members()
+        up, full = {node["id"] for node in members if node["isUp"]}, is_full(members)
+        if up - seen.get("up", set()):
+            # Until an instance that was away has caught up, listings show objects that were deleted meanwhile.
+            garage("LaunchRepairOperation", {"repairType": "tables"}, node="*")
+        seen["up"] = up
+        if full != seen.get("full"):
+            # Only this store: the new one of a migration has no quorum until this loop has reached it.
+            logins.s3_keys(api, settings | {"garage": {store: size}})
+            news = "a disk is nearly full, so no key writes" if full else "keys can write"
+            print(f"{store}: {news}", flush=True)
+            seen["full"] = full
+        buckets = limit_buckets(garage, members, settings["limit"], caps_of(api, settings, store))
+        if full or time.monotonic() > seen.get("cleaning", 0):
+            delete_unfinished_uploads(garage, buckets, older_than=60 if full else 86400)
+            seen["cleaning"] = time.monotonic() + 3600
+        if store == settings["store"]:
+            sizes = {f'store_bytes{{bucket="{name}"}}': bytes_in(bucket) for name, bucket in buckets.items()}
+            memory["metrics"] = {"store_limit_bytes": settings["limit"], **sizes}
+        if len(up) == size and not full:
+            seen["quiet"] = (garage, outline(members), time.monotonic() + QUIET_SECONDS)
+    memory["next"] = time.monotonic() + 4
+
+
+def delete_unfinished_uploads(garage: Garage, buckets: dict[str, Json], older_than: int) -> None:
+    for bucket in buckets.values():
+        if bucket["unfinishedUploads"]:
+            garage("CleanupIncompleteUploads", {"bucketId": bucket["id"], "olderThanSecs": older_than})
+
+
+def outline(members: list[Json]) -> dict[str, object]:
+    """Returns for each instance whether it is up, and its free space in steps of 32 MiB."""
+    return {node["id"]: (node["isUp"], (node.get("dataPartition") or {}).get("available", 0) >> 25) for node in members}
+
+
+def is_unchanged(garage: Garage, before: dict[str, object], until: float) -> bool:
+    """Whether one request shows that a whole store is as it was a short time ago.
+
+    A full check takes over a dozen requests, and Garage computes a password hash for each.
+    """
+    try:
+        return time.monotonic() < until and outline(garage.members()) == before
+    except RequestError:
+        return False  # the full check looks for an instance that answers

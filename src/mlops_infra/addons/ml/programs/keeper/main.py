@@ -1,0 +1,80 @@
+"""The keeper of the ML services. It does what must not wait for a workstation.
+
+Without an argument it watches: every two seconds it calls each of the WATCHERS that settings.json names. A watcher has
+a dictionary of its own as its memory, whose entry `metrics` is served to Prometheus. With arguments it runs one of the
+COMMANDS, which gets the words after its name.
+"""
+
+import json
+import signal
+import sys
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from mlops_infra.addons.ml.programs.keeper import buckets, dump, garage, garage_watch, logins, nodes, postgres
+from mlops_infra.pod.api import Api
+from mlops_infra.pod.metrics import MetricsServer, as_text
+from mlops_infra.pod.web import Json, RequestError
+
+SETTINGS = Path("/etc/keeper/settings.json")
+PERIOD = 2
+WATCHERS: dict[str, Callable[[Api, Json, Json], None]] = {
+    "garage": garage_watch.watch,
+    "nodes": nodes.watch,
+    "postgres": postgres.watch,
+}
+COMMANDS: dict[str, Callable[..., None]] = {
+    "buckets delete": buckets.delete,
+    "dump steps": dump.steps,
+    "garage create_buckets": garage.create_buckets,
+    "garage missing_buckets": garage.missing_buckets,
+    "garage regroup": garage.regroup,
+    "garage space": garage.space,
+    "garage spare": garage.spare,
+    "logins set_up": logins.set_up,
+    "logins update": logins.update,
+}
+"""Other releases of mlops-infra, and the scripts that they have left on the masters, use these names too."""
+
+
+def repeat(name: str, api: Api, settings: Json, memory: Json) -> None:
+    """Calls a watcher for ever. A failure is printed once."""
+    last_failure = ""
+    while True:
+        try:
+            WATCHERS[name](api, settings, memory)
+            last_failure = ""
+        except Exception as error:  # one odd answer must not stop the watch
+            if repr(error) != last_failure:
+                last_failure = repr(error)
+                print(f"{name}: {last_failure}", flush=True)
+        time.sleep(PERIOD)
+
+
+def watch(api: Api, settings: Json) -> None:
+    memories: dict[str, Json] = {name: {} for name in settings["watchers"]}
+
+    def metrics(_path: str) -> str:
+        return "".join(as_text(memory.get("metrics", {}), "mlops_infra_ml_") for memory in memories.values())
+
+    for name, memory in memories.items():
+        threading.Thread(target=repeat, args=(name, api, settings, memory), daemon=True).start()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    MetricsServer(settings["port"], metrics).serve_forever()
+
+
+def main(arguments: list[str]) -> None:
+    api, settings = Api(), json.loads(SETTINGS.read_text("utf-8"))
+    if not arguments:
+        watch(api, settings)
+        return
+    try:
+        COMMANDS[" ".join(arguments[:2])](api, settings, *arguments[2:])
+    except RequestError as error:
+        sys.exit(str(error))
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

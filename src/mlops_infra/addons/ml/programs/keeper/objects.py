@@ -1,0 +1,20 @@
+"""What the keeper's modules share about the objects of the ML services in the Kubernetes API."""
+
+from mlops_infra.pod import api
+from mlops_infra.pod.web import Json
+
+NAMESPACE = "mlops-ml"
+
+
+def path_of(resource: str) -> str:
+    """Returns the path of a resource in the namespace of the ML services, such as `pods` or `secrets/NAME`."""
+    return api.path_of(NAMESPACE, resource)
+
+
+def holds(resource: Json, condition_type: str) -> bool:
+    conditions = resource.get("status", {}).get("conditions", ())
+    return any(condition["type"] == condition_type and condition["status"] == "True" for condition in conditions)
+
+
+def is_ready(pod: Json) -> bool:
+    return holds(pod, "Ready") and not pod["metadata"].get("deletionTimestamp")
