@@ -92,7 +92,7 @@ def test_a_node_under_disk_pressure_recovers(lab, ada, download):
         return lab.kubectl("-n mlops-ml get pods -l app.kubernetes.io/name=node-keeper -o jsonpath={..metadata.uid}")
 
     before = keepers()
-    pod, node = download(0.12)
+    pod, node = download(0.07)
     wait_for(is_under_pressure, 180, 1)
     # Its pod stays, to be evicted. A second one would fill the next disk.
     lab.kubectl(f"-n apps delete job {pod.rsplit('-', 2)[0]} --cascade=orphan")

@@ -12,9 +12,9 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Thread
 
-import garage
 import pytest
 
+from mlops_infra.addons.ml.programs.keeper import garage
 from mlops_infra.addons.workbench.report import Report
 from mlops_infra.pod import cache, cache_contents, guarded_walk, node_keeper
 from mlops_infra.pod.cache_contents import Contents
