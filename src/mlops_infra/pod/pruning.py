@@ -11,7 +11,7 @@ from .cache_contents import CacheEntry, Contents, Kind
 
 _RESERVE, _MARGIN = 0.2, 2 * 2**30
 """The part of a disk, and the bytes beyond it, that must be free for the object store to take uploads. These are the
-figures of addons/ml/templates/keeper/garage.py. The kubelet evicts pods only later."""
+figures of addons/ml/programs/keeper/garage.py. The kubelet evicts pods only later."""
 _EARLY, _ENOUGH = 0.02, 0.04
 """The further parts of the disk at which pruning starts and ends, so that the store does not stop meanwhile."""
 _FREE_INODES = 0.1

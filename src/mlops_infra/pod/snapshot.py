@@ -6,8 +6,6 @@ A pack is an object that is named by the SHA-256 of its content. It holds many s
     ARTIFACTS/snapshots/packs-RANK/DIGEST          its packs
     EXPERIMENT/code/DIGEST.json.gz                 the list of a working tree
     EXPERIMENT/code/DIGEST                         its packs
-
-MLflow's server gets a copy of this file, so it imports nothing of its package.
 """
 
 from __future__ import annotations
