@@ -26,7 +26,7 @@ auth_cache_ttl_seconds = 5
 _PACKAGE = "mlops_infra.addons.ml.programs.server"
 _SERVER = f"{_PACKAGE}.serve"
 _ENTRIES = ("admin", "outputs_tree")
-"""The modules that have a file in /etc/mlflow. Every release of mlops-infra runs the first one there, and a server of
+"""The modules that have a file in /etc/mlflow. Every release of this tool runs the first one there, and a server of
 release 0.3 runs the second one until its pod is replaced."""
 
 
