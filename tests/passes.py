@@ -42,6 +42,8 @@ def _why_not_recorded(config):
         return "another commit may have built the platform of MLOPS_INFRA_TEST_PLATFORM"
     if config.getoption("lf", default=False):
         return "--last-failed runs only some tests"
+    if config.getoption("setuponly") or config.getoption("setupplan"):
+        return "no test was called"
     status = _git(config.rootpath, "status", "--porcelain", "--", ".", *(f":!{name}" for name in _WRITTEN_BY_TESTS))
     if status.returncode or status.stdout:
         return "the checkout is not that of a commit"
@@ -70,7 +72,7 @@ class Recorder:
                 self.remaining[file] += 1
         if self.remaining:
             self.obstacle = _why_not_recorded(self.config)
-            self.commit = _git(self.root, "rev-parse", "--short=8", "HEAD").stdout.strip()
+            self.commit = self._present_commit()
 
     @pytest.hookimpl(trylast=True)
     def pytest_runtest_logreport(self, report):
@@ -78,7 +80,8 @@ class Recorder:
         if file not in self.remaining or self.obstacle:
             return
         self.seconds[file] += report.duration
-        if not report.passed and not hasattr(report, "wasxfail"):
+        is_expected_failure = report.when == "call" and hasattr(report, "wasxfail")
+        if not (report.passed or is_expected_failure):
             del self.remaining[file]
         elif report.when == "teardown":
             self.remaining[file] -= 1
@@ -87,9 +90,16 @@ class Recorder:
 
     def pytest_terminal_summary(self, terminalreporter):
         if self.obstacle:
-            terminalreporter.write_line(f"No pass is recorded in {RECORD}: {self.obstacle}.")
+            terminalreporter.write_line(f"No more passes were recorded in {RECORD}: {self.obstacle}.")
+
+    def _present_commit(self):
+        return _git(self.root, "rev-parse", "--short=8", "HEAD").stdout.strip()
 
     def _record(self, file):
+        # The tests start the programs of the checkout again and again.
+        if self._present_commit() != self.commit or _why_not_recorded(self.config):
+            self.obstacle = "the checkout has changed during the run"
+            return
         date = f"{datetime.now(UTC):%Y-%m-%dT%H:%MZ}"
         passes = read_passes(self.root)
         passes[file] = {"commit": self.commit, "date": date, "seconds": round(self.seconds[file])}

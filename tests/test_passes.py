@@ -15,7 +15,7 @@ FILES = {
     "lab/test_good": "def test_a(): pass\ndef test_b(): pass\n@pytest.mark.xfail(reason='known')\ndef test_c(): 1 / 0",
     "lab/test_fails": "def test_a(): pass\ndef test_b(): 1 / 0",
     "lab/test_skips": "def test_a(): pass\ndef test_b(): pytest.skip()",
-    "vm/test_bad_end": "@pytest.fixture\ndef lab(): yield; 1 / 0\ndef test_a(lab): pass",
+    "vm/test_bad_end": "@pytest.fixture\ndef lab(): yield; 1 / 0\n@pytest.mark.xfail\ndef test_a(lab): pass",
     "unit/test_unit": "def test_a(): pass",
 }
 GOOD = "tests/lab/test_good.py"
@@ -57,7 +57,9 @@ def test_only_a_file_whose_tests_have_all_passed_is_recorded(checkout):
     assert list(passes) == [GOOD] and passes[GOOD]["commit"] == git(checkout, "rev-parse", "--short=8", "HEAD")
 
 
-@pytest.mark.parametrize("words", [(f"{GOOD}::test_a",), (GOOD, "-k", "test_a"), (GOOD, "--collect-only")])
+@pytest.mark.parametrize(
+    "words", [(f"{GOOD}::test_a",), (GOOD, "-k", "test_a"), (GOOD, "--collect-only"), (GOOD, "--setup-plan")]
+)
 def test_a_part_of_a_file_is_no_pass(checkout, words):
     assert pytest_in(checkout, *words).returncode == 0
     assert read_passes(checkout) == {}
@@ -68,6 +70,12 @@ def test_neither_ci_nor_uncommitted_code_records_a_pass(checkout):
     (checkout / "new.py").touch()
     assert "not that of a commit" in pytest_in(checkout, GOOD).stdout
     assert read_passes(checkout) == {}
+
+
+def test_an_edit_during_the_run_keeps_it_from_being_recorded(checkout):
+    (checkout / GOOD).write_text("def test_a(): open('edited.py', 'w').close()")
+    git(checkout, "commit", "-qam", "second")
+    assert "has changed during the run" in pytest_in(checkout, GOOD).stdout and read_passes(checkout) == {}
 
 
 def test_the_oldest_run_first_unless_they_would_not_fit(checkout):

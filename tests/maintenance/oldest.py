@@ -30,6 +30,7 @@ def run_for(minutes, root=ROOT):
     for file in oldest_first(root):
         expected_seconds = passes[file]["seconds"] if file in passes else 0
         if time.monotonic() + expected_seconds >= end:
+            sys.stdout.write(f"No time is left for {file}.\n")
             continue
         # Each file has its own process, because some need bare hosts.
         if subprocess.run([sys.executable, "-m", "pytest", "--no-skips", file], cwd=root, check=False).returncode:

@@ -22,6 +22,7 @@ from mlops_infra.errors import ExitCode
 PUBLIC = ("core", "resources", "testing", "testing.platform")
 """Modules of which all names are public."""
 NAMED = {"model.cluster": ["Cluster"], "phases.context": ["PhaseContext"]}
+ONLY_FOR_COMMANDS = (":Client.session", ":Client.prepare_run", ":Client.prepare_version")
 
 
 def as_json(value):
@@ -81,6 +82,8 @@ def client_lines():
         return
     commands = importlib.import_module("mlops_infra.client.commands")
     yield from command_lines("mlops", typer.main.get_command(commands.app))
+    if importlib.util.find_spec("mlops_infra.client.api"):
+        yield from (line for line in python_lines("client.api") if not line.endswith(ONLY_FOR_COMMANDS))
     for file in Path(commands.__file__).parent.rglob("*.py"):
         yield from (f"variable {name}" for name in re.findall(r'"(MLOPS_\w+)"', file.read_text("utf-8")))
 

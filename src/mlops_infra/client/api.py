@@ -5,13 +5,14 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Sequence
-from functools import cached_property
 from pathlib import Path
+from queue import SimpleQueue
 
 from mlops_infra.client import endpoints, runs
 from mlops_infra.client.endpoints import Endpoint
 from mlops_infra.client.failures import explaining
-from mlops_infra.client.follow import Follower, decoding
+from mlops_infra.client.follow import Follower
+from mlops_infra.client.log_decoder import LogDecoder
 from mlops_infra.client.login import current
 from mlops_infra.client.pull import Pulled, pull
 from mlops_infra.client.releases import NewVersion
@@ -39,10 +40,17 @@ class Client:
 
     def __init__(self, folder: str | os.PathLike[str] = ".", *, say: Callable[[str], None] | None = None) -> None:
         self._folder, self._say = Path(folder), say or _ignore
+        self._session: Session | None = None
+        if not self._folder.is_dir():
+            raise UsageError(f"{folder} is no folder")
 
-    @cached_property
+    @property
     def session(self) -> Session:
-        return Session(current())
+        """The connections of the login that is stored now. This is for the commands, and not a part of the API."""
+        login = current()
+        if self._session is None or self._session.login != login:
+            self._session = Session(login)
+        return self._session
 
     @explaining()
     def run(
@@ -54,7 +62,10 @@ class Client:
     @explaining()
     def get(self, run: Run | str) -> Run:
         """Returns a run as it is now."""
-        return runs.with_notes(self._find(run), runs.notes_by_run(self.session))
+        session, found = self.session, self._find(run)
+        if found.state == "waiting" and (job := session.api("GET", f"jobs/{found.job}")):
+            (found,) = runs.with_reasons(session, [job])
+        return runs.with_notes(found, runs.notes_by_run(session))
 
     @explaining()
     def wait(self, run: Run | str, *, show: Callable[[str], None] | None = None, timeout: float | None = None) -> Run:
@@ -62,15 +73,24 @@ class Client:
 
         `show` gets its log as it grows. After `timeout` seconds TimeoutError is raised, and the run goes on.
         """
-        began = time.monotonic()
-        with Follower(self.session, self._find(run), decoding(show or _ignore), self._say) as follower:
+        session, began, show = self.session, time.monotonic(), show or _ignore
+        # The log arrives in the session's thread. There `show` could neither use this client nor raise an error.
+        parts, decoder = SimpleQueue[str](), LogDecoder()
+
+        def show_new_parts() -> None:
+            while not parts.empty():
+                show(parts.get())
+
+        with Follower(session, self._find(run), lambda *part: parts.put(decoder.text_of(*part)), self._say) as follower:
             follower.show_stored()
             for present in follower.steps():
+                show_new_parts()
                 if present.cannot_get_its_image:
                     raise InfraError(f"{present.id} cannot start: {present.reason}", remedy=f"mlops stop {present.id}")
                 if timeout is not None and time.monotonic() - began > timeout:
-                    raise TimeoutError(f"{present.id} is still {present.state}")
-        return final_state(self.session, follower.run)[0]
+                    raise TimeoutError(f"{present.id} has not ended and saved its files within {timeout} s")
+        show_new_parts()
+        return final_state(session, follower.run)[0]
 
     @explaining()
     def logs(self, run: Run | str) -> dict[str, str]:
@@ -99,7 +119,7 @@ class Client:
         found = self._find(run)
         if found.has_ended:
             runs.wait_until_saved(self.session, [found], self._say)
-        pulled = pull(self.session, found, Path(to) if to else None, self._folder, overwrite=overwrite)
+        pulled = pull(self.session, found, self._folder / to if to else None, self._folder, overwrite=overwrite)
         if pulled.problem and not allow_incomplete:
             raise pulled.problem
         return pulled

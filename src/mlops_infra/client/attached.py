@@ -7,7 +7,6 @@ import webbrowser
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import asdict
-from datetime import UTC, datetime, timedelta
 from socket import socket
 
 from mlops_infra.client.follow import Follower
@@ -43,9 +42,15 @@ def _offer_to_stop(session: Session, screen: Screen, run: Run) -> None:
         screen.say(_how_to_return(run))
         return
     stopped = stop(session, run)
+    if run.kind == "release":
+        screen.say(f"{run.id} is stopped")
+        return
     screen.say(f"{run.id} is stopped, and saves its last files also if you press Ctrl-C again")
-    wait_until_saved(session, [stopped], screen.say)
-    report_stopped(session, screen, [stopped])
+    try:
+        wait_until_saved(session, [stopped], screen.say)
+        report_stopped(session, screen, [stopped])
+    except InfraError as error:
+        screen.warn(error)  # The exit code stays that of Ctrl-C.
 
 
 def report_stopped(session: Session, screen: Screen, runs: Sequence[Run]) -> int:
@@ -68,10 +73,6 @@ def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> Non
     """Says that a run has started, and where MLflow shows it."""
     page = f"{session.tracking.server.url}/#/experiments/{run.experiment_id}/runs/{run.run}"
     screen.say(f"{run.kind} {run.id}, in MLflow at\n{page}")
-    expires = session.login.expires
-    if run.kind != "release" and datetime.fromisoformat(expires) < datetime.now(UTC) + timedelta(days=7):
-        when = f"{expires[:10]} at {expires[11:16]} UTC"
-        screen.say(f"your grant expires on {when}; `mlops login` with a new one hands that to your runs")
     if detach:
         screen.say(_how_to_return(run))
         screen.answer(asdict(run), run.id)

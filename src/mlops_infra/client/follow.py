@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import codecs
 import time
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
@@ -21,12 +20,6 @@ from mlops_infra.pod.contract import RESULT
 from mlops_infra.pod.job import ID, has_ended
 from mlops_infra.pod.tracking import log_name
 from mlops_infra.pod.web import Json, RequestError
-
-
-def decoding(show: Callable[[str], None]) -> Callable[[str, bytes], None]:
-    """Returns a `show` for a Follower that passes on text. A character may be split between two parts of a log."""
-    decoders = defaultdict[str, codecs.IncrementalDecoder](lambda: codecs.getincrementaldecoder("utf-8")("replace"))
-    return lambda name, data: show(decoders[name].decode(data))
 
 
 class Follower:

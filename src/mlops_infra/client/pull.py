@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import hashlib
-import json
 import os
 import tempfile
 from collections.abc import Mapping
@@ -17,6 +16,7 @@ from mlops_infra.client.saved import Kept, unsaved_error
 from mlops_infra.client.session import Session
 from mlops_infra.client.tree import root_of
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.contract import NewerFormatError, Recipe
 from mlops_infra.pod.files import DATABASE
 from mlops_infra.pod.packs import PackError, set_time_and_mode
 from mlops_infra.pod.restore import fetch_code, fetch_entries, fetch_plain_files
@@ -140,9 +140,9 @@ def _refuse_changed_files(session: Session, run: Run, names: list[str], staged: 
     changed = [name for name, mark in marks.items() if mark not in pulled and mark not in new]
     if changed and run.kind == "notebook":
         sent, top = staged.with_name("sent"), folder.resolve()
-        with suppress(FormatError):  # Then no file counts as unchanged.
-            recipe = json.loads(session.tracking.download(f"{run.artifacts}/mlops.json"))
-            fetch_code(session.tracking, recipe["code"], sent)
+        with suppress(FormatError, NewerFormatError):  # Then no file counts as unchanged.
+            recipe = Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json"))
+            fetch_code(session.tracking, recipe.code, sent)
             as_sent = {name: sent / places[name].relative_to(top) for name in changed}
             same = {
                 name for name, path in as_sent.items() if os.path.lexists(path) and _mark(name, path) == marks[name]

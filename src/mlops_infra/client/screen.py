@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import codecs
 import sys
-from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+from mlops_infra.client.log_decoder import LogDecoder
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
 
@@ -24,7 +23,7 @@ class Screen:
 
     def __init__(self, *, as_json: bool) -> None:
         self.as_json, self.has_ranks = as_json, False
-        self._decoders = defaultdict[str, Any](lambda: codecs.getincrementaldecoder("utf-8")("replace"))
+        self._decoder = LogDecoder()
         self._open_line = ""
         """The log whose last line has not ended."""
 
@@ -52,7 +51,7 @@ class Screen:
 
     def log(self, name: str, data: bytes) -> None:
         """Shows the next bytes of a pod's log, whose name ends with its rank and a random word."""
-        text = self._decoders[name].decode(data)
+        text = self._decoder.text_of(name, data)
         if self.has_ranks:
             prefix = f"[{name.split('-')[-2]}] "
             text = prefix.join(text.splitlines(keepends=True))

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from pathlib import Path
 
@@ -60,11 +61,15 @@ def check_request(command: Sequence[str], options: Options, folder: Path, *, aga
         raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
 
 
+def _of_a_newer_client(run: Run) -> InfraError:
+    return InfraError(f"A newer `mlops` has started {run.id}", remedy=UPGRADE)
+
+
 def recipe_of(session: Session, run: Run) -> Recipe:
     try:
         return Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json"))
     except NewerFormatError:
-        raise InfraError(f"A newer `mlops` has started {run.id}", remedy=UPGRADE) from None
+        raise _of_a_newer_client(run) from None
 
 
 def renew_logins(session: Session) -> list[str]:
@@ -77,7 +82,7 @@ def renew_logins(session: Session) -> list[str]:
         try:
             order = Order.from_json(job["spec"]["template"]["metadata"]["annotations"][ORDER])
         except NewerFormatError:
-            raise InfraError(f"A newer `mlops` has started {run.id}", remedy=UPGRADE) from None
+            raise _of_a_newer_client(run) from None
         # The run's own secrets may be the keys of another store.
         logins = {key: value for key, value in _logins(session).items() if key not in order.recipe.secrets}
         session.api("PATCH", f"secrets/{run.job}", {"stringData": logins})
@@ -257,8 +262,8 @@ class Submission:
         """Creates the Job, and returns it."""
         tracking = self.session.tracking
         self.draft(rollout)
-        if not rollout and not self.session.settings.has_node_keeper:
-            self.say(_OLDER_PLATFORM)
+        if not rollout:
+            self._warn_of_what_keeps_it_from_saving()
         with ThreadPoolExecutor() as pool:
             uploads = [pool.submit(self._store_programs)]
             experiment_id = self.experiment_id
@@ -283,6 +288,14 @@ class Submission:
                 with suppress(RequestError):
                     tracking.end(identity.result().run, "KILLED")
                 raise
+
+    def _warn_of_what_keeps_it_from_saving(self) -> None:
+        if not self.session.settings.has_node_keeper:
+            self.say(_OLDER_PLATFORM)
+        expires = datetime.fromisoformat(self.session.login.expires)
+        if expires < datetime.now(UTC) + timedelta(days=7):
+            when = f"{expires:%Y-%m-%d at %H:%M} UTC"
+            self.say(f"your grant expires on {when}; `mlops login` with a new one hands that to your runs")
 
     def _job(self, identity: Identity, rollout: Rollout | None, labels: Mapping[str, str] | None = None) -> Json:
         settings = self.session.settings

@@ -229,7 +229,10 @@ class Order:
 
 @dataclass(frozen=True)
 class Result:
-    """How a run's program has ended, with the problem that the agent has recognized."""
+    """How a run's program has ended, with the problem that the agent has recognized.
+
+    It has no format number, because `mlops ps` of every release has to list the runs of all others.
+    """
 
     exit_code: int
     problem: str = ""

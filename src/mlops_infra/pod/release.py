@@ -16,7 +16,7 @@ from .log import Log
 from .restore import digest_of_file
 from .tracking import Tracking
 from .waiting import Waiting
-from .web import Json, RequestError, Server
+from .web import Json, RequestError, Server, address
 
 VERSION, PREVIOUS, STORED = "mlops/version", "mlops/previous", "mlops/stored"
 """The label of a version's pods, and the annotations with the earlier pod template and the path of the archive."""
@@ -217,9 +217,7 @@ class Release:
 
 
 def _metrics_of(pod: Json) -> str:
-    address = pod["status"]["podIP"]
-    host = f"[{address}]" if ":" in address else address
-    return Server(f"http://{host}:{METRICS_PORT}").send("GET", "/metrics").decode()
+    return Server(f"http://{address(pod['status']['podIP'], METRICS_PORT)}").send("GET", "/metrics").decode()
 
 
 def _counted(metrics: str) -> Counter[str]:

@@ -27,10 +27,12 @@ from .snapshot import (
     collides,
     generations,
     list_name,
+    own_name,
     packs_name,
     parents_of,
+    stored_name,
 )
-from .tracking import Tracking, own_name, stored_name
+from .tracking import Tracking
 from .web import RequestError
 
 

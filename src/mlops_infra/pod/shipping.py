@@ -29,7 +29,8 @@ class Programs:
             path = _path_of(module)
             if path not in self._sources:
                 self._sources[path] = _source_of(module)
-                self._sources |= {f"{package}/__init__.py": "" for package in _packages_of(path)}
+                # `up` would not notice that a key with an empty value is missing.
+                self._sources |= {f"{package}/__init__.py": "\n" for package in _packages_of(path)}
                 pending += _imported_by(module)
 
     @property

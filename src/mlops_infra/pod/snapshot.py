@@ -30,6 +30,7 @@ _LIST_NAME = re.compile(r"(\d+)-(\d+)\.json\.gz")
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _LARGEST_LIST, _LONGEST_PATH = 2**29, 8192
 _ELSEWHERE = "project-files"
+_ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}
 
 
 class FormatError(ValueError):
@@ -149,6 +150,16 @@ def parents_of(path: str) -> Iterator[str]:
 def is_inside(path: str, folder: str) -> bool:
     """Whether the path is this folder, or lies below it. The top is `.`."""
     return folder in (".", path) or path.startswith(f"{folder}/")
+
+
+def stored_name(name: str) -> str:
+    """Returns a file's path as an artifact. MLflow refuses or decodes some characters."""
+    return name.translate(_ESCAPES)
+
+
+def own_name(stored: str) -> str:
+    """Reverses `stored_name`."""
+    return re.sub("|".join(_ESCAPES.values()), lambda found: chr(int(found[0][1:], 16)), stored)
 
 
 def list_name(rank: int, generation: int) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import posixpath
-import re
 import time
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -20,23 +19,12 @@ EXIT_CODE = "mlops.exit_code"
 """The tag of a run whose program has ended. It outlasts the Job."""
 DAMAGED_CODE = "mlops.damaged_code"
 """The tag of a run whose stored code was changed or incomplete. The next submission then sends all of its own."""
-_ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}
 _ARTIFACTS, _PRESIGNED = "/api/2.0/mlflow-artifacts/artifacts", "/api/2.0/mlflow-artifacts/presigned"
 
 
 def artifact_path(uri: str) -> str:
     """Returns the path of a URI such as `mlflow-artifacts:/1/RUN/artifacts`."""
     return urlsplit(uri).path.strip("/")
-
-
-def stored_name(name: str) -> str:
-    """Returns a file's path as an artifact. MLflow refuses or decodes some characters."""
-    return name.translate(_ESCAPES)
-
-
-def own_name(stored: str) -> str:
-    """Reverses `stored_name`."""
-    return re.sub("|".join(_ESCAPES.values()), lambda found: chr(int(found[0][1:], 16)), stored)
 
 
 def tags_of(run: Json) -> dict[str, str]:

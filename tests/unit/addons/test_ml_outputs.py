@@ -10,8 +10,7 @@ from mlflow_programs import RUN, MemoryS3
 from mlops_infra.addons.ml.programs.server import outputs_tree, outputs_view
 from mlops_infra.addons.ml.programs.server.bucket import Bucket
 from mlops_infra.pod.shipping import Programs
-from mlops_infra.pod.snapshot import FILE, FOLDER, LINK, Entry, Piece, Snapshot, Stored
-from mlops_infra.pod.tracking import own_name, stored_name
+from mlops_infra.pod.snapshot import FILE, FOLDER, LINK, Entry, Piece, Snapshot, Stored, own_name, stored_name
 from shipped import mounted
 
 EMPTY = Entry(FILE, 0o644, 0)

@@ -10,7 +10,7 @@ import pytest
 from stand_in_platform import StandInPlatform
 from stand_in_store import StandInStore
 
-from mlops_infra.client.api import Client
+from mlops_infra.client import api
 
 
 @pytest.fixture(autouse=True)
@@ -70,9 +70,11 @@ def platform(tmp_path, monkeypatch, roomy_node):
 
 
 @pytest.fixture
-def client(platform, write):
+def client(platform, write, monkeypatch):
     """The Python API on `platform`, for an empty project. Its notices are in `client.said`."""
+    monkeypatch.setattr(api, "current", lambda: platform.login)
+    monkeypatch.setattr(api, "Session", lambda _: platform.session())
     said = []
-    client = Client(write({}), say=said.append)
-    client.session, client.said = platform.session(), said
+    client = api.Client(write({}), say=said.append)
+    client.said = said
     return client

@@ -154,8 +154,8 @@ class StandInMlflow(StandInStore):
 
 
 class StandInSession(Session):
-    def __init__(self, kubernetes, mlflow):
-        self.login = Login("ada", "test", kubernetes.namespace, "2999-01-01T00:00:00+00:00", VARIABLES)
+    def __init__(self, login, kubernetes, mlflow):
+        self.login = login
         self.namespace, self.tracking, self.kubernetes = kubernetes.namespace, mlflow, kubernetes
 
     def api(self, method, what, body=None, *, namespace=None, **query):
@@ -175,6 +175,7 @@ class StandInPlatform:
     def __init__(self, folder, monkeypatch):
         self.kubernetes, self.mlflow = StandInKubernetes(), StandInMlflow()
         self._folder, self._monkeypatch, self._numbers = folder, monkeypatch, count(1)
+        self.login = Login("ada", "test", "apps", "2999-01-01T00:00:00+00:00", VARIABLES)
         self.tell(SETTINGS.to_json())
         self.kubernetes("POST", "configmaps", manifest("ConfigMap", contract.NOTES_MAP, data={}))
         room = {"cpu": "8", "memory": "32Gi", "pods": "100", "nvidia.com/gpu": "2"}
@@ -187,7 +188,7 @@ class StandInPlatform:
         self.kubernetes[f"configmaps/{contract.SETTINGS_MAP}"] = config_map
 
     def session(self):
-        return StandInSession(self.kubernetes, self.mlflow)
+        return StandInSession(self.login, self.kubernetes, self.mlflow)
 
     def run_pod(self, run, on_output=lambda agent, text: None):
         """Runs the next pod of a run's Job to its end, and returns the agent's exit code."""

@@ -24,7 +24,7 @@ def pulled(write, store, monkeypatch):
     monkeypatch.chdir(root := write({"a": "sent", "sub/b": "sent", "link": Path("a")}))
     code = Code(read_tree(root))
     code.store(store, "1", print)
-    store[f"{ARTIFACTS}/mlops.json"] = json.dumps({"code": code.path_in("1")}).encode()
+    store[f"{ARTIFACTS}/mlops.json"] = json.dumps({"command": [], "code": code.path_in("1")}).encode()
 
     def run(kind="run", overwrite=False):
         about = SimpleNamespace(id="a1", kind=kind, artifacts=ARTIFACTS, has_ended=True)

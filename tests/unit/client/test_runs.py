@@ -2,13 +2,15 @@
 
 import json
 import signal
+import threading
 from dataclasses import replace
 
 import pytest
 from stand_in_platform import SETTINGS, stored_recipe
 from stand_in_store import AWAY
 
-from mlops_infra.client.api import InfraError, Options
+from mlops_infra.client.api import Client, InfraError, Options
+from mlops_infra.client.follow import Follower
 from mlops_infra.client.submit import renew_logins
 from mlops_infra.errors import UnreachableError, UsageError
 from mlops_infra.pod import contract
@@ -80,7 +82,7 @@ def test_code_that_was_changed_in_the_store_does_not_run(platform, client):
     run = start(client, "echo ran")
     platform.mlflow[stored_recipe(platform, run)["code"]] += b"\0"
     assert platform.run_pod(run) == 1
-    assert "not the one that was sent" in client.wait(run).reason and "ran\n" not in str(client.logs(run))
+    assert "not the one that was sent" in client.wait(run).reason and "ran\n" not in "".join(client.logs(run).values())
 
 
 def test_files_that_wait_on_the_node_are_not_taken_for_saved(platform, client):
@@ -200,3 +202,39 @@ def test_a_new_grant_reaches_a_run_but_not_its_own_secrets(platform, client, mon
     session.login = replace(session.login, variables=session.login.variables | {"MLFLOW_TRACKING_PASSWORD": "new"})
     assert renew_logins(session) == [run.id]
     assert list(platform.kubernetes[f"secrets/{run.job}"]["stringData"].values()) == ["of another server", "new"]
+
+
+def test_a_client_takes_a_new_grant_and_warns_of_its_end(platform, client):
+    start(client, "true")
+    variables = platform.login.variables | {"MLFLOW_TRACKING_PASSWORD": "new"}
+    platform.login = replace(platform.login, variables=variables, expires="2020-01-02T03:04:05+00:00")
+    run = start(client, "true")
+    assert platform.kubernetes[f"secrets/{run.job}"]["stringData"]["MLFLOW_TRACKING_PASSWORD"] == "new"
+    (notice,) = client.said
+    assert "expires on 2020-01-02 at 03:04 UTC" in notice
+
+
+def test_a_waiting_run_has_its_reason(client):
+    assert "no pod yet" in client.get(start(client, "true")).reason
+
+
+def test_a_live_log_is_shown_in_the_callers_thread_which_may_stop_the_run(client, monkeypatch):
+    def stream_from_another_thread(follower):
+        for part in (b"loss \xe2\x88", b"\x9e"):
+            (thread := threading.Thread(target=follower._show, args=("pod", part))).start()
+            thread.join()
+        monkeypatch.setattr(Follower, "show_stored", lambda _: None)
+
+    def show(text):
+        shown.append((threading.current_thread(), text))
+        client.stop(run)
+
+    run, shown = start(client, "true"), []
+    monkeypatch.setattr(Follower, "show_stored", stream_from_another_thread)
+    assert client.wait(run, show=show).state == "stopped"
+    assert shown == [(threading.current_thread(), "loss "), (threading.current_thread(), "∞")]
+
+
+def test_a_folder_that_is_none_is_refused(tmp_path):
+    with pytest.raises(UsageError, match="is no folder"):
+        Client(tmp_path / "typo")

@@ -25,16 +25,13 @@ auth_cache_ttl_seconds = 5
 """Without its cache every request would look its user up in the database."""
 _PACKAGE = "mlops_infra.addons.ml.programs.server"
 _SERVER = f"{_PACKAGE}.serve"
-_ENTRIES = ("admin", "outputs_tree")
-"""The modules that have a file in /etc/mlflow. Every release of this tool runs the first one there, and a server of
-release 0.3 runs the second one until its pod is replaced."""
 
 
 def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster, name = stores.cluster, MLFLOW.name
     programs = shipping.Programs(_SERVER)
-    entries = {f"{module}.py": shipping.entry(f"{_PACKAGE}.{module}") for module in _ENTRIES}
-    files = {"auth.ini": _LOGINS, **entries, **programs.files}
+    # Every release of this tool runs /etc/mlflow/admin.py.
+    files = {"auth.ini": _LOGINS, "admin.py": shipping.entry(f"{_PACKAGE}.admin"), **programs.files}
     secrets = {
         "MLFLOW_AUTH_ADMIN_PASSWORD": stores.context.secrets[ADMIN].reveal(),
         "MLFLOW_FLASK_SERVER_SECRET_KEY": stores.derived("sessions"),
