@@ -147,7 +147,7 @@ def digest_of_file(path: Path) -> str:
 
 def _download(tracking: Tracking, path: str) -> bytes:
     try:
-        return tracking.download_directly(path)
+        return tracking.download(path)
     except RequestError as error:
         # MLflow answers 500 both for a missing object and for a store that is away. A listing tells them apart.
         folder, name = posixpath.split(path)

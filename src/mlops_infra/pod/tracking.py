@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import json
 import posixpath
 import time
 from collections.abc import Iterator, Mapping
@@ -19,7 +18,7 @@ EXIT_CODE = "mlops.exit_code"
 """The tag of a run whose program has ended. It outlasts the Job."""
 DAMAGED_CODE = "mlops.damaged_code"
 """The tag of a run whose stored code was changed or incomplete. The next submission then sends all of its own."""
-_ARTIFACTS, _PRESIGNED = "/api/2.0/mlflow-artifacts/artifacts", "/api/2.0/mlflow-artifacts/presigned"
+_ARTIFACTS = "/api/2.0/mlflow-artifacts/artifacts"
 
 
 def artifact_path(uri: str) -> str:
@@ -42,7 +41,6 @@ class Tracking:
     def __init__(self, variables: Mapping[str, str], retry_seconds: float, *, uses_proxy: bool = False) -> None:
         url, ca = variables["MLFLOW_TRACKING_URI"], variables.get("MLFLOW_TRACKING_SERVER_CERT_PATH")
         self.server = Server(url, "", ca, retry_seconds, uses_proxy)
-        self._reaches_store = not uses_proxy
         self.log_in(variables)
 
     def log_in(self, variables: Mapping[str, str]) -> None:
@@ -68,16 +66,6 @@ class Tracking:
         if to:
             to.parent.mkdir(parents=True, exist_ok=True)
         return self.server.send("GET", f"{_ARTIFACTS}/{quote(path)}", to=to)
-
-    def download_directly(self, path: str) -> bytes:
-        """Downloads past MLflow, by a URL that it signs. Only pods can use that, and not on every site."""
-        if self._reaches_store:
-            try:
-                signed = json.loads(self.server.get_once(f"{_PRESIGNED}/{quote(path)}"))
-                return Server(signed["url"]).get_once("")
-            except (RequestError, ValueError, KeyError):
-                self._reaches_store = False
-        return self.download(path)
 
     def download_once(self, path: str) -> bytes:
         """Downloads what may well be missing. MLflow answers 500 then, which `download` would repeat."""

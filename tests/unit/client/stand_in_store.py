@@ -66,7 +66,7 @@ class StandInStore(dict):
             to.write_bytes(self[path])
         return self[path]
 
-    download_once = download_directly = download
+    download_once = download
 
     def delete(self, path):
         self._request("DELETE", path)
