@@ -107,6 +107,7 @@ def large_tree(ada: Member) -> Part:
         (folder / f"{number}.bin").write_bytes(os.urandom(50 * 2**20 if number < 5 else 52_500))
     for member in (ada, large):
         member("run", "--nodes", "3", "true", timeout=1800)
+    time.sleep(60)  # Garage is still busy with the upload.
     times: tuple[list[float], list[float]] = [], []
     for edit in range(6):
         for member, own in zip((ada, large), times, strict=True):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import posixpath
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -21,6 +21,9 @@ _TIME = 946684800 * 10**9
 """All files get this time, so that the same content has the same list. A wheel cannot hold files from before 1980."""
 _SMALLEST_PACK, _LARGEST_PACK, _PACKS = 2**18, 2**22, 128
 """Small files share packs of about the size that gives so many of them. An edit sends one such pack again."""
+_EDITED = (".py", ".sh", ".yaml", ".yml", ".toml", ".cfg", ".ini", ".md")
+_WORTH_A_REQUEST = 2**20
+"""Sending so many bytes takes about as long as one more request."""
 _RUNS_ASKED = 5
 _ANNOUNCED = 16 * 2**20
 
@@ -53,31 +56,24 @@ class Code:
     def store(self, tracking: Tracking, experiment_id: str, say: Callable[[str], None], run_id: str = "") -> None:
         """Uploads the packs that the experiment's latest runs other than `run_id` lack, and then the list."""
         path, missing = self.path_in(experiment_id), dict(self.snapshot.packs)
-        earlier = _latest_code(tracking, experiment_id, run_id)
-        while sum(missing.values()) > _SMALLEST_PACK and (known := next(earlier, None)):
-            missing = {pack: size for pack, size in missing.items() if pack not in known.packs}
+        if sum(missing.values()) > _SMALLEST_PACK:
+            for known in _latest_code(tracking, experiment_id, run_id):
+                missing = {pack: size for pack, size in missing.items() if pack not in known.packs}
+                if sum(missing.values()) <= _WORTH_A_REQUEST:
+                    break
         if (size := sum(missing.values())) > _ANNOUNCED:
             say(f"sending {size_text(size)} of the project's files")
         in_parallel(lambda pack: tracking.upload(f"{posixpath.dirname(path)}/{pack}", self._read(pack)), missing)
         tracking.upload(path, self._list)
 
     def _packs(self) -> Iterator[list[Part]]:
-        """Yields the parts of each pack. A file's name and size decide whether one ends, so an edit changes few."""
+        """Yields the parts of each pack. In a large tree the files that people edit share none with the others."""
         sizes = {name: self._files.size_of(name) for name in sorted(self._files)}
-        usual = min(max(2 ** (sum(sizes.values()) // _PACKS).bit_length(), _SMALLEST_PACK), _LARGEST_PACK)
-        shared: list[Part] = []
-        shared_size = 0
-        for name, size in sizes.items():
-            if size >= usual // 2:
-                yield from ([Part(name, start, min(PACK_SIZE, size - start))] for start in range(0, size, PACK_SIZE))
-            elif size:
-                shared.append(Part(name, 0, size))
-                shared_size += size
-                if zlib.crc32(name.encode(errors="replace")) % usual < size or shared_size > PACK_SIZE - usual:
-                    yield shared
-                    shared, shared_size = [], 0
-        if shared:
-            yield shared
+        if sum(sizes.values()) <= _WORTH_A_REQUEST:
+            yield from _packs_of(sizes)
+            return
+        yield from _packs_of({name: size for name, size in sizes.items() if name.endswith(_EDITED)})
+        yield from _packs_of({name: size for name, size in sizes.items() if not name.endswith(_EDITED)})
 
     def _entry(self, name: str, pieces: list[Piece]) -> Entry:
         if target := self._files.target_of(name):
@@ -91,6 +87,24 @@ class Code:
             name = self._parts[pack][0].name
             raise InfraError(f"{name}, or a file beside it, has changed while it was sent", remedy="Try again.")
         return content
+
+
+def _packs_of(sizes: Mapping[str, int]) -> Iterator[list[Part]]:
+    """Yields the packs of these files. A file's name and size decide whether one ends, so an edit changes few."""
+    usual = min(max(2 ** (sum(sizes.values()) // _PACKS).bit_length(), _SMALLEST_PACK), _LARGEST_PACK)
+    shared: list[Part] = []
+    shared_size = 0
+    for name, size in sizes.items():
+        if size >= usual // 2:
+            yield from ([Part(name, start, min(PACK_SIZE, size - start))] for start in range(0, size, PACK_SIZE))
+        elif size:
+            shared.append(Part(name, 0, size))
+            shared_size += size
+            if zlib.crc32(name.encode(errors="replace")) % usual < size or shared_size > PACK_SIZE - usual:
+                yield shared
+                shared, shared_size = [], 0
+    if shared:
+        yield shared
 
 
 def _latest_code(tracking: Tracking, experiment_id: str, run_id: str) -> Iterator[Snapshot]:

@@ -143,13 +143,13 @@ def write_entries(entries: Mapping[str, Entry], top: Path, read_pack: Callable[[
     for path in sorted(entries, reverse=True):
         if entries[path].kind == LINK:
             (top / path).symlink_to(entries[path].target)
-        set_time_and_mode(top / path, entries[path])
+        set_time_and_mode(f"{top}/{path}", entries[path])  # A Path for each of many files would delay the run.
 
 
-def set_time_and_mode(path: Path, entry: Entry) -> None:
+def set_time_and_mode(path: str | Path, entry: Entry) -> None:
     times = (entry.mtime_ns, entry.mtime_ns)
     if entry.kind != LINK:
-        path.chmod(entry.mode)
+        os.chmod(path, entry.mode)  # noqa: PTH101
         os.utime(path, ns=times)
     elif os.utime in os.supports_follow_symlinks:
         os.utime(path, ns=times, follow_symlinks=False)

@@ -82,6 +82,14 @@ def test_changed_code_is_refused_and_then_sent_again(large, send, store, tmp_pat
     fetch_code(store, path, tmp_path / "next")
 
 
+def test_an_edit_of_a_script_sends_none_of_the_data_beside_it(write, send, store):
+    files = {f"data/{number}.bin": bytes([number]) * 20_000 for number in range(200)}
+    send(write(files | {"train.py": "1"}))
+    store.uploads.clear()
+    send(write({"train.py": "2"}))
+    assert [store[path] for path in store.uploads[:-1]] == [b"2"]
+
+
 def test_a_damaged_cache_is_not_believed(write, send, store, tmp_path):
     path, _ = send(write({"a": "mine"}))
     fetch_code(store, path, tmp_path / "first", cache := tmp_path / "cache")
