@@ -27,7 +27,7 @@ class PackError(FormatError):
         self.pack = pack
 
 
-def digest_of(content: bytes | bytearray) -> str:
+def digest_of(content: bytes | memoryview) -> str:
     return hashlib.sha256(content).hexdigest()
 
 
@@ -105,7 +105,7 @@ def remove(path: Path) -> None:
         path.unlink(missing_ok=True)
 
 
-def write_entries(entries: Mapping[str, Entry], top: Path, read_pack: Callable[[str], bytes]) -> None:
+def write_entries(entries: Mapping[str, Entry], top: Path, read_pack: Callable[[str], bytes | memoryview]) -> None:
     """Writes entries into a folder, with their times and modes, in place of whatever has their paths.
 
     `read_pack` has to check the digest.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import io
+import mmap
 import os
 import posixpath
 import tarfile
@@ -14,7 +15,7 @@ from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import BinaryIO, cast
 
-from .packs import Packer, PackError, checked, in_parallel, remove, write_entries
+from .packs import Packer, PackError, checked, digest_of, in_parallel, remove, write_entries
 from .snapshot import (
     FILE,
     LINK,
@@ -101,17 +102,18 @@ def fetch_code(tracking: Tracking, code: str, top: Path, cache: Path | None = No
         _fetch_code_archive(tracking, code, top)
         return
 
-    def read(digest: str, suffix: str = "") -> bytes:
-        if cache:
-            with suppress(OSError, FormatError):
-                os.utime(cache / digest)
-                return checked((cache / digest).read_bytes(), digest)
+    def download(digest: str, suffix: str = "") -> bytes:
         content = checked(_download(tracking, f"{folder}/{digest}{suffix}"), digest)
         if cache:
             _put_into_cache(cache / digest, content)
         return content
 
-    write_entries(Snapshot.from_bytes(read(name.removesuffix(LIST_SUFFIX), LIST_SUFFIX)).entries, top, read)
+    def read_pack(digest: str) -> bytes | memoryview:
+        return _from_cache(cache, digest) or download(digest)
+
+    digest = name.removesuffix(LIST_SUFFIX)
+    listed = _from_cache(cache, digest) or download(digest, LIST_SUFFIX)
+    write_entries(Snapshot.from_bytes(bytes(listed)).entries, top, read_pack)
 
 
 def _fetch_code_archive(tracking: Tracking, code: str, top: Path) -> None:
@@ -154,6 +156,19 @@ def _download(tracking: Tracking, path: str) -> bytes:
         if error.status in (404, 500) and name not in tracking.entries(folder):
             raise PackError(name, "is missing") from None
         raise
+
+
+def _from_cache(cache: Path | None, digest: str) -> memoryview | None:
+    """Returns a cached object if it is whole. It is mapped, because reading it would copy a large tree once more."""
+    if cache is None:
+        return None
+    try:
+        os.utime(cache / digest)
+        with (cache / digest).open("rb") as file:
+            content = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
+    except (OSError, ValueError):
+        return None
+    return content if digest_of(content) == digest else None
 
 
 def _put_into_cache(path: Path, content: bytes) -> None:
