@@ -22,7 +22,6 @@ from .snapshot import (
     LIST_SUFFIX,
     SNAPSHOTS,
     Entry,
-    FormatError,
     Snapshot,
     Stored,
     collides,
