@@ -16,7 +16,7 @@ from mlops_infra.client.log_decoder import LogDecoder
 from mlops_infra.client.login import current
 from mlops_infra.client.pull import Pulled, pull
 from mlops_infra.client.releases import NewVersion
-from mlops_infra.client.run_options import EndpointOptions, Options, check_words
+from mlops_infra.client.run_options import EndpointOptions, Options, check_type, check_words
 from mlops_infra.client.runs import Run
 from mlops_infra.client.saved import after_stop, final_state
 from mlops_infra.client.session import Session
@@ -73,6 +73,9 @@ class Client:
 
         `show` gets its log as it grows. After `timeout` seconds TimeoutError is raised, and the run goes on.
         """
+        check_type("timeout", timeout, int | float | None, "a number of seconds")
+        if show is not None and not callable(show):
+            raise UsageError("`show` has to be a function, such as sys.stdout.write")
         session, began, show = self.session, time.monotonic(), show or _ignore
         # The log arrives in the session's thread. There `show` could neither use this client nor raise an error.
         parts, decoder = SimpleQueue[str](), LogDecoder()
@@ -169,6 +172,7 @@ class Client:
     def prepare_run(self, command: Sequence[str], options: Options, *, again: str, resume: str) -> Submission:
         """Returns what `run` starts. This is for the commands, and not a part of the API."""
         check_words("the command", command)
+        check_type("options", options, Options, "Options(…)")
         check_request(command, options, self._folder, again=again, resume=resume)
         earlier = self._find(again or resume) if again or resume else None
         if earlier and not command:
@@ -186,6 +190,8 @@ class Client:
         """Returns what `serve` releases. This is for the commands, and not a part of the API."""
         words = [what] if isinstance(what, str) and what.startswith("models:") else what
         check_words("the command", words)
+        check_type("endpoint", endpoint, EndpointOptions, "EndpointOptions(…)")
+        check_type("options", options, Options, "Options(…)")
         if options.limits().keys() - {"gpus", "cpus", "memory"} or options.data or options.experiment:
             raise UsageError("An endpoint takes no nodes, time, priority, save_limit, data or experiment")
         is_model = len(words) == 1 and words[0].startswith("models:")
@@ -206,4 +212,5 @@ class Client:
         return version
 
     def _find(self, run: Run | str) -> Run:
+        check_type("run", run, Run | str, "a Run or its id")
         return runs.find_run(self.session, run.id if isinstance(run, Run) else run)

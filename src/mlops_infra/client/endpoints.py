@@ -13,7 +13,7 @@ from mlops_infra.client.runs import Run, run_of, stop, wait_until_saved
 from mlops_infra.client.serving_objects import ENDPOINT, SERVES, subdomain
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.release import PREVIOUS, STORED, VERSION, is_rolled_out, switch
+from mlops_infra.pod.release import INGRESS_DELAY, PREVIOUS, STORED, VERSION, is_rolled_out, switch
 from mlops_infra.pod.web import Json
 
 NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,48}[a-z0-9])?")
@@ -64,6 +64,7 @@ def roll_back(session: Session, name: str, say: Callable[[str], None]) -> Endpoi
         reasons = [condition["reason"] for condition in deployment["status"].get("conditions", ())]
         if "ProgressDeadlineExceeded" in reasons:
             raise InfraError(f"The earlier version of {name} does not become ready", remedy=f"mlops logs {name}")
+    time.sleep(INGRESS_DELAY)  # Until then the withdrawn version may still get a request.
     return _endpoint(session, deployment)
 
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
+from types import UnionType
 from typing import Any, Literal, get_args
 
 from mlops_infra.errors import UsageError
@@ -43,7 +44,7 @@ class Options:
         _check_count("--gpus", self.gpus, least=0)
         _check_count("--nodes", self.nodes, least=1)
         if self.cpus is not None and not (isinstance(self.cpus, int | float) and 0.01 <= self.cpus <= 10_000):
-            raise UsageError("--cpus takes a number from 0.01 to 10000")
+            raise UsageError(f"--cpus takes a number from 0.01 to 10000, and not {self.cpus!r}")
         if self.priority not in (None, *get_args(Priority)):
             raise UsageError("--priority takes low, normal or high")
         for name in ("data", "secrets", "packages"):
@@ -51,6 +52,7 @@ class Options:
         check_words("python, image and experiment", [self.python, self.image, self.experiment])
         if self.image and (self.python or self.packages):
             raise UsageError("With --image nothing is installed", remedy="Leave out --with and --python.")
+        check_type("env", self.env, Mapping, "a dictionary")
         if not all(_VARIABLE.fullmatch(name) and isinstance(value, str) for name, value in self.env.items()):
             raise UsageError("--env takes NAME=VALUE, and the value is a text")
         if not all(map(_VARIABLE.fullmatch, self.secrets)):
@@ -109,10 +111,15 @@ class EndpointOptions:
         _check_count("--max-replicas", self.max_replicas, least=1)
         if self.max_replicas is not None and self.max_replicas < self.replicas:
             raise UsageError(f"--max-replicas is below the {self.replicas} of --replicas")
-        if not isinstance(self.public, bool):
-            raise UsageError("`public` is True or False")
+        check_type("public", self.public, bool, "True or False")
         seconds_of(self.canary, "--canary")
         seconds_of(self.start_timeout, "--start-timeout")
+
+
+def check_type(name: str, value: object, expected: type | UnionType, in_words: str) -> None:
+    """Raises UsageError for an argument of the wrong type, which would otherwise fail later and less clearly."""
+    if not isinstance(value, expected):
+        raise UsageError(f"`{name}` has to be {in_words}, and is of the type {type(value).__name__}")
 
 
 def check_words(name: str, words: Sequence[str]) -> None:

@@ -50,8 +50,10 @@ class Kept:
 
     def age(self) -> str:
         """Says how old the snapshot of a run that goes on is."""
-        if self.run.has_ended or not self.saved:
+        if self.run.has_ended:
             return ""
+        if not self.saved:
+            return f"{self.run.id} has not ended."
         moment = time_text(min(copy.snapshot.time for copy in self.saved))
         return f"{self.run.id} goes on. These are its files of {moment}, without those that it was still writing."
 

@@ -22,7 +22,7 @@ VERSION, PREVIOUS, STORED = "mlops/version", "mlops/previous", "mlops/stored"
 """The label of a version's pods, and the annotations with the earlier pod template and the path of the archive."""
 GATEWAY_PORT, METRICS_PORT = 15080, 15090
 _ENOUGH, _MARGIN = 50, 0.05
-_CONTROLLERS = 5
+INGRESS_DELAY = 5
 """Seconds until all ingress controllers have read a change."""
 
 
@@ -89,7 +89,7 @@ class Release:
             raise
         if running and not self._has_this_version(running) and (oldest := _previous(running)):
             self._forget(json.loads(oldest))
-        time.sleep(_CONTROLLERS)
+        time.sleep(INGRESS_DELAY)
 
     def _has_this_version(self, deployment: Json) -> bool:
         return bool(deployment["spec"]["template"]["metadata"]["labels"][VERSION] == self.job.id)
@@ -145,7 +145,7 @@ class Release:
             self._judge(name)
         finally:
             if self.job.api("DELETE", f"ingresses/{name}"):
-                time.sleep(_CONTROLLERS)
+                time.sleep(INGRESS_DELAY)
             for kind in ("services", "deployments"):
                 self.job.api("DELETE", f"{kind}/{name}")
 

@@ -4,6 +4,7 @@ from collections import Counter
 
 import pytest
 
+from mlops_infra.client import endpoints
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
 from mlops_infra.client.objects import manifest
 from mlops_infra.pod import release
@@ -23,7 +24,8 @@ def _gateways(monkeypatch):
         return f'requests_total{{code="{variables.get("STATUS", 200)}"}} {answered[pod["metadata"]["name"]]}'
 
     monkeypatch.setattr(release, "_metrics_of", metrics)
-    monkeypatch.setattr(release, "_CONTROLLERS", 0)
+    for module in (release, endpoints):
+        monkeypatch.setattr(module, "INGRESS_DELAY", 0)
 
 
 def serve(client, **env):

@@ -166,9 +166,21 @@ def test_a_value_of_the_wrong_type_is_refused(given):
         Options(**given)
 
 
-def test_a_command_is_a_list(client):
-    with pytest.raises(UsageError, match="list"):
-        client.run("python train.py")
+@pytest.mark.parametrize(
+    "call",
+    [
+        lambda client: client.run("python train.py"),
+        lambda client: client.run(["true"], {"cpus": 1}),
+        lambda client: client.run(["true"], Options(env=["A=1"])),
+        lambda client: client.serve("models:/wine/1", Options()),
+        lambda client: client.get(None),
+        lambda client: client.wait("a1234567", timeout="5s"),
+        lambda client: client.wait("a1234567", show=True),
+    ],
+)
+def test_an_argument_of_the_wrong_type_is_refused(client, call):
+    with pytest.raises(UsageError):
+        call(client)
 
 
 def test_a_platform_of_release_0_3_works_and_is_named_as_older(platform, client):
