@@ -40,7 +40,10 @@ class Member:
 
     def start(self, *words, **streams):
         """Starts any program on this person's machine."""
+        # Tests that were started in the background ignore SIGINT, and child processes inherit that.
         inside = [
+            "env",
+            "--default-signal=INT",
             sys.executable,
             "-c",
             MAIN,
