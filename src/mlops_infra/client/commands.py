@@ -117,12 +117,12 @@ def run(
         screen.objects(client.prepare_run(command or [], options, again=again, resume=resume).draft())
         return 0
     started = client.run(command or [], options, again=again, resume=resume)
-    announce(client.session, screen, started, detach=detach)
+    session = client.session
+    announce(session, screen, started, detach=detach)
     if detach:
         return 0
     screen.has_ranks = started.nodes > 1
-    ended = follow(Follower(client.session, started, screen.log, screen.say), screen)
-    return conclude(client.session, screen, ended)
+    return conclude(session, screen, follow(Follower(session, started, screen.log, screen.say), screen))
 
 
 @app.command()
