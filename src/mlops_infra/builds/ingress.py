@@ -26,8 +26,6 @@ from mlops_infra.mirror.progress import MirrorError, Say
 
 __all__ = ["adapted_template", "ingress_image", "pack"]
 
-_REVISION = "3f89ba3a3ce315f64134f96fa624c753b4e0800feab7c483086364618a96b68f"
-"""This stands for the code below in the key of the cache. Give it any new value when that code builds other files."""
 USER = 101
 """The user of the public image, which the manifest also sets."""
 _GROUP = 82
@@ -66,11 +64,10 @@ def ingress_image(reference: str, programs: Path, *, toolchain: Toolchain, cache
     upstream = toolchain.module(*INGRESS_MODULE, scratch) / "rootfs" / "etc" / "nginx"
     debs, may_bind = ingress_packages(cache, say), official(reference).may_bind
     with as_file(files("mlops_infra.builds.stand_ins").joinpath("lua")) as lua:
-        inputs = [*debs.glob("*.deb"), *programs.iterdir(), *lua.iterdir()]
-        digests = {path.name: sha256_file(path) for path in sorted(inputs) if path.is_file()}
+        inputs = [*debs.glob("*.deb"), *programs.iterdir(), *lua.iterdir(), Path(__file__)]
         recipe: Recipe = {
             "kind": "ingress-root",
-            "inputs": {**digests, "ingress.py": _REVISION},
+            "inputs": {path.name: sha256_file(path) for path in sorted(inputs) if path.is_file()},
             "module": list(INGRESS_MODULE),
             "may_bind": may_bind,
         }

@@ -119,10 +119,10 @@ class Client:
 
         With `allow_incomplete` that error is the result's `problem` instead.
         """
-        found = self._find(run)
+        session, found = self.session, self._find(run)
         if found.has_ended:
-            runs.wait_until_saved(self.session, [found], self._say)
-        pulled = pull(self.session, found, self._folder / to if to else None, self._folder, overwrite=overwrite)
+            runs.wait_until_saved(session, [found], self._say)
+        pulled = pull(session, found, self._folder / to if to else None, self._folder, overwrite=overwrite)
         if pulled.problem and not allow_incomplete:
             raise pulled.problem
         return pulled
@@ -130,9 +130,10 @@ class Client:
     @explaining()
     def stop(self, run: Run | str) -> Run:
         """Stops a run, and waits until its last files are saved. Raises InfraError if they are not."""
-        stopped = runs.stop(self.session, self._find(run))
-        runs.wait_until_saved(self.session, [stopped], self._say)
-        _, problem = after_stop(self.session, stopped)
+        session = self.session
+        stopped = runs.stop(session, self._find(run))
+        runs.wait_until_saved(session, [stopped], self._say)
+        _, problem = after_stop(session, stopped)
         if problem:
             raise problem
         return stopped

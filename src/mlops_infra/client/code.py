@@ -11,7 +11,7 @@ from pathlib import Path
 from mlops_infra.client.tree import Tree
 from mlops_infra.client.tree_files import Part
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.packs import digest_of, in_parallel, write_entries
+from mlops_infra.pod.packs import SMALL, digest_of, in_parallel, write_entries
 from mlops_infra.pod.snapshot import FILE, LINK, LIST_SUFFIX, PACK_SIZE, Entry, FormatError, Piece, Snapshot
 from mlops_infra.pod.tracking import DAMAGED_CODE, Tracking, tags_of
 from mlops_infra.pod.web import RequestError
@@ -22,8 +22,6 @@ _TIME = 946684800 * 10**9
 _SMALLEST_PACK, _LARGEST_PACK, _PACKS = 2**18, 2**22, 128
 """Small files share packs of about the size that gives so many of them. An edit sends one such pack again."""
 _EDITED = (".py", ".sh", ".yaml", ".yml", ".toml", ".cfg", ".ini", ".md")
-_WORTH_A_REQUEST = 2**20
-"""Sending so many bytes takes about as long as one more request."""
 _RUNS_ASKED = 5
 _ANNOUNCED = 16 * 2**20
 
@@ -59,7 +57,7 @@ class Code:
         if sum(missing.values()) > _SMALLEST_PACK:
             for known in _latest_code(tracking, experiment_id, run_id):
                 missing = {pack: size for pack, size in missing.items() if pack not in known.packs}
-                if sum(missing.values()) <= _WORTH_A_REQUEST:
+                if sum(missing.values()) <= SMALL:
                     break
         if (size := sum(missing.values())) > _ANNOUNCED:
             say(f"sending {size_text(size)} of the project's files")
@@ -69,7 +67,7 @@ class Code:
     def _packs(self) -> Iterator[list[Part]]:
         """Yields the parts of each pack. In a large tree the files that people edit share none with the others."""
         sizes = {name: self._files.size_of(name) for name in sorted(self._files)}
-        if sum(sizes.values()) <= _WORTH_A_REQUEST:
+        if sum(sizes.values()) <= SMALL:
             yield from _packs_of(sizes)
             return
         yield from _packs_of({name: size for name, size in sizes.items() if name.endswith(_EDITED)})

@@ -65,6 +65,7 @@ class Api:
 
     def last_lines(self, pod: str) -> bytes:
         """Returns the end of the log of a pod's program."""
+        self._read_token()
         return self.server.send("GET", path_of(self.namespace, f"pods/{pod}/log?container=program&tailLines=30"))
 
     def call(self, method: str, path: str, body: object = None) -> Json:

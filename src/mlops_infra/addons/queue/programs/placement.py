@@ -11,10 +11,10 @@ from urllib.parse import quote
 from mlops_infra.kube.fit import requests_of, reserved_nodes
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.api import Api
+from mlops_infra.pod.api import GROUPS, Api
 from mlops_infra.pod.web import Json
 
-KUEUE = "/apis/kueue.x-k8s.io/v1beta2"
+KUEUE = f"/apis/{GROUPS['workloads']}"
 GATE = "kueue.x-k8s.io/topology"
 """The scheduling gate that Kueue replaces with a node selector."""
 UNPINNED = "mlops-infra/unpinned"
