@@ -10,6 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Set
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -22,10 +23,11 @@ __all__ = ["HOSTS", "INSTANCE", "STOPS", "UPGRADES", "WEBSITE", "PlatformLab", "
 
 HOSTS = ("lb-1", "master-1", "master-2", "master-3", "worker-1", "worker-2", "worker-3")
 
-UPGRADES = ("1.32.3", *upgrade_path("1.32.3", "1.34.3"), *upgrade_path("1.34.3", releases().upgrade_to))
+STOPS = ("1.32.3", "1.34.3", releases().newest_platform, releases().kubernetes[releases().upgrade_to].last)
+"""What is given to `--to`. conda-forge has the first two, so that the mirror gets them without compiling. The third is
+the one that `init` writes, from which every new platform is upgraded."""
+UPGRADES = (STOPS[0], *(version for start, stop in pairwise(STOPS) for version in upgrade_path(start, stop)))
 """The releases to which test_upgrade.py upgrades the platform, one after the other."""
-STOPS = (UPGRADES[0], UPGRADES[2], UPGRADES[-1])
-"""What is given to `--to`. conda-forge has the first two, so that the mirror gets them without compiling."""
 
 INSTANCE = os.environ.get("MLOPS_INFRA_TEST_INSTANCE") or free_instance("p")
 """A separate instance, independent of other labs on this machine."""
