@@ -225,6 +225,8 @@ KILL_ETCD = (
     "for id in $(ctr -n k8s.io containers ls -q 'labels.\"io.kubernetes.container.name\"==etcd'); do "
     "ctr -n k8s.io tasks kill -s KILL $id 2>/dev/null || :; done"
 )
+OPERATIONS = "systemctl list-units --no-legend --state=running 'mlops-infra-[0-9]*'"
+"""Lists the operations on a host. Their units have the id of their run, which begins with its date."""
 STEPS = (
     "restore-stopped", "restore-data", "restore-etcd", "restore-api", "restore-absent", "restore-volumes",
     "restore-kubelet", "restore-finished",
@@ -253,6 +255,9 @@ def test_destroyed_data_comes_back_although_every_step_is_killed_and_disks_fill_
             workers_disk_is_full(platform, kept)
         platform.killed("backup", "restore", str(kept.bundle), when=begun(operation), timeout=600)
         # The operation continues on the host, and its disk is full now.
+        platform("lab", "fail", "disk-full", "master-2")
+        # It may free space: the deleted files of etcd go only when etcd has stopped.
+        wait_for(lambda: not platform.on("master-2", OPERATIONS).strip(), 400, 2)
         platform("lab", "fail", "disk-full", "master-2")
         refused = platform.run("--lab", "backup", "restore", str(kept.bundle), "--yes")
         assert refused.returncode == 1
