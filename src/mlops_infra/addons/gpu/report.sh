@@ -2,7 +2,8 @@
 boot=/boot
 library=/lib/modules
 cdi=/run/cdi
-said=$(timeout 8 nvidia-smi --query-gpu=name,memory.total,driver_version --format=csv,noheader,nounits 2>&1)
+# With a broken GPU nvidia-smi may outlive every signal. It must not hold the pipes and the batch lock of the caller then.
+said=$(timeout 8 nvidia-smi --query-gpu=name,memory.total,driver_version --format=csv,noheader,nounits 2>&1 3>&- 4>&- 9>&-)
 case $? in
   0) printf '%s\n' "$said" | sed -n 's/^.*, [^,]*, [0-9.]*$/card &/p' ;;
   124) echo "error nvidia-smi does not respond" ;;
