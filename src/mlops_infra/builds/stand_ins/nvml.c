@@ -2,6 +2,7 @@
 // It has what NVIDIA's toolkit and device plugin need; gpu.py adds all other functions, which answer "not supported".
 // VERSION is defined by the build. Faults are files in /run/nvidia-stand-in: `error` has the result of nvmlInit, and
 // `xid` an error of the first card.
+// /etc/nvidia-stand-in may set name and MiB, as in `NVIDIA L4, 23034`: one line for both GPUs, or a line for each.
 #define NVML_NO_UNVERSIONED_FUNC_DEFS
 #include <nvml.h>
 #include <stdint.h>
@@ -26,6 +27,20 @@ static int fault(const char *name) {
     fclose(file);
   }
   return value;
+}
+
+// `mib` is 0 where the file has no number, as for `[N/A]`.
+struct type { char name[NVML_DEVICE_NAME_V2_BUFFER_SIZE]; unsigned long long mib; };
+static struct type type_of(nvmlDevice_t card) {
+  struct type type = {"Stand-in GPU", 24576};
+  FILE *file = fopen("/driver-root/etc/nvidia-stand-in", "r");
+  if (!file) file = fopen("/etc/nvidia-stand-in", "r");
+  if (!file) return type;
+  char line[128];
+  for (unsigned n = 0; n <= number_of(card) && fgets(line, sizeof line, file); n++)
+    if (sscanf(line, "%95[^,\n], %llu", type.name, &type.mib) == 1) type.mib = 0;
+  fclose(file);
+  return type;
 }
 
 #define GIVES(function, type, value) \
@@ -53,12 +68,16 @@ nvmlReturn_t nvmlDeviceGetUUID(nvmlDevice_t card, char *text, unsigned size)
 nvmlReturn_t nvmlDeviceGetHandleByUUID(const char *uuid, nvmlDevice_t *card) {
   return nvmlDeviceGetHandleByIndex_v2(uuid[strlen(uuid) - 1] - '0', card);
 }
-nvmlReturn_t nvmlDeviceGetName(nvmlDevice_t card, char *text, unsigned size) WRITES("Stand-in GPU")
+nvmlReturn_t nvmlDeviceGetName(nvmlDevice_t card, char *text, unsigned size) WRITES("%s", type_of(card).name)
 GIVES(nvmlDeviceGetIndex, unsigned, number_of(card))
 GIVES(nvmlDeviceGetMinorNumber, unsigned, number_of(card))
 GIVES(nvmlDeviceIsMigDeviceHandle, unsigned, 0)
 GIVES(nvmlDeviceGetSupportedEventTypes, unsigned long long, nvmlEventTypeXidCriticalError)
-GIVES(nvmlDeviceGetMemoryInfo, nvmlMemory_t, ((nvmlMemory_t){.total = 24ULL << 30, .free = 24ULL << 30}))
+nvmlReturn_t nvmlDeviceGetMemoryInfo(nvmlDevice_t card, nvmlMemory_t *memory) {
+  unsigned long long bytes = type_of(card).mib << 20;
+  *memory = (nvmlMemory_t){.total = bytes, .free = bytes};
+  return bytes ? NVML_SUCCESS : NVML_ERROR_NOT_SUPPORTED;
+}
 nvmlReturn_t nvmlDeviceGetCudaComputeCapability(nvmlDevice_t card, int *major, int *minor) {
   *major = 8, *minor = 6;
   return NVML_SUCCESS;
