@@ -16,6 +16,8 @@ SETTINGS = {"gpu": GPU, "guarantees": GUARANTEES, "weights": dict.fromkeys(GUARA
 HEALTHY = {"allocatable": {"cpu": "8", GPU: "2", "pods": "110"}, "conditions": [{"type": "Ready", "status": "True"}]}
 NODES = [{"metadata": {"name": name, "labels": {"is": name}}, "status": HEALTHY} for name in "ab"]
 NO_ROOM = {"conditions": [{"type": "PodScheduled", "message": "2 Insufficient nvidia.com/gpu"}]}
+ONLY_B = {"nodeSelectorTerms": [{"matchExpressions": [{"key": "is", "operator": "In", "values": ["b"]}]}]}
+ON_B = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": ONLY_B}}
 
 
 def named(name, **more):
@@ -65,6 +67,14 @@ CASES = {
     "nobody stops if it fits": (FULL[:-2] + job("vision/new", 1), {"new": []}),
     "nobody stops in vain": (FULL + job("vision/new", 1, cpu=9), {}),
     "a guaranteed Job keeps the wanted node": (FULL[:-2] + job("vision/new", 1, nodeSelector={"is": "a"}), {}),
+    "a borrower with the wanted type of GPU stops, although another type is free": (
+        job("apps/x", 2, "b") + job("vision/new", 1, affinity=ON_B),
+        {"new": ["x"]},
+    ),
+    "a borrower with another type of GPU goes on": (
+        job("apps/x", 2, "a") + pod("speech/model", 2, "b") + job("vision/new", 1, affinity=ON_B),
+        {},
+    ),
     "a team cannot hold all nodes with one guaranteed Job on each": (
         [one for name in ("a1", "b1", "a2", "b2") for one in job(f"speech/{name}", 1, name[0])] + job("vision/new", 2),
         {"new": ["a1", "a2"]},
