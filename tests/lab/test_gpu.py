@@ -58,6 +58,11 @@ def series(lab, query):
     return json.loads(body or "{}").get("data", {}).get("result", [])
 
 
+def gpu_labels(lab, node=HOST):
+    labels = json.loads(lab.kubectl(f"get node {node} -o json"))["metadata"]["labels"]
+    return labels.get("nvidia.com/gpu.product"), labels.get("nvidia.com/gpu.memory")
+
+
 def run_pod(lab, name, resource=""):
     limits = {resource: 1} if resource else {}
     env = [{"name": "NVIDIA_VISIBLE_DEVICES", "value": "all"}]
@@ -98,6 +103,20 @@ def test_a_pod_gets_the_card_that_it_asks_for_and_no_other(lab):
     state = cards(lab)
     assert (state["driver"], state["free"], state["pods"]) == (DRIVER_VERSIONS[0], 1, ["default/trainer"])
     assert findings(lab) == {}
+
+
+def test_the_node_has_the_labels_of_its_gpus(lab):
+    assert gpu_labels(lab) == ("Stand-in-GPU", "24576")
+    assert gpu_labels(lab, "worker-1") == (None, None)
+    lab.on(HOST, "echo 'NVIDIA H100 80GB HBM3, 81559' >/etc/nvidia-stand-in")
+    up(lab)
+    assert gpu_labels(lab) == ("NVIDIA-H100-80GB-HBM3", "81559")
+    lab.on(HOST, "echo 9 >/run/nvidia-stand-in/error")
+    try:
+        up(lab)
+        assert gpu_labels(lab) == ("NVIDIA-H100-80GB-HBM3", "81559")
+    finally:
+        lab.on(HOST, "rm /run/nvidia-stand-in/error")
 
 
 def test_the_smoke_test_uses_a_card(lab):
@@ -175,6 +194,7 @@ def test_the_host_is_left_to_the_operator(lab):
     declare(lab, worker_2={"vendor": "nvidia", "operator": True})
     up(lab)
     assert "nvidia" not in lab.kubectl("-n kube-system get daemonsets -o name")
+    assert gpu_labels(lab) == (None, None)
     assert (
         lab.on(HOST, "ls /run/nri/nri.sock /var/lib/prometheus/node-exporter/gpu.prom", check=False)
         == "/run/nri/nri.sock\n"

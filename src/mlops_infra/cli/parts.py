@@ -42,7 +42,7 @@ PARTS = {
     "metrics": Part(frozenset({"metrics"}), ("nodes",)),
     "monitoring": Part(_MONITORING, ("nodes",)),
     "logging": Part(_MONITORING | {"logging", "journals"}),
-    "gpu": Part(_MONITORING | {"gpu", "gpu-hosts"}, ("nodes",)),
+    "gpu": Part(_MONITORING | {"gpu", "gpu-hosts", "gpu-labels"}, ("nodes",)),
     "ml": Part(
         _MONITORING | {"ml", "ml-hosts", "queue", "workbench", "workbench-hosts", *_SHARED, "access", "volumes"}
     ),

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 from mlops_infra.addons.gpu.host import DRIVER, SETTINGS, SOURCE, gpu_hosts, hosts_phase, is_managed
+from mlops_infra.addons.gpu.labels import StaleGpuLabels, labels_phase, mixed_gpu_findings
 from mlops_infra.addons.gpu.report import PODS, driver_findings, probes_of, status_line
 from mlops_infra.core import ApiObject, Facts, Phase, Probe, Resource, StepId
 from mlops_infra.engine.observation import Observation
@@ -68,7 +69,7 @@ class Gpu(RunsOnHosts, IsMonitored, Reports):
 
     def resources(self, cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
         objects = _objects(cluster, context) if self.is_installed(cluster) else ()
-        return addon_resources("NVIDIA's device plugin", objects, inventory=self.name)
+        return StaleGpuLabels.of(cluster), *addon_resources("NVIDIA's device plugin", objects, inventory=self.name)
 
     def after(self, cluster: Cluster) -> Iterable[StepId]:
         return (StepId("gpu-hosts", host.name) for host in gpu_hosts(cluster))
@@ -88,9 +89,11 @@ class Gpu(RunsOnHosts, IsMonitored, Reports):
 
     def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
         yield hosts_phase
+        yield labels_phase
 
     def preflight(self, cluster: Cluster, host: Host, facts: Facts) -> Iterable[PreflightFinding]:
-        return driver_findings(cluster, host, facts)
+        yield from driver_findings(cluster, host, facts)
+        yield from mixed_gpu_findings(host, facts)
 
     def status_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
         return [PODS] * self.is_on(cluster)

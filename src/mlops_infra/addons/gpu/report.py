@@ -15,7 +15,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["PODS", "REPORT", "Fault", "driver_findings", "probes_of", "status_line"]
+__all__ = ["PODS", "REPORT", "Fault", "GpuType", "driver_findings", "gpu_types", "probes_of", "status_line"]
 
 REPORT = Command("gpu", Path(__file__).with_name("report.sh").read_text("utf-8"), timeout=15)
 PODS = ApiList("pods", api_version="v1")
@@ -38,6 +38,7 @@ _UBUNTU = f"apt-get install -y ubuntu-drivers-common && ubuntu-drivers install -
 _CUDA_13 = 580
 """The oldest driver for it."""
 _FULL_TOOLKIT = Package("nvidia-container-toolkit")
+_NO_MEMORY = ("[N/A]", "[Not Supported]")
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +50,29 @@ class Fault:
     cause: str
     script: str = ""
     reboots: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class GpuType:
+    """A type of GPU, as nvidia-smi names it. `memory` is in MiB; None for one that uses the host's, such as GB10."""
+
+    name: str
+    memory: int | None
+
+    def __str__(self) -> str:
+        return self.name if self.memory is None else f"{self.name} ({self.memory} MiB)"
+
+
+def gpu_types(facts: Facts) -> list[GpuType]:
+    """The types of a host's GPUs, the smallest first. It is empty unless all of them could be read."""
+    types = set()
+    for line in _values(facts, "card"):
+        name, memory, _ = line.rsplit(", ", 2)
+        # For a broken GPU nvidia-smi may exit with 0, and print `[Unknown Error]` or `ERR!` in place of a value.
+        if name.startswith(("[", "ERR!")) or not (memory.isdecimal() or memory in _NO_MEMORY):
+            return []
+        types.add(GpuType(name, None if memory in _NO_MEMORY else int(memory)))
+    return sorted(types, key=lambda gpu: (gpu.memory is None, gpu.memory, gpu.name))
 
 
 def probes_of(_: Cluster, host: Host) -> frozenset[Probe[Any]]:
