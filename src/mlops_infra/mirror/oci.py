@@ -13,12 +13,13 @@ import os
 import shutil
 import stat
 import tarfile
-from collections.abc import Callable, Iterable
+import tempfile
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.mirror.cache import Cache, place, sha256_file
+from mlops_infra.mirror.cache import Cache, Recipe, place, sha256_file
 from mlops_infra.mirror.programs import compress
 
 __all__ = [
@@ -31,6 +32,7 @@ __all__ = [
     "files_below",
     "layer_of_files",
     "layer_of_tar",
+    "layer_of_tree",
     "split_reference",
 ]
 
@@ -78,10 +80,12 @@ class Image:
     cmd: tuple[str, ...] = ()
     workdir: str = ""
     volumes: tuple[str, ...] = ()
+    env: tuple[str, ...] = ()
+    """The variables beside PATH, as `NAME=value`."""
 
     def config(self) -> bytes:
         settings = {
-            "Env": [PATH],
+            "Env": [PATH, *self.env],
             "Entrypoint": self.entrypoint,
             "Cmd": self.cmd,
             "User": self.user,
@@ -187,6 +191,32 @@ def layer_of_tar(tar: Path, cache: Cache, name: str) -> Layer:
     return _layer(cache, name, {"kind": "layer", "tar": sha256_file(tar)}, lambda plain: shutil.copyfile(tar, plain))
 
 
+def layer_of_tree(
+    fill: Callable[[Path], None], recipe: Recipe, cache: Cache, name: str, modes: Mapping[str, int] | None = None
+) -> Layer:
+    """A layer of all that `fill` writes into an empty directory, also of empty directories.
+
+    The cache finds it by `recipe`, so a second build neither calls `fill` nor reads thousands of files. Each entry has
+    the mode 755 or 644, whatever the umask is, unless `modes` has another for its absolute path.
+    """
+    special = dict(modes or {})
+
+    def normalized(entry: tarfile.TarInfo) -> tarfile.TarInfo:
+        entry.mode = special.get(f"/{entry.name}", 0o755 if entry.mode & stat.S_IXUSR else 0o644)
+        entry.mtime = entry.uid = entry.gid = 0
+        entry.uname = entry.gname = ""
+        return entry
+
+    def write(plain: Path) -> None:
+        with tempfile.TemporaryDirectory(dir=plain.parent) as root:
+            fill(Path(root))
+            with tarfile.open(plain, "w", format=tarfile.PAX_FORMAT) as tar:
+                for path in sorted(Path(root).iterdir()):
+                    tar.add(path, path.name, filter=normalized)
+
+    return _layer(cache, name, {"kind": "layer", "tree": recipe, "modes": special}, write)
+
+
 def _layer(cache: Cache, name: str, recipe: dict[str, Any], write: Callable[[Path], object]) -> Layer:
     def make(into: Path) -> None:
         plain = into / "layer.tar"
@@ -257,6 +287,10 @@ class RegistryStore:
         _write_link(tag / "index" / algorithm / value / "link", digest)
         _write_link(tag / "current" / "link", digest)
         return digest
+
+    def untag(self, reference: str) -> None:
+        """Removes the name of an image, if the store has it. Its blobs stay, since other images may share them."""
+        shutil.rmtree(self._tag(split_reference(reference)), ignore_errors=True)
 
     def references(self) -> tuple[str, ...]:
         """The sorted references of all images, `registry/name:tag`."""
