@@ -11,7 +11,7 @@ from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import Say
 from mlops_infra.render.catalogue import HELM_FROM_CONDA, Artifact, ArtifactError, fetch
 
-__all__ = ["helm_from_conda", "kubernetes_from_conda", "program_from_conda"]
+__all__ = ["helm_from_conda", "kubernetes_from_conda", "program_from_conda", "unpack_from_conda"]
 
 CHANNEL = "https://conda.anaconda.org/conda-forge/linux-64"
 PROGRAMS = {
@@ -75,9 +75,22 @@ def program_from_conda(file: str, sha256: str, program: str, cache: Cache) -> Pa
     return cache.product(program, recipe, lambda into: _unpack(item, (program,), into, cache)) / program
 
 
-def _unpack(item: Artifact, programs: tuple[str, ...], into: Path, cache: Cache) -> None:
+def unpack_from_conda(file: str, sha256: str, into: Path, cache: Cache) -> None:
+    """Unpacks all files of the package `file`.conda, and its folder `info`. Raises ArtifactError."""
+    name, version, _ = file.rsplit("-", 2)
+    item = Artifact(name, version, f"{CHANNEL}/{file}.conda", sha256, f"conda-forge/{file}.conda")
+    for part in ("pkg", "info"):
+        unpack = ["tar", "--extract", "--zstd", "--no-same-owner"]
+        run(unpack, cwd=into, stdin=_tarball(item, part, cache), what=f"unpack {item.filename}")
+
+
+def _tarball(item: Artifact, part: str, cache: Cache) -> bytes:
     with zipfile.ZipFile(io.BytesIO(fetch(item, None, cache.root / "downloads"))) as package:
-        content = package.read(f"pkg-{item.filename.removesuffix('.conda')}.tar.zst")
+        return package.read(f"{part}-{item.filename.removesuffix('.conda')}.tar.zst")
+
+
+def _unpack(item: Artifact, programs: tuple[str, ...], into: Path, cache: Cache) -> None:
+    content = _tarball(item, "pkg", cache)
     unpack = ["tar", "--extract", "--zstd", "--strip-components=1", "--no-same-owner"]
     run([*unpack, *(f"bin/{name}" for name in programs)], cwd=into, stdin=content, what=f"unpack {item.filename}")
 

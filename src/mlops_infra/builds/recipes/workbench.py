@@ -1,23 +1,51 @@
-"""The recipe for the add-on `workbench`: uv on Debian's Python. The official image also has git and compilers."""
+"""The recipe for the add-on `workbench`: uv's image and its siblings, one for each Python that a run can ask for."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from mlops_infra.builds.addon_images import AddonImages
-from mlops_infra.builds.python_image import python_image
+from mlops_infra.builds.buildpack_deps import buildpack_layer
+from mlops_infra.builds.local_python import DEBIAN_PYTHON, PYTHONS, conda_python_layer, debian_python_layer
 from mlops_infra.builds.recipes import AddonRecipe
 from mlops_infra.mirror.oci import Image, LayerFile, layer_of_files
 from mlops_infra.mirror.uv import uv_program
+from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.render.catalogue import ArtifactError
 
-__all__ = ["RECIPE"]
+__all__ = ["RECIPE", "uv_images"]
+
+_WITH_LANG = ("3.10", "3.11", "3.12")
+"""The Pythons whose official images set LANG."""
+
+
+def uv_images(versions: Versions) -> dict[str, str]:
+    """The name of uv's image for each minor release of Python."""
+    reference = addon_images("workbench", versions)["uv"]
+    return {minor: re.sub(r"-python[\d.]+", f"-python{minor}", reference) for minor in PYTHONS}
 
 
 def _images(maker: AddonImages, _: str) -> Iterator[Image]:
-    reference = addon_images("workbench", maker.versions)["uv"]
-    uv = layer_of_files([LayerFile(uv_program(maker.cache), "/usr/local/bin/uv")], maker.cache, "uv")
-    yield Image(reference, (*python_image(reference, maker.cache, maker.say).layers, uv))
+    cache, say = maker.cache, maker.say
+    base, programs = buildpack_layer(cache, say), uv_program(cache).parent
+    uv = layer_of_files([LayerFile(programs / name, f"/usr/local/bin/{name}") for name in ("uv", "uvx")], cache, "uv")
+    for minor, reference in uv_images(maker.versions).items():
+        try:
+            python = conda_python_layer(minor, cache)
+            say(f"image {reference} (conda-forge's Python)")
+        except ArtifactError as error:
+            if minor != DEBIAN_PYTHON:
+                say(f"{error.brief}: going on without Python {minor} for runs; `mirror build` tries again")
+                continue
+            say(f"{error.brief}: image {reference} gets Debian's Python instead")
+            python = debian_python_layer(cache, say)
+        env = ["UV_TOOL_BIN_DIR=/usr/local/bin"]
+        if minor in _WITH_LANG:
+            env.append("LANG=C.UTF-8")
+        # Python is on top, so that a node unpacks the other layers once for all siblings.
+        yield Image(reference, (base, uv, python), env=tuple(env))
 
 
 RECIPE = AddonRecipe(lambda *_: (), _images)
