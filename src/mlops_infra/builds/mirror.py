@@ -10,12 +10,13 @@ from pathlib import Path
 from typing import Literal
 
 from mlops_infra.builds.prebuilt import buildable
+from mlops_infra.builds.recipes.workbench import uv_images
 from mlops_infra.builds.source import fill_from_source
 from mlops_infra.core import Emit
 from mlops_infra.mirror.build import MirrorFacts, Origin, facts_of, fill_mirror
 from mlops_infra.mirror.homes import Homes
 from mlops_infra.mirror.layout import MirrorLayout
-from mlops_infra.mirror.progress import say_through
+from mlops_infra.mirror.progress import Say, say_through
 from mlops_infra.mirror.upstream import fill_from_upstream
 from mlops_infra.mirror.versions import MirrorPlan
 
@@ -68,8 +69,18 @@ def build_mirror(
         reach = "reachable" if source == "upstream" else f"not reachable within {PROBE_SECONDS:.0f} s"
         say(f"the public registries are {reach}: building the mirror from {source}")
     if source == "upstream":
-        return fill_mirror(directory, plan, Origin(source, partial(fill_from_upstream, homes=homes), _made_by()), say)
+        return fill_mirror(directory, plan, Origin(source, partial(_copy_upstream, homes=homes), _made_by()), say)
     return fill_mirror(directory, buildable(plan), Origin(source, fill_from_source, _made_by()), say)
+
+
+def _copy_upstream(layout: MirrorLayout, plan: MirrorPlan, say: Say, homes: Homes | None) -> tuple[str, ...]:
+    """Fills the mirror from the public sites, and removes the stand-ins for uv's images that it has not replaced."""
+    images = fill_from_upstream(layout, plan, say, homes)
+    if layout.note().get("source") == "source":
+        # `mirror add --image` would take them for the official images, and copy nothing.
+        for reference in set(uv_images(plan.versions).values()) - set(images):
+            layout.registry.untag(reference)
+    return images
 
 
 def _holds(layout: MirrorLayout, plan: MirrorPlan, source: Source) -> bool:

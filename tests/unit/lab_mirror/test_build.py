@@ -10,6 +10,7 @@ import pytest
 
 from mlops_infra.builds import mirror as building
 from mlops_infra.builds.mirror import build_mirror, ensure_built, usable_source
+from mlops_infra.builds.recipes.workbench import uv_images
 from mlops_infra.core import Event
 from mlops_infra.mirror.build import facts_of
 from mlops_infra.mirror.deb import Deb
@@ -101,6 +102,18 @@ def test_a_mirror_keeps_earlier_versions(filled: list[MirrorPlan], tmp_path: Pat
     assert {"registry.k8s.io/kube-proxy:v1.31.4", "registry.k8s.io/kube-proxy:v1.31.5"} <= set(facts.images)
     ensure_built(tmp_path / "m", None, "source", now)
     assert len(filled) == 2
+
+
+def test_a_build_from_upstream_removes_only_the_stand_ins_for_other_pythons(filled, tmp_path, monkeypatch):
+    monkeypatch.setattr(building, "fill_from_upstream", lambda *given: building.fill_from_source(*given[:3]))
+    plan, registry = MirrorPlan().with_components("workbench"), MirrorLayout(tmp_path / "m").registry
+    names = uv_images(plan.versions)
+    build_mirror(tmp_path / "m", None, "source", plan)
+    registry.put(Image(names["3.10"], ()))
+    images = build_mirror(tmp_path / "m", None, "upstream", plan).images
+    assert set(images) & set(names.values()) == {names["3.13"]}
+    registry.put(Image(names["3.10"], ()))  # the official one, from `mirror add`
+    assert names["3.10"] in build_mirror(tmp_path / "m", None, "upstream", plan).images
 
 
 def test_a_build_without_an_add_on_keeps_its_packages(filled, tmp_path):
