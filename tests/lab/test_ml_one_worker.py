@@ -98,6 +98,15 @@ def test_a_members_results_are_kept_and_continued(lab):
     assert file == f"outputs/{second}/runs/steps" and (sam.folder / file).read_text() == "step\nstep\n"
 
 
+def test_a_script_changes_only_its_own_environment_with_a_program_of_conda(lab):
+    ada = Member.logged_in(lab, "ada")
+    ada.write("requirements.txt", "six==1.16.0\n")
+    ada.write("train.sh", "source .venv/bin/activate; python -c 'import six' && pip uninstall -qy six && jq -n 6*7")
+    lab("mirror", "add", "--package", "six==1.16.0", "--package", "conda:jq", timeout=600)
+    for _ in range(2):
+        assert ada("run", "--cpus=0.1", "--with=conda:jq", "--", "bash train.sh").stdout.endswith("42\n")
+
+
 def test_a_second_version_takes_over_by_canary_and_is_rolled_back(lab):
     ada = Member.logged_in(lab, "ada")
     ada.write("shop.py", SHOP)

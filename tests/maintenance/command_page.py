@@ -10,7 +10,7 @@ import typer
 
 from mlops_infra.cli.main import COMMANDS, PROGRAM, command_tree, load
 from mlops_infra.cli.options import common_parameters
-from mlops_infra.client.commands import app
+from mlops_infra.client.commands import command_line
 
 __all__ = ["reference"]
 
@@ -40,7 +40,7 @@ def client_reference() -> str:
     """The page of `mlops`."""
     head = "# The command mlops\n\n<!-- Written by `make docs` from the commands themselves; edit those. -->\n\n"
     head += "Every command has [`--json`](json.md#mlops).\n"
-    return "\n".join([head, *_command(typer.main.get_command(app), "mlops", None)]).rstrip() + "\n"
+    return "\n".join([head, *_command(command_line(), "mlops", None)]).rstrip() + "\n"
 
 
 def _command(command: Any, path: str, parent: Any, fallback: str = "") -> list[str]:

@@ -7,19 +7,14 @@ import re
 import shutil
 import signal
 import tempfile
-from contextlib import suppress
-from dataclasses import replace
 from enum import StrEnum
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import typer
 
 from mlops_infra.cli.options import options_of
 from mlops_infra.errors import UsageError
-
-if TYPE_CHECKING:
-    from mlops_infra.mirror.wheels import Wheels
 
 __all__ = ["app"]
 
@@ -98,8 +93,11 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
     projects: list[Path] = typer.Option(
         [], "--project", metavar="FOLDER_OR_SCRIPT", exists=True, help="What `mlops run` installs for it (repeatable)."
     ),
+    more: list[str] = typer.Option(
+        [], "--with", metavar="PACKAGE", help="What the projects' runs get by their own --with (repeatable)."
+    ),
     packages: list[str] = typer.Option(
-        [], "--package", metavar="REQUIREMENT", help="A Python package with its dependencies (repeatable)."
+        [], "--package", metavar="REQUIREMENT", help="A package, or conda:PACKAGE, with its dependencies (repeatable)."
     ),
     models: list[str] = typer.Option(
         [], "--model", metavar="ORG/NAME[:GLOB]", help="A model from Hugging Face, or some of its files (repeatable)."
@@ -110,27 +108,29 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
     python: str = typer.Option(
         "", "--python", metavar="VERSION", help="The Python of the runs. Default: the project's, else 3.13."
     ),
+    cuda: bool = typer.Option(False, "--cuda", help="Also add conda's builds for GPUs."),
 ) -> None:
-    """Add Python packages, Hugging Face models and images to a mirror.
+    """Add packages of Python and conda, Hugging Face models and images to a mirror.
 
     Examples:  mlops-infra mirror add /srv/mirror --project ~/churn --package 'xgboost<4'
     mlops-infra mirror add --model 'google-t5/t5-small:*.json,*.safetensors'
     """
     from mlops_infra.app.user_addons.mirror import add_image
-    from mlops_infra.client.project import PYTHONS
+    from mlops_infra.cli.mirror_projects import Additions
     from mlops_infra.mirror import Homes
     from mlops_infra.mirror.layout import MirrorLayout, default_directory
     from mlops_infra.mirror.models import add_model
     from mlops_infra.mirror.progress import Say
-    from mlops_infra.mirror.uv import uv_program
-    from mlops_infra.mirror.wheels import Wheels, pip_settings
+    from mlops_infra.mirror.wheels import pip_settings
     from mlops_infra.ui import mirror as ui
     from mlops_infra.ui.lab import progress
 
     if not (projects or packages or models or images):
         raise UsageError("nothing to add", remedy="use --project, --package, --model or --image")
-    if python and python not in PYTHONS:
-        raise UsageError(f"--python {python}: it is one of {', '.join(sorted(PYTHONS))}")
+    if more and not projects:
+        raise UsageError("--with is for a project", remedy="use --package instead, or add --project")
+    if python and not re.fullmatch(r"3\.([89]|[12][0-9])", python):
+        raise UsageError(f"--python {python}: it is a version such as 3.12, and at least 3.8")
     layout, say = MirrorLayout((directory or default_directory()).resolve()), Say(progress())
     for image in images:
         add_image(layout, Homes(), image, say)
@@ -138,52 +138,12 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
         add_model(layout.huggingface, model, say)
     if projects or packages:
         os.environ.update(pip_settings())
-        uv = uv_program(layout.products)
-        wheels = Wheels(layout.python, uv, python or PYTHONS[0], say)
+        additions = Additions(layout, python, cuda, say)
         if packages:
-            wheels.add(packages, Path.cwd())
+            additions.add_packages(packages)
         for project in projects:
-            _add_project(wheels, project, python)
+            additions.add_project(project, more)
     ui.show_added(layout, as_json=options_of(ctx).json)
-
-
-def _add_project(wheels: Wheels, project: Path, python: str) -> None:
-    """Resolves as a pod does: in a copy of the files that `mlops run` sends."""
-    from mlops_infra.client import notebook, releases
-    from mlops_infra.client.code import Code
-    from mlops_infra.client.project import dependencies, python_named
-    from mlops_infra.client.tree import read_tree
-    from mlops_infra.mirror import MirrorError
-    from mlops_infra.pod.environment import resolve, shared_part
-    from mlops_infra.pod.job import RunError
-
-    tree = read_tree(project if project.is_dir() else project.parent)
-    needs, named = dependencies(tree, [] if project.is_dir() else [project.name])
-    wheels = replace(wheels, python=python or python_named(named, str(project)))
-    if not (needs.source or needs.packages):
-        wheels.say(f"{project} names no dependencies; if a script has them in its header, give its path")
-    with tempfile.TemporaryDirectory() as work:
-        code = Path(work, tree.root.name)
-        Code(tree).write_to(code)
-        (folder := code / needs.folder).mkdir(parents=True, exist_ok=True)
-        try:
-            locked = resolve(needs, code, *wheels.options, program=wheels.uv)
-        except RunError as error:
-            brief, remedy = f"could not resolve {project}", "correct its dependencies, or the settings of the index"
-            raise MirrorError(brief, details=error.problem, remedy=remedy) from error
-        wheels.add(locked.splitlines(), folder, "--no-deps")
-        # A model that mlflow-skinny has logged asks for all of mlflow.
-        whole = [("serve", (f"mlflow=={one}",)) for one in re.findall(r"mlflow-skinny==(\S+)", locked)]
-        for command, more in (("serve", releases.SERVER_PACKAGES), *whole, ("notebook", notebook.PACKAGES)):
-            # Other versions than those of the run are the second choice.
-            for pins in (shared_part(locked).splitlines(), []):
-                wider = replace(needs, packages=[*needs.packages, *pins, *more])
-                with suppress(RunError):
-                    lines = resolve(wider, code, *wheels.options, program=wheels.uv).splitlines()
-                    wheels.add(lines, folder, "--no-deps")
-                    break
-            else:
-                wheels.say(f"left out for `mlops {command}`: {', '.join(more)} cannot be resolved with {project}")
 
 
 @app.command()

@@ -9,6 +9,7 @@ from pathlib import Path
 from queue import SimpleQueue
 
 from mlops_infra.client import endpoints, runs
+from mlops_infra.client.defaults import with_defaults
 from mlops_infra.client.endpoints import Endpoint
 from mlops_infra.client.failures import explaining
 from mlops_infra.client.follow import Follower
@@ -179,6 +180,7 @@ class Client:
         if earlier and not command:
             submission = Submission.again(self.session, earlier, options, self._say)
         else:
+            options = with_defaults(options, "run", self._folder, self._say)
             recipe = options.recipe("run", command)
             submission = Submission.of_tree(self.session, recipe, options.packages, self._folder, self._say)
         if earlier and resume:
@@ -193,8 +195,10 @@ class Client:
         check_words("the command", words)
         check_type("endpoint", endpoint, EndpointOptions, "EndpointOptions(…)")
         check_type("options", options, Options, "Options(…)")
-        if options.limits().keys() - {"gpus", "cpus", "memory"} or options.data or options.experiment:
+        if options.limits().keys() - {"gpus", "gpu_type", "cpus", "memory"} or options.data or options.experiment:
             raise UsageError("An endpoint takes no nodes, time, priority, save_limit, data or experiment")
+        if options.name:
+            raise UsageError("The name of an endpoint belongs into EndpointOptions")
         is_model = len(words) == 1 and words[0].startswith("models:")
         if is_model:
             is_complete = not (endpoint.port or endpoint.health)
@@ -207,6 +211,7 @@ class Client:
             raise UsageError("--resume is for your own server", remedy="A model of MLflow has its files. Leave it out.")
         if is_model:
             return NewVersion.of_model(self.session, words[0], endpoint, options)
+        options = with_defaults(options, "release", self._folder, self._say)
         version = NewVersion.of_tree(self.session, words, endpoint, options, self._folder, self._say)
         if resume:
             version.submission.resume(self._find(resume), has_own_limit=False)

@@ -7,6 +7,7 @@ import secrets
 import shlex
 from dataclasses import asdict, replace
 from pathlib import Path
+from typing import Any
 
 import typer
 
@@ -17,8 +18,12 @@ from mlops_infra.client.screen import Screen
 from mlops_infra.errors import Declined, InfraError, UsageError
 
 app = typer.Typer(
-    help="Train and serve models on your team's platform, from the project in the current folder.",
-    add_completion=False,
+    help="""Train and serve models on your team's platform, from the project in the current folder.
+
+    \b
+    First, with the file from who runs the platform:  mlops login ada.kubeconfig
+    Then, in a project:                               mlops run -- python train.py
+    """,
     rich_markup_mode=None,
     no_args_is_help=True,
     context_settings={"help_option_names": ["-h", "--help"]},
@@ -26,9 +31,19 @@ app = typer.Typer(
 app.add_typer(serve_commands.app)
 
 
+def command_line() -> Any:
+    """Returns the group of all commands. Typer's help would show each argument's type, such as `<list[str]>`."""
+    group: Any = typer.main.get_command(app)
+    for command in group.commands.values():
+        for parameter in command.params:
+            if parameter.param_type_name == "argument":
+                parameter.display_type_rich = lambda **_: ""
+    return group
+
+
 @app.command()
 def login(
-    file: Path = typer.Argument(..., help="The kubeconfig that you got from who runs the platform."),
+    file: Path = typer.Argument(..., metavar="FILE", help="The kubeconfig that you got from who runs the platform."),
     namespace: str = typer.Option("", "--namespace", metavar="NAME", help="Where to work. Default: the grant's first."),
     ca: Path | None = typer.Option(None, "--ca", metavar="FILE", help="The site's own CA, if this machine lacks it."),
     as_json: bool = shared.JSON,
@@ -70,13 +85,14 @@ def env(
 
 @app.command(context_settings={"allow_interspersed_args": False})
 def run(
-    command: list[str] | None = typer.Argument(None, metavar="COMMAND..."),
-    gpus: int | None = shared.GPUS,
+    command: list[str] | None = typer.Argument(
+        None, metavar="COMMAND", help="As you would type it in the project, or as one line in quotes."
+    ),
+    name: str = shared.NAME,
+    gpus: str | None = shared.GPUS,
     cpus: float | None = shared.CPUS,
     memory: str | None = shared.MEMORY,
-    nodes: int | None = typer.Option(
-        None, "--nodes", min=1, metavar="N", help="Copies that start together, for torchrun."
-    ),
+    nodes: int | None = typer.Option(None, "--nodes", metavar="N", help="Copies that start together, for torchrun."),
     time: str | None = shared.TIME,
     priority: Priority | None = shared.PRIORITY,
     data: list[str] = shared.DATA,
@@ -106,10 +122,11 @@ def run(
     options = Options(
         gpus=gpus, cpus=cpus, memory=memory, nodes=nodes, time=time, priority=priority, save_limit=save_limit,
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
-        experiment=experiment,
+        experiment=experiment, name=name,
     )  # fmt: skip
     from mlops_infra.client.attached import announce, conclude, follow
     from mlops_infra.client.follow import Follower
+    from mlops_infra.client.last_run import remember_run
 
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
@@ -118,6 +135,7 @@ def run(
         return 0
     started = client.run(command or [], options, again=again, resume=resume)
     session = client.session
+    remember_run(session, Path(), started.id)
     announce(session, screen, started, detach=detach)
     if detach:
         return 0
@@ -127,8 +145,9 @@ def run(
 
 @app.command()
 def notebook(
-    id_: str = typer.Argument("", metavar="[ID]", help="Return to this notebook instead of starting one."),
-    gpus: int | None = shared.GPUS,
+    id_: str = typer.Argument("", metavar="ID", help="Return to this notebook instead of starting one."),
+    name: str = shared.NAME,
+    gpus: str | None = shared.GPUS,
     cpus: float | None = shared.CPUS,
     memory: str | None = shared.MEMORY,
     time: str | None = shared.TIME,
@@ -142,7 +161,9 @@ def notebook(
     image: str = shared.IMAGE,
     experiment: str = shared.EXPERIMENT,
     save_limit: str | None = shared.SAVE_LIMIT,
-    port: int = typer.Option(0, "--port", min=0, max=65535, show_default=False, help="The port on this machine."),
+    port: int = typer.Option(
+        0, "--port", min=0, max=65535, show_default=False, metavar="PORT", help="The port on this machine."
+    ),
     browser: bool = typer.Option(True, help="Open the browser."),
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
@@ -155,26 +176,29 @@ def notebook(
     options = Options(
         gpus=gpus, cpus=cpus, memory=memory, time=time, priority=priority, save_limit=save_limit,
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
-        experiment=experiment,
+        experiment=experiment, name=name,
     )  # fmt: skip
-    if id_ and (any(options.limits().values()) or options.changes_environment or detach or dry_run):
+    if id_ and (any(options.limits().values()) or options.changes_environment or name or detach or dry_run):
         raise UsageError("A notebook that runs cannot be changed", remedy=f"mlops notebook {id_}")
     from mlops_infra.client.attached import announce, open_notebook
+    from mlops_infra.client.defaults import with_defaults
+    from mlops_infra.client.last_run import remember_run
     from mlops_infra.client.notebook import COMMAND, PACKAGES, listen
     from mlops_infra.client.runs import find_run, run_of
     from mlops_infra.client.submit import Submission
 
-    recipe = options.recipe("notebook", COMMAND)
-    recipe = replace(recipe, idle=seconds_of(idle, "--idle"), tags={"mlops.command": "notebook"})
-    screen = Screen(as_json=as_json)
+    idle_seconds, screen = seconds_of(idle, "--idle"), Screen(as_json=as_json)
     session, listener = shared.client(screen).session, listen(port)
     if id_:
         return open_notebook(session, screen, find_run(session, id_), listener, browser=browser)
-    submission = Submission.of_tree(session, recipe, [*PACKAGES, *packages], Path(), screen.say)
+    options = with_defaults(options, "notebook", Path(), screen.say)
+    recipe = replace(options.recipe("notebook", COMMAND), idle=idle_seconds, tags={"mlops.command": "notebook"})
+    submission = Submission.of_tree(session, recipe, [*PACKAGES, *options.packages], Path(), screen.say)
     if dry_run:
         screen.objects(submission.draft())
         return 0
     started = run_of(submission.start(more_secrets={"JUPYTER_TOKEN": secrets.token_hex(24)}))
+    remember_run(session, Path(), started.id)
     announce(session, screen, started, detach=detach)
     return 0 if detach else open_notebook(session, screen, started, listener, browser=browser)
 
@@ -182,7 +206,7 @@ def notebook(
 @app.command()
 def ps(
     all_: bool = typer.Option(
-        False, "--all", "-a", help="Also the ended runs of the last day, and the GPUs of all teams."
+        False, "--all", "-a", help="Also the ended runs of the last day, the types of GPUs, and who holds them."
     ),
     as_json: bool = shared.JSON,
 ) -> None:
@@ -200,7 +224,7 @@ def ps(
 
 @app.command()
 def usage(
-    days: int = typer.Option(30, "--days", min=1, max=400, help="Today (in UTC) and the days before it."),
+    days: int = typer.Option(30, "--days", min=1, max=400, metavar="N", help="Today (in UTC) and the days before it."),
     as_json: bool = shared.JSON,
 ) -> None:
     """Show held and used GPU hours, by team and person."""
@@ -212,8 +236,8 @@ def usage(
 
 @app.command()
 def ssh(
-    id_: str = typer.Argument(..., metavar="ID"),
-    command: list[str] | None = typer.Argument(None, metavar="[-- COMMAND...]"),
+    id_: str = typer.Argument(..., metavar="ID", help="A run or notebook."),
+    command: list[str] | None = typer.Argument(None, metavar="-- COMMAND", help="Default: a shell."),
     rank: int = typer.Option(0, "--rank", min=0, metavar="N", help="Which copy of a run with --nodes."),
     config: bool = typer.Option(False, "--config", help="Add a host to ~/.ssh/config, for scp, rsync and editors."),
     stdio: str = typer.Option("", "--stdio", hidden=True),
@@ -245,7 +269,7 @@ def ssh(
 
 @app.command()
 def logs(
-    name: str = typer.Argument(..., metavar="ID | ENDPOINT"),
+    name: str = typer.Argument("", metavar="ID | ENDPOINT", help="Default: this project's last run."),
     follows: bool = typer.Option(False, "--follow", "-f", help="Follow a run to its end, and return its exit code."),
     as_json: bool = shared.JSON,
 ) -> int:
@@ -258,6 +282,7 @@ def logs(
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     session = client.session
+    name = name or shared.last_run(client, screen)
     if name in (endpoint.name for endpoint in list_endpoints(session)):
         if follows:
             raise UsageError("Only the log of a run can be followed", remedy=f"mlops logs {name}")
@@ -281,7 +306,7 @@ def logs(
 
 @app.command()
 def pull(
-    id_: str = typer.Argument(..., metavar="ID"),
+    id_: str = typer.Argument("", metavar="ID", help="Default: this project's last run."),
     to: Path | None = typer.Option(
         None, "--to", metavar="FOLDER", help="Default: outputs/ID; for a notebook, the project."
     ),
@@ -290,7 +315,9 @@ def pull(
 ) -> int:
     """Fetch the files that a run or a notebook has written."""
     screen = Screen(as_json=as_json)
-    pulled = shared.client(screen).pull(id_, to, overwrite=overwrite, allow_incomplete=True)
+    client = shared.client(screen)
+    id_ = id_ or shared.last_run(client, screen)
+    pulled = client.pull(id_, to, overwrite=overwrite, allow_incomplete=True)
     files = [str(path) for path in pulled.files]
     screen.answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
     for notice in pulled.notices:
@@ -300,7 +327,7 @@ def pull(
 
 @app.command()
 def stop(
-    names: list[str] = typer.Argument(..., metavar="ID | ENDPOINT..."),
+    names: list[str] = typer.Argument(..., metavar="ID | ENDPOINT", help="From `mlops ps`."),
     yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask before an endpoint or another person's run ends."),
     as_json: bool = shared.JSON,
 ) -> int:

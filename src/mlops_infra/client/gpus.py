@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import count
 
+from mlops_infra.client.gpu_types import Used, gpu_types
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
+from mlops_infra.kube.node import Node
 from mlops_infra.pod.job import ID
 from mlops_infra.pod.web import Json
 
@@ -26,14 +28,20 @@ class Hours:
 
 
 def gpu_queue(session: Session, jobs: Sequence[Json]) -> Json:
-    """Returns the fields `guarantees` and `queue` of `mlops ps --all`. Only runs among `jobs` get their id."""
+    """Returns `gpus`, `guarantees` and `queue` of `mlops ps --all`. Only runs among `jobs` get their id."""
     board, places = session.published("mlops-queue"), count(1)
     ids = {job["metadata"]["uid"]: job["metadata"]["labels"][ID] for job in jobs}
     queue = board.get("queue", [])
     for entry in queue:
         entry["id"] = ids.get(entry.pop("job"))
         entry["place"] = next(places) if entry["state"] == "waiting" else None
-    return {"guarantees": board.get("guarantees", {}), "queue": queue}
+    types = gpu_types(list(map(Node, session.items("nodes", namespace=""))), board.get("used"))
+    return {"gpus": list(map(asdict, types)), "guarantees": board.get("guarantees", {}), "queue": queue}
+
+
+def used_on_nodes(session: Session) -> Used | None:
+    """Returns None on a platform without a queue: a member cannot read the pods of all teams."""
+    return session.published("mlops-queue").get("used")
 
 
 def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:

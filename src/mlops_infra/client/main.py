@@ -12,7 +12,7 @@ from typing import NoReturn
 import typer
 
 from mlops_infra import __version__
-from mlops_infra.client.commands import app
+from mlops_infra.client.commands import command_line
 from mlops_infra.errors import Declined, ExitCode, InfraError, UsageError
 from mlops_infra.ui.console import write
 
@@ -26,7 +26,9 @@ def run(arguments: list[str]) -> int:
     elif arguments[0] == "--json":
         # As with `mlops-infra`, it may come before the command.
         arguments = [*arguments[1:2], "--json", *arguments[2:]]
-    command = typer.main.get_command(app)
+    command = command_line()
+    if "_MLOPS_COMPLETE" in os.environ:
+        command.main([], "mlops")  # The shell asks what can follow, and this ends the process.
     try:
         with command.make_context("mlops", list(arguments)) as context:
             return command.invoke(context) or ExitCode.DONE

@@ -11,6 +11,7 @@ from dataclasses import asdict
 from functools import cache
 from pathlib import PurePosixPath
 
+from mlops_infra.client.gpu_types import Gpus
 from mlops_infra.pod import contract, shipping
 from mlops_infra.pod.api import GROUPS
 from mlops_infra.pod.contract import Order, Recipe, Settings
@@ -18,6 +19,7 @@ from mlops_infra.pod.environment import CONTROL, DRIVER
 from mlops_infra.pod.job import ID
 from mlops_infra.pod.program import shell_script
 from mlops_infra.pod.shipping import Programs
+from mlops_infra.pod.text import literal
 from mlops_infra.pod.web import Json
 
 ABOUT = "mlops/about"
@@ -66,21 +68,16 @@ def programs() -> Json:
     return manifest("ConfigMap", f"mlops-programs-{digest}", immutable=True, data=files)
 
 
-def uv_image(settings: Settings, python: str) -> str:
-    """Returns the platform's image of uv, or its sibling with another Python."""
-    if f"-python{python}" in settings.image:
-        return settings.image
-    return re.sub(r"-python[\d.]+", f"-python{python}", settings.image.partition("@")[0])
+def with_python_of(image: str, python: str) -> str:
+    """Returns an image of uv, or its sibling with another Python."""
+    if f"-python{python}" in image:
+        return image
+    return re.sub(r"-python[\d.]+", f"-python{python}", image.partition("@")[0])
 
 
 def site_variables(settings: Settings, recipe: Recipe) -> dict[str, str]:
     """Returns the platform's variables, without those that would hide a secret of the user."""
     return {name: value for name, value in settings.variables.items() if name not in recipe.secrets}
-
-
-def literal(text: str) -> str:
-    """Escapes a text for a command or a variable, in which the kubelet would replace `$(NAME)` and `$$`."""
-    return re.sub(r"\$(?=[$(])|(?<=\$)\$", "$$", text)
 
 
 def container(
@@ -111,13 +108,13 @@ def own_program(module: str, *arguments: str) -> list[str]:
     return shipping.command(f"mlops_infra.pod.{module}", *arguments, compiled_in=compiled_in)
 
 
-def resources(recipe: Recipe, gpu: str, cpus: float, memory: str) -> Json:
+def resources(recipe: Recipe, gpus: Gpus, cpus: float, memory: str) -> Json:
     """Returns the program's resources, with these defaults. Only memory that was asked for is a limit."""
     limits = {}
     if recipe.memory:
         limits["memory"] = recipe.memory
     if recipe.gpus:
-        limits[gpu] = str(recipe.gpus)
+        limits[gpus.resource] = str(recipe.gpus)
     requests = {"cpu": f"{round((recipe.cpus or cpus) * 1000)}m", "memory": memory}
     return {"requests": requests | limits, "limits": limits}
 
@@ -151,8 +148,8 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
     return {"metadata": {"labels": dict(labels), "annotations": {}}, "spec": spec}
 
 
-def job(order: Order, settings: Settings, gpu: str, labels: Mapping[str, str] | None = None) -> Json:
-    """Returns the Job of a run. `gpu` is the name of the resource."""
+def job(order: Order, settings: Settings, gpus: Gpus, labels: Mapping[str, str] | None = None) -> Json:
+    """Returns the Job of a run."""
     recipe, identity = order.recipe, order.identity
     spec = {
         "completionMode": "Indexed",
@@ -160,7 +157,7 @@ def job(order: Order, settings: Settings, gpu: str, labels: Mapping[str, str] | 
         "parallelism": recipe.nodes,
         "backoffLimit": _RETRIES * recipe.nodes,
         "ttlSecondsAfterFinished": 86400,
-        "template": _pod_of_job(order, settings, gpu),
+        "template": _pod_of_job(order, settings, gpus),
     }
     if recipe.seconds:
         spec["activeDeadlineSeconds"] = recipe.seconds
@@ -170,6 +167,7 @@ def job(order: Order, settings: Settings, gpu: str, labels: Mapping[str, str] | 
     shown = {
         **asdict(identity),
         "kind": recipe.kind,
+        "name": recipe.name,
         "nodes": recipe.nodes,
         "gpus": 0 if order.rollout else recipe.gpus * recipe.nodes,
         "command": recipe.tags.get("mlops.command") or shlex.join(recipe.command),
@@ -179,7 +177,7 @@ def job(order: Order, settings: Settings, gpu: str, labels: Mapping[str, str] | 
     return whole
 
 
-def _pod_of_job(order: Order, settings: Settings, gpu: str) -> Json:
+def _pod_of_job(order: Order, settings: Settings, gpus: Gpus) -> Json:
     """Returns the pod template. A release has only the agent."""
     recipe, grace = order.recipe, GRACE
     template = pod({ID: order.identity.id}, [_agent(order, settings)], has_gpus=bool(recipe.gpus))
@@ -188,7 +186,8 @@ def _pod_of_job(order: Order, settings: Settings, gpu: str) -> Json:
     if not order.rollout:
         if recipe.gpus and settings.gpu_grace:
             grace = settings.gpu_grace
-        spec["containers"].append(_program(order, settings, gpu, grace))
+        spec["affinity"] |= gpus.affinity()
+        spec["containers"].append(_program(order, settings, gpus, grace))
         spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in settings.claims)
     order_file = {
         "path": PurePosixPath(contract.ORDER_FILE).name,
@@ -208,13 +207,15 @@ def _agent(order: Order, settings: Settings) -> Json:
     for_uv = {key: value for key, value in recipe.env.items() if not key.startswith(("MLFLOW_", "PYTHON", "PATH"))}
     env = site_variables(settings, recipe) | for_uv | {"MLOPS_OWN_S3": settings.variables.get("AWS_ENDPOINT_URL", "")}
     fields = {"POD": "metadata.name", "NAMESPACE": "metadata.namespace", "NODE": "spec.nodeName"}
-    agent = container("agent", uv_image(settings, recipe.python), own_program("agent"), env, order.job_name, **fields)
+    agent = container(
+        "agent", with_python_of(settings.image, recipe.python), own_program("agent"), env, order.job_name, **fields
+    )
     agent["volumeMounts"].append({"name": "run", "mountPath": str(PurePosixPath(contract.ORDER_FILE).parent)})
     agent["volumeMounts"].append({"name": "login", "mountPath": contract.LOGIN_FOLDER})
     return agent
 
 
-def _program(order: Order, settings: Settings, gpu: str, grace: int) -> Json:
+def _program(order: Order, settings: Settings, gpus: Gpus, grace: int) -> Json:
     """Returns the program's container. Only it gets the team's folders and the data sets, so those are never saved."""
     recipe, identity = order.recipe, order.identity
     tags = {"mlops.id": identity.id, **{key: value for key, value in recipe.tags.items() if ".git." in key}}
@@ -222,12 +223,17 @@ def _program(order: Order, settings: Settings, gpu: str, grace: int) -> Json:
     if "MLFLOW_EXPERIMENT_NAME" not in recipe.env:
         env["MLFLOW_EXPERIMENT_ID"] = identity.experiment_id
     env["MLOPS_GRACE_SECONDS"] = str(min(GRACE // 2, grace - 30))
-    image = recipe.image or uv_image(settings, recipe.python)
+    image = recipe.image or with_python_of(settings.image, recipe.python)
     command = ["sh", "-c", shell_script(CONTROL, DRIVER), "sh", *recipe.command]
     program = container("program", image, command, env | recipe.env, order.job_name, MLOPS_POD="metadata.name")
-    program["resources"] = resources(recipe, gpu, 0.5, "1Gi")
+    program["resources"] = resources(recipe, gpus, 0.5, "1Gi")
     mounts = program["volumeMounts"]
     mounts += ({"name": name, "mountPath": path} for name, path in settings.claims.items())
+    if recipe.needs:
+        # The program has a clone of its environment, and cannot change those of others.
+        mounts.append(
+            {"name": "cache", "mountPath": "/cache/environments", "subPath": "environments", "readOnly": True}
+        )
     if contract.TOOLS_CLAIM in settings.claims:
         mounts.append({"name": "site", "mountPath": "/etc/passwd", "subPath": "passwd"})
     # The agent fills these folders, and numbers them in the same order.

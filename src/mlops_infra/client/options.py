@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import typer
@@ -13,10 +14,11 @@ if TYPE_CHECKING:
     from mlops_infra.client.screen import Screen
 
 JSON = typer.Option(False, "--json", help="Print the result as JSON, and all else to standard error.")
-GPUS = typer.Option(None, "--gpus", min=0, metavar="N", help="GPUs for each copy of the program.")
-CPUS = typer.Option(
-    None, "--cpus", min=0.01, max=10_000, metavar="N", help="CPUs to reserve. It may use idle ones too."
+NAME = typer.Option("", "--name", metavar="NAME", help="A name that other commands take in place of its id.")
+GPUS = typer.Option(
+    None, "--gpus", metavar="[TYPE:]N", help="GPUs for each copy of the program, such as 1, h100:2, 40G:1 or shared:1."
 )
+CPUS = typer.Option(None, "--cpus", metavar="N", help="CPUs to reserve. It may use idle ones too.")
 MEMORY = typer.Option(None, "--memory", metavar="SIZE", help="Memory to reserve, such as 16G. This is also its limit.")
 TIME = typer.Option(None, "--time", metavar="SPAN", help="Stop it after this time, such as 90m, 12h or 2d.")
 ENV = typer.Option([], "--env", "-e", metavar="NAME=VALUE", help="Set a variable, which others can read (repeatable).")
@@ -24,7 +26,10 @@ SECRET = typer.Option(
     [], "--secret", metavar="NAME", help="Pass on this variable of your shell as a secret (repeatable)."
 )
 WITH = typer.Option(
-    [], "--with", metavar="PACKAGE", help="Install this too; .[NAME] is an extra or a group (repeatable)."
+    [],
+    "--with",
+    metavar="PACKAGE",
+    help="Install this too: a package, conda:PACKAGE, .[EXTRA], or a file of them (repeatable).",
 )
 PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
 IMAGE = typer.Option("", "--image", metavar="IMAGE", help="Use this image, and install nothing.")
@@ -37,7 +42,9 @@ DATA = typer.Option(
 SAVE_LIMIT = typer.Option(
     None, "--save-limit", metavar="SIZE", help="The most that is kept outside outputs/, such as 20G. Default: 5G."
 )
-PRIORITY = typer.Option(None, "--priority", help="Its place among your team's runs. Default: normal.")
+PRIORITY = typer.Option(
+    None, "--priority", metavar="low|normal|high", help="Its place among your team's runs. Default: normal."
+)
 DETACH = typer.Option(False, "--detach", "-d", help="Print the id, and return at once.")
 DRY_RUN = typer.Option(False, "--dry-run", help="Print the Kubernetes objects, and start nothing.")
 
@@ -54,3 +61,12 @@ def client(screen: Screen) -> Client:
     from mlops_infra.client.api import Client
 
     return Client(say=screen.say)
+
+
+def last_run(client: Client, screen: Screen) -> str:
+    """Returns the id of this project's last run, and says which that is."""
+    from mlops_infra.client.last_run import last_run
+
+    id_ = last_run(client.session, Path())
+    screen.say(f"the last run of this project is {id_}")
+    return id_

@@ -6,7 +6,7 @@ import json
 import re
 import secrets
 import shlex
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -14,7 +14,10 @@ from pathlib import Path
 from mlops_infra.client.endpoints import NAME, releases_under_way, url_of
 from mlops_infra.client.login import ca_copy
 from mlops_infra.client.objects import manifest, own_program
-from mlops_infra.client.project import python_named
+from mlops_infra.client.project.conda_files import name_in, of_environment
+from mlops_infra.client.project.plan import CONDA, with_python
+from mlops_infra.client.project.python import DEFAULT, python_named
+from mlops_infra.client.project.sources import with_conda_file
 from mlops_infra.client.run_options import EndpointOptions, Options, seconds_of
 from mlops_infra.client.runs import Run, model_version, run_of
 from mlops_infra.client.serving_objects import ENDPOINT, Serving, rollout_of
@@ -55,10 +58,11 @@ class NewVersion:
         recipe = replace(recipe, model=path, tags={"mlops.command": f"models:/{model}/{number}"})
         if not options.image:
             logged_with = re.search(r"python_version: \W?([\d.]+)", description)
-            python = options.python or (logged_with[1] if logged_with else "3.13")
-            source = "requirements.txt" if "requirements.txt" in files else ""
-            needs = Needs(source=source, packages=[*SERVER_PACKAGES, *options.packages])
-            recipe = replace(recipe, needs=needs, python=python_named(python, uri))
+            python = python_named(options.python or (logged_with[1] if logged_with else DEFAULT), uri)
+            if python in ("3.8", "3.9"):
+                raise InfraError(f"{uri} needs Python {python}", remedy="Serve it with --python 3.10, or log it again.")
+            needs, python = with_python(_needs_of_model(tracking, path, files, options), python, options.packages)
+            recipe = replace(recipe, needs=needs, python=python)
         return cls(Submission(session, recipe), serving)
 
     @classmethod
@@ -120,7 +124,9 @@ class NewVersion:
 
     def _rollout(self, *, stored: str) -> Rollout:
         submission, settings = self.submission, self.submission.session.settings
-        return rollout_of(self.serving, submission.recipe, submission.id, stored, settings=settings, gpu=submission.gpu)
+        return rollout_of(
+            self.serving, submission.recipe, submission.id, stored, settings=settings, gpus=submission.gpus
+        )
 
     def _refuse_taken_host(self, host: str) -> None:
         session = self.submission.session
@@ -135,7 +141,7 @@ class NewVersion:
 
     def _refuse_borrowing(self, running: Json | None) -> None:
         """Raises InfraError if the replicas, and one more during a release, exceed the team's guaranteed GPUs."""
-        new_gpus, resource = self.submission.recipe.gpus, self.submission.gpu
+        new_gpus, resource = self.submission.recipe.gpus, self.submission.gpus.resource
         if not new_gpus:
             return
         quota, key = self.submission.session.api("GET", "resourcequotas/guaranteed-gpus"), f"requests.{resource}"
@@ -162,6 +168,17 @@ class NewVersion:
 
 def _recipe(command: Sequence[str], options: Options) -> Recipe:
     return replace(options.recipe("release", command), experiment="mlops-endpoints")
+
+
+def _needs_of_model(tracking: Tracking, path: str, files: Container[str], options: Options) -> Needs:
+    """Returns the packages of a model. Each has a conda.yaml, which counts if it names more than Python and pip."""
+    packages = [*SERVER_PACKAGES, *(package for package in options.packages if not package.startswith(CONDA))]
+    needs = Needs(source="requirements.txt" if "requirements.txt" in files else "", packages=packages)
+    if "conda.yaml" in files:
+        file = of_environment("The model's conda.yaml", tracking.download(f"{path}/conda.yaml").decode())
+        if set(map(name_in, file.packages)) - {"python", "pip", "setuptools", "wheel"}:
+            return with_conda_file(needs, file)
+    return needs
 
 
 def _host_name(given: str, model_uri: str) -> str:

@@ -25,7 +25,8 @@ class Options:
     Raises UsageError for a wrong value.
     """
 
-    gpus: int | None = None
+    name: str = ""
+    gpus: int | str | None = None
     cpus: float | None = None
     memory: str | None = None
     nodes: int | None = None
@@ -41,7 +42,9 @@ class Options:
     experiment: str = ""
 
     def __post_init__(self) -> None:
-        _check_count("--gpus", self.gpus, least=0)
+        if self.name != "" and not (isinstance(self.name, str) and is_run_name(self.name)):
+            remedy = "Use up to 63 letters, digits, `.`, `_` and `-`, which do not look like an id."
+            raise UsageError(f"--name {self.name} is no name for a run", remedy=remedy)
         _check_count("--nodes", self.nodes, least=1)
         if self.cpus is not None and not (isinstance(self.cpus, int | float) and 0.01 <= self.cpus <= 10_000):
             raise UsageError(f"--cpus takes a number from 0.01 to 10000, and not {self.cpus!r}")
@@ -68,7 +71,9 @@ class Options:
 
     def limits(self) -> dict[str, Any]:
         """Returns the fields of a recipe that may differ when a run is repeated, as far as they are given."""
-        given: dict[str, Any] = {"gpus": self.gpus, "cpus": self.cpus, "nodes": self.nodes, "priority": self.priority}
+        given: dict[str, Any] = {"cpus": self.cpus, "nodes": self.nodes, "priority": self.priority}
+        if self.gpus is not None:
+            given["gpus"], given["gpu_type"] = _gpus_of(self.gpus)
         if self.memory is not None:
             given["memory"] = _memory_of(self.memory)
         if self.time is not None:
@@ -81,6 +86,7 @@ class Options:
         """Returns a recipe that still lacks all that comes from the project."""
         recipe = Recipe(
             kind=kind,
+            name=self.name,
             command=list(command),
             data=data_sets(self.data),
             env=dict(self.env),
@@ -130,6 +136,11 @@ def check_words(name: str, words: Sequence[str]) -> None:
         raise UsageError(f"Only texts can be given as {name}")
 
 
+def is_run_name(text: str) -> bool:
+    is_id = re.fullmatch(r"((run|notebook|release)-)?[0-9a-f]{8}|[0-9a-f]{32}", text)
+    return not is_id and bool(re.fullmatch(r"\w[\w.-]{0,62}", text, re.ASCII))
+
+
 def seconds_of(text: str, option: str) -> int:
     """Returns the seconds of a time span such as `1h30m`. Raises UsageError."""
     units = {"s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -164,6 +175,20 @@ def _check_count(option: str, count: int | None, *, least: int, most: int | None
         raise UsageError(f"{option} takes a whole number of at least {least}")
     if most is not None and count > most:
         raise UsageError(f"{option} takes a number of at most {most}")
+
+
+def _gpus_of(given: int | str) -> tuple[int, str]:
+    """Returns the number and the type in a value such as `2`, `h100:2` or `40G`."""
+    text = str(given).strip().lower() if type(given) in (int, str) else ""
+    if re.fullmatch(r"[0-9]{1,6}", text):
+        return int(text), ""
+    found = re.fullmatch(r"([a-z0-9][a-z0-9 _.-]*)(?::([1-9][0-9]{0,5}))?", text)
+    if not found or re.fullmatch(r"[0-9.]+", text):
+        remedy = "Write it as 2, h100:2, 40G:1 or shared:1. `mlops ps --all` lists the types."
+        raise UsageError(
+            f"--gpus takes a whole number of at least 0, or a type with one, and not {given}", remedy=remedy
+        )
+    return int(found[2] or 1), found[1]
 
 
 def _bytes_of(text: str) -> int | None:

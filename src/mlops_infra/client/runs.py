@@ -12,6 +12,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 
 from mlops_infra.client.objects import ABOUT, GRACE
+from mlops_infra.client.run_options import is_run_name
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
@@ -50,6 +51,7 @@ class Run:
     exit_code: int | None = None
     reason: str = ""
     remedy: str = ""
+    name: str = ""
 
     @property
     def job(self) -> str:
@@ -200,8 +202,10 @@ def model_version(session: Session, uri: str) -> Json:
 
 
 def find_run(session: Session, name: str) -> Run:
-    """Returns the run with this id, with this id in MLflow, or that has made this model version."""
+    """Returns the run with this id, name or id in MLflow, or that has made this model version."""
     tracking, asked = session.tracking, name
+    if is_run_name(name) and (named := _named(session, name)):
+        return named
     name = model_version(session, name).get("run_id", "") if name.startswith("models:") else name.rpartition("-")[2]
     if re.fullmatch(r"[0-9a-f]{32}", name):
         name = tags_of(tracking.get("runs/get", run_id=name)["run"]).get("mlops.id", "")
@@ -213,14 +217,45 @@ def find_run(session: Session, name: str) -> Run:
         # MLflow may be away while files wait on a node.
         if notes := [note for note in notes_by_run(session).get(name, ()) if not note.has_expired(time.time())]:
             return _noted(notes[0])
-        listed = tracking.post("experiments/search", max_results=10_000).get("experiments", ())
-        experiments = [experiment["experiment_id"] for experiment in listed]
-        ours = f"tags.`mlops.id` = '{name}' and tags.`mlops.kind` like '%'"
-        if experiments and (found := tracking.post("runs/search", experiment_ids=experiments, filter=ours).get("runs")):
-            return _recorded(found[0])
+        if found := _search(session, f"tags.`mlops.id` = '{name}'"):
+            return found[0]
     raise InfraError(
         f"No run of `mlops` was found for {asked}", remedy="Give its whole id, from `mlops ps --all` or from MLflow."
     )
+
+
+def _search(session: Session, condition: str) -> list[Run]:
+    """Returns the runs of `mlops` as MLflow has recorded them, the newest first."""
+    listed = session.tracking.post("experiments/search", max_results=10_000).get("experiments", ())
+    if not (experiments := [experiment["experiment_id"] for experiment in listed]):
+        return []
+    asked = {
+        "filter": f"{condition} and tags.`mlops.kind` like '%'",
+        "order_by": ["start_time DESC"],
+        "max_results": 100,
+    }
+    return list(
+        map(_recorded, session.tracking.post("runs/search", experiment_ids=experiments, **asked).get("runs", ()))
+    )
+
+
+def _named(session: Session, name: str) -> Run | None:
+    """Returns the run with this name that has not ended, or else the newest. This person's go before others."""
+
+    def preferably_own(runs: list[Run]) -> list[Run]:
+        return [run for run in runs if run.person == session.login.person] or runs
+
+    unfinished = [run for run in map(run_of, own_jobs(session)) if run.name == name and not run.has_ended]
+    if not any(run.person == session.login.person for run in unfinished):
+        # A stopped run has no Job.
+        recorded = preferably_own(_search(session, f"tags.`mlops.name` = '{name}'"))
+        if recorded and (recorded[0].person == session.login.person or not unfinished):
+            return find_run(session, recorded[0].id)
+    if len(found := preferably_own(unfinished)) > 1:
+        raise InfraError(
+            f"Several runs have the name {name}", remedy=f"Use an id: {', '.join(run.id for run in found)}"
+        )
+    return found[0] if found else None
 
 
 def stop(session: Session, run: Run) -> Run:
@@ -263,6 +298,7 @@ def _recorded(found: Json) -> Run:
     return Run(
         id=tags["mlops.id"],
         kind=tags["mlops.kind"],
+        name=tags.get("mlops.name", ""),
         person=tags.get("mlflow.user", ""),
         command=tags.get("mlops.command", ""),
         gpus=int(tags.get("mlops.gpus", 0)) * int(tags["mlops.nodes"]),

@@ -83,6 +83,8 @@ class Screen:
         for run in runs:
             state = f"{run.state} ({run.exit_code})" if run.exit_code else run.state
             command = f"serve {run.command}" if run.kind == "release" else run.command
+            if run.name:
+                command = f"{run.name}: {command}"
             why = run.reason.partition("\n")[0]
             rows.append((run.id, run.person, state, _age(run.submitted), str(run.gpus or ""), _short(command), why))
         served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES")]
@@ -124,7 +126,13 @@ def _gpu_tables(gpus: dict[str, Any]) -> tuple[list[tuple[str, ...]], ...]:
         else:
             state = "running"
         rows.append((entry["team"], entry["person"], str(entry["gpus"]), state, entry["id"] or ""))
-    return teams, rows
+    types: list[tuple[str, ...]] = [("GPU", "MEMORY", "FREE")]
+    for kind in gpus.get("gpus", ()):
+        name = kind["name"] or "unknown type"
+        memory = f"{kind['memory'] / 1024:.0f} GiB" if kind["memory"] else "unknown"
+        free = "unknown" if kind["free"] is None else kind["free"]
+        types.append((f"{name}, shared" if kind["shared"] else name, memory, f"{free} of {kind['total']}"))
+    return types, teams, rows
 
 
 def _short(text: str) -> str:

@@ -15,22 +15,22 @@ app = typer.Typer()
 
 @app.command()
 def serve(
-    what: list[str] = typer.Argument(..., metavar="MODEL | -- COMMAND..."),
+    what: list[str] = typer.Argument(..., metavar="MODEL | -- COMMAND", help="What to serve."),
     name: str = typer.Option(
         "", "--name", metavar="NAME", help="The start of its host name. Default: the model's name."
     ),
-    port: int = typer.Option(0, "--port", min=0, max=65535, show_default=False, help="Where the command listens."),
+    port: int = typer.Option(0, "--port", metavar="PORT", show_default=False, help="Where the command listens."),
     health: str = typer.Option(
         "", "--health", metavar="PATH", help="It is ready when this path answers. Default: its port."
     ),
     public: bool = typer.Option(False, "--public", help="Ask callers for no key."),
-    replicas: int = typer.Option(2, "--replicas", min=1, help="The least number of replicas."),
+    replicas: int = typer.Option(2, "--replicas", metavar="N", help="The least number of replicas."),
     max_replicas: int | None = typer.Option(
-        None, "--max-replicas", min=1, help="Default: twice as many; with GPUs, as many."
+        None, "--max-replicas", metavar="N", help="Default: twice as many; with GPUs, as many."
     ),
     canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="The longest trial of a new version."),
     start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="The time to become ready."),
-    gpus: int | None = shared.GPUS,
+    gpus: str | None = shared.GPUS,
     cpus: float | None = shared.CPUS,
     memory: str | None = shared.MEMORY,
     env: list[str] = shared.ENV,
@@ -81,7 +81,9 @@ def serve(
 
 
 @app.command()
-def rollback(name: str = typer.Argument(..., metavar="ENDPOINT"), as_json: bool = shared.JSON) -> None:
+def rollback(
+    name: str = typer.Argument(..., metavar="ENDPOINT", help="Its name."), as_json: bool = shared.JSON
+) -> None:
     """Serve the previous version of an endpoint again."""
     screen = Screen(as_json=as_json)
     served = shared.client(screen).rollback(name)
@@ -90,7 +92,7 @@ def rollback(name: str = typer.Argument(..., metavar="ENDPOINT"), as_json: bool 
 
 @app.command()
 def key(
-    name: str = typer.Argument(..., metavar="ENDPOINT"),
+    name: str = typer.Argument(..., metavar="ENDPOINT", help="Its name."),
     header: bool = typer.Option(False, "--header", help="As the HTTP header, for `curl -H @-`."),
     as_json: bool = shared.JSON,
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from mlops_infra.client.gpu_types import Gpus
 from mlops_infra.client.objects import (
     container,
     manifest,
@@ -12,11 +13,11 @@ from mlops_infra.client.objects import (
     pod,
     resources,
     site_variables,
-    uv_image,
+    with_python_of,
 )
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.pod.contract import SERVING_LOGIN, Recipe, Rollout, Settings
-from mlops_infra.pod.environment import CODE, SITE, WORK
+from mlops_infra.pod.environment import CODE, SERVED_ENVIRONMENT
 from mlops_infra.pod.release import GATEWAY_PORT, METRICS_PORT, STORED, VERSION
 from mlops_infra.pod.web import Json
 
@@ -51,13 +52,17 @@ def subdomain(name: str, team: str) -> str:
     return f"{name}-{team}" if team else name
 
 
-def rollout_of(serving: Serving, recipe: Recipe, version: str, stored: str, *, settings: Settings, gpu: str) -> Rollout:
+def rollout_of(
+    serving: Serving, recipe: Recipe, version: str, stored: str, *, settings: Settings, gpus: Gpus
+) -> Rollout:
     """Returns the objects of a version. `stored` is the path for the version's archive."""
     own, host = {ENDPOINT: serving.name}, f"{subdomain(serving.name, settings.team)}.{settings.domain}"
 
     def served(name: str, replicas: int, nginx: dict[str, str]) -> list[Json]:
         selected = {"app.kubernetes.io/name": name}
-        template = _template(serving, recipe, {**own, **selected, VERSION: version}, stored, settings=settings, gpu=gpu)
+        template = _template(
+            serving, recipe, {**own, **selected, VERSION: version}, stored, settings=settings, gpus=gpus
+        )
         spec = {"replicas": replicas, "selector": {"matchLabels": selected}, "template": template}
         spec |= {"strategy": {"rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}, "revisionHistoryLimit": 1}
         path = {"path": "/", "pathType": "Prefix", "backend": {"service": {"name": name, "port": {"name": "http"}}}}
@@ -97,19 +102,22 @@ def _by_kind(objects: list[Json]) -> dict[str, Json]:
 
 
 def _template(
-    serving: Serving, recipe: Recipe, labels: dict[str, str], stored: str, *, settings: Settings, gpu: str
+    serving: Serving, recipe: Recipe, labels: dict[str, str], stored: str, *, settings: Settings, gpus: Gpus
 ) -> Json:
-    image, site, version = uv_image(settings, recipe.python), site_variables(settings, recipe), labels[VERSION]
+    image, site, version = (
+        with_python_of(settings.image, recipe.python),
+        site_variables(settings, recipe),
+        labels[VERSION],
+    )
     env = site | {"PORT": str(serving.port)}
     if not recipe.image:
-        prefix = f"{WORK.as_posix()}/environment"
-        env |= {"PATH": f"{SITE.as_posix()}/bin:{prefix}/bin:/usr/local/bin:/usr/bin:/bin", "VIRTUAL_ENV": prefix}
-        env |= {"UV_PROJECT_ENVIRONMENT": prefix, "UV_NO_SYNC": "1"}
+        # The release adds the other variables of the environment.
+        env["PATH"] = f"{SERVED_ENVIRONMENT.as_posix()}/bin:/usr/local/bin:/usr/bin:/bin"
     secrets = [SERVING_LOGIN]
     if recipe.secrets:
         secrets.append(f"version-{version}")
     program = container("program", recipe.image or image, recipe.command, env | recipe.env, *secrets)
-    program |= {"workingDir": (CODE / recipe.folder).as_posix(), "resources": resources(recipe, gpu, 0.25, "512Mi")}
+    program |= {"workingDir": (CODE / recipe.folder).as_posix(), "resources": resources(recipe, gpus, 0.25, "512Mi")}
     gateway_env = {
         "PORT": str(serving.port),
         "HEALTH": serving.health,
@@ -126,6 +134,7 @@ def _template(
         # It serves until the ingress controllers have dropped it.
         server["lifecycle"] = {"preStop": {"sleep": {"seconds": 8}}}
     template = pod(labels, [program, gateway], has_gpus=bool(recipe.gpus))
+    template["spec"]["affinity"] |= gpus.affinity()
     fetch = container("fetch", image, own_program("fetch", stored), site, SERVING_LOGIN)
     # As the first process of its container, a program without a handler would ignore SIGTERM.
     template["spec"] |= {

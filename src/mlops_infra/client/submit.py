@@ -18,20 +18,35 @@ from pathlib import Path
 
 from mlops_infra.client import objects
 from mlops_infra.client.code import Code
-from mlops_infra.client.gpus import refuse_without_queue
+from mlops_infra.client.gpu_types import Gpus, choose_gpus, gpu_types
+from mlops_infra.client.gpus import refuse_without_queue, used_on_nodes
 from mlops_infra.client.login import home
 from mlops_infra.client.objects import manifest
-from mlops_infra.client.project import dependencies, own_experiment, python_named
+from mlops_infra.client.project.experiment import own_experiment
+from mlops_infra.client.project.plan import name_missing_imports, plan_environment
+from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.run_options import Options
 from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_of, wait_until_saved
 from mlops_infra.client.saved import Kept, unsaved_error
 from mlops_infra.client.session import UPGRADE, ExistsError, Session
-from mlops_infra.client.tree import Tree, ignored_among, read_tree
+from mlops_infra.client.tree import Tree, read_tree
+from mlops_infra.client.typed_command import for_gpus, understood
+from mlops_infra.client.unsent import notices_about
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
-from mlops_infra.pod.contract import ORDER, Earlier, Identity, NewerFormatError, Order, Recipe, Rollout
+from mlops_infra.pod.contract import (
+    CONDA_LOCK,
+    ORDER,
+    PYTHON_LOCK,
+    Earlier,
+    Identity,
+    NewerFormatError,
+    Order,
+    Recipe,
+    Rollout,
+)
 from mlops_infra.pod.job import RunError
 from mlops_infra.pod.source import Source
 from mlops_infra.pod.tracking import artifact_path
@@ -94,30 +109,16 @@ def _logins(session: Session) -> dict[str, str]:
     return {key: value for key, value in session.login.variables.items() if key in _LOGINS}
 
 
-def _name_what_is_not_sent(tree: Tree, command: Sequence[str], say: Callable[[str], None]) -> None:
-    for name, why in tree.left_out.items():
-        if Path(name).is_relative_to(tree.folder) or Path(tree.folder).is_relative_to(Path(name).parent):
-            say(f"{name} is left out: {why}")
-    for path in ignored_among(tree, command)[:5]:
-        say(f"{path} is not sent, because git ignores it. To send it, add the line !/{path} to .mlopsignore")
+def _index_of(session: Session, recipe: Recipe) -> Index:
+    """Returns the package index that the pod will use."""
+    name = "UV_DEFAULT_INDEX"
+    own = os.environ.get(name) if name in recipe.secrets else recipe.env.get(name)
+    return Index(own or session.settings.variables.get(name, PYPI), home() / "wheels")
 
 
-def _with_dependencies(recipe: Recipe, tree: Tree, packages: Sequence[str], say: Callable[[str], None]) -> Recipe:
-    """Returns the recipe with the project's packages and Python."""
-    needs, python = dependencies(tree, recipe.command, packages)
-    if not needs.source and tree.files.keys() & {"environment.yml", "environment.yaml", "Pipfile"}:
-        say("the files of conda and Pipenv are not read: write a requirements.txt, or use --image")
-    if re.search(r"//[^/\s:]+:(?!\$\{)[^/\s]+@", " ".join([*needs.indexes, *needs.packages])):
-        remedy = "Write ${NAME} in its place, and pass it with --secret NAME."
-        raise UsageError("The address of an index or package has a password, which others could read", remedy=remedy)
-    if recipe.python:
-        return replace(recipe, needs=needs, python=python_named(recipe.python, "--python"))
-    return replace(recipe, needs=needs, python=python_named(python, "The project"))
-
-
-def _with_experiment(recipe: Recipe, tree: Tree) -> Recipe:
+def _with_experiment(recipe: Recipe, tree: Tree, words: Sequence[str]) -> Recipe:
     """Returns the recipe with its experiment, and with whether the program's own MLflow run can continue ours."""
-    in_code = own_experiment(tree, recipe.command) if recipe.kind == "run" else None
+    in_code = own_experiment(tree, words) if recipe.kind == "run" else None
     experiment = recipe.experiment or in_code or recipe.env.get("MLFLOW_EXPERIMENT_NAME") or tree.root.name
     # If the code does not show its choice, a user who names an experiment is taken to know it.
     is_vouched_for = in_code is None and recipe.kind == "run" and bool(recipe.experiment)
@@ -127,12 +128,12 @@ def _with_experiment(recipe: Recipe, tree: Tree) -> Recipe:
 
 @dataclass
 class Submission:
-    """A run before it starts. `code` is new code, and `locked` the versions of the run that it repeats."""
+    """A run before it starts. `code` is new code, and `locks` has the versions of the run that it repeats."""
 
     session: Session
     recipe: Recipe
     code: Code | None = None
-    locked: bytes | None = None
+    locks: Mapping[str, bytes] = field(default_factory=dict)
     say: Callable[[str], None] = lambda _: None
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
@@ -142,16 +143,26 @@ class Submission:
         cls, session: Session, recipe: Recipe, packages: Sequence[str], folder: Path, say: Callable[[str], None]
     ) -> Submission:
         """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
-        tree = read_tree(folder, with_outputs=recipe.kind == "release", memory=home() / "trees")
-        _name_what_is_not_sent(tree, recipe.command, say)
-        if not recipe.image:
-            recipe = _with_dependencies(recipe, tree, packages, say)
+        is_release, typed = recipe.kind == "release", recipe.command
+        tree = read_tree(folder, with_outputs=is_release, memory=home() / "trees")
+        command = understood(typed, tree, has_own_image=bool(recipe.image))
         recipe = replace(
-            _with_experiment(recipe, tree),
+            recipe, command=command.arguments, env=recipe.env | for_gpus(command.variables, recipe.gpus, say)
+        )
+        for notice in notices_about(tree, command.words, with_outputs=is_release):
+            say(notice)
+        if not recipe.image:
+            index = _index_of(session, recipe)
+            plan = plan_environment(tree, command.words, packages, python=recipe.python, index=index, say=say)
+            if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
+                name_missing_imports(tree, command.words, plan, say)
+            recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
+        recipe = replace(
+            _with_experiment(recipe, tree, command.words),
             folder=tree.folder,
             saved="." if recipe.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
             ignored=tree.ignore_files(),
-            tags={"mlops.command": shlex.join(recipe.command), **tree.origin(), **recipe.tags},
+            tags={"mlops.command": shlex.join(typed), **tree.origin(), **recipe.tags},
         )
         return cls(session, recipe, Code(tree), say=say)
 
@@ -161,10 +172,10 @@ class Submission:
         tracking, recipe = session.tracking, recipe_of(session, run)
         if recipe.kind != "run":
             raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
-        is_resolved = "requirements.lock" in tracking.entries(run.artifacts)
-        locked = tracking.download(f"{run.artifacts}/requirements.lock") if is_resolved else None
+        stored = tracking.entries(run.artifacts).keys() & {PYTHON_LOCK, CONDA_LOCK}
+        locks = {name: tracking.download(f"{run.artifacts}/{name}") for name in stored}
         repeated = replace(recipe, **options.limits(), tags=recipe.tags | {"mlops.repeats": run.id})
-        return cls(session, repeated, locked=locked, say=say)
+        return cls(session, replace(repeated, name=options.name or recipe.name), locks=locks, say=say)
 
     def resume(self, run: Run, *, has_own_limit: bool) -> None:
         """Has this run start with the files of an earlier one. Raises InfraError if that has none, or still runs."""
@@ -200,13 +211,11 @@ class Submission:
             node["spec"]["taints"] = [taint for taint in taints if not taint["key"].startswith("node.kubernetes.io/")]
         return list(map(Node, nodes))
 
-    @property
-    def gpu(self) -> str:
-        """The name of the resource: whole GPUs, unless the platform has only shared ones."""
-        offered = {name for node in self.nodes for name, count in node.allocatable.items() if count != "0"}
-        if "nvidia.com/gpu.shared" in offered and "nvidia.com/gpu" not in offered:
-            return "nvidia.com/gpu.shared"
-        return "nvidia.com/gpu"
+    @cached_property
+    def gpus(self) -> Gpus:
+        """Raises InfraError if no node has GPUs of the wanted type."""
+        needs_free_ones = bool(self.recipe.gpu_type) and self.recipe.nodes > 1
+        return choose_gpus(self.recipe, gpu_types(self.nodes, used_on_nodes(self.session) if needs_free_ones else None))
 
     def refuse_impossible(self, template: Json, count: int) -> None:
         if why := why_no_room(Pod(template), count, self.nodes, {}):
@@ -276,8 +285,7 @@ class Submission:
 
             try:
                 uploads.append(pool.submit(store_file, "mlops.json", self.recipe.to_json().encode()))
-                if self.locked is not None:
-                    uploads.append(pool.submit(store_file, "requirements.lock", self.locked))
+                uploads += (pool.submit(store_file, name, content) for name, content in self.locks.items())
                 if self.code:
                     # In this thread, so that Ctrl-C ends a long upload.
                     self.code.store(tracking, experiment_id, self.say, self.id)
@@ -306,7 +314,7 @@ class Submission:
             has_node_keeper=settings.has_node_keeper,
             rollout=rollout,
         )
-        return objects.job(order, settings, self.gpu, labels)
+        return objects.job(order, settings, self.gpus, labels)
 
     def _check_data(self) -> None:
         """Finds a wrong name before the run has waited for its GPUs. Only the pod may reach another store."""
@@ -330,12 +338,13 @@ class Submission:
     def _record(self) -> Identity:
         """Creates the run in MLflow."""
         recipe, person = self.recipe, self.session.login.person
-        sizes = {name: getattr(recipe, name) for name in ("gpus", "cpus", "memory", "nodes", "image", "code", "kind")}
+        shown = ("gpus", "gpu_type", "cpus", "memory", "nodes", "image", "code", "kind", "name")
+        sizes = {name: getattr(recipe, name) for name in shown}
         sizes["data"] = " ".join(f"{url}:{folder}" for folder, url in recipe.data.items())
         tags = {"mlops.id": self.id, "mlflow.user": person, **recipe.tags}
         tags |= {f"mlops.{name}": str(value) for name, value in sizes.items() if value}
         listed = [{"key": key, "value": value[:5000]} for key, value in tags.items()]
-        now, name = int(time.time() * 1000), f"{recipe.kind}-{self.id}"
+        now, name = int(time.time() * 1000), recipe.name or f"{recipe.kind}-{self.id}"
         run = self.session.tracking.post(
             "runs/create", experiment_id=self.experiment_id, run_name=name, start_time=now, tags=listed
         )["run"]["info"]

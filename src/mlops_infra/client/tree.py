@@ -16,11 +16,10 @@ from pathlib import Path, PurePosixPath
 
 from mlops_infra.client.tree_files import Files, Part
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.snapshot import is_inside, parents_of
 from mlops_infra.ui.console import size_text
 
 LARGEST = 2 * 2**30
-_GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", "mlruns/")
+_GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", ".pixi/", "mlruns/")
 _SECRET_NAME = re.compile(
     r"(^|/)(\.env(\.(?!example$|sample$|template$)[^/]+)?|[^/]+\.(env|kubeconfig|p12|pfx|ppk)|\.envrc|[._]netrc|\.pypirc"
     r"|\.git-credentials|kaggle\.json|\.(ssh|aws|kube|gnupg|mlops-infra)/.*)$",
@@ -34,8 +33,6 @@ _SECRET_TEXTS = (
 )
 _SECRET_TEXTS_ID = str(zlib.crc32(b"".join(_SECRET_TEXTS)))
 """What is remembered about a file holds only for these patterns."""
-_PATH = re.compile(r"""(?:^|["'=])([\w./-]+)(?=["']|$)""")
-"""A word of a command, the value of an option, or a text in quotes."""
 _SEARCHED = 32 * 2**20
 
 
@@ -56,10 +53,10 @@ class Tree:
 
     def origin(self) -> dict[str, str]:
         """Returns MLflow's tags for the commit; none outside a repository."""
-        if not (commit := _git(self.root, "rev-parse", "--verify", "-q", "HEAD", may_fail=True).strip()):
+        if not (commit := git(self.root, "rev-parse", "--verify", "-q", "HEAD", may_fail=True).strip()):
             return {}
-        url = _git(self.root, "config", "remote.origin.url", may_fail=True).strip()
-        is_dirty = bool(_git(self.root, "status", "--porcelain"))
+        url = git(self.root, "config", "remote.origin.url", may_fail=True).strip()
+        is_dirty = bool(git(self.root, "status", "--porcelain"))
         tags = {"commit": commit, "dirty": str(is_dirty).lower(), "repoURL": re.sub(r"//[^/]*@", "//", url)}
         return {f"mlflow.source.git.{key}": value for key, value in tags.items() if value}
 
@@ -67,7 +64,7 @@ class Tree:
 def root_of(here: Path) -> Path:
     """Returns the top of the git repository that has this folder, or else the folder."""
     top = next((folder for folder in (here, *here.parents) if (folder / ".git").exists()), here)
-    return here if top != here and _git(here, "check-ignore", ".", may_fail=True) else top
+    return here if top != here and git(here, "check-ignore", ".", may_fail=True) else top
 
 
 def read_tree(here: Path, *, with_outputs: bool = False, memory: Path | None = None) -> Tree:
@@ -113,8 +110,10 @@ def _refuse_too_large(sizes: Mapping[str, int]) -> None:
     )
 
 
-def _why_left_out(tree: Tree, name: str, listed: Mapping[str, object]) -> str:
+def _why_left_out(tree: Tree, name: str, listed: Mapping[str, os.stat_result]) -> str:
     size = tree.files.size_of(name)
+    if stat.S_ISDIR(listed[name].st_mode):
+        return "this submodule is empty. To fetch it: git submodule update --init --recursive"
     if not size and (path := tree.root / name).is_symlink():
         if not (path.exists() and path.resolve().is_relative_to(tree.root)):
             return "the link leads out of the tree"
@@ -132,27 +131,6 @@ def _has_secret(content: bytes) -> bool:
     return any(re.search(pattern, content) for pattern in _SECRET_TEXTS)
 
 
-def ignored_among(tree: Tree, words: Iterable[str]) -> list[str]:
-    """Returns what git ignores of the paths that a command, or a script of it, names and that exist here."""
-    texts = list(words)
-    scripts = (posixpath.normpath(f"{tree.folder}/{word}") for word in texts)
-    texts += [tree.files[name].decode(errors="replace") for name in scripts if _is_script(tree, name)]
-    named = {posixpath.normpath(f"{tree.folder}/{path}") for text in texts for path in _PATH.findall(text)}
-    sent = {*tree.files, *tree.left_out, *(parent for name in tree.files for parent in parents_of(name))}
-    outputs = posixpath.normpath(f"{tree.folder}/outputs")
-    missing = [path for path in sorted(named - sent) if not is_inside(path, outputs) and not path.startswith(".")]
-    missing = [path for path in missing if os.path.exists(tree.root / path)]  # noqa: PTH110 - a word may be too long
-    return [path for path in missing if _is_ignored(tree.root, path)]
-
-
-def _is_script(tree: Tree, name: str) -> bool:
-    return name.endswith((".py", ".sh")) and name in tree.files
-
-
-def _is_ignored(root: Path, path: str) -> bool:
-    return bool(_git(root, "check-ignore", "--", path, may_fail=True)) and not (root / path / "pyvenv.cfg").exists()
-
-
 def _exceptions(root: Path, ignore_files: Iterable[str]) -> Iterator[str]:
     """Yields the patterns that follow a `!` in these files, as they would be written at the top."""
     for name in ignore_files:
@@ -167,17 +145,17 @@ def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
     with tempfile.TemporaryDirectory() as empty:
         words = ["ls-files", "-z", "--cached", "--others"]
         if not (root / ".git").exists():
-            _git(root, "init", "--quiet", "--bare", empty)
+            git(root, "init", "--quiet", "--bare", empty)
             words = [f"--git-dir={empty}", "--work-tree=.", *words]
         names = set(
-            _git(root, *words, "--exclude-standard", *(f"--exclude={folder}" for folder in _GENERATED)).split("\0")
+            git(root, *words, "--exclude-standard", *(f"--exclude={folder}" for folder in _GENERATED)).split("\0")
         )
         own = {name for name in (*names, ".mlopsignore") if posixpath.basename(name) == ".mlopsignore"}
         if own := {name for name in own if (root / name).is_file()}:
             if exceptions := [f"--exclude={pattern}" for pattern in _exceptions(root, sorted(own))]:
-                added = _git(root, *words, "--ignored", *exceptions).split("\0")
+                added = git(root, *words, "--ignored", *exceptions).split("\0")
                 names.update(name for name in added if not any(f"/{folder}" in f"/{name}" for folder in _GENERATED))
-            names -= set(_git(root, *words, "--ignored", "--exclude-per-directory=.mlopsignore").split("\0"))
+            names -= set(git(root, *words, "--ignored", "--exclude-per-directory=.mlopsignore").split("\0"))
     # git still lists the files of a folder that a link has replaced.
     folders = {name.rpartition("/")[0] for name in names}
     folders = {folder for folder in folders if Path(os.path.realpath(root / folder)) == root / folder}
@@ -190,9 +168,12 @@ def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
             yield name, status
         elif (root / name / ".git").exists():
             yield from ((f"{name.rstrip('/')}/{inner}", found) for inner, found in _listed(root / name))
+        elif stat.S_ISDIR(status.st_mode) and not any((root / name).iterdir()):
+            yield name, status  # git lists no other folder than a submodule.
 
 
-def _git(folder: Path, *words: str, may_fail: bool = False) -> str:
+def git(folder: Path, *words: str, may_fail: bool = False) -> str:
+    """Returns what git prints. Raises InfraError."""
     try:
         done = subprocess.run(["git", *words], cwd=folder, capture_output=True, check=False)
     except FileNotFoundError:

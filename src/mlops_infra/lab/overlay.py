@@ -100,7 +100,11 @@ def make_overlay(
         "lb": {"max_connections": min(cluster.lb.max_connections, open_files // _FILES_PER_CONNECTION)},
     }
     if cluster.workbench.enabled:
-        overlay["workbench"] = {"package_index": f"{http}/python", "hf_endpoint": f"{http}/huggingface"}
+        overlay["workbench"] = {
+            "package_index": f"{http}/python",
+            "conda_mirror": f"{http}/conda",
+            "hf_endpoint": f"{http}/huggingface",
+        }
     if cluster.ml.shared and cluster.ml.shared.nfs:
         overlay["ml"] = {"shared": {"nfs": None, "path": nas_path(cluster)}}
     return overlay

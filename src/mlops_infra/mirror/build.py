@@ -33,6 +33,8 @@ class MirrorFacts:
     python: tuple[str, ...] = ()
     """File names of wheels and sdists."""
     models: tuple[str, ...] = ()
+    conda: tuple[str, ...] = ()
+    """File names of conda's packages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +80,7 @@ def facts_of(directory: Path) -> MirrorFacts:
         files=tuple(sorted(str(path.relative_to(layout.files)) for path in layout.files.rglob("*") if path.is_file())),
         python=layout.python_files(),
         models=layout.models(),
+        conda=layout.conda_files(),
     )
 
 

@@ -22,7 +22,7 @@ from mlops_infra.mirror import hub
 
 __all__ = ["MirrorHandler", "MirrorHttpServer", "main"]
 
-SERVED = frozenset({"apt", "files", "python"})
+SERVED = frozenset({"apt", "conda", "files", "python"})
 
 
 class MirrorHttpServer(ThreadingHTTPServer):

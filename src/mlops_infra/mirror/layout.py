@@ -44,11 +44,18 @@ class MirrorLayout:
         return self.root / "python"
 
     @property
+    def conda(self) -> Path:
+        return self.root / "conda"
+
+    @property
     def huggingface(self) -> Path:
         return self.root / "huggingface"
 
     def python_files(self) -> tuple[str, ...]:
         return tuple(sorted(path.name for path in self.python.glob("*/[!.]*")))
+
+    def conda_files(self) -> tuple[str, ...]:
+        return tuple(sorted(path.name for suffix in ("conda", "tar.bz2") for path in self.conda.rglob(f"*.{suffix}")))
 
     def models(self) -> tuple[str, ...]:
         """Old models such as `gpt2` also have a name without an organisation."""

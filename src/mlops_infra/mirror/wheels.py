@@ -83,15 +83,19 @@ class Wheels:
         """Makes `uv pip compile` choose for a pod, which has a late patch release, instead of this machine."""
         return f"--python-platform={_PLATFORM}", f"--python-version={self.python}.99", f"--python={sys.executable}"
 
-    def add(self, lines: Sequence[str], folder: Path, *options: str) -> None:
-        """Adds what these lines of a requirements.txt in `folder` need, also to be built. Raises MirrorError."""
+    def add(self, lines: Sequence[str], folder: Path, *options: str) -> list[str]:
+        """Adds what these lines of a requirements.txt in `folder` need, also to be built. Returns the chosen versions.
+
+        Raises MirrorError.
+        """
         words = ("pip", "compile", "--quiet", "--format=pylock.toml", "--index-strategy=unsafe-best-match")
         what, text = f"find the packages for Python {self.python} on Linux x86_64", "\n".join(lines)
         lock = run([self.uv, *words, *self.options, *options, "-"], what=what, cwd=folder, stdin=text.encode())
+        packages = tomllib.loads(lock.decode()).get("packages", ())
         with httpx.Client() as client:
-            for package in tomllib.loads(lock.decode()).get("packages", ()):
+            for package in packages:
                 if local := package.get("directory"):
-                    self._add_build_tools(folder / local["path"], "editable" if local.get("editable") else "wheel")
+                    self.add_build_tools(folder / local["path"], "editable" if local.get("editable") else "wheel")
                 elif "wheels" in package:
                     for wheel in package["wheels"]:
                         self._fetch(client, package["name"], wheel, folder, text)
@@ -101,6 +105,7 @@ class Wheels:
                     self.say(f"{package['name']} is left out: it is named by a URL, so no index is asked for it")
                 elif not path.endswith(".whl"):
                     self._add_sdist_tools(folder / path)
+        return [f"{package['name']}=={package['version']}" for package in packages if "version" in package]
 
     def _fetch(self, client: httpx.Client, package: str, file: dict[str, Any], folder: Path, text: str) -> Path:
         url = file.get("url") or (folder / file["path"]).absolute().as_uri()
@@ -129,9 +134,9 @@ class Wheels:
                 else:
                     run(["tar", "--no-same-owner", "-xf", sdist, "-C", work], what=f"unpack {sdist.name}")
                 for source in filter(Path.is_dir, Path(work).iterdir()):
-                    self._add_build_tools(source, "wheel")
+                    self.add_build_tools(source, "wheel")
 
-    def _add_build_tools(self, source: Path, kind: str) -> None:
+    def add_build_tools(self, source: Path, kind: str) -> None:
         """Adds `build-system.requires`, and what the backend then asks for (PEP 517 and 660)."""
         if source in self._seen:
             return

@@ -6,24 +6,27 @@ The program has a container of its own, so that this one outlives it when it run
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import signal
 import sys
 import time
 import traceback
+from collections.abc import Container
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from threading import Thread
 
-from . import cache, environment
+from . import cache
 from .contract import ORDER_FILE, Needs, Order, Result
 from .data import DataSets
 from .disk import Home, watch_disk
-from .environment import CODE, CONTROL, DRIVER, SCRATCH, SITE, WORK
+from .environment import CODE, CONTROL, DRIVER, SCRATCH
 from .idle import IdleWatch
+from .installation import Installation, Installed
 from .job import (
     DISK_REMEDY,
     MEMORY_REMEDY,
@@ -50,9 +53,11 @@ from .web import Json, RequestError
 
 _LOG_SAVED_EVERY = 15
 _DISK_IS_FULL = b"No space left on device"
+_NOT_FOUND = re.compile(rb": ([\w.+-]+): (?:command )?not found")
 _SYMPTOMS = {
     _DISK_IS_FULL: ("The disk, or /dev/shm, is full.", DISK_REMEDY),
     b"CUDA out of memory": ("The GPU ran out of memory.", "Use smaller batches, or a smaller model."),
+    b"libGL.so.1: cannot open": ("The image lacks the library libGL.", "Add --with conda:libgl, or use --image."),
     b"ModuleNotFoundError": ("A module is missing.", "Add its package to the project's dependencies, or use --with."),
 }
 
@@ -68,6 +73,7 @@ class Agent:
         self.has_gpus = bool(order.recipe.gpus) and not order.rollout
         self.waiting = Waiting(self.job, self.tracking, self.log.say, has_gpus=self.has_gpus)
         self.keeping: Keeping | None = None
+        self.installed: Installed | None = None
         self.home, self.view = Home(self.log.say), cache.view_of(self.job.pod_name)
         self.pruning = Thread(target=cache.prune, args=(order.cache_size,), daemon=True)
         signal.signal(signal.SIGTERM, lambda *_: self.job.stopping.set())
@@ -106,9 +112,8 @@ class Agent:
         tags, stored, has_notes = when_possible(lambda: self.fetch(keeping))
         if EXIT_CODE in tags:
             return int(tags[EXIT_CODE])
-        prefix = None
         if needs := recipe.needs:
-            prefix = when_possible(lambda: self.install(needs, is_resolved="requirements.lock" in stored))
+            self.installed = when_possible(lambda: self.install(needs, stored))
         when_possible(self.provide_data)
         if not self.order.has_node_keeper:
             self.pruning.start()
@@ -116,7 +121,8 @@ class Agent:
             if recipe.resumes:
                 keeping.note_code()
                 keeping.restore(self.waiting, self.tracking)
-            Release(self.order.rollout, self.job, self.tracking, self.waiting, self.log).roll_out()
+            release = Release(self.order.rollout, self.job, self.tracking, self.waiting, self.log)
+            release.roll_out(self.installed.variables if self.installed else {})
             return 0
         first_address = self.job.meet_peers()
         (CODE / recipe.saved).mkdir(parents=True, exist_ok=True)
@@ -124,7 +130,7 @@ class Agent:
         # Other ranks may have saved since the artifacts were listed.
         if has_notes or SNAPSHOTS in stored or recipe.resumes or recipe.nodes > 1:
             keeping.restore(self.waiting, self.tracking)
-        return self.supervise(keeping, self.start_script(prefix, first_address, is_new="logs" not in stored))
+        return self.supervise(keeping, self.start_script(first_address, is_new="logs" not in stored))
 
     def fetch(self, keeping: Keeping) -> tuple[dict[str, str], dict[str, Json], bool]:
         """Unpacks the code. Returns the run's tags, the top of its artifacts, and whether files wait on a node."""
@@ -151,39 +157,20 @@ class Agent:
                 raise RunError(f"The stored code is not the one that was sent: {error}.", remedy) from None
         (CODE / self.recipe.folder).mkdir(parents=True, exist_ok=True)
 
-    def install(self, needs: Needs, *, is_resolved: bool) -> Path:
-        """Installs the packages, with the versions of the run's first pod. Returns their environment."""
-        lock, folder = f"{self.identity.artifacts}/requirements.lock", CODE / needs.folder
-        if is_resolved:
-            locked = self.tracking.download(lock).decode()
-        else:
-            locked = environment.resolve(needs, CODE)
-            self.waiting.when_possible(lambda: self.tracking.upload(lock, locked.encode()))
+    def install(self, needs: Needs, stored: Container[str]) -> Installed:
+        return Installation(
+            order=self.order, needs=needs, stored=stored, view=self.view, tracking=self.tracking, waiting=self.waiting,
+            driver=self.driver_report, say=self.log.say,
+        ).install()  # fmt: skip
+
+    def driver_report(self) -> str:
+        """Returns what nvidia-smi says in the program's container; nothing without GPUs, or without an answer."""
         if self.has_gpus:
-            self.check_driver(locked)
-
-        def install(prefix: Path, *options: str) -> None:
-            if count := locked.count("=="):
-                self.log.say(f"installing the packages ({count}) on {os.environ['NODE']}")
-            environment.install(locked, prefix, folder, options)
-
-        if self.order.rollout:
-            prefix = WORK / "environment"
-            install(prefix, "--link-mode=copy")
-        else:
-            key = sys.version + environment.shared_part(locked)
-            if self.recipe.kind == "notebook":
-                key += self.identity.id  # People install more packages there, so its environment is its own.
-            prefix = cache.environment_for(key, install, say=self.log.say)
-        environment.install_local(locked, prefix, folder)
-        return prefix
-
-    def check_driver(self, locked: str) -> None:
-        for seconds in self.job.every(0.1):
-            report = DRIVER.read_text("utf-8") if DRIVER.exists() else ""
-            if report or seconds > 30:
-                environment.check_driver(locked, report)
-                return
+            for seconds in self.job.every(0.1):
+                report = DRIVER.read_text("utf-8") if DRIVER.exists() else ""
+                if report or seconds > 30:
+                    return report
+        return ""
 
     def provide_data(self) -> None:
         sets = DataSets(self.order.cache_size, self.log.say, self.job.stopping)
@@ -193,7 +180,7 @@ class Agent:
                 remove(path)
             sets.provide(Source(url, os.environ, retry_seconds=60), self.view / str(number))
 
-    def start_script(self, prefix: Path | None, first_address: str, *, is_new: bool) -> str:
+    def start_script(self, first_address: str, *, is_new: bool) -> str:
         """Returns the script that the program's container reads before it starts the program."""
         group = {
             "MASTER_ADDR": first_address,
@@ -203,14 +190,20 @@ class Agent:
         }
         values = {"PET_NPROC_PER_NODE": self.recipe.gpus or 1, **{f"PET_{key}": group[key] for key in group}}
         if self.job.size > 1:
-            values |= {**group, "RANK": self.job.rank, "WORLD_SIZE": self.job.size, "LOCAL_RANK": 0}
+            values |= {**group, "RANK": self.job.rank, "WORLD_SIZE": self.job.size}
+            # With this variable Lightning starts no processes for the other GPUs.
+            if self.recipe.gpus <= 1:
+                values["LOCAL_RANK"] = 0
         # MLflow would fail a second process that logs another value for a parameter.
         if self.recipe.is_continued and is_new and self.job.rank == "0":
             values["MLFLOW_RUN_ID"] = self.identity.run
         lines = [f"cd {shlex.quote(str(CODE / self.recipe.folder))}", "umask 002"]
-        if prefix:
-            values |= {"VIRTUAL_ENV": prefix, "UV_PROJECT_ENVIRONMENT": prefix, "UV_NO_SYNC": 1}
-            lines.append(f'export PATH="{SITE}/bin:{prefix}/bin:$PATH"')
+        if "SHELL" not in self.recipe.env:
+            # For a notebook's terminals.
+            lines.append('export SHELL="$(command -v bash || command -v sh)"')
+        if self.installed:
+            values |= self.installed.variables
+            lines.append(f'export PATH="{self.installed.prefix}/bin:$PATH"')
         own = {name: value for name, value in values.items() if name not in self.recipe.env}
         return "\n".join([*lines, *(f"export {name}={shlex.quote(str(value))}" for name, value in own.items())])
 
@@ -250,6 +243,12 @@ class Agent:
             return Result(code)
         if code == 128 + signal.SIGKILL and self.has_run_out_of_memory():
             return Result(code, f"It ran out of memory ({self.recipe.memory or 'that of its node'}).", MEMORY_REMEDY)
+        if code == 127 and not self.recipe.image and (missing := _NOT_FOUND.findall(self.log.tail)):
+            name = missing[-1].decode()
+            remedy = f"If conda-forge has it, add --with conda:{name}. For a Python package, add --with {name}."
+            if name in ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv"):
+                remedy = f"The project's packages are installed and active already, so leave out the calls of {name}."
+            return Result(code, f"The program {name} is not installed.", remedy)
         for symptom, (problem, remedy) in _SYMPTOMS.items():
             if symptom in self.log.tail:
                 return Result(code, problem, remedy)
@@ -304,6 +303,8 @@ class Agent:
             return 128 + signal.SIGTERM
         if reports:
             job.report(result)
+        if self.installed:
+            self.installed.keep_compiled()
         if self.pruning.is_alive():
             self.pruning.join(60)
         return result.exit_code

@@ -32,6 +32,10 @@ LOGIN_FOLDER = "/etc/mlops/login"
 """The agent's copy of the run's Secret. Unlike its variables, it changes when `mlops login` brings a new grant."""
 RESULT = "mlops/result"
 """The annotation of a Job that has the `Result` of its program."""
+PYTHON_LOCK, CONDA_LOCK = "requirements.lock", "conda.lock"
+"""The artifacts of a run with the exact versions of its packages."""
+CONDA_MIRROR = "MLOPS_CONDA_MIRROR"
+"""The variable with the site's address for conda's channels."""
 DEFAULT_SAVE_LIMIT = 5 * 2**30
 
 
@@ -99,6 +103,19 @@ class Needs:
     """uv's options for extras and groups."""
     preferred: list[str] = field(default_factory=list)
     """The versions in another tool's lock file."""
+    editable: list[str] = field(default_factory=list)
+    """The git repositories among the requirements that had `-e` before them."""
+    conda: list[str] = field(default_factory=list)
+    """conda's packages, with Python among them. If there are any, the others are installed on top."""
+    channels: list[str] = field(default_factory=list)
+    conda_pins: list[str] = field(default_factory=list)
+    """The exact versions in pixi.lock or in an exported environment, which are tried first."""
+    paths: list[str] = field(default_factory=list)
+    """The project's folders that Python searches last."""
+    links: list[str] = field(default_factory=list)
+    """The paths in the project, such as `.venv`, that lead to the environment."""
+    creates_venv: bool = False
+    """Whether the command creates a virtual environment itself."""
 
 
 @dataclass(frozen=True)
@@ -116,6 +133,7 @@ class Recipe:
 
     kind: str = "run"
     """`run`, `notebook`, or `release` for a new version of an endpoint."""
+    name: str = ""
     command: list[str]
     code: str = ""
     """The path of the stored code among MLflow's artifacts."""
@@ -133,8 +151,11 @@ class Recipe:
     needs: Needs | None = None
     """It is None with an `image`."""
     python: str = ""
+    """The version in uv's image. It is empty if Python comes from conda."""
     image: str = ""
     gpus: int = 0
+    gpu_type: str = ""
+    """Such as `h100`, `40G` or `shared`."""
     cpus: float = 0.0
     memory: str = ""
     nodes: int = 1

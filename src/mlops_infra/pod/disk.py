@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from .environment import CODE, SITE, WORK
+from .environment import CODE, WORK
 from .text import size_text, some_of
 from .web import RequestError
 
@@ -56,7 +56,7 @@ class Home:
 
     def _paths(self) -> list[Path]:
         """Returns what is in HOME, without hidden files: those are the settings and caches of libraries."""
-        return [path for path in sorted(WORK.iterdir()) if path not in (CODE, SITE) and not path.name.startswith(".")]
+        return [path for path in sorted(WORK.iterdir()) if path != CODE and not path.name.startswith(".")]
 
     def _name(self, paths: list[Path]) -> None:
         if paths:

@@ -7,13 +7,15 @@ import re
 import tarfile
 import time
 from collections import Counter
+from collections.abc import Mapping
 from contextlib import suppress
 
 from .contract import Rollout
-from .environment import CODE, CONTROL, SITE, WORK
+from .environment import CODE, CONTROL, SERVED_ENVIRONMENT
 from .job import Job, RunError, StoppedError, conditions, is_leaving
 from .log import Log
 from .restore import digest_of_file
+from .text import literal
 from .tracking import Tracking
 from .waiting import Waiting
 from .web import Json, RequestError, Server, address
@@ -62,7 +64,12 @@ class Release:
         self.name, self.template = deployment["metadata"]["name"], deployment["spec"]["template"]
         self.path = f"deployments/{self.name}"
 
-    def roll_out(self) -> None:
+    def roll_out(self, variables: Mapping[str, str]) -> None:
+        """Raises RunError if the version is turned down. `variables` activate its environment."""
+        for objects in (self.serving, self.canary):
+            own = objects["deployments"]["spec"]["template"]["spec"]["containers"][0]["env"]
+            names = {variable["name"] for variable in own}
+            own += [{"name": name, "value": literal(value)} for name, value in variables.items() if name not in names]
         # Half a release must not be left unwatched.
         self.job.api.server.retry_seconds = 3600
         running = self.job.api("GET", self.path)
@@ -98,7 +105,7 @@ class Release:
         self.log.say("storing the code with its environment")
         archive = CONTROL / "version.tar.gz"
         with tarfile.open(archive, "w:gz", compresslevel=1) as files:
-            for folder in (CODE, SITE, WORK / "environment"):
+            for folder in (CODE, SERVED_ENVIRONMENT):
                 if folder.exists():
                     files.add(folder, folder.name)
         self.waiting.when_possible(

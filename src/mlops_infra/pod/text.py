@@ -1,7 +1,8 @@
-"""Sizes, times and lists of paths, as the messages of a run write them."""
+"""Sizes, times and lists of paths as the messages of a run write them, and texts as a pod's spec needs them."""
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Iterable
 
@@ -22,3 +23,8 @@ def some_of(names: Iterable[str], most: int = 5) -> str:
     listed = list(names)
     shown = ", ".join(listed[:most])
     return shown if len(listed) <= most else f"{shown} and {len(listed) - most} more"
+
+
+def literal(text: str) -> str:
+    """Escapes a text for a command or a variable, in which the kubelet would replace `$(NAME)` and `$$`."""
+    return re.sub(r"\$(?=[$(])|(?<=\$)\$", "$$", text)

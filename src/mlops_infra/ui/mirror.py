@@ -24,6 +24,7 @@ def as_data(facts: MirrorFacts) -> dict[str, Any]:
         "packages": {name: list(found) for name, found in facts.packages.items()},
         "files": list(facts.files),
         "python": list(facts.python),
+        "conda": list(facts.conda),
         "models": list(facts.models),
     }
 
@@ -43,21 +44,22 @@ def show(facts: MirrorFacts, *, as_json: bool, out: TextIO | None = None) -> Non
         lines += [f"  {package}" for package in packages if package.split("_")[0] in NAMED]
     lines += ["", "images", *(f"  {image}" for image in facts.images)]
     lines += ["", "files", *(f"  {file}" for file in facts.files), ""]
-    if facts.python or facts.models:
-        lines.append(_added(facts.python, facts.models))
+    if facts.python or facts.conda or facts.models:
+        lines.append(_added(facts.python, facts.conda, facts.models))
     write(stream, "\n".join(lines))
 
 
 def show_added(layout: MirrorLayout, *, as_json: bool) -> None:
-    python, models = layout.python_files(), layout.models()
+    python, conda, models = layout.python_files(), layout.conda_files(), layout.models()
     if as_json:
-        write_json(sys.stdout, {"directory": str(layout.root), "python": list(python), "models": list(models)})
+        write_json(sys.stdout, {"directory": str(layout.root), "python": python, "conda": conda, "models": models})
     else:
-        write(sys.stdout, f"{layout.root} now has in all:\n{_added(python, models)}")
+        write(sys.stdout, f"{layout.root} now has in all:\n{_added(python, conda, models)}")
 
 
-def _added(python: tuple[str, ...], models: tuple[str, ...]) -> str:
-    return f"Python packages: {len(python)}\nmodels: {len(models)}\n" + "".join(f"  {name}\n" for name in models)
+def _added(python: tuple[str, ...], conda: tuple[str, ...], models: tuple[str, ...]) -> str:
+    counts = f"Python packages: {len(python)}\nconda packages: {len(conda)}\nmodels: {len(models)}\n"
+    return counts + "".join(f"  {name}\n" for name in models)
 
 
 NAMED = frozenset({"kubelet", "kubeadm", "kubectl", "cri-tools", "kubernetes-cni", "containerd.io", "haproxy"})
@@ -77,8 +79,9 @@ def settings(facts: MirrorFacts, server: MirrorServer) -> str:
         *(f"    {name}: {server.registry_url}/v2/{name}" for name in registries),
         f"  files: {server.files_url}/files",
         *(["  image_digests: image-digests.json"] if "image-digests.json" in facts.files else []),
-        *(["workbench:"] if facts.python or facts.models else []),
+        *(["workbench:"] if facts.python or facts.conda or facts.models else []),
         *([f"  package_index: {server.files_url}/python"] if facts.python else []),
+        *([f"  conda_mirror: {server.files_url}/conda"] if facts.conda else []),
         *([f"  hf_endpoint: {server.files_url}/huggingface"] if facts.models else []),
     ]
     return "\n".join(lines) + "\n"

@@ -21,6 +21,7 @@ from mlops_infra.client.session import ExistsError, Session
 from mlops_infra.pod import agent, cache, contract
 from mlops_infra.pod.contract import Order, Settings
 from mlops_infra.pod.job import ID
+from mlops_infra.pod.tracking import tags_of
 from mlops_infra.pod.web import RequestError
 
 SETTINGS = Settings(image="uv:1-python3.13", domain="ml.test", cache_size=2**30, variables={}, has_node_keeper=True)
@@ -148,8 +149,8 @@ class StandInMlflow(StandInStore):
             self.runs[int(fields["run_id"], 16)]["info"]["status"] = fields["status"]
         elif endpoint == "runs/set-tag":
             self.runs[int(fields["run_id"], 16)]["data"]["tags"].append(fields)
-        wanted = re.findall(r"= '(\w+)'", fields.get("filter", ""))
-        runs = [run for run in self.runs[::-1] if all(id_ in run["info"]["run_name"] for id_ in wanted)]
+        wanted = dict(re.findall(r"tags.`(.*?)` = '(.*?)'", fields.get("filter", ""))).items()
+        runs = [run for run in self.runs[::-1] if wanted <= tags_of(run).items()]
         return {"runs": runs, "experiments": [{"experiment_id": "1"}]}
 
 

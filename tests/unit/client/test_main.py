@@ -16,7 +16,12 @@ from mlops_infra.pod.web import RequestError
     ("text", "size"), [("16G", "16Gi"), ("1.5 gb", "1536Mi"), ("512Mi", "512Mi"), ("1T", "1024Gi")]
 )
 def test_sizes(text, size):
-    assert Options(gpus=0, memory=text, time="1d1h30m").limits() == {"gpus": 0, "memory": size, "seconds": 91800}
+    assert Options(gpus=0, memory=text, time="1d1h30m").limits() == {
+        "gpus": 0,
+        "gpu_type": "",
+        "memory": size,
+        "seconds": 91800,
+    }
 
 
 def test_a_variable_may_have_any_value():
@@ -28,7 +33,9 @@ def test_a_variable_may_have_any_value():
     [
         ("rnu", 64, "rnu"),
         ("run", 64, "no command"),
-        ("run --gpus -1 a", 64, "--gpus"),
+        *((f"run --gpus {gpus} a", 64, "--gpus") for gpus in ("-1", "1.5", "h100:0", "h100:", ":1", "a:b")),
+        *((f"run --name {name} a", 64, "no name") for name in ("a/b", "abcdef12", "run-abcdef12", "é")),
+        ("run --nodes 0 a", 64, "--nodes"),
         ("run --cpus nan a", 64, "--cpus"),
         *((f"run --memory {size} a", 64, "no size") for size in ("16", "1M", "1,5G", "9999999999G")),
         *((f"run --time {span} a", 64, "no time span") for span in ("90", "0s", "1.5h", "1:30")),

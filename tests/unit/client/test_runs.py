@@ -152,7 +152,7 @@ def test_ctrl_c_during_the_submission_leaves_no_secret(platform, client):
 @pytest.mark.parametrize(
     "given",
     [
-        {"gpus": "1"},
+        {"gpus": 1.0},
         {"gpus": True},
         {"nodes": 0},
         {"memory": 16},
@@ -199,7 +199,7 @@ def test_a_newer_platform_works_until_its_format_changes(platform, client):
         start(client, "true")
 
 
-@pytest.mark.parametrize("change", [{"format": contract.FORMAT + 1}, {"added_later": 1}, {"needs": {"conda": "a"}}])
+@pytest.mark.parametrize("change", [{"format": contract.FORMAT + 1}, {"added_later": 1}, {"needs": {"spack": "a"}}])
 def test_the_run_of_a_newer_client_is_not_repeated_as_another(platform, client, change):
     run = start(client, "true")
     platform.mlflow[f"{run.artifacts}/mlops.json"] = json.dumps(stored_recipe(platform, run) | change).encode()

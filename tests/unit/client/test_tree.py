@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from mlops_infra.client.code import Code
-from mlops_infra.client.tree import LARGEST, ignored_among, read_tree
+from mlops_infra.client.tree import LARGEST, read_tree
+from mlops_infra.client.unsent import ignored_among, notices_about
 from mlops_infra.errors import InfraError
 
 
@@ -108,3 +109,22 @@ def test_an_ignored_path_that_the_command_needs_is_named(write, commit):
     root = commit(write({".gitignore": "data/\n*.pt\noutputs/\n", "train.py": script}))
     write(dict.fromkeys(("data/train.csv", "start.pt", "other.pt", "outputs/a"), ""))
     assert ignored_among(read_tree(root), ["python", "train.py", "--from=start.pt"]) == ["data/train.csv", "start.pt"]
+
+
+def test_what_a_run_will_not_find_is_named(write, git):
+    pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'0' * 64}\nsize 12345\n"
+    files = {
+        ".gitignore": "/data/\n*.pt\n*.log\noutputs/",
+        ".gitattributes": "*.onnx filter=lfs",
+        "model.onnx": pointer,
+    }
+    root = write(files | dict.fromkeys(("data/raw/a", "best.pt", "train.log", "outputs/b.pt"), "x"))
+    git(root, "init")
+    git(root, "update-index", "--add", "--cacheinfo", f"160000,{'1' * 40},vendor")
+    (root / "vendor").mkdir()
+    submodule, data, pointers = notices_about(read_tree(root), ["python"], with_outputs=False)
+    assert "vendor is left out" in submodule and "git submodule update --init" in submodule
+    assert data.startswith("git ignores best.pt, data/, so") and "model.onnx" in pointers
+    write({".mlopsignore": "!/data/\n/best.pt\n"})
+    _, outputs, _ = notices_about(read_tree(root, with_outputs=True), ["python"], with_outputs=True)
+    assert outputs.startswith("outputs is not sent")

@@ -18,7 +18,7 @@ from mlops_infra.builds import buildpack_deps, conda, local_python
 from mlops_infra.builds.addon_images import AddonImages
 from mlops_infra.builds.official import like_official, official
 from mlops_infra.builds.recipes import workbench
-from mlops_infra.client.project import PYTHONS
+from mlops_infra.client.project.python import WITH_IMAGE
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.mirror.oci import Image
@@ -77,7 +77,7 @@ def channel(tmp_path, monkeypatch):
     home.mkdir()
     monkeypatch.setattr(conda, "CHANNEL", home.as_uri())
     monkeypatch.setattr(local_python, "_MPDEC", publish(home, "libmpdec-4-0", {"lib/libmpdec.so.4": b""}))
-    for minor in PYTHONS:
+    for minor in WITH_IMAGE:
         library = f"lib/python{minor}"
         files = {
             "bin/python": INTERPRETER,
@@ -145,7 +145,7 @@ def unpacked(image: Image, root: Path) -> Path:
 
 def test_each_python_of_runs_has_an_image_and_only_one_layer_of_its_own(build):
     images = build()
-    assert set(images) == set(PYTHONS)
+    assert set(images) == set(WITH_IMAGE)
     assert images["3.13"].reference in MirrorPlan().with_components("workbench").images
     assert len({image.layers[:-1] for image in images.values()}) == 1
     assert "LANG=C.UTF-8" in json.loads(images["3.12"].config())["config"]["Env"]
@@ -203,4 +203,4 @@ def test_without_conda_forge_the_default_image_has_the_python_of_debian(build, c
     assert (root / "usr/local/bin/python").readlink() == Path("/usr/bin/python3.13")
     assert sum("going on without Python" in line for line in said) == 4
     away.rename(channel)
-    assert set(build()) == set(PYTHONS)
+    assert set(build()) == set(WITH_IMAGE)

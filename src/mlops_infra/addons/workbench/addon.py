@@ -72,6 +72,8 @@ def _variables(cluster: Cluster) -> dict[str, str]:
     if index := own.package_index:
         found |= {"UV_DEFAULT_INDEX": index, "PIP_INDEX_URL": index}
         found |= {"PIP_TRUSTED_HOST": urlsplit(index).netloc} if index.startswith("http:") else {}
+    if own.conda_mirror:
+        found[contract.CONDA_MIRROR] = own.conda_mirror
     if own.hf_endpoint:
         found["HF_ENDPOINT"] = own.hf_endpoint
     if own.ca_file:
@@ -79,7 +81,7 @@ def _variables(cluster: Cluster) -> dict[str, str]:
             ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "GIT_SSL_CAINFO"), f"{contract.SITE_FOLDER}/ca.crt"
         )
     if proxy := proxy_environment(cluster):
-        mirrors = (urlsplit(url).hostname or "" for url in (index, own.hf_endpoint) if url)
+        mirrors = (urlsplit(url).hostname or "" for url in (index, own.conda_mirror, own.hf_endpoint) if url)
         proxy["NO_PROXY"] = ",".join((proxy["NO_PROXY"], "127.0.0.1", mlflow, s3, *mirrors))
         found |= proxy | {name.lower(): value for name, value in proxy.items()}
     return found

@@ -16,6 +16,8 @@ class Workbench(Section):
     """It needs `ml.tracking`."""
     package_index: MirrorUrl | None = None
     """The site's index of Python packages, instead of PyPI."""
+    conda_mirror: MirrorUrl | None = None
+    """The site's mirror of conda's channels, instead of https://conda.anaconda.org."""
     hf_endpoint: MirrorUrl | None = None
     """The site's mirror of Hugging Face."""
     ca_file: FileName | None = None

@@ -1,0 +1,203 @@
+"""conda's environment.yml and pixi's pixi.toml."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import PurePosixPath
+
+from mlops_infra.client.project.files import table_of, text_of, tool
+from mlops_infra.client.project.poetry import poetry_lines
+from mlops_infra.client.tree import Tree
+from mlops_infra.errors import ConfigError
+from mlops_infra.pod.web import Json
+
+FORGE = "conda-forge"
+_NAMES = ("pixi.toml", "environment.yml", "environment.yaml", "conda.yaml", "conda.yml")
+_OF_ANACONDA = ("defaults", "main", "pkgs/main")
+"""The channels at repo.anaconda.com, for which many organisations need a licence."""
+_OF_ANY_ENVIRONMENT = ("pip", "setuptools", "wheel", "certifi")
+_PIXI_TARGETS = ("unix", "linux", "linux-64")
+
+
+@dataclass(frozen=True, kw_only=True)
+class CondaFile:
+    """What such a file asks for. `pip` has lines of a requirements.txt, and the pins are tried first."""
+
+    packages: list[str]
+    channels: list[str]
+    pip: list[str]
+    variables: dict[str, str] = field(default_factory=dict)
+    pins: list[str] = field(default_factory=list)
+    pip_pins: list[str] = field(default_factory=list)
+    asks_for_anaconda: bool = False
+
+
+def name_in(specification: str) -> str:
+    """Returns the package of a text such as `conda-forge::numpy >=2`."""
+    return re.split(r"[\s=<>!~\[]", specification.rpartition("::")[2].strip())[0].lower()
+
+
+def conda_file_in(tree: Tree, folder: PurePosixPath) -> PurePosixPath | None:
+    for name in _NAMES:
+        # Other tools have files with these names too.
+        if re.search(r"(?m)^\W*dependencies\W*:|^\[.*dependencies\]", _loosely(tree, folder / name)):
+            return folder / name
+    if "tool.pixi.dependencies" in text_of(tree, folder / "pyproject.toml"):
+        return folder / "pyproject.toml"
+    return None
+
+
+def _loosely(tree: Tree, path: PurePosixPath) -> str:
+    """Returns enough of a text in any encoding to search it. A file that is not used must not stop a run."""
+    return tree.files.get(str(path), b"").replace(b"\0", b"").decode("ascii", "ignore").replace("\r", "\n")
+
+
+def read_conda_file(tree: Tree, path: PurePosixPath) -> CondaFile:
+    """Raises ConfigError."""
+    if path.suffix == ".toml":
+        return _of_pixi(tree, path)
+    return of_environment(str(path), text_of(tree, path))
+
+
+def of_environment(name: str, text: str) -> CondaFile:
+    """Reads an environment.yml. Raises ConfigError."""
+    document = _yaml(name, text)
+    if not isinstance(document, dict) or not isinstance(document.get("dependencies"), list):
+        raise ConfigError(f"{name} has no list of `dependencies`")
+    named = document.get("channels") or []
+    packages, pip = list[str](), list[str]()
+    for entry in document["dependencies"]:
+        if isinstance(entry, str):
+            packages.append(entry)
+        elif isinstance(entry, dict):
+            pip += entry.get("pip") or ()
+            packages += (entry[key] for key in ("sel(linux)", "sel(unix)") if key in entry)
+    if not isinstance(named, list) or not all(isinstance(entry, str) for entry in (*named, *packages, *pip)):
+        raise ConfigError(f"`channels`, `dependencies` and `pip` in {name} have to be lists of texts")
+    asks_for_anaconda = any(channel in _OF_ANACONDA for channel in named)
+    pins: list[str] = []
+    if asks_for_anaconda or not named:
+        packages, pins = _for_conda_forge(packages)
+    channels = [channel for channel in named if channel not in (*_OF_ANACONDA, "nodefaults")]
+    return CondaFile(
+        packages=[entry.removeprefix("defaults::") for entry in packages if entry],
+        channels=list(dict.fromkeys([*channels, FORGE])),
+        pip=pip,
+        pins=pins,
+        variables={key: str(value) for key, value in (document.get("variables") or {}).items()},
+        asks_for_anaconda=asks_for_anaconda,
+    )
+
+
+def _for_conda_forge(packages: list[str]) -> tuple[list[str], list[str]]:
+    """Returns what must hold of a list that `conda env export` may have written, and the versions that are tried first.
+
+    It names the builds of Anaconda, and system libraries in versions that conda-forge may never have had.
+    """
+    needed, pins = [], []
+    for entry in packages:
+        exported = re.fullmatch(r"([\w.-]+)=([\w.+]+)=([\w.]+)", entry)
+        if not exported or re.search("cuda|cpu|cu1", exported[3]):
+            needed.append(entry)
+            continue
+        name, version, build = exported.groups()
+        if name.startswith("_"):
+            continue
+        pins.append(f"{name}={version}")
+        if name in ("python", "cudatoolkit") or (build.startswith("py") and name not in _OF_ANY_ENVIRONMENT):
+            needed.append(f"{name}={'.'.join(version.split('.')[:2])}")
+        elif not name.startswith("lib"):
+            needed.append(name)
+    return needed, pins
+
+
+def _yaml(name: str, text: str) -> object:
+    """Returns a document in which all values are texts, so that 3.10 stays 3.10."""
+    # Most projects do not need these.
+    from ruamel.yaml import YAML
+    from ruamel.yaml.error import YAMLError
+
+    try:
+        return YAML(typ="base").load(text)
+    except YAMLError as error:
+        raise ConfigError(f"{name} has a mistake in its YAML", details=str(error)) from None
+
+
+def pixi_tables(tree: Tree, path: PurePosixPath) -> list[Json]:
+    """Returns the tables that make up pixi's default environment on Linux. Later ones go before earlier ones."""
+    top = table_of(tree, path)
+    if path.name == "pyproject.toml":
+        top = tool(top, "pixi")
+    default = top.get("environments", {}).get("default", [])
+    features = default if isinstance(default, list) else default.get("features", [])
+    tables = [top, *(top.get("feature", {}).get(name, {}) for name in features)]
+    return [
+        part for table in tables for part in (table, *(table.get("target", {}).get(key, {}) for key in _PIXI_TARGETS))
+    ]
+
+
+def _of_pixi(tree: Tree, path: PurePosixPath) -> CondaFile:
+    tables = pixi_tables(tree, path)
+    packages: Json = {}
+    pip: Json = {}
+    variables, channels = dict[str, str](), list[str]()
+    for table in tables:
+        packages |= table.get("dependencies", {})
+        pip |= table.get("pypi-dependencies", {})
+        # Values that need a shell are left to the project's scripts.
+        variables |= {key: text for key, text in table.get("activation", {}).get("env", {}).items() if "$" not in text}
+        for channel in (table.get("workspace") or table.get("project") or table).get("channels", ()):
+            channels.append(channel if isinstance(channel, str) else channel["channel"])
+    lines = [*(f"--extra-index-url {url}" for url in _pixi_indexes(tables, pip)), *_pixi_lines(pip)]
+    if path.name == "pyproject.toml":
+        lines += table_of(tree, path).get("project", {}).get("dependencies", ())
+    pins, pip_pins = _pixi_pins(tree, path.with_name("pixi.lock"))
+    # Some workspaces name conda-forge by the address of prefix.dev's copy, which a site's mirror would not stand for.
+    channels = [FORGE if channel.rstrip("/").endswith(f"/{FORGE}") else channel for channel in channels]
+    return CondaFile(
+        packages=[_specification(name, given) for name, given in packages.items()],
+        channels=list(dict.fromkeys([*channels, FORGE])),
+        pip=lines,
+        variables=variables,
+        pins=pins,
+        pip_pins=pip_pins,
+    )
+
+
+def _specification(name: str, given: str | Json) -> str:
+    table = {"version": given} if isinstance(given, str) else given
+    channel = f"{table['channel']}::" if "channel" in table else ""
+    return f"{channel}{name} {table.get('version', '*').replace(' ', '')} {table.get('build', '')}".strip()
+
+
+def _pixi_indexes(tables: list[Json], packages: Json) -> list[str]:
+    urls = [given.get("index") for given in packages.values() if isinstance(given, dict)]
+    for table in tables:
+        options = table.get("pypi-options") or table.get("workspace", {}).get("pypi-options", {})
+        urls += (options.get("index-url"), *options.get("extra-index-urls", ()))
+    return [url for url in urls if url]
+
+
+def _pixi_lines(packages: Json) -> Iterator[str]:
+    for name, given in packages.items():
+        if isinstance(given, dict) and given.get("editable") and "path" in given:
+            extras = f"[{','.join(given['extras'])}]" if given.get("extras") else ""
+            yield f"-e {given['path']}{extras}"
+        else:
+            yield from poetry_lines({name: given})
+
+
+def _pixi_pins(tree: Tree, path: PurePosixPath) -> tuple[list[str], list[str]]:
+    """Returns the versions of conda's and of pip's packages in the default environment."""
+    # The descriptions of the packages are most of the file.
+    document = _yaml(str(path), text_of(tree, path).partition("\npackages:")[0])
+    environments = document.get("environments", {}) if isinstance(document, dict) else {}
+    pins, pip_pins = [], []
+    for entry in environments.get("default", {}).get("packages", {}).get("linux-64", ()):
+        if found := re.search(r"/([^/]+)-([^-/]+)-([^-/]+)\.(conda|tar\.bz2)$", entry.get("conda", "")):
+            pins.append(f"{found[1]} =={found[2].replace('%21', '!')} {found[3]}")
+        elif found := re.search(r"/(\w+)-(\d[^-/]*)(-[^/]*\.whl|\.tar\.gz)$", entry.get("pypi", "")):
+            pip_pins.append(f"{found[1]}=={found[2].replace('%2B', '+')}")
+    return pins, pip_pins
