@@ -15,6 +15,8 @@ from released.surface import surface
 
 RELEASES = sorted((Path(__file__).parent / "released").glob("*.txt"))
 CHANGED = {
+    "option mlops logs #1 required": "without it, the command takes the last run",
+    "option mlops pull #1 required": "without it, the command takes the last run",
     "option logs #1 required": "it is optional",
     'default host.time_sync "timesyncd"': "the two releases disagree",
 }

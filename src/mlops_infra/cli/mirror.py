@@ -110,7 +110,7 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
     ),
     cuda: bool = typer.Option(False, "--cuda", help="Also add conda's builds for GPUs."),
 ) -> None:
-    """Add packages of Python and conda, Hugging Face models and images to a mirror.
+    """Add packages, Hugging Face models and images to a mirror.
 
     Examples:  mlops-infra mirror add /srv/mirror --project ~/churn --package 'xgboost<4'
     mlops-infra mirror add --model 'google-t5/t5-small:*.json,*.safetensors'

@@ -16,6 +16,8 @@ from mlops_infra.pod.web import Json
 WHOLE, SHARED = "nvidia.com/gpu", "nvidia.com/gpu.shared"
 _PRODUCT, _MEMORY = "nvidia.com/gpu.product", "nvidia.com/gpu.memory"
 """The labels of a node, which `up` or NVIDIA's operator sets. The memory is in MiB."""
+_TIME_SLICED = "shared"
+"""The type in --gpus that stands for the resource SHARED."""
 Used = Mapping[str, Mapping[str, str | int | Decimal]]
 """The requests of the pods on each node."""
 
@@ -79,14 +81,14 @@ def gpu_types(nodes: Sequence[Node], used: Used | None) -> list[GpuType]:
 def choose_gpus(recipe: Recipe, types: Sequence[GpuType]) -> Gpus:
     """Returns how to ask for the GPUs of a recipe. Raises InfraError if no node has their type."""
     # Whole GPUs, unless the platform has only shared ones.
-    shared = recipe.gpu_type == "shared" or (bool(types) and all(kind.shared for kind in types))
+    shared = recipe.gpu_type == _TIME_SLICED or (bool(types) and all(kind.shared for kind in types))
     resource = SHARED if shared else WHOLE
     if not (recipe.gpus and recipe.gpu_type):
         return Gpus(resource)
     fitting = [kind for kind in types if kind.shared == shared and _fits(recipe.gpu_type, kind)]
     if not fitting:
         raise _no_such_type(recipe.gpu_type, types)
-    if recipe.gpu_type == "shared":
+    if recipe.gpu_type == _TIME_SLICED:
         return Gpus(resource)
     # The copies of a training wait for each other, so they get one type: a free one, and the smallest that will do.
     needed = recipe.gpus * recipe.nodes
@@ -97,7 +99,7 @@ def choose_gpus(recipe: Recipe, types: Sequence[GpuType]) -> Gpus:
 
 
 def _fits(wanted: str, kind: GpuType) -> bool:
-    if wanted == "shared":
+    if wanted == _TIME_SLICED:
         return True
     if size := re.fullmatch(r"(\d+)g(i?b)?", wanted):
         # With gigabytes of 10^9 bytes every GPU has the memory that its data sheet names, also with ECC.
