@@ -180,7 +180,8 @@ def test_opencv_and_a_package_that_cannot_be_built(ada):
 
 def test_a_script_that_installs_packages_changes_no_other_run(lab, ada):
     ada.write("pyproject.toml", PROJECT)
-    lab("mirror", "add", "--package=six==1.16.0", "--package=six==1.17.0", "--package=idna", timeout=600)
+    lab("mirror", "add", "--package=six==1.16.0", "--package=idna", timeout=600)
+    lab("mirror", "add", "--package=six==1.17.0", timeout=600)
     lock(ada)
     script = """
         set -e
@@ -192,8 +193,9 @@ def test_a_script_that_installs_packages_changes_no_other_run(lab, ada):
         [ -d .venv ] || uv venv
         uv sync
         source .venv/bin/activate
+        uv run python -c 'import six'
         uv pip install six==1.17.0
-        uv run python -c 'import six; print("ended with", six.__version__)'
+        python -c 'import six; print("ended with", six.__version__)'
     """
     ada.write("speedrun.sh", script)
     for _ in range(2):

@@ -81,6 +81,8 @@ class Micromamba:
     def _solve(self, specifications: Sequence[str], channels: Sequence[str], cuda: str) -> list[Json]:
         words = ["create", "--dry-run", f"--prefix={self.folder}/planned", "--override-channels"]
         words += [f"--channel-alias={self.address}", *(f"--channel={channel}" for channel in channels)]
+        # It would trust its copy of a channel's list for a while, and miss what was just added to a mirror.
+        words.append("--repodata-ttl=0")
         return list(self._run(*words, *specifications, CONDA_OVERRIDE_CUDA=cuda)["actions"]["LINK"])
 
     def _run(self, *words: str, **variables: str) -> Json:

@@ -188,9 +188,9 @@ def install_local(lines: Sequence[str], environment: Path, folder: Path) -> None
         uv(*words, "-r", "-", folder=folder, text="\n".join(lines))
 
 
-def check_out(locked: str, repositories: Sequence[str], environment: Path) -> list[str]:
-    """Clones these repositories at their locked commits, as pip does for `-e git+…`. Returns their new lines."""
-    wanted, lines = {_without_login(url).removesuffix(".git"): url for url in repositories}, []
+def check_out(locked: str, repositories: Sequence[str], environment: Path) -> list[Path]:
+    """Clones these repositories at their locked commits, as pip does for `-e git+…`. Returns the packages' folders."""
+    wanted, folders = {_without_login(url).removesuffix(".git"): url for url in repositories}, []
     for name, url, commit, fragment in _FROM_GIT.findall(locked):
         if not (written := wanted.get(_without_login(url).removesuffix(".git"))):
             continue
@@ -201,8 +201,8 @@ def check_out(locked: str, repositories: Sequence[str], environment: Path) -> li
         _git(variables, "clone", "--no-checkout", "--", plain, target)
         _git(variables, "-C", target, "checkout", commit)
         _git(variables, "-C", target, "submodule", "update", "--init", "--recursive")
-        lines.append(f"-e {target / parse_qs(fragment).get('subdirectory', [''])[0]}")
-    return lines
+        folders.append(target / parse_qs(fragment).get("subdirectory", [""])[0])
+    return folders
 
 
 def _without_login(text: str) -> str:

@@ -139,8 +139,10 @@ class Installation:
         asked_for = environment.local_part(locked)
         for line in needs.local:
             asked_for.remove(line)
-        environment.install_local([*asked_for, *environment.check_out(locked, needs.editable, prefix)], prefix, folder)
-        paths = [CODE / path for path in needs.paths]
+        clones = environment.check_out(locked, needs.editable, prefix)
+        environment.install_local([*asked_for, *(f"-e {clone}" for clone in clones)], prefix, folder)
+        # `setup.py develop` put all of such a clone on the path, and old projects import what its setup.py leaves out.
+        paths = [*(CODE / path for path in needs.paths), *clones]
         try:
             environment.install_local([line for line in needs.local if line not in asked_for], prefix, folder)
         except RunError as error:
