@@ -30,7 +30,8 @@ def with_defaults(options: Options, kind: str, folder: Path, say: Callable[[str]
         defaults = Options(**{_FIELDS[key]: value for key, value in table.items()})
     except (UsageError, TypeError) as error:
         brief = f"[tool.mlops] in {path} has a wrong value"
-        raise ConfigError(brief, details=str(error), remedy=getattr(error, "remedy", "")) from None
+        remedy = 'Put texts in quotes, as in: python = "3.10", with = ["six"], env = {A = "1"}.'
+        raise ConfigError(brief, details=str(error), remedy=getattr(error, "remedy", "") or remedy) from None
     keys = [key for key in table if key in _KEYS[kind]]
     # What was typed goes first, also in the choice between an image and packages.
     if options.image:

@@ -111,10 +111,16 @@ def _fits(wanted: str, kind: GpuType) -> bool:
 
 
 def _no_such_type(wanted: str, types: Sequence[GpuType]) -> InfraError:
-    remedy = "Choose one of these by a word of its name, by its least memory such as 24G:1, or with shared:1."
+    remedy = "Choose one of these by a word of its name, or by its least memory, such as 24G:1."
     if not types:
         remedy = "Leave out --gpus, or ask who runs the platform for `mlops-infra doctor`."
+    elif wanted == _TIME_SLICED:
+        remedy = "None of these is time-sliced. Ask for a whole one: --gpus 1"
     elif not all(kind.name for kind in types):
         remedy = "Give only a number, or ask who runs the platform for `mlops-infra up`, which records the types."
     details = "\n".join(kind.text for kind in types) or "The platform has no GPU that works."
-    return InfraError(f"No node has a GPU for --gpus {wanted}", details=details, remedy=remedy)
+    return InfraError(
+        f"No node has a GPU for --gpus {wanted.upper() if wanted[0].isdigit() else wanted}",
+        details=details,
+        remedy=remedy,
+    )

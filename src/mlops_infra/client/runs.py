@@ -220,7 +220,8 @@ def find_run(session: Session, name: str) -> Run:
         if found := _search(session, f"tags.`mlops.id` = '{name}'"):
             return found[0]
     raise InfraError(
-        f"No run of `mlops` was found for {asked}", remedy="Give its whole id, from `mlops ps --all` or from MLflow."
+        f"No run of `mlops` was found for {asked}",
+        remedy="Give its name or its whole id, from `mlops ps --all` or from MLflow.",
     )
 
 

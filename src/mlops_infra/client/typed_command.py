@@ -6,6 +6,7 @@ import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import takewhile
 from pathlib import PurePosixPath
 
 from mlops_infra.client.project.conda_files import pixi_tables
@@ -16,6 +17,7 @@ from mlops_infra.pod.web import Json
 
 _ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
 _OF_A_SHELL = re.compile(r"[\s;&|<>$*`]")
+_DONE_ALREADY = re.compile(r"\b(poetry|pdm|pipenv) (run |install *&& *)")
 _SECRET = re.compile(r"(^|_)(TOKEN|SECRET|PASSWORD|API_?KEY|ACCESS_KEY)$")
 _VISIBLE = "CUDA_VISIBLE_DEVICES"
 _RUNNERS = ("poetry", "pdm", "pipenv", "pixi", "conda", "mamba", "micromamba")
@@ -35,9 +37,11 @@ def understood(typed: Sequence[str], tree: Tree, *, has_own_image: bool) -> Comm
     """Raises InfraError."""
     arguments, variables = list(typed), {}
     if len(arguments) == 1 and _is_line(arguments[0], tree):
-        line = arguments[0] if has_own_image else re.sub(r"\b(poetry|pdm|pipenv) run ", "", arguments[0])
+        line = arguments[0] if has_own_image else _DONE_ALREADY.sub("", arguments[0])
         _refuse_secrets(re.findall(r"(?:^|\s)(\w+)=(?![\"']?\$)", line))
         return _in_a_shell(line, {}, "sh" if has_own_image else "bash")
+    if arguments[0] == "env":
+        _refuse_secrets(word.partition("=")[0] for word in takewhile(_ASSIGNMENT.fullmatch, arguments[1:]))
     while arguments and (assignment := _ASSIGNMENT.fullmatch(arguments[0])):
         variables[assignment[1]] = assignment[2]
         del arguments[0]
@@ -126,9 +130,10 @@ def _as_table(task: str | list[str] | Json) -> Json:
 def _line_of(name: str, tasks: Json, callers: tuple[str, ...]) -> str:
     """Returns a task, after those that it depends on, as a line for a shell."""
     task = tasks.get(name) if isinstance(name, str) else None
-    if task is None or name in callers or "args" in task:
-        remedy = "Give its command instead of its name."
-        raise ConfigError(f"pixi's task {name} is unknown, depends on itself, or has arguments", remedy=remedy)
+    if task is None or name in callers:
+        raise ConfigError(f"pixi's task {name} does not exist, or depends on itself", remedy="Correct `depends-on`.")
+    if "args" in task:
+        raise ConfigError(f"pixi's task {name} has `args`, which are not read", remedy="Give its command instead.")
     earlier = task.get("depends-on", ())
     steps = [
         f"({_line_of(other, tasks, (*callers, name))})"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 
 from mlops_infra.client.project.files import path_of, scripts_among
@@ -17,10 +17,12 @@ from mlops_infra.pod.text import some_of
 _PATH = re.compile(r"""(?:^|["'=])([\w./-]+)(?=["']|$)""")
 """A word of a command, the value of an option, or a text in quotes."""
 _DATA = re.compile(
-    r"(^|/)(data|datasets?|weights|pretrained|models)/"
-    r"|\.(csv|tsv|parquet|feather|arrow|jsonl|npy|npz|h5|hdf5|pkl|bin|pt|pth|ckpt|safetensors|onnx|gguf|tfrecords?)$",
+    r"(^|/)(data|datasets?|images|labels|audio|videos|weights|pretrained|models)/"
+    r"|\.(csv|tsv|parquet|feather|arrow|jsonl|npy|npz|h5|hdf5|pkl|bin|pt|pth|ckpt|safetensors|onnx|gguf|tfrecords?)$"
+    r"|\.(jpe?g|wav|flac|mp3|mp4|db|sqlite3?|xlsx|joblib)$",
     re.IGNORECASE,
 )
+_HIDDEN = re.compile(r"(^|/)(\.|__)")
 _LFS = b"version https://git-lfs.github.com/spec/"
 
 
@@ -45,13 +47,15 @@ def _overlap(path: str, other: str) -> bool:
     return is_inside(path.rstrip("/"), other) or is_inside(other, path.rstrip("/"))
 
 
-def ignored_among(tree: Tree, words: Iterable[str], *, with_outputs: bool = False) -> list[str]:
+def ignored_among(tree: Tree, words: Sequence[str], *, with_outputs: bool = False) -> list[str]:
     """Returns what git ignores of the paths that a command, or a script of it, names and that exist here."""
-    texts = list(words)
-    texts += [tree.files[name].decode(errors="replace") for name in scripts_among(tree, texts, ".py", ".sh")]
-    named = {path_of(tree, path) for text in texts for path in _PATH.findall(text)}
+    named = {path_of(tree, path) for word in words for path in _PATH.findall(word)}
+    for script in scripts_among(tree, words, ".py", ".sh"):
+        for path in set(_PATH.findall(tree.files[script].decode(errors="replace"))):
+            # A script may look beside itself.
+            named |= {path_of(tree, path), posixpath.normpath(posixpath.join(posixpath.dirname(script), path))}
     outputs = path_of(tree, "outputs")
-    named = {path for path in named if not is_inside(path, outputs) and not path.startswith(".")}
+    named = {path for path in named if not is_inside(path, outputs) and not path.startswith((".", "/"))}
     if with_outputs:
         named.add(outputs)
     sent = {*tree.files, *tree.left_out, *(parent for name in tree.files for parent in parents_of(name))}
@@ -68,12 +72,12 @@ def _ignored_data(tree: Tree) -> list[str]:
     """Returns the ignored files and folders that look like data or weights, unless `.mlopsignore` has them."""
     if not (tree.root / ".git").exists():
         return []
-    words = ("ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory", "--no-empty-directory")
+    # `git ls-files` would either walk all of an ignored folder, or miss what is in an untracked one.
+    words = ("status", "--porcelain", "-z", "--ignored=matching", "--untracked-files=all", "--ignore-submodules")
+    listed = git(tree.root, "--no-optional-locks", *words, "--", tree.folder).split("\0")
     outputs = path_of(tree, "outputs")
-    paths = [path for path in git(tree.root, *words, "--", tree.folder).split("\0") if _DATA.search(path)]
-    paths = [
-        path for path in paths if not is_inside(path.rstrip("/"), outputs) and not re.search(r"(^|/)(\.|__)", path)
-    ]
+    paths = [entry[3:] for entry in listed if entry.startswith("!! ") and _DATA.search(entry[3:])]
+    paths = [path for path in paths if not is_inside(path.rstrip("/"), outputs) and not _HIDDEN.search(path)]
     if not paths:
         return []
     known = Ignored({folder: re.sub("(?m)^!", "", text) for folder, text in tree.ignore_files().items()})
@@ -82,7 +86,16 @@ def _ignored_data(tree: Tree) -> list[str]:
         own = known.matches(path.rstrip("/"), is_folder=path.endswith("/"))
         return own or any(known.matches(parent, is_folder=True) for parent in parents_of(path.rstrip("/")))
 
-    return [path for path in paths if not is_known(path) and not any(name.startswith(path) for name in tree.files)]
+    sent = {parent for name in tree.files for parent in parents_of(name)}
+
+    def widest(path: str) -> str:
+        """Returns the highest folder around a path of which nothing is sent."""
+        return min(
+            (f"{parent}/" for parent in parents_of(path.rstrip("/")) if parent not in sent), key=len, default=path
+        )
+
+    unsent = (path for path in paths if path.rstrip("/") not in sent and path not in tree.files and not is_known(path))
+    return list(dict.fromkeys(map(widest, unsent)))
 
 
 def _lfs_pointers(tree: Tree) -> list[str]:

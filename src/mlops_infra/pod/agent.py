@@ -58,6 +58,7 @@ _SYMPTOMS = {
     _DISK_IS_FULL: ("The disk, or /dev/shm, is full.", DISK_REMEDY),
     b"CUDA out of memory": ("The GPU ran out of memory.", "Use smaller batches, or a smaller model."),
     b"libGL.so.1: cannot open": ("The image lacks the library libGL.", "Add --with conda:libgl, or use --image."),
+    b"No module named 'pkg_resources'": ("A package needs an earlier setuptools.", "Add --with 'setuptools<70'."),
     b"ModuleNotFoundError": ("A module is missing.", "Add its package to the project's dependencies, or use --with."),
 }
 
@@ -245,7 +246,7 @@ class Agent:
             return Result(code, f"It ran out of memory ({self.recipe.memory or 'that of its node'}).", MEMORY_REMEDY)
         if code == 127 and not self.recipe.image and (missing := _NOT_FOUND.findall(self.log.tail)):
             name = missing[-1].decode()
-            remedy = f"If conda-forge has it, add --with conda:{name}. For a Python package, add --with {name}."
+            remedy = f"If its name is right, add the package that has it, such as --with conda:{name} or --with {name}."
             if name in ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv"):
                 remedy = f"The project's packages are installed and active already, so leave out the calls of {name}."
             return Result(code, f"The program {name} is not installed.", remedy)

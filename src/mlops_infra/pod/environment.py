@@ -128,15 +128,10 @@ def headless(locked: str) -> str:
     return _OPENCV.sub(r"\1-headless", locked)
 
 
-def seeds() -> list[Path]:
-    """Returns the wheels that `python -m venv` would install: pip, and before Python 3.12 also setuptools."""
-    return sorted(Path(sysconfig.get_path("stdlib"), "ensurepip", "_bundled").glob("*.whl"))
-
-
 def create(environment: Path, options: Sequence[str] = ()) -> None:
-    """Creates a virtual environment of this Python."""
+    """Creates a virtual environment of this Python, with pip and whatever else `python -m venv` would install."""
     uv("venv", "--no-project", "--no-config", environment, folder=WORK)
-    if wheels := seeds():
+    if wheels := sorted(Path(sysconfig.get_path("stdlib"), "ensurepip", "_bundled").glob("*.whl")):
         uv("pip", "install", "--no-config", "--no-index", f"--python={environment}", *options, *wheels, folder=WORK)
 
 

@@ -8,7 +8,7 @@ import shutil
 import sys
 from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 
 from . import cache, cloning, conda, cuda, environment
@@ -60,7 +60,7 @@ class Installation:
             of_conda = self._locked(CONDA_LOCK, self._resolve_conda)
             cuda.check_driver(of_conda, self.driver())
             base = self._conda_environment(of_conda)
-        locked = self._locked(PYTHON_LOCK, lambda: self._resolve(base))
+        locked = self._locked(PYTHON_LOCK, lambda: environment.resolve(needs, CODE, conda=base))
         cuda.check_driver(locked, self.driver())
         original = None
         if self.order.rollout:
@@ -84,13 +84,6 @@ class Installation:
         locked = resolve()
         self.waiting.when_possible(lambda: self.tracking.upload(path, locked.encode()))
         return locked
-
-    def _resolve(self, base: Path | None) -> str:
-        needs = self.needs
-        if not base and not needs.preferred:
-            # pip would keep the setuptools of a new environment. Old packages import what later ones have dropped.
-            needs = replace(needs, preferred=["==".join(wheel.name.split("-")[:2]) for wheel in environment.seeds()])
-        return environment.resolve(needs, CODE, conda=base)
 
     @contextmanager
     def _micromamba(self) -> Iterator[conda.Micromamba]:

@@ -128,3 +128,16 @@ def test_what_a_run_will_not_find_is_named(write, git):
     write({".mlopsignore": "!/data/\n/best.pt\n"})
     _, outputs, _ = notices_about(read_tree(root, with_outputs=True), ["python"], with_outputs=True)
     assert outputs.startswith("outputs is not sent")
+
+
+def test_ignored_data_in_an_untracked_folder_is_named_by_its_folder(write, git):
+    root = write({".gitignore": "*.png", "set/list.txt": "", "set/images/a/1.png": "", "set/images/b/1.png": ""})
+    git(root, "init")
+    (notice,) = notices_about(read_tree(root), ["python"], with_outputs=False)
+    assert notice.startswith("git ignores set/images/, so")
+
+
+def test_an_ignored_file_beside_its_script_is_named(write, git):
+    root = write({".gitignore": "input.txt", "data/input.txt": "", "data/prepare.py": "open(here / 'input.txt')"})
+    git(root, "init")
+    assert ignored_among(read_tree(root), ["python", "data/prepare.py"]) == ["data/input.txt"]

@@ -28,6 +28,7 @@ TASKS = '[tasks]\nprepare = "echo 1"\ntrain = {cmd = "python train.py", depends-
         ("A=1 B= python train.py C=2", "python train.py C=2", {"A": "1", "B": ""}),
         ("'python a.py && python b.py'", "bash -c 'python a.py && python b.py'", {}),
         ("'./my script'", "'./my script'", {}),
+        ("'poetry install && poetry run aihf'", "bash -c aihf", {}),
         ("poetry run aihf -n 1", "aihf -n 1", {}),
         ("A=1 conda run --no-capture-output -n ml python -V", "python -V", {"A": "1"}),
         ("pixi run train --lr 1", "bash -c '(echo 1) && cd src && python train.py --lr 1'", {}),

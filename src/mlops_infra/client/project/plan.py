@@ -22,6 +22,8 @@ from mlops_infra.pod.contract import Needs
 
 CONDA = "conda:"
 """The start of a value of --with that names a package of conda."""
+_OLD_SETUPTOOLS = "setuptools==69.5.1"
+"""The last with all of `pkg_resources`. Until Python 3.12 each environment had that, so old packages rely on it."""
 
 
 @dataclass(frozen=True)
@@ -53,6 +55,8 @@ def plan_environment(
     elif not needs.conda_pins and not any(re.match(r"python *[=<>~\d]", package) for package in needs.conda):
         python = choose_python(tree, source, index, say)
     needs, python = with_python(needs, python, more)
+    if python in ("3.10", "3.11") and not needs.preferred:
+        needs = replace(needs, preferred=[_OLD_SETUPTOOLS])
     needs = _with_venv(needs, tree, words)
     if imports_from_above(tree, words):
         needs = replace(needs, paths=[tree.folder])

@@ -19,7 +19,7 @@ from mlops_infra.pod.web import Json
 
 _HEADER = re.compile(r"(?m)^# /// script[ \t]*\n((?:(?:#.*)?\n)+?)# ///[ \t]*$")
 _INSTALLS_ITSELF = re.compile(r"""pip3? install (-\S+ +)*["']?\.(?![\w./-])|setup\.py (install|develop)""")
-_OTHER_FILE = re.compile(r"requirements[^/]*(/[^/]+)?\.txt$|(^|/)(environment|conda)[^/]*\.ya?ml$")
+_OTHER_FILE = re.compile(r"requirements[^/]*(/[^/]+)?\.txt$|(^|/)(env|conda)[^/]*\.ya?ml$")
 _LIST, _CONDA = (".txt", ".in"), (".yml", ".yaml", "pixi.toml")
 
 
