@@ -76,13 +76,13 @@ def test_a_run_uses_mlflow_and_s3_and_can_be_repeated(ada):
     ("words", "code", "said"),
     [
         (["--memory", "64M", "python", "-c", "b'x' * 2**29"], 137, "ran out of memory (64Mi)"),
-        (["sh", "-c", "echo 1 >/dev/full"], 1, "is full"),
+        (["bash", "-c", "echo 1 >/dev/full"], 1, "is full"),
         (["--with", "no-such-package==1", "true"], 1, "dependencies cannot be installed"),
         (["--gpus", "3", "true"], 1, "no node has more than 2"),
         (["--gpus", "2", "--nodes", "3", "true"], 1, "even empty nodes hold only 2"),
         (["--time", "10s", "sleep", "600"], 124, "Its time is up"),
-        (["--image", "docker.io/library/none:1", "true"], 1, "cannot be pulled"),
-        (["no-such-program"], 127, "exit code 127"),
+        (["--image", "docker.io/library/None:1", "true"], 1, "cannot be pulled"),
+        (["no-such-program"], 127, "no-such-program is not installed"),
     ],
 )
 def test_a_failure_is_named(ada, words, code, said):
