@@ -3,10 +3,13 @@
 import json
 import re
 import subprocess
+import zipfile
 
 import pytest
+from failure_site import configure
 from ml_site import up
 from platform_lab import wait_for
+from workbench_site import WITH_GPUS
 
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
@@ -232,8 +235,27 @@ def test_a_project_without_a_file_of_dependencies(lab, ada):
     assert "--with conda:ffmpeg" in ada("run", "ffmpeg", "-version", rc=127).stderr
 
 
+def test_gpus_get_no_torch_for_the_cpu(ada):
+    # A stand-in for PyTorch's build for the CPU, with the file in which that says so.
+    ada.write("requirements.txt", "--find-links .\ntorch==2.9.0")
+    with zipfile.ZipFile(ada.folder / "torch-2.9.0+cpu-py3-none-any.whl", "w") as wheel:
+        wheel.writestr("torch/version.py", "cuda: Optional[str] = None\n")
+        wheel.writestr("torch-2.9.0+cpu.dist-info/METADATA", "Metadata-Version: 2.1\nName: torch\nVersion: 2.9.0+cpu\n")
+        wheel.writestr("torch-2.9.0+cpu.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
+        wheel.writestr("torch-2.9.0+cpu.dist-info/RECORD", "")
+    assert "torch is built for the CPU" in ada("run", "--gpus=1", "true", rc=1).stderr
+    ada("run", "true")
+
+
+@pytest.mark.parametrize(("gpus", "rank"), [(1, "0"), (2, "none")])
+def test_local_rank_is_set_only_for_one_gpu(ada, gpus, rank):
+    said = ada("run", "--nodes=2", f"--gpus={gpus}", "--cpus=0.1", "echo rank=${LOCAL_RANK-none}").stdout
+    assert re.findall(r"rank=(\w+)", said) == [rank, rank]
+
+
 def test_a_run_lands_on_the_gpu_that_it_needs(lab, ada):
     lab.on("worker-2", "echo 'NVIDIA H100 80GB HBM3, 81559' >/etc/nvidia-stand-in")
+    before = lab.config.read_text()
     try:
         up(lab)
         kinds = {kind["name"]: kind for kind in ada.json("ps", "--all")["gpus"]}
@@ -251,6 +273,13 @@ def test_a_run_lands_on_the_gpu_that_it_needs(lab, ada):
         assert ada.nodes_of("app.kubernetes.io/name=serve-shop") == ["worker-2"]
         ada("stop", "shop", "--yes")
         assert "NVIDIA-H100-80GB-HBM3 (80 GiB)" in ada("run", "--gpus=a100:1", "true", rc=1).stderr
+        sliced = {**WITH_GPUS[0], "gpu": {"vendor": "nvidia", "share": 2}}
+        configure(lab.config, hosts={"workers": [sliced, *WITH_GPUS[1:]]})
+        up(lab)
+        wait_for(lambda: ", shared" in ada("ps", "--all").stdout, 120, 2)
+        shared = ada.json("run", "--gpus=shared:1", "nvidia-smi")["id"]
+        assert lab.kubectl(f"-n apps get pods -l mlops/id={shared} -o jsonpath={{..nodeName}}").split()[0] == "worker-1"
     finally:
+        lab.config.write_text(before)
         lab.on("worker-2", "rm /etc/nvidia-stand-in")
         up(lab)
