@@ -19,7 +19,7 @@ from mlops_infra.client.project.plan import CONDA, plan_environment, with_python
 from mlops_infra.client.project.python import DEFAULT
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.run_options import Options
-from mlops_infra.client.tree import read_tree, root_of
+from mlops_infra.client.tree import read_tree
 from mlops_infra.mirror import MirrorError
 from mlops_infra.mirror.conda_channels import add_conda_packages
 from mlops_infra.mirror.layout import MirrorLayout
@@ -63,7 +63,7 @@ class Additions:
         if not (plan.is_declared or options.packages):
             self.say(f"{project} names no dependencies; if a script has them in its header, give its path")
         with TemporaryDirectory() as work, _explained(str(project)):
-            code = Path(work, root_of(here.resolve()).name)
+            code = Path(work, tree.root.name)
             Code(tree).write_to(code)
             (code / plan.needs.folder).mkdir(parents=True, exist_ok=True)
             if not plan.needs.conda:

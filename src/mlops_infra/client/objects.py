@@ -230,7 +230,7 @@ def _program(order: Order, settings: Settings, gpus: Gpus, grace: int) -> Json:
     mounts = program["volumeMounts"]
     mounts += ({"name": name, "mountPath": path} for name, path in settings.claims.items())
     if recipe.needs:
-        # The program has a clone of its environment, and cannot change those of others.
+        # The program has a clone of its environment, and must not write into the cached ones.
         mounts.append(
             {"name": "cache", "mountPath": "/cache/environments", "subPath": "environments", "readOnly": True}
         )

@@ -104,12 +104,12 @@ def _imported(source: bytes) -> Iterator[tuple[str, int, bool]]:
     installs = bool(re.search(rb"pip\W+install", source))
     optional = {id(node) for block in ast.walk(top) if isinstance(block, ast.Try) for node in block.body}
     for node in ast.walk(top):
-        is_certain = node in top.body and not installs
-        if id(node) in optional:
+        if not isinstance(node, ast.Import | ast.ImportFrom) or id(node) in optional:
             continue
+        is_certain = node in top.body and not installs
         if isinstance(node, ast.Import):
             yield from ((alias.name, 0, is_certain) for alias in node.names)
-        elif isinstance(node, ast.ImportFrom):
+        else:
             # The imported names may be modules too.
             for alias in node.names:
                 yield f"{node.module or ''}.{alias.name}".lstrip("."), node.level, is_certain

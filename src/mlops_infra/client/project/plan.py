@@ -117,8 +117,10 @@ def name_missing_imports(tree: Tree, words: Sequence[str], plan: Plan, say: Call
 
     Raises InfraError if the command cannot even start.
     """
+    if plan.is_declared:
+        return
     text = _shell_text(tree, words)
-    if plan.is_declared or re.search(r"pip3? +install|\buv +(add|sync|run .*--with)", text):
+    if re.search(r"pip3? +install|\buv +(add|sync|run .*--with)", text):
         return
     scripts = scripts_among(tree, re.findall(r"[\w./-]+\.py\b", text), ".py")
     is_direct = len(words) > 1 and words[0] in ("python", "python3") and path_of(tree, words[1]) in scripts

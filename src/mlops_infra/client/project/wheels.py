@@ -146,8 +146,8 @@ class Index:
         pins: list[Pin] = []
         pending = [(requirement, _needed_on(requirement, PYTHONS, {""})) for requirement in parsed(lines)]
         asked, is_complete = set[str](), True
-        options = {"verify": ssl.create_default_context(), "follow_redirects": True}
-        client = httpx.Client(timeout=httpx.Timeout(10, connect=3), **options)  # type: ignore[arg-type]
+        timeout = httpx.Timeout(10, connect=3)
+        client = httpx.Client(timeout=timeout, verify=ssl.create_default_context(), follow_redirects=True)
         try:
             with client, ThreadPoolExecutor(12) as pool:
                 for level in range(_DEPTH):
