@@ -183,14 +183,16 @@ def test_opencv_and_a_package_that_cannot_be_built(ada):
 
 def test_a_script_that_installs_packages_changes_no_other_run(lab, ada):
     ada.write("pyproject.toml", PROJECT)
-    lab("mirror", "add", "--package=six==1.16.0", "--package=idna", timeout=600)
+    lab("mirror", "add", "--package=six==1.16.0", "--package=idna", "--package=numpy", timeout=600)
     lab("mirror", "add", "--package=six==1.17.0", timeout=600)
     lock(ada)
     script = """
         set -e
-        python -c 'import idna, six; print("began with", six.__version__)'
+        python -c 'import idna, numpy, six; print("began with", six.__version__)'
         file=$(python -c 'import six; print(six.__file__)')
-        if echo 'raise SystemExit(9)' >>"$file"; then exit 3; fi
+        echo 'raise SystemExit(9)' >>"$(python -c 'import idna; print(idna.__file__)')"
+        library=$(find "${file%/*}/numpy/" -name '_multiarray_umath*.so')
+        if chmod u+w "$library" && echo >"$library"; then exit 3; fi
         if rm -r /cache/environments/*/lib 2>/dev/null; then exit 4; fi
         sed -i s/1.16.0/patched/ "$file"
         [ -d .venv ] || uv venv
@@ -202,7 +204,7 @@ def test_a_script_that_installs_packages_changes_no_other_run(lab, ada):
     """
     ada.write("speedrun.sh", script)
     for _ in range(2):
-        said = ada("run", "--with=idna", "--", "bash", "speedrun.sh").stdout
+        said = ada("run", "--with=idna", "--with=numpy", "--", "bash", "speedrun.sh").stdout
         assert re.findall(r"(?:began|ended) with (.*)", said) == ["1.16.0", "1.17.0"]
     assert ada.json("pull")["files"] == []
     ada.write("pyproject.toml", PROJECT.replace("1.16.0", "1.17.0"))

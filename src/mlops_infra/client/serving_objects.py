@@ -17,7 +17,7 @@ from mlops_infra.client.objects import (
 )
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.pod.contract import SERVING_LOGIN, Recipe, Rollout, Settings
-from mlops_infra.pod.environment import CODE, SERVED_ENVIRONMENT
+from mlops_infra.pod.environment import CODE, ENVIRONMENT
 from mlops_infra.pod.release import GATEWAY_PORT, METRICS_PORT, STORED, VERSION
 from mlops_infra.pod.web import Json
 
@@ -112,7 +112,7 @@ def _template(
     env = site | {"PORT": str(serving.port)}
     if not recipe.image:
         # The release adds the other variables of the environment.
-        env["PATH"] = f"{SERVED_ENVIRONMENT.as_posix()}/bin:/usr/local/bin:/usr/bin:/bin"
+        env["PATH"] = f"{ENVIRONMENT.as_posix()}/bin:/usr/local/bin:/usr/bin:/bin"
     secrets = [SERVING_LOGIN]
     if recipe.secrets:
         secrets.append(f"version-{version}")

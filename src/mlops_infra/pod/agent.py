@@ -160,7 +160,7 @@ class Agent:
 
     def install(self, needs: Needs, stored: Container[str]) -> Installed:
         return Installation(
-            order=self.order, needs=needs, stored=stored, view=self.view, tracking=self.tracking, waiting=self.waiting,
+            order=self.order, needs=needs, stored=stored, tracking=self.tracking, waiting=self.waiting,
             driver=self.driver_report, say=self.log.say,
         ).install()  # fmt: skip
 

@@ -1,24 +1,24 @@
-"""Gives each run an environment of its own, whose large files and code are hard links to those of a cached one.
+"""Gives each run an environment of its own: a copy of a cached one, with links in place of the large libraries.
 
-pip and uv replace a file, and never write into it, so they change only the clone. The shared files are read-only, so
-that nothing writes into them by accident. Small files of data are copied, because programs copy them with their mode
-and then edit them.
+Those are most of its bytes. The program's container has the cached environments read-only, so it can replace such a
+link, and cannot write through it. A hard link would not do: its owner can make the file writable.
 """
 
 from __future__ import annotations
 
 import os
+import shutil
 import stat
 from contextlib import suppress
 from pathlib import Path
 
-_CODE = (".py", ".pyc", ".pyi", ".so", ".a", ".h", ".hpp", ".cuh", ".js", ".map", ".gz", ".mo")
 _LARGE = 2**18
+_MACHINE_CODE = (b"\x7fELF", b"!<ar")
 _OF_THE_CACHE = ("used", ".lock")
 
 
 def clone(original: Path, own: Path) -> None:
-    """Creates `own` on the same file system. Scripts and links that name the original name it instead."""
+    """Creates `own`. Scripts and links that name the original name it instead."""
     # Paths as texts: an environment has tens of thousands of files.
     top, new_top = str(original), str(own)
     own.mkdir(parents=True)
@@ -34,25 +34,27 @@ def clone(original: Path, own: Path) -> None:
                     os.mkdir(new_top + path)  # noqa: PTH102
                     pending.append(path)
                 elif folder or entry.name not in _OF_THE_CACHE:
-                    _add_file(entry, new_top + path, (top, new_top), is_script=folder == "/bin")
+                    _add_file(top, new_top, path)
 
 
-def _add_file(file: os.DirEntry[str], target: str, tops: tuple[str, str], *, is_script: bool) -> None:
-    status = file.stat()
-    if status.st_size < _LARGE and (is_script or not file.name.endswith(_CODE)):
-        content = Path(file).read_bytes()
-        if b"\0" not in content:
-            content = content.replace(os.fsencode(tops[0]), os.fsencode(tops[1]))
-        Path(target).write_bytes(content)
-        Path(target).chmod(status.st_mode & 0o777 | stat.S_IWUSR)
-    else:
-        _share(file.path, status.st_mode, target)
-
-
-def _share(file: str, mode: int, target: str) -> None:
-    if mode & 0o222:
-        os.chmod(file, mode & 0o555)  # noqa: PTH101
-    os.link(file, target)
+def _add_file(top: str, new_top: str, path: str) -> None:
+    with open(top + path, "rb", buffering=0) as file:  # noqa: PTH123
+        status, start = os.fstat(file.fileno()), file.read(_LARGE)
+        is_large = status.st_size > len(start)
+        # Python finds its environment by the real path of its program.
+        if is_large and start.startswith(_MACHINE_CODE) and not path.startswith("/bin/python"):
+            os.symlink(top + path, new_top + path)  # noqa: PTH211
+            return
+        if not is_large and b"\0" not in start:
+            start = start.replace(os.fsencode(top), os.fsencode(new_top))
+        descriptor = os.open(new_top + path, os.O_WRONLY | os.O_CREAT, status.st_mode & 0o777 | stat.S_IWUSR)
+        with os.fdopen(descriptor, "wb", buffering=2**13) as copy:
+            copy.write(start)
+            if is_large:
+                shutil.copyfileobj(file, copy)
+            copy.flush()
+            # Python compares it with the time in the compiled file.
+            os.utime(descriptor, ns=(status.st_atime_ns, status.st_mtime_ns))
 
 
 def keep_compiled(own: Path, original: Path) -> None:
@@ -62,11 +64,18 @@ def keep_compiled(own: Path, original: Path) -> None:
             continue
         target = original / Path(folder).relative_to(own)
         for name in names:
-            compiled, source = Path(folder, name), f"{name.partition('.')[0]}.py"
-            # Another run may have been first, and the program may have replaced or removed the code.
+            # Another run may be doing the same, and the program may have removed the code.
             with suppress(OSError):
-                status = compiled.lstat()
-                is_new = stat.S_ISREG(status.st_mode) and status.st_nlink == 1 and name.endswith(".pyc")
-                if is_new and (compiled.parents[1] / source).samefile(target.parent / source):
-                    target.mkdir(exist_ok=True)
-                    _share(str(compiled), status.st_mode, str(target / name))
+                if name.endswith(".pyc") and not (target / name).exists():
+                    _keep(Path(folder, name), target)
+
+
+def _keep(compiled: Path, target: Path) -> None:
+    source = f"{compiled.name.partition('.')[0]}.py"
+    if (compiled.parents[1] / source).read_bytes() != (target.parent / source).read_bytes():
+        return
+    target.mkdir(exist_ok=True)
+    # Python would fail on half a file, which a clone that is made meanwhile could get.
+    unfinished = target / f"{compiled.name}.{os.urandom(4).hex()}"
+    unfinished.write_bytes(compiled.read_bytes())
+    unfinished.replace(target / compiled.name)

@@ -18,8 +18,8 @@ from .job import DISK_REMEDY, RunError
 
 WORK = Path("/work")
 CODE, CONTROL = WORK / "code", WORK / ".mlops"
-SERVED_ENVIRONMENT = WORK / "environment"
-"""The environment of a release, which goes into its archive."""
+ENVIRONMENT = WORK / "environment"
+"""The pod's own environment. That of a release goes into its archive."""
 SCRATCH = (WORK, Path("/tmp"))  # noqa: S108
 """The folders on the node's disk that go with the pod."""
 DRIVER = WORK / ".driver"

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from . import cache, cloning, conda, cuda, environment
 from .contract import CONDA_LOCK, CONDA_MIRROR, PYTHON_LOCK, Needs, Order
-from .environment import CODE, SERVED_ENVIRONMENT, WORK
+from .environment import CODE, ENVIRONMENT, WORK
 from .job import RunError
 from .tracking import Tracking
 from .waiting import Waiting
@@ -37,14 +37,12 @@ class Installed:
 class Installation:
     """Installs what a run or release needs.
 
-    `stored` has the names of the run's artifacts, `view` is the pod's folder in the cache, and `driver` returns what
-    nvidia-smi says.
+    `stored` has the names of the run's artifacts, and `driver` returns what nvidia-smi says.
     """
 
     order: Order
     needs: Needs
     stored: Container[str]
-    view: Path
     tracking: Tracking
     waiting: Waiting
     driver: Callable[[], str]
@@ -52,8 +50,7 @@ class Installation:
 
     def install(self) -> Installed:
         """Raises RunError."""
-        needs, has_gpus = self.needs, bool(self.order.recipe.gpus)
-        prefix = SERVED_ENVIRONMENT if self.order.rollout else self.view / "environment"
+        needs, prefix, has_gpus = self.needs, ENVIRONMENT, bool(self.order.recipe.gpus)
         shutil.rmtree(prefix, ignore_errors=True)
         of_conda, base = "", None
         if needs.conda:
@@ -104,8 +101,8 @@ class Installation:
                 micromamba.install(locked, prefix, *options)
 
         if self.order.rollout:
-            install(SERVED_ENVIRONMENT, "--always-copy")
-            return SERVED_ENVIRONMENT
+            install(ENVIRONMENT, "--always-copy")
+            return ENVIRONMENT
         # Its programs have its path compiled in, so it stays in use beside its clones.
         return cache.environment_for(locked, install, cache.CACHE, self.say)
 

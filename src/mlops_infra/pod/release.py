@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 
 from .contract import Rollout
-from .environment import CODE, CONTROL, SERVED_ENVIRONMENT
+from .environment import CODE, CONTROL, ENVIRONMENT
 from .job import Job, RunError, StoppedError, conditions, is_leaving
 from .log import Log
 from .restore import digest_of_file
@@ -105,7 +105,7 @@ class Release:
         self.log.say("storing the code with its environment")
         archive = CONTROL / "version.tar.gz"
         with tarfile.open(archive, "w:gz", compresslevel=1) as files:
-            for folder in (CODE, SERVED_ENVIRONMENT):
+            for folder in (CODE, ENVIRONMENT):
                 if folder.exists():
                     files.add(folder, folder.name)
         self.waiting.when_possible(

@@ -1,6 +1,5 @@
-"""A run's own environment, which shares most files with the cached one."""
+"""A run's own environment, which shares only large libraries with the cached one."""
 
-import stat
 from pathlib import Path
 
 import pytest
@@ -15,18 +14,21 @@ def pair(write, tmp_path):
     original, own = tmp_path / "cached", tmp_path / "view/own"
     files = {f"{PACKAGE}/{name}": "1" for name in ("kept.py", "replaced.py", "settings.yaml")}
     files |= {"bin/tool.py": f"#!{original}/bin/python", "bin/python": Path("/usr/bin/python3"), "used": ""}
+    files |= dict.fromkeys((f"{PACKAGE}/large.so", "bin/python3.13"), "\x7fELF" + "1" * 2**20)
     write(files | {"bin/alias": original / "bin/tool.py", f"{PACKAGE}/weights": "1" * 2**20}, "cached")
     (original / "bin/tool.py").chmod(0o755)
     clone(original, own)
     return original, own
 
 
-def test_a_file_is_either_its_own_or_read_only(pair):
+def test_it_is_a_copy_but_for_links_to_large_libraries(pair):
     original, own = pair
-    files = [path for path in own.rglob("*") if path.is_file() and not path.is_symlink()]
-    shared = {path.name for path in files if path.samefile(original / path.relative_to(own))}
-    assert shared == {"kept.py", "replaced.py", "weights"}
-    assert {path.name for path in files if path.stat().st_mode & stat.S_IWUSR} == {"settings.yaml", "tool.py"}
+    files = [path.relative_to(own) for path in (own / "lib").rglob("*") if path.is_file()] + [Path("bin/python3.13")]
+    assert [path.name for path in files if (own / path).samefile(original / path)] == ["large.so"]
+    assert (own / PACKAGE / "large.so").is_symlink()
+    for path in files:
+        assert (own / path).read_bytes() == (original / path).read_bytes()
+        assert (own / path).stat().st_mtime_ns == (original / path).stat().st_mtime_ns
 
 
 def test_scripts_and_links_lead_to_the_clone(pair):
@@ -37,7 +39,6 @@ def test_scripts_and_links_lead_to_the_clone(pair):
 
 def test_only_what_was_compiled_from_unchanged_code_is_kept(pair):
     original, own = pair
-    (own / PACKAGE / "replaced.py").unlink()
     (own / PACKAGE / "__pycache__").mkdir()
     for name in ("replaced", "added"):
         (own / PACKAGE / f"{name}.py").write_text("2")
