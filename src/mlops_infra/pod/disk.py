@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from .environment import CODE, WORK
+from .environment import CODE, ENVIRONMENT, WORK
 from .text import size_text, some_of
 from .web import RequestError
 
 _LARGE = 10 * 2**20
+_OF_INSTALLERS = ("pip", "uv", "pypoetry", "pdm", "conda", "rattler", "pre-commit")
 _SHORT = 0.25
 """The free part of a disk below which the kubelet may soon evict pods."""
 
@@ -21,6 +22,10 @@ _SHORT = 0.25
 def _used_by(paths: Iterable[Path]) -> int:
     said = subprocess.run(["du", "-skc", "--", *paths], capture_output=True, check=False).stdout
     return int(said.splitlines()[-1].split()[0]) * 1024
+
+
+def _large(paths: Iterable[Path]) -> list[Path]:
+    return [path for path in paths if _used_by([path]) >= _LARGE]
 
 
 def watch_disk(scratch: Iterable[Path], take_blame: Callable[[], None]) -> None:
@@ -49,18 +54,22 @@ class Home:
         self._named: set[Path] = set()
 
     def name_large_files(self) -> None:
-        self._name([path for path in self._paths() if path not in self._named and _used_by([path]) >= _LARGE])
+        self._name(_large([path for path in (*self._visible(), *self._cached()) if path not in self._named]))
 
     def name_all_files(self) -> None:
-        self._name(self._paths())
+        self._name([*self._visible(), *_large(self._cached())])
 
-    def _paths(self) -> list[Path]:
+    def _visible(self) -> list[Path]:
         """Returns what is in HOME, without hidden files: those are the settings and caches of libraries."""
-        return [path for path in sorted(WORK.iterdir()) if path != CODE and not path.name.startswith(".")]
+        return [path for path in sorted(WORK.iterdir()) if path not in (CODE, ENVIRONMENT) and path.name[0] != "."]
+
+    def _cached(self) -> list[Path]:
+        """Returns what is in ~/.cache, where some projects keep their checkpoints."""
+        return [path for path in sorted(WORK.glob(".cache/*")) if path.name not in _OF_INSTALLERS]
 
     def _name(self, paths: list[Path]) -> None:
         if paths:
-            names = some_of(f"~/{path.name}" for path in paths)
+            names = some_of(f"~/{path.relative_to(WORK)}" for path in paths)
             self._say(
                 f"not kept, because it is outside the project's folder: {names} ({size_text(_used_by(paths))}). "
                 "To keep such files, write them to outputs/."

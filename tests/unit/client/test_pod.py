@@ -10,7 +10,7 @@ from threading import Thread
 
 import pytest
 
-from mlops_infra.pod import log
+from mlops_infra.pod import disk, log
 from mlops_infra.pod.cuda import check_driver, check_torch
 from mlops_infra.pod.environment import headless, shared_part
 from mlops_infra.pod.job import RunError, refuse_another_eviction
@@ -144,3 +144,14 @@ MEMORY = "The node was low on resource: memory. Container {} was using 9Gi, requ
 def test_only_a_run_that_has_exhausted_its_node_stays_evicted(pods, problem):
     with pytest.raises(RunError, match=problem) if problem else nullcontext():
         refuse_another_eviction(pods, 1)
+
+
+def test_a_checkpoint_in_the_hidden_cache_of_home_is_named_but_no_installers_files(tmp_path, monkeypatch):
+    monkeypatch.setattr(disk, "WORK", tmp_path)
+    monkeypatch.setattr(disk, "_LARGE", 2**16)
+    for name, size in {"nanochat": 2**17, "pip": 2**17, "matplotlib": 1}.items():
+        (tmp_path / ".cache" / name).mkdir(parents=True)
+        (tmp_path / ".cache" / name / "file").write_bytes(b"1" * size)
+    said = []
+    disk.Home(said.append).name_all_files()
+    assert len(said) == 1 and "folder: ~/.cache/nanochat (" in said[0]
