@@ -269,7 +269,7 @@ def ssh(
 
 @app.command()
 def logs(
-    name: str = typer.Argument("", metavar="ID | ENDPOINT", help="Default: this project's last run."),
+    name: str | None = typer.Argument(None, metavar="ID | ENDPOINT", help="Default: this project's last run."),
     follows: bool = typer.Option(False, "--follow", "-f", help="Follow a run to its end, and return its exit code."),
     as_json: bool = shared.JSON,
 ) -> int:
@@ -282,7 +282,7 @@ def logs(
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     session = client.session
-    name = name or shared.last_run(client, screen)
+    name = shared.given_or_last_run(name, client, screen)
     if name in (endpoint.name for endpoint in list_endpoints(session)):
         if follows:
             raise UsageError("Only the log of a run can be followed", remedy=f"mlops logs {name}")
@@ -306,7 +306,7 @@ def logs(
 
 @app.command()
 def pull(
-    id_: str = typer.Argument("", metavar="ID", help="Default: this project's last run."),
+    id_: str | None = typer.Argument(None, metavar="ID", help="Default: this project's last run."),
     to: Path | None = typer.Option(
         None, "--to", metavar="FOLDER", help="Default: outputs/ID; for a notebook, the project."
     ),
@@ -316,7 +316,7 @@ def pull(
     """Fetch the files that a run or a notebook has written."""
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
-    id_ = id_ or shared.last_run(client, screen)
+    id_ = shared.given_or_last_run(id_, client, screen)
     pulled = client.pull(id_, to, overwrite=overwrite, allow_incomplete=True)
     files = [str(path) for path in pulled.files]
     screen.answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")

@@ -63,10 +63,14 @@ def client(screen: Screen) -> Client:
     return Client(say=screen.say)
 
 
-def last_run(client: Client, screen: Screen) -> str:
-    """Returns the id of this project's last run, and says which that is."""
+def given_or_last_run(given: str | None, client: Client, screen: Screen) -> str:
+    """Returns the given id, or else that of this project's last run. An empty one is a script's unset variable."""
     from mlops_infra.client.last_run import last_run
 
+    if given == "":
+        raise UsageError("The id is empty", remedy="Give one from `mlops ps --all`, or none for the last run.")
+    if given:
+        return given
     id_ = last_run(client.session, Path())
     screen.say(f"the last run of this project is {id_}")
     return id_

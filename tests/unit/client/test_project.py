@@ -244,6 +244,11 @@ def test_requirements_go_before_a_file_of_conda_unless_that_includes_them(read, 
     )
 
 
+def test_a_package_of_with_does_not_make_a_bare_setup_py_go_before_conda(read):
+    needs, _ = read({"setup.py": SETUP, "environment.yml": "dependencies: [ffmpeg]"}, ["jupyterlab"])
+    assert "ffmpeg" in needs.conda and needs.packages == ["jupyterlab"]
+
+
 def test_a_workspace_of_pixi(read):
     manifest = """
         workspace.channels = ["https://prefix.dev/conda-forge"]

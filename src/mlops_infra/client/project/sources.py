@@ -71,7 +71,7 @@ def _first_source(tree: Tree, words: Sequence[str], more: Sequence[str], files: 
         source = _of_folder(tree, folder, more)
         # Who names one of pip's files chooses pip.
         file = None if files else conda_file_in(tree, folder)
-        if file and (source is None or _goes_first(tree, file, source)):
+        if file and (source is None or _goes_first(tree, file, source, more)):
             return _of_conda(tree, file, more)
         if source:
             return source
@@ -85,11 +85,12 @@ def _beside_scripts(tree: Tree, words: Sequence[str]) -> list[PurePosixPath]:
     return [folder for folder in dict.fromkeys(folders) if folder not in upwards(tree.folder)]
 
 
-def _goes_first(tree: Tree, file: PurePosixPath, other: Source) -> bool:
+def _goes_first(tree: Tree, file: PurePosixPath, other: Source, more: Sequence[str]) -> bool:
     """Whether a file of conda describes more of the project than pip's in the same folder."""
     if other.lock:
         return False
-    if file.suffix == ".toml" or not (other.lines or other.needs.packages):
+    names_packages = other.lines or set(other.needs.packages) - set(more)
+    if file.suffix == ".toml" or not names_packages:
         return True
     includes = re.compile(r"(-r|--requirement)\W*(file:)?requirements\.txt|(-e +)?\./?(\[.*\])?")
     try:
