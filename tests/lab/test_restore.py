@@ -22,6 +22,8 @@ import pytest
 from platform_lab import INSTANCE, PlatformLab, wait_for
 from s3_store import ACCESS, SECRET, gateway
 
+from mlops_infra.operations.restore import STATE
+
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400), pytest.mark.long]
 
 MASTERS = ("master-1", "master-2", "master-3")
@@ -233,16 +235,36 @@ STEPS = (
 )  # fmt: skip
 
 
+FILLER = """
+import sys, time
+from mlops_infra.lab import disk
+while True:
+    disk.fill(sys.argv[1])
+    time.sleep(0.02)
+"""
+
+
+@contextmanager
+def disk_stays_full(lab: PlatformLab, host: str) -> Iterator[None]:
+    """Takes all space that becomes free, as a runaway program does: etcd frees its files when it fails."""
+    lab("lab", "fail", "disk-full", host)
+    filler = subprocess.Popen([sys.executable, "-c", FILLER, host], env=lab.environment)
+    try:
+        yield
+        assert filler.poll() is None
+    finally:
+        filler.kill()
+        filler.wait()
+        lab("lab", "heal")
+
+
 def workers_disk_is_full(lab: PlatformLab, kept: Kept) -> None:
     """A worker that cannot record its progress keeps the restore open until the next run."""
-    lab("lab", "fail", "disk-full", "worker-2")
-    try:
+    with disk_stays_full(lab, "worker-2"):
         done = lab.run("--lab", "--json", "backup", "restore", str(kept.bundle), "--yes", timeout=1800)
-        assert "Traceback" not in done.stderr
-        assert done.returncode != 0
-        assert "worker-2" in done.stdout + done.stderr
-    finally:
-        lab("lab", "heal")
+    assert "Traceback" not in done.stderr
+    assert done.returncode != 0
+    assert "worker-2" in done.stdout + done.stderr
 
 
 def test_destroyed_data_comes_back_although_every_step_is_killed_and_disks_fill_up_meanwhile(
@@ -255,14 +277,14 @@ def test_destroyed_data_comes_back_although_every_step_is_killed_and_disks_fill_
             workers_disk_is_full(platform, kept)
         platform.killed("backup", "restore", str(kept.bundle), when=begun(operation), timeout=600)
         # The operation continues on the host, and its disk is full now.
-        platform("lab", "fail", "disk-full", "master-2")
-        # It may free space: the deleted files of etcd go only when etcd has stopped.
-        wait_for(lambda: not platform.on("master-2", OPERATIONS).strip(), 400, 2)
-        platform("lab", "fail", "disk-full", "master-2")
-        refused = platform.run("--lab", "backup", "restore", str(kept.bundle), "--yes")
-        assert refused.returncode == 1
-        assert "too little space" in refused.stderr and "master-2" in refused.stderr
-        platform("lab", "heal")
+        with disk_stays_full(platform, "master-2"):
+            wait_for(lambda: not any(platform.on(master, OPERATIONS).strip() for master in MASTERS), 400, 2)
+            if operation == "restore-finished":
+                # The kill may come too late for this short step. So one master lacks its last line in any case.
+                platform.on("master-3", f"rm -f {STATE}/*/finished")
+            refused = platform.run("--lab", "backup", "restore", str(kept.bundle), "--yes")
+        assert refused.returncode == 1, operation
+        assert "too little space" in refused.stderr and "master-2" in refused.stderr, operation
     answer = restore(platform, str(kept.bundle))
     print_times("destroyed data, from the last kill on", answer)
     assert answer["resumes"]
@@ -310,13 +332,10 @@ def test_a_flipped_byte_a_cut_file_and_a_wrong_key_are_refused_before_anything_i
 
 
 def test_a_full_disk_of_a_master_is_refused_before_anything_is_stopped(platform: PlatformLab, kept: Kept) -> None:
-    platform("lab", "fail", "disk-full", "master-2")
-    try:
+    with disk_stays_full(platform, "master-2"):
         refused = platform.run("--lab", "backup", "restore", str(kept.bundle), "--yes", "--roll-back")
-        assert refused.returncode == 1
-        assert "too little space" in refused.stderr and "master-2" in refused.stderr
-    finally:
-        platform("lab", "heal")
+    assert refused.returncode == 1
+    assert "too little space" in refused.stderr and "master-2" in refused.stderr
     wait_for(lambda: all(platform.nodes().values()), 120)
 
 
