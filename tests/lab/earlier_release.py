@@ -1,13 +1,17 @@
 """The program of an earlier release, taken from git, for a lab that today's code also uses."""
 
+import json
 import subprocess
 import tarfile
 from dataclasses import dataclass
+from functools import reduce
 from io import BytesIO
+from operator import getitem
 from pathlib import Path
 
 import pytest
 from platform_lab import PlatformLab
+from ruamel.yaml import YAML
 
 
 @dataclass(frozen=True)
@@ -20,6 +24,16 @@ class Earlier(PlatformLab):
     def example(self):
         """Its way to train and serve, with an image and manifests."""
         return self.source / "examples/train-and-serve"
+
+    def forget_later_keys(self):
+        """Takes the keys that this release does not know out of the overlay that today's `lab up` has written."""
+        overlay, yaml = self.state / "overlay.yaml", YAML()
+        document = yaml.load(overlay)
+        for problem in json.loads(self.run("--lab", "--json", "validate").stdout).get("error", {}).get("problems", ()):
+            if problem["file"] == str(overlay) and problem["message"].startswith("unknown key"):
+                *sections, key = problem["path"].split(".")
+                del reduce(getitem, sections, document)[key]
+        yaml.dump(document, overlay)
 
     @property
     def environment(self):

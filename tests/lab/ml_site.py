@@ -52,7 +52,9 @@ def ml_platform(directory, program=None, write=with_defaults, **changes):
         lab("mirror", "build", "--with", "seaweedfs", "--with", "ml-backup", timeout=3000)
     try:
         lab("lab", "up", "--install", "--yes", timeout=5000)
-        lab = program(lab) if program else lab
+        if program:
+            lab = program(lab)
+            lab.forget_later_keys()
         up(lab)
         yield lab
     finally:
