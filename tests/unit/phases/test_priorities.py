@@ -41,6 +41,14 @@ def test_only_containers_without_requests_get_some(make):
     ]
 
 
+def test_those_containers_get_the_liveness_probe_of_our_own_pods(make):
+    pod = {"containers": [{"name": "speaker", "livenessProbe": {"timeoutSeconds": 1, "httpGet": {"port": 1}}}]}
+    phase = Phase("a", "A", (Step("a", API, (ApiObjects("a", (daemon_set("a", "a", pod),)),)),))
+    (made,) = with_priorities(phase, make(kubelet={"protect_platform": True})).steps[0].resources[0].manifests
+    probe = made["spec"]["template"]["spec"]["containers"][0]["livenessProbe"]
+    assert (probe["timeoutSeconds"], probe["failureThreshold"], probe["httpGet"]) == (3, 6, {"port": 1})
+
+
 def test_the_class_leaves_with_the_setting(declared):
     running = Facts({probe_of(one): one for one in declared(protect_platform=True)["Traefik"].manifests})
     assert "priorityClassName: system-cluster-critical → (none)" in declared()["Traefik"].diff(running).diff
