@@ -24,7 +24,7 @@ from . import cache
 from .contract import ORDER_FILE, Needs, Order, Result
 from .data import DataSets
 from .disk import Home, watch_disk
-from .environment import CODE, CONTROL, DRIVER, SCRATCH
+from .environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
 from .idle import IdleWatch
 from .installation import Installation, Installed
 from .job import (
@@ -204,7 +204,7 @@ class Agent:
             lines.append('export SHELL="$(command -v bash || command -v sh)"')
         if self.installed:
             values |= self.installed.variables
-            lines.append(f'export PATH="{self.installed.prefix}/bin:$PATH"')
+            lines.append(f'export PATH="{ENVIRONMENT}/bin:$PATH"')
         own = {name: value for name, value in values.items() if name not in self.recipe.env}
         return "\n".join([*lines, *(f"export {name}={shlex.quote(str(value))}" for name, value in own.items())])
 

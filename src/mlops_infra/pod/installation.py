@@ -23,14 +23,13 @@ from .waiting import Waiting
 class Installed:
     """An environment that is ready. `original` is the cached one of which it is a clone."""
 
-    prefix: Path
     variables: dict[str, str]
     """What activates it, besides PATH."""
     original: Path | None = None
 
     def keep_compiled(self) -> None:
         if self.original:
-            cloning.keep_compiled(self.prefix, self.original)
+            cloning.keep_compiled(ENVIRONMENT, self.original)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -50,8 +49,8 @@ class Installation:
 
     def install(self) -> Installed:
         """Raises RunError."""
-        needs, prefix, has_gpus = self.needs, ENVIRONMENT, bool(self.order.recipe.gpus)
-        shutil.rmtree(prefix, ignore_errors=True)
+        needs, has_gpus = self.needs, bool(self.order.recipe.gpus)
+        shutil.rmtree(ENVIRONMENT, ignore_errors=True)
         of_conda, base = "", None
         if needs.conda:
             of_conda = self._locked(CONDA_LOCK, self._resolve_conda)
@@ -62,16 +61,16 @@ class Installation:
         original = None
         if self.order.rollout:
             if not base:
-                environment.create(prefix, ["--link-mode=copy"])
-            self._install(locked, prefix, "--link-mode=copy")
+                environment.create(ENVIRONMENT, ["--link-mode=copy"])
+            self._install(locked, ENVIRONMENT, "--link-mode=copy")
         else:
             original = self._cached(locked, of_conda, base)
-            cloning.clone(original, prefix)
+            cloning.clone(original, ENVIRONMENT)
         if has_gpus:
-            cuda.check_torch(environment.library_of(prefix), of_conda + locked, self.say)
-        self._install_project(locked, prefix)
-        self._make_reachable(prefix)
-        return Installed(prefix, self._variables(prefix), original)
+            cuda.check_torch(environment.library_of(ENVIRONMENT), of_conda + locked, self.say)
+        self._install_project(locked)
+        self._make_reachable()
+        return Installed(self._variables(), original)
 
     def _locked(self, name: str, resolve: Callable[[], str]) -> str:
         """Returns the versions of the run's first pod, which records them."""
@@ -123,44 +122,46 @@ class Installation:
             self.say(f"installing the packages ({count}) on {os.environ['NODE']}")
         environment.install(locked, prefix, CODE / self.needs.folder, options)
 
-    def _install_project(self, locked: str, prefix: Path) -> None:
+    def _install_project(self, locked: str) -> None:
         """Installs the packages of the working tree. Those that the project's files do not ask for may fail."""
         needs, folder = self.needs, CODE / self.needs.folder
         asked_for = environment.local_part(locked)
         for line in needs.local:
             asked_for.remove(line)
-        clones = environment.check_out(locked, needs.editable, prefix)
-        environment.install_local([*asked_for, *(f"-e {clone}" for clone in clones)], prefix, folder)
+        clones = environment.check_out(locked, needs.editable, ENVIRONMENT)
+        environment.install_local([*asked_for, *(f"-e {clone}" for clone in clones)], ENVIRONMENT, folder)
         # `setup.py develop` put all of such a clone on the path, and old projects import what its setup.py leaves out.
         paths = [*(CODE / path for path in needs.paths), *clones]
         try:
-            environment.install_local([line for line in needs.local if line not in asked_for], prefix, folder)
+            environment.install_local([line for line in needs.local if line not in asked_for], ENVIRONMENT, folder)
         except RunError as error:
             self.say(f"the project's own package cannot be built, so it is imported from its folder: {_gist(error)}")
             paths += [folder, folder / "src"]
         if paths:
-            (environment.library_of(prefix) / "mlops.pth").write_text("".join(f"{path}\n" for path in paths), "utf-8")
+            (environment.library_of(ENVIRONMENT) / "mlops.pth").write_text(
+                "".join(f"{path}\n" for path in paths), "utf-8"
+            )
 
-    def _make_reachable(self, prefix: Path) -> None:
+    def _make_reachable(self) -> None:
         """Lets scripts find the environment where they expect it, and login shells, in which Debian resets PATH."""
         for name in self.needs.links:
             with suppress(OSError):  # The project may have something of its own there.
-                (CODE / name).symlink_to(prefix)
-        activation = f'export PATH={shlex.quote(f"{prefix}/bin")}:"$PATH"\n'
+                (CODE / name).symlink_to(ENVIRONMENT)
+        activation = f'export PATH={shlex.quote(f"{ENVIRONMENT}/bin")}:"$PATH"\n'
         (WORK / ".profile").write_text(activation, "utf-8")
-        if not (prefix / "bin/activate").exists():  # conda's environments have none.
-            (prefix / "bin/activate").write_text(f"{activation}deactivate() {{ :; }}\n", "utf-8")
+        if not (ENVIRONMENT / "bin/activate").exists():  # conda's environments have none.
+            (ENVIRONMENT / "bin/activate").write_text(f"{activation}deactivate() {{ :; }}\n", "utf-8")
 
-    def _variables(self, prefix: Path) -> dict[str, str]:
+    def _variables(self) -> dict[str, str]:
         # A hard link to uv's cache would let this run change what others install.
         variables = {"UV_LINK_MODE": "copy"}
         if self.needs.conda:
-            variables |= conda.activation(prefix)
+            variables |= conda.activation(ENVIRONMENT)
         if self.needs.creates_venv:
             return variables
-        variables |= {"UV_PROJECT_ENVIRONMENT": str(prefix), "UV_PYTHON": f"{prefix}/bin/python"}
+        variables |= {"UV_PROJECT_ENVIRONMENT": str(ENVIRONMENT), "UV_PYTHON": f"{ENVIRONMENT}/bin/python"}
         if not self.needs.conda:
-            variables["VIRTUAL_ENV"] = str(prefix)
+            variables["VIRTUAL_ENV"] = str(ENVIRONMENT)
         # Either keeps `uv run` from locking again for the site's index, which may lack the packages of other platforms.
         # The first does that for `uv sync` too, but lets uv download, which a replica must not depend on.
         is_frozen = self.needs.source == "uv.lock" and self.order.recipe.kind == "run"
