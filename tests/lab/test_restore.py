@@ -124,24 +124,12 @@ def kept(platform: PlatformLab, tmp_path_factory: pytest.TempPathFactory) -> Kep
     )  # fmt: skip
 
 
-def findings(lab: PlatformLab) -> list[str]:
-    found = json.loads(lab.run("--lab", "--json", "doctor").stdout)["findings"]
-    return [f"{one['check']} {one['host']}: {one['brief']}" for one in found]
-
-
-def restore(lab: PlatformLab, *words: str) -> dict[str, Any]:
-    """Its doctor may still find what the fault has left, such as a kubelet's disk pressure. That has to pass."""
+def restore(lab: PlatformLab, *words: str, exit_codes: tuple[int, ...] = (0,)) -> dict[str, Any]:
     done = lab.run("--lab", "--json", "backup", "restore", *words, "--yes", timeout=1800)
-    assert done.returncode in (0, 2), f"{done.returncode}\n{done.stdout[-6000:]}\n{done.stderr[-6000:]}"
+    assert done.returncode in exit_codes, f"{done.returncode}\n{done.stdout[-6000:]}\n{done.stderr[-6000:]}"
     answer: dict[str, Any] = json.loads(done.stdout)
     assert answer["smoke"]["ok"], json.dumps([c for c in answer["smoke"]["checks"] if c["result"] != "ok"])
-    left, end = answer["doctor"]["findings"], time.monotonic() + 420
-    assert done.returncode == (2 if left else 0)
-    sys.stdout.write(f"\nfound at first: {left}\n")
-    while left and time.monotonic() < end:
-        time.sleep(10)
-        left = findings(lab)
-    assert left == []
+    assert done.returncode == (2 if answer["doctor"]["findings"] else 0)
     return answer
 
 
@@ -205,7 +193,6 @@ def test_a_living_cluster_goes_back_and_says_by_name_what_it_loses(platform: Pla
     assert refused.returncode == 1 and "none is lost" in refused.stderr
     answer = restore(platform, str(kept.bundle), "--roll-back")
     print_times("roll back", answer)
-    assert answer["exit_code"] == 0
     lost = answer["lost"]
     assert lost["known"]
     assert "namespaces/later" in lost["created"]
@@ -302,7 +289,10 @@ def test_destroyed_data_comes_back_although_every_step_is_killed_and_disks_fill_
     for host in ("master-2", "worker-2"):
         # Timers fail on a full disk, and the kubelet would report its pressure for five more minutes.
         platform.on(host, "systemctl reset-failed; systemctl restart kubelet")
-    answer = restore(platform, str(kept.bundle))
+    # Its doctor may still find what the full disks have left. That has to pass by itself.
+    answer = restore(platform, str(kept.bundle), exit_codes=(0, 2))
+    sys.stdout.write(f"\nfound at first: {answer['doctor']['findings']}\n")
+    wait_for(lambda: platform.run("--lab", "doctor").returncode == 0, 420, 10)
     print_times("destroyed data, from the last kill on", answer)
     assert answer["resumes"]
     same(platform, kept)

@@ -1,5 +1,6 @@
 """A run's own environment, which shares only large libraries with the cached one."""
 
+import stat
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,7 @@ def pair(write, tmp_path):
     files |= dict.fromkeys((f"{PACKAGE}/large.so", "bin/python3.13"), "\x7fELF" + "1" * 2**20)
     write(files | {"bin/alias": original / "bin/tool.py", f"{PACKAGE}/weights": "1" * 2**20}, "cached")
     (original / "bin/tool.py").chmod(0o755)
+    (original / PACKAGE / "settings.yaml").chmod(0o444)
     clone(original, own)
     return original, own
 
@@ -29,6 +31,7 @@ def test_it_is_a_copy_but_for_links_to_large_libraries(pair):
     for path in files:
         assert (own / path).read_bytes() == (original / path).read_bytes()
         assert (own / path).stat().st_mtime_ns == (original / path).stat().st_mtime_ns
+        assert (own / path).stat().st_mode & stat.S_IWUSR
 
 
 def test_scripts_and_links_lead_to_the_clone(pair):
