@@ -60,7 +60,9 @@ spec: {selector: {matchLabels: {app: metallb, component: controller}}, template:
 kind: DaemonSet
 apiVersion: apps/v1
 metadata: {name: speaker, namespace: metallb-system}
-spec: {selector: {matchLabels: {app: metallb, component: speaker}}, template: {spec: {containers: []}}}
+spec:
+  selector: {matchLabels: {app: metallb, component: speaker}}
+  template: {spec: {containers: [{name: speaker, livenessProbe: {httpGet: {port: monitoring}, timeoutSeconds: 1}}]}}
 ---
 kind: ValidatingWebhookConfiguration
 apiVersion: admissionregistration.k8s.io/v1

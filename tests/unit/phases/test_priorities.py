@@ -41,12 +41,13 @@ def test_only_containers_without_requests_get_some(make):
     ]
 
 
-def test_those_containers_get_the_liveness_probe_of_our_own_pods(make):
-    pod = {"containers": [{"name": "speaker", "livenessProbe": {"timeoutSeconds": 1, "httpGet": {"port": 1}}}]}
-    phase = Phase("a", "A", (Step("a", API, (ApiObjects("a", (daemon_set("a", "a", pod),)),)),))
-    (made,) = with_priorities(phase, make(kubelet={"protect_platform": True})).steps[0].resources[0].manifests
-    probe = made["spec"]["template"]["spec"]["containers"][0]["livenessProbe"]
-    assert (probe["timeoutSeconds"], probe["failureThreshold"], probe["httpGet"]) == (3, 6, {"port": 1})
+@pytest.mark.parametrize(("is_protected", "timeout"), [(False, 1), (True, 3)])
+def test_metallb_gets_a_patient_liveness_probe_with_the_setting(declared, is_protected, timeout):
+    (speaker,) = (
+        one for one in declared(protect_platform=is_protected)["MetalLB"].manifests if one["kind"] == "DaemonSet"
+    )
+    probe = speaker["spec"]["template"]["spec"]["containers"][0]["livenessProbe"]
+    assert (probe["timeoutSeconds"], probe["httpGet"]) == (timeout, {"port": "monitoring"})
 
 
 def test_the_class_leaves_with_the_setting(declared):

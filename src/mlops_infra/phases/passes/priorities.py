@@ -23,8 +23,6 @@ _MARK = "mlops-infra/protected"
 """An annotation that tells our class from one that somebody else has set."""
 _REQUESTS = {"cpu": "50m", "memory": "48Mi"}
 """For MetalLB's containers, which have none: on a busy node they get no CPU, and fail their liveness probes."""
-_LIVENESS = {"periodSeconds": 15, "timeoutSeconds": 3, "failureThreshold": 6}
-"""For those too, as our own have it. With MetalLB's 1 s, a node that is short of memory restarts its speaker."""
 
 
 def with_priorities(phase: Phase, cluster: Cluster) -> Phase:
@@ -55,7 +53,6 @@ def _protected(manifest: Manifest) -> Manifest:
     for container in pod["containers"]:
         if not container.get("resources"):
             container["resources"] = {"requests": dict(_REQUESTS)}
-            container.get("livenessProbe", {}).update(_LIVENESS)
     return workload
 
 
