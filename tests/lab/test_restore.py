@@ -124,12 +124,19 @@ def kept(platform: PlatformLab, tmp_path_factory: pytest.TempPathFactory) -> Kep
     )  # fmt: skip
 
 
-def restore(lab: PlatformLab, *words: str, exit_codes: tuple[int, ...] = (0,)) -> dict[str, Any]:
+def restore(lab: PlatformLab, *words: str) -> dict[str, Any]:
+    """Its doctor may find pods that are still starting. Then the platform has to become healthy by itself."""
     done = lab.run("--lab", "--json", "backup", "restore", *words, "--yes", timeout=1800)
-    assert done.returncode in exit_codes, f"{done.returncode}\n{done.stdout[-6000:]}\n{done.stderr[-6000:]}"
+    assert done.returncode in (0, 2), f"{done.returncode}\n{done.stdout[-6000:]}\n{done.stderr[-6000:]}"
     answer: dict[str, Any] = json.loads(done.stdout)
     assert answer["smoke"]["ok"], json.dumps([c for c in answer["smoke"]["checks"] if c["result"] != "ok"])
-    assert done.returncode == (2 if answer["doctor"]["findings"] else 0)
+    findings, ends = answer["doctor"]["findings"], time.monotonic() + 420
+    assert done.returncode == (2 if findings else 0)
+    while findings:
+        sys.stdout.write(f"\nthe doctor finds: {findings}\n")
+        assert time.monotonic() < ends, findings
+        time.sleep(10)
+        findings = json.loads(lab.run("--lab", "--json", "doctor").stdout)["findings"]
     return answer
 
 
@@ -193,6 +200,7 @@ def test_a_living_cluster_goes_back_and_says_by_name_what_it_loses(platform: Pla
     assert refused.returncode == 1 and "none is lost" in refused.stderr
     answer = restore(platform, str(kept.bundle), "--roll-back")
     print_times("roll back", answer)
+    assert answer["exit_code"] == 0, answer["doctor"]["findings"]
     lost = answer["lost"]
     assert lost["known"]
     assert "namespaces/later" in lost["created"]
@@ -289,10 +297,7 @@ def test_destroyed_data_comes_back_although_every_step_is_killed_and_disks_fill_
     for host in ("master-2", "worker-2"):
         # Timers fail on a full disk, and the kubelet would report its pressure for five more minutes.
         platform.on(host, "systemctl reset-failed; systemctl restart kubelet")
-    # Its doctor may still find what the full disks have left. That has to pass by itself.
-    answer = restore(platform, str(kept.bundle), exit_codes=(0, 2))
-    sys.stdout.write(f"\nfound at first: {answer['doctor']['findings']}\n")
-    wait_for(lambda: platform.run("--lab", "doctor").returncode == 0, 420, 10)
+    answer = restore(platform, str(kept.bundle))
     print_times("destroyed data, from the last kill on", answer)
     assert answer["resumes"]
     same(platform, kept)
