@@ -427,6 +427,10 @@ def copies(lab: PlatformLab) -> list[str]:
     return lab.on("worker-3", "ls /srv/vault 2>/dev/null || :").split()
 
 
+def bundles_on(lab: PlatformLab, master: str) -> set[str]:
+    return set(lab.on(master, "ls /var/lib/mlops-infra/backups 2>/dev/null || :").split())
+
+
 def test_the_masters_back_up_by_themselves_and_another_takes_over(
     platform: PlatformLab, kept: Kept, tmp_path: Path
 ) -> None:
@@ -453,9 +457,9 @@ def scheduled(platform: PlatformLab, cloud: Path) -> None:
     try:
         assert platform.json("backup", "schedule", "--yes")["exit_code"] == 0
         wait_for(lambda: len(found := copies(platform)) == 2 and unmarked in found, 240)
-        holder = next(m for m in MASTERS if platform.on(m, "ls /var/lib/mlops-infra/backups 2>/dev/null || :").strip())
-        metric = platform.on(holder, "cat /var/lib/prometheus/node-exporter/backup-last_success_timestamp_seconds.prom")
-        assert "\nmlops_infra_backup_last_success_timestamp_seconds 1" in metric
+        holder = next(m for m in MASTERS if bundles_on(platform, m))
+        metric = "cat /var/lib/prometheus/node-exporter/backup-last_success_timestamp_seconds.prom || :"
+        wait_for(lambda: "\nmlops_infra_backup_last_success_timestamp_seconds 1" in platform.on(holder, metric), 60)
         for where in ("vault", "cloud"):
             fetched = Path(platform.json("backup", "fetch", where)["bundle"])
             assert platform.json("backup", "verify", fetched.name)["ok"]
@@ -470,12 +474,20 @@ def scheduled(platform: PlatformLab, cloud: Path) -> None:
         assert platform.json("backup", "schedule", "--yes")["exit_code"] == 0
         assert [platform.on(m, "stat -c %Y /etc/mlops-infra/backup/site.tar") for m in MASTERS] == written
         assert set(copies(platform)) - {unmarked} <= {p.name for p in (cloud / "site").iterdir()}
+        # A master that is cut off during its turn keeps it for a quarter of an hour.
+        wait_for(lambda: platform.on(holder, "systemctl is-active mlops-infra-backup || :") == "inactive\n", 120)
         platform("lab", "fail", "cable", holder)
-        began = time.monotonic()
-        wait_for(lambda: len(copies(platform)) > 2, 600, 3)
+        began, others = time.monotonic(), [m for m in MASTERS if m != holder]
+        before_the_cut = set(copies(platform))
+
+        def has_taken_over() -> bool:
+            later = set(copies(platform)) - before_the_cut
+            return any(later & bundles_on(platform, master) for master in others)
+
+        wait_for(has_taken_over, 600, 3)
         sys.stdout.write(f"\ntaken over after {time.monotonic() - began:.0f} s\n")
-        others = [m for m in MASTERS if m != holder]
-        assert any(platform.on(m, "ls /var/lib/mlops-infra/backups 2>/dev/null || :").strip() for m in others)
+        # The holder cannot be asked while it is cut off. Its next start needs up to 25 s, and two queries time out.
+        time.sleep(max(began + 60 - time.monotonic(), 0))
         said = "journalctl -q -o cat --no-pager -u mlops-infra-backup | grep -c 'no majority' || :"
         platform("lab", "heal")
         assert int(platform.on(holder, said)) > 0, "cut off, it kept what it had"
