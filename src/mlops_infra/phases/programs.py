@@ -34,6 +34,7 @@ from mlops_infra.phases.lb.phase import client_address_phase, lb_phase
 from mlops_infra.phases.lifecycle import restore as restoring
 from mlops_infra.phases.nodes import nodes_phase
 from mlops_infra.phases.passes.image_digests import with_digests
+from mlops_infra.phases.passes.liveness import with_patient_liveness
 from mlops_infra.phases.passes.prepull import with_prepull
 from mlops_infra.phases.passes.priorities import with_priorities
 from mlops_infra.phases.passes.stale_files import with_removals
@@ -78,7 +79,7 @@ def install_phases(cluster: Cluster, context: PhaseContext) -> tuple[Phase, ...]
     A phase that waits for an add-on follows all others.
     """
     phases = (with_digests(phase(cluster, context), context.image_digests) for phase in INSTALL)
-    phases = (with_priorities(phase, cluster) for phase in phases)
+    phases = (with_patient_liveness(with_priorities(phase, cluster), cluster) for phase in phases)
     return with_user_addons(cluster, context, with_removals(waits_last(with_prepull(cluster, phases))))
 
 

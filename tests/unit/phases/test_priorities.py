@@ -3,6 +3,7 @@
 import pytest
 
 from mlops_infra.core import API, Facts, Phase, Step
+from mlops_infra.phases.passes.liveness import with_patient_liveness
 from mlops_infra.phases.passes.priorities import with_priorities
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.resources import ApiObjects
@@ -42,12 +43,26 @@ def test_only_containers_without_requests_get_some(make):
 
 
 @pytest.mark.parametrize(("is_protected", "timeout"), [(False, 1), (True, 3)])
-def test_metallb_gets_a_patient_liveness_probe_with_the_setting(declared, is_protected, timeout):
-    (speaker,) = (
-        one for one in declared(protect_platform=is_protected)["MetalLB"].manifests if one["kind"] == "DaemonSet"
-    )
+def test_upstreams_liveness_probes_are_patient_only_with_the_setting(declared, is_protected, timeout):
+    manifests = declared(protect_platform=is_protected)["MetalLB"].manifests
+    (speaker,) = (manifest for manifest in manifests if manifest["kind"] == "DaemonSet")
     probe = speaker["spec"]["template"]["spec"]["containers"][0]["livenessProbe"]
     assert (probe["timeoutSeconds"], probe["httpGet"]) == (timeout, {"port": "monitoring"})
+
+
+@pytest.mark.parametrize(
+    ("probe", "changes"),
+    [
+        pytest.param({"periodSeconds": 30}, {"timeoutSeconds": 3, "failureThreshold": 4}, id="Flannel's"),
+        pytest.param({"timeoutSeconds": 5}, {"failureThreshold": 9}, id="CloudNativePG's"),
+        pytest.param({"periodSeconds": 15, "timeoutSeconds": 3, "failureThreshold": 6}, {}, id="ours"),
+    ],
+)
+def test_a_pod_with_a_class_of_its_own_outlasts_a_stall_too(make, probe, changes):
+    pod = {"priorityClassName": "system-node-critical", "containers": [{"name": "a", "livenessProbe": probe}]}
+    phase = Phase("a", "A", (Step("a", API, (ApiObjects("a", (daemon_set("a", "a", pod),)),)),))
+    (made,) = with_patient_liveness(phase, make(kubelet={"protect_platform": True})).steps[0].resources[0].manifests
+    assert made["spec"]["template"]["spec"]["containers"][0]["livenessProbe"] == probe | changes
 
 
 def test_the_class_leaves_with_the_setting(declared):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 from mlops_infra.core import Resource
@@ -55,8 +55,6 @@ _SYNC = (
 """A new controller writes its certificate to a Secret, and is ready when the kubelet has mounted it. That takes up to
 90 s, and MetalLB's own liveness probe ends the controller after 40. When a pod changes, the kubelet updates its volumes
 at once (https://kubernetes.io/docs/tasks/configure-pod-container/configure-pod-configmap/)."""
-_PATIENT_LIVENESS = {"periodSeconds": 15, "timeoutSeconds": 3, "failureThreshold": 6}
-"""For `kubelet.protect_platform`. With MetalLB's own 1 s, a node that is short of memory restarts its speaker."""
 
 
 def metallb_resources(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
@@ -64,8 +62,6 @@ def metallb_resources(cluster: Cluster, context: PhaseContext) -> tuple[Resource
         # Pools first: MetalLB's other objects include their custom resource definitions.
         return _pool_objects(()), *addon_resources("MetalLB", (), inventory=NAME)
     wanted = (*patched(context.manifest(NAME)), *_reviewers(cluster))
-    if cluster.kubelet.protect_platform:
-        _make_liveness_patient(wanted)
     objects, *ready = addon_resources("MetalLB", wanted, inventory=NAME, meanwhile=_SYNC)
     return objects, _pool_objects(pools(cluster)), *ready
 
@@ -94,13 +90,6 @@ def patched(manifest: bytes) -> tuple[dict[str, Any], ...]:
     for document in documents:
         document["metadata"].pop("creationTimestamp", None)
     return tuple(documents)
-
-
-def _make_liveness_patient(documents: Sequence[dict[str, Any]]) -> None:
-    for kind, name in (("Deployment", "controller"), ("DaemonSet", "speaker")):
-        for container in find_object(documents, kind, name, what="MetalLB")["spec"]["template"]["spec"]["containers"]:
-            if "livenessProbe" in container:
-                container["livenessProbe"] |= _PATIENT_LIVENESS
 
 
 def _reviewers(cluster: Cluster) -> Iterator[dict[str, Any]]:
