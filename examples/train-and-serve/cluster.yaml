@@ -7,6 +7,7 @@ versions:
   flannel: "0.28.11"
   metallb: "0.16.2"
   grafana: "12.4.15"
+  traefik: "3.7.20"
   local_path: "0.0.37"
   metrics_server: "0.9.0"
   kube_state_metrics: "2.20.0"

@@ -1,4 +1,4 @@
-"""The versions that the lab takes from Debian or conda-forge instead of compiling the wanted ones."""
+"""The versions that the lab takes instead of the wanted ones, which it cannot compile or which take too long."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from mlops_infra.model.releases.upgrade_path import is_older
 __all__ = ["CONDA_GARAGE", "buildable", "from_debian", "prebuilt"]
 
 CONDA_GARAGE = "2.2.0"
+_TRAEFIK = "3.7.13"
+"""The last patch release of its minor that is available as a Go module."""
 
 
 def from_debian(versions: Any) -> dict[str, str]:
@@ -32,9 +34,15 @@ def from_debian(versions: Any) -> dict[str, str]:
 def prebuilt(versions: Any) -> dict[str, str]:
     """The versions that replace those which would have to be compiled: Debian's, and conda-forge's Garage.
 
-    With the variable MLOPS_INFRA_COMPILE_GARAGE, Garage is compiled from crates.io.
+    With the variable MLOPS_INFRA_COMPILE_GARAGE, Garage is compiled from crates.io. Traefik's last patch releases
+    are replaced by an earlier one.
     """
-    return from_debian(versions) | ({} if os.environ.get("MLOPS_INFRA_COMPILE_GARAGE") else {"garage": CONDA_GARAGE})
+    found = from_debian(versions)
+    if not os.environ.get("MLOPS_INFRA_COMPILE_GARAGE"):
+        found["garage"] = CONDA_GARAGE
+    if minor_of(versions.traefik) == minor_of(_TRAEFIK) and is_older(_TRAEFIK, versions.traefik):
+        found["traefik"] = _TRAEFIK
+    return found
 
 
 def buildable(plan: MirrorPlan) -> MirrorPlan:

@@ -63,6 +63,8 @@ def make_overlay(
     older = {name: has for name, has in prebuilt(cluster.versions).items() if has != getattr(cluster.versions, name)}
     if not cluster.ml.has_object_store:
         older.pop("garage", None)
+    if cluster.ingress.controller != "traefik":
+        older.pop("traefik", None)
     of_addons = (image.partition("/")[0] for addon in addons(cluster) for image in addon.images(cluster))
     is_containerd_1 = cluster.versions.containerd.startswith("1.")
     overlay: dict[str, Any] = {

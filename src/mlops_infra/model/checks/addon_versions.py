@@ -20,6 +20,7 @@ def enabled_addons(cluster: Cluster) -> dict[str, str]:
         "local_path": cluster.storage.is_ours,
         "metrics_server": cluster.metrics.enabled,
         "fluentd": cluster.logging.is_elk,
+        "traefik": cluster.ingress.controller == "traefik",
         **dict.fromkeys(addon_files()["monitoring"]["versions"], cluster.monitoring.enabled),
     }
     return {
