@@ -32,6 +32,12 @@ kubelet:
   config:
     systemReserved: {cpu: 100m, memory: 256Mi}
     kubeReserved: {cpu: 100m, memory: 512Mi}
+    evictionHard:
+      memory.available: 500Mi
+      nodefs.available: 10%
+      nodefs.inodesFree: 5%
+      imagefs.available: 15%
+      imagefs.inodesFree: 5%
     imageGCHighThresholdPercent: 70
     imageGCLowThresholdPercent: 60
 containerd: {max_open_files: 1048576}

@@ -46,6 +46,13 @@ kubelet:
     # Pods cannot take this from the operating system, the kubelet and containerd.
     systemReserved: {cpu: 100m, memory: 256Mi}
     kubeReserved: {cpu: 100m, memory: 512Mi}
+    # With the default of 100Mi, a node that runs out of memory can stall without evicting a pod. The rest are defaults.
+    evictionHard:
+      memory.available: 500Mi
+      nodefs.available: 10%
+      nodefs.inodesFree: 5%
+      imagefs.available: 15%
+      imagefs.inodesFree: 5%
     # Unused images are removed early enough to leave space for volumes and the object store.
     imageGCHighThresholdPercent: 70
     imageGCLowThresholdPercent: 60
