@@ -490,6 +490,8 @@ def test_an_inventory_becomes_a_valid_cluster(
     always |= {"network:", "  backend: vxlan-direct", "containerd:", "  max_open_files: 1048576"}
     always |= {"kubelet:", "  config:", "    imageGCHighThresholdPercent: 70", "    imageGCLowThresholdPercent: 60"}
     always |= {"    systemReserved: {cpu: 100m, memory: 256Mi}", "    kubeReserved: {cpu: 100m, memory: 512Mi}"}
+    always |= {"    evictionHard:", "      memory.available: 500Mi", "      nodefs.available: 10%"}
+    always |= {"      nodefs.inodesFree: 5%", "      imagefs.available: 15%", "      imagefs.inodesFree: 5%"}
     always |= {'  flannel: "0.28.11"', '  metallb: "0.16.2"', "  protect_platform: true"}
     always |= {f'  {name}: "{version}"' for name, version in supported_addons(releases().newest_platform).items()}
     written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line not in always]

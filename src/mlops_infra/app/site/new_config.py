@@ -46,7 +46,7 @@ kubelet:
     # Pods cannot take this from the operating system, the kubelet and containerd.
     systemReserved: {cpu: 100m, memory: 256Mi}
     kubeReserved: {cpu: 100m, memory: 512Mi}
-    # With the default of 100Mi, a node that runs out of memory can stall without evicting a pod. The rest are defaults.
+    # With the default of 100Mi, a node without memory can stall instead of evicting a pod. The rest are defaults.
     evictionHard:
       memory.available: 500Mi
       nodefs.available: 10%
