@@ -26,7 +26,7 @@ INSTALL := $(BIN)/pip install --quiet --disable-pip-version-check --no-compile -
 # nft, keepalived, PostgreSQL, promtool and amtool, shellcheck, zstd, and the PAM library for sudo-rs. With cargo 1.85 (on Debian 12:
 # apt-get install cargo-web) they also run the sudo of Ubuntu 26.04, and with cargo 1.88 test-full runs its coreutils.
 PACKAGES := python3-venv openssh-client openssh-server sudo libpam0g-dev dash busybox haproxy keepalived gpg gpg-agent iproute2 nftables age postgresql prometheus prometheus-alertmanager restic shellcheck zstd
-ML_PACKAGES := buildah chromium postgresql rsync
+ML_PACKAGES := buildah chromium postgresql rsync wrk
 LINTED := src tests bench templates $(filter-out examples/ml-service,$(wildcard examples/*))
 # On all cores. Tests of one file share what they have set up.
 PARALLEL := pytest --numprocesses auto --dist loadfile

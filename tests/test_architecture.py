@@ -83,7 +83,8 @@ def test_text_reaches_the_terminal_only_through_ui_console(module: Path) -> None
     name = str(module.relative_to(SOURCE))
     if name == "ui/console.py":
         return
-    if name.startswith("addons/") and "/programs/" in name:  # Their output is the log of their pod.
+    # Their output is the log of their pod.
+    if (name.startswith("addons/") and "/programs/" in name) or name == "pod/text.py":
         return
     shows = name.startswith(("ui/", "cli/"))
     calls = {

@@ -37,6 +37,7 @@ class Official:
     cmd: tuple[str, ...] = ()
     workdir: str = ""
     volumes: tuple[str, ...] = ()
+    stop_signal: str = ""
     programs: tuple[str, ...] = ()
     only: bool = False
     may_bind: tuple[str, ...] = ()
@@ -89,6 +90,7 @@ def like_official(image: Image, shells: Path, store: Cache) -> Image:
         cmd=facts.cmd,
         workdir=facts.workdir,
         volumes=facts.volumes,
+        stop_signal=facts.stop_signal,
     )
 
 

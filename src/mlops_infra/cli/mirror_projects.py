@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from mlops_infra.client import notebook, releases
+from mlops_infra.client import notebook
 from mlops_infra.client.code import Code
 from mlops_infra.client.defaults import with_defaults
 from mlops_infra.client.objects import with_python_of
@@ -19,6 +19,7 @@ from mlops_infra.client.project.plan import CONDA, plan_environment, with_python
 from mlops_infra.client.project.python import DEFAULT
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.run_options import Options
+from mlops_infra.client.served_model import SERVER_PACKAGES
 from mlops_infra.client.tree import read_tree
 from mlops_infra.mirror import MirrorError
 from mlops_infra.mirror.conda_channels import add_conda_packages
@@ -115,7 +116,7 @@ class Additions:
             wheels.add_build_tools(code / needs.folder, "editable")
         # A model that mlflow-skinny has logged asks for all of mlflow.
         whole = [("serve", (f"mlflow=={version}",)) for version in re.findall(r"mlflow-skinny==(\S+)", locked)]
-        for command, more in (("serve", releases.SERVER_PACKAGES), *whole, ("notebook", notebook.PACKAGES)):
+        for command, more in (("serve", SERVER_PACKAGES), *whole, ("notebook", notebook.PACKAGES)):
             # Other versions than those of the run are the second choice.
             for pins in (shared_part(locked).splitlines(), []):
                 with suppress(RunError):

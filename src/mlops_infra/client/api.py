@@ -10,21 +10,23 @@ from queue import SimpleQueue
 
 from mlops_infra.client import endpoints, runs
 from mlops_infra.client.defaults import with_defaults
+from mlops_infra.client.endpoint_keys import Caller, Keys
 from mlops_infra.client.endpoints import Endpoint
 from mlops_infra.client.failures import explaining
 from mlops_infra.client.follow import Follower
 from mlops_infra.client.log_decoder import LogDecoder
 from mlops_infra.client.login import current
 from mlops_infra.client.pull import Pulled, pull
-from mlops_infra.client.releases import NewVersion
+from mlops_infra.client.releases import NewVersion, check_version
 from mlops_infra.client.run_options import EndpointOptions, Options, check_type, check_words
 from mlops_infra.client.runs import Run
 from mlops_infra.client.saved import after_stop, final_state
 from mlops_infra.client.session import Session
 from mlops_infra.client.submit import Submission, check_request
 from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.pod.keys import DEFAULT_CALLER
 
-__all__ = ["Client", "Endpoint", "EndpointOptions", "InfraError", "Options", "Pulled", "Run"]
+__all__ = ["Caller", "Client", "Endpoint", "EndpointOptions", "InfraError", "Options", "Pulled", "Run"]
 
 _DEFAULTS, _ENDPOINT_DEFAULTS = Options(), EndpointOptions()
 
@@ -157,19 +159,39 @@ class Client:
         return endpoints.endpoint_named(self.session, name)
 
     @explaining()
-    def key(self, name: str) -> str:
-        """Returns the key that the callers of an endpoint need."""
-        return endpoints.key_of(self.session, name)
+    def key(self, name: str, caller: str = DEFAULT_CALLER) -> str:
+        """Returns the key of one of an endpoint's callers."""
+        return self._keys(name).of(caller)
 
     @explaining()
-    def rollback(self, name: str) -> Endpoint:
-        """Serves the previous version of an endpoint again, and waits until all replicas do."""
-        return endpoints.roll_back(self.session, name, self._say)
+    def callers(self, name: str) -> list[Caller]:
+        """Returns who has a key for an endpoint."""
+        return self._keys(name).callers()
 
     @explaining()
-    def remove(self, name: str) -> None:
-        """Removes an endpoint with its key and its versions."""
-        endpoints.remove(self.session, name)
+    def add_key(self, name: str, caller: str) -> str:
+        """Gives a new caller a key, and returns it when it works."""
+        return self._keys(name).add(caller)
+
+    @explaining()
+    def replace_key(self, name: str, caller: str) -> str:
+        """Gives a caller a new key, and returns it when it works. The old one works until it is withdrawn."""
+        return self._keys(name).replace(caller)
+
+    @explaining()
+    def withdraw_key(self, name: str, caller: str, *, only_old: bool = False) -> None:
+        """Withdraws a caller's keys, or only the one that was replaced."""
+        self._keys(name).withdraw(caller, only_old=only_old)
+
+    @explaining()
+    def rollback(self, name: str, *, to: str = "") -> Endpoint:
+        """Serves the previous version of an endpoint again, or that with this id, and waits until all replicas do."""
+        return endpoints.roll_back(self.session, name, self._say, to)
+
+    @explaining()
+    def remove(self, name: str, *, keep_keys: bool = False) -> None:
+        """Removes an endpoint with its versions, and with its keys unless a later one of its name is to have them."""
+        endpoints.remove(self.session, name, keep_keys=keep_keys)
 
     def prepare_run(self, command: Sequence[str], options: Options, *, again: str, resume: str) -> Submission:
         """Returns what `run` starts. This is for the commands, and not a part of the API."""
@@ -195,27 +217,18 @@ class Client:
         check_words("the command", words)
         check_type("endpoint", endpoint, EndpointOptions, "EndpointOptions(…)")
         check_type("options", options, Options, "Options(…)")
-        if options.limits().keys() - {"gpus", "gpu_type", "cpus", "memory"} or options.data or options.experiment:
-            raise UsageError("An endpoint takes no nodes, time, priority, save_limit, data or experiment")
+        if options.limits().keys() - {"gpus", "gpu_type", "cpus", "memory"} or options.experiment:
+            raise UsageError("An endpoint takes no nodes, time, priority, save_limit or experiment")
         if options.name:
             raise UsageError("The name of an endpoint belongs into EndpointOptions")
-        is_model = len(words) == 1 and words[0].startswith("models:")
-        if is_model:
-            is_complete = not (endpoint.port or endpoint.health)
-        else:
-            is_complete = bool(words and endpoint.name and endpoint.port)
-        if not is_complete:
-            brief = "Give models:/NAME@ALIAS, or else --name, --port and a command"
-            raise UsageError(brief, remedy="mlops serve --help")
-        if is_model and resume:
-            raise UsageError("--resume is for your own server", remedy="A model of MLflow has its files. Leave it out.")
-        if is_model:
-            return NewVersion.of_model(self.session, words[0], endpoint, options)
-        options = with_defaults(options, "release", self._folder, self._say)
-        version = NewVersion.of_tree(self.session, words, endpoint, options, self._folder, self._say)
+        check_version(words, endpoint, resume)
+        version = NewVersion.prepare(self.session, words, endpoint, options, self._folder, self._say)
         if resume:
             version.submission.resume(self._find(resume), has_own_limit=False)
         return version
+
+    def _keys(self, name: str) -> Keys:
+        return Keys(self.session, name, self._say)
 
     def _find(self, run: Run | str) -> Run:
         check_type("run", run, Run | str, "a Run or its id")

@@ -30,11 +30,11 @@ class Code:
     """A tree as packs and their list. The same files always give the same ones."""
 
     def __init__(self, tree: Tree) -> None:
-        self._files = tree.files
+        self.files = tree.files
         self._parts: dict[str, list[Part]] = {}
         pieces: dict[str, list[Piece]] = {name: [] for name in tree.files}
         for parts in self._packs():
-            pack, start = self._files.remembered("digest", parts, digest_of), 0
+            pack, start = self.files.remembered("digest", parts, digest_of), 0
             self._parts[pack] = parts
             for part in parts:
                 pieces[part.name].append(Piece(pack, start, part.size))
@@ -42,7 +42,7 @@ class Code:
         sizes = {pack: sum(part.size for part in parts) for pack, parts in self._parts.items()}
         self.snapshot = Snapshot({name: self._entry(name, found) for name, found in pieces.items()}, sizes)
         self._list = self.snapshot.to_bytes()
-        self._files.save_memory()
+        self.files.save_memory()
 
     def path_in(self, experiment_id: str) -> str:
         """Returns the path of the list. It has the digest with which a pod checks all of the code."""
@@ -66,7 +66,7 @@ class Code:
 
     def _packs(self) -> Iterator[list[Part]]:
         """Yields the parts of each pack. In a large tree the files that people edit share none with the others."""
-        sizes = {name: self._files.size_of(name) for name in sorted(self._files)}
+        sizes = {name: self.files.size_of(name) for name in sorted(self.files)}
         if sum(sizes.values()) <= SMALL:
             yield from _packs_of(sizes)
             return
@@ -74,14 +74,14 @@ class Code:
         yield from _packs_of({name: size for name, size in sizes.items() if not name.endswith(_EDITED)})
 
     def _entry(self, name: str, pieces: list[Piece]) -> Entry:
-        if target := self._files.target_of(name):
+        if target := self.files.target_of(name):
             return Entry(LINK, 0o777, _TIME, target=target)
-        return Entry(FILE, 0o755 if self._files.is_program(name) else 0o644, _TIME, tuple(pieces))
+        return Entry(FILE, 0o755 if self.files.is_program(name) else 0o644, _TIME, tuple(pieces))
 
     def _read(self, pack: str) -> bytes:
-        content = self._files.read(self._parts[pack])
+        content = self.files.read(self._parts[pack])
         if digest_of(content) != pack:
-            self._files.forget()
+            self.files.forget()
             name = self._parts[pack][0].name
             raise InfraError(f"{name}, or a file beside it, has changed while it was sent", remedy="Try again.")
         return content

@@ -270,25 +270,40 @@ def ssh(
 @app.command()
 def logs(
     name: str | None = typer.Argument(None, metavar="ID | ENDPOINT", help="Default: this project's last run."),
-    follows: bool = typer.Option(False, "--follow", "-f", help="Follow a run to its end, and return its exit code."),
+    follows: bool = typer.Option(False, "--follow", "-f", help="Show new lines too. For a run, return its exit code."),
+    since: str | None = typer.Option(
+        None, "--since", metavar="SPAN", help="Only an endpoint's lines of this time, such as 10m."
+    ),
+    tail: int | None = typer.Option(
+        None, "--tail", metavar="N", help="Only the last N lines of each replica. Default without --since: 200."
+    ),
     as_json: bool = shared.JSON,
 ) -> int:
-    """Print the log of a run, or the last lines of an endpoint."""
+    """Print the log of a run, or that of the replicas of an endpoint."""
     from mlops_infra.client.attached import conclude
-    from mlops_infra.client.endpoints import list_endpoints, replica_logs
+    from mlops_infra.client.endpoint_logs import ReplicaLogs
+    from mlops_infra.client.endpoints import list_endpoints
     from mlops_infra.client.follow import Follower
     from mlops_infra.client.runs import find_run
 
+    if tail is not None and tail < 0:
+        raise UsageError("--tail takes a whole number of at least 0")
+    seconds = None if since is None else seconds_of(since, "--since")
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     session = client.session
     name = shared.given_or_last_run(name, client, screen)
     if name in (endpoint.name for endpoint in list_endpoints(session)):
+        replicas = ReplicaLogs(session, name, tail=tail, seconds=seconds)
         if follows:
-            raise UsageError("Only the log of a run can be followed", remedy=f"mlops logs {name}")
-        texts = replica_logs(session, name)
+            replicas.follow(lambda pod, line: screen.log(pod, f"[{pod}] {line}\n".encode()), screen.say)
+        texts = replicas.read()
         screen.answer({"logs": texts}, "\n".join(f"==> {pod} <==\n{text}" for pod, text in texts.items()))
         return 0
+    if seconds or tail is not None:
+        raise UsageError(
+            f"--since and --tail are for endpoints, and {name} is none", remedy=f"mlops logs {name} | tail"
+        )
     if as_json and not follows:
         screen.answer({"logs": client.logs(name)})
         return 0
@@ -329,19 +344,26 @@ def pull(
 def stop(
     names: list[str] = typer.Argument(..., metavar="ID | ENDPOINT", help="From `mlops ps`."),
     yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask before an endpoint or another person's run ends."),
+    keep_keys: bool = typer.Option(False, "--keep-keys", help="Keep an endpoint's keys for the next one of its name."),
     as_json: bool = shared.JSON,
 ) -> int:
     """Stop runs and notebooks, or remove endpoints."""
     from mlops_infra.client import runs
     from mlops_infra.client.attached import report_stopped
-    from mlops_infra.client.endpoints import list_endpoints
+    from mlops_infra.client.endpoints import has_keys, list_endpoints
 
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     session = client.session
-    endpoints = [endpoint.name for endpoint in list_endpoints(session) if endpoint.name in names]
-    found = [runs.find_run(session, name) for name in names if name not in endpoints]
-    serious = [f"the endpoint {name} with its key" for name in endpoints]
+    endpoints, found = [endpoint.name for endpoint in list_endpoints(session) if endpoint.name in names], []
+    for name in [name for name in names if name not in endpoints]:
+        try:
+            found.append(runs.find_run(session, name))
+        except InfraError:
+            if not has_keys(session, name):
+                raise
+            endpoints.append(name)
+    serious = [f"the endpoint {name}" if keep_keys else f"the endpoint {name} with its keys" for name in endpoints]
     serious += (f"{run.person}'s {run.id}" for run in found if run.person != session.login.person and not run.has_ended)
     if serious and not yes:
         if not screen.can_ask:
@@ -352,7 +374,7 @@ def stop(
     stopped = [runs.stop(session, run) for run in found]
     states = {run.id: run.state for run in stopped}
     for name in endpoints:
-        client.remove(name)
+        client.remove(name, keep_keys=keep_keys)
         states[name] = "removed"
     runs.wait_until_saved(session, stopped, screen.say)
     screen.answer(states, "\n".join(f"{name}: {state}" for name, state in states.items()))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -32,27 +32,32 @@ def with_defaults(options: Options, kind: str, folder: Path, say: Callable[[str]
         brief = f"[tool.mlops] in {path} has a wrong value"
         remedy = 'Put texts in quotes, as in: python = "3.10", with = ["six"], env = {A = "1"}.'
         raise ConfigError(brief, details=str(error), remedy=getattr(error, "remedy", "") or remedy) from None
-    keys = [key for key in table if key in _KEYS[kind]]
+    merged, taken = merged_with(options, defaults, [_FIELDS[key] for key in table if key in _KEYS[kind]])
+    if keys := [key for key in table if _FIELDS[key] in taken]:
+        say("from [tool.mlops]: " + ", ".join(f"{key} = {table[key]}" if key in _SINGLE else key for key in keys))
+    return merged
+
+
+def merged_with(options: Options, defaults: Options, fields: Iterable[str]) -> tuple[Options, list[str]]:
+    """Returns the options with these fields of the defaults, and the names of those that have counted."""
     # What was typed goes first, also in the choice between an image and packages.
     if options.image:
-        keys = [key for key in keys if key not in ("with", "python")]
+        fields = [name for name in fields if name not in ("packages", "python")]
     elif options.packages or options.python:
-        keys = [key for key in keys if key != "image"]
+        fields = [name for name in fields if name != "image"]
     merged: dict[str, Any] = {}
-    for key in keys:
-        default, given = getattr(defaults, _FIELDS[key]), getattr(options, _FIELDS[key])
-        if key == "env":
-            merged[key] = {**default, **given}
-        elif key == "data":
+    for name in fields:
+        default, given = getattr(defaults, name), getattr(options, name)
+        if name == "env":
+            merged[name] = {**default, **given}
+        elif name == "data":
             folders = {text.rpartition(":")[2] for text in given}
-            merged[key] = [*(text for text in default if text.rpartition(":")[2] not in folders), *given]
-        elif key not in _SINGLE:
-            merged[key] = list(dict.fromkeys([*default, *given]))
+            merged[name] = [*(text for text in default if text.rpartition(":")[2] not in folders), *given]
+        elif name in ("packages", "secrets"):
+            merged[name] = list(dict.fromkeys([*default, *given]))
         elif given in (None, ""):
-            merged[key] = default
-    if merged:
-        say("from [tool.mlops]: " + ", ".join(f"{key} = {table[key]}" if key in _SINGLE else key for key in merged))
-    return replace(options, **{_FIELDS[key]: value for key, value in merged.items()})
+            merged[name] = default
+    return replace(options, **merged), list(merged)
 
 
 def _nearest_table(here: Path) -> tuple[Path, dict[str, Any]]:

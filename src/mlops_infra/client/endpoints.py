@@ -1,9 +1,7 @@
-"""The endpoints that exist: their state, their key, the way back, and their end."""
+"""The endpoints that exist: their state, the way back, and their end."""
 
 from __future__ import annotations
 
-import base64
-import json
 import re
 import time
 from collections.abc import Callable
@@ -13,10 +11,27 @@ from mlops_infra.client.runs import Run, run_of, stop, wait_until_saved
 from mlops_infra.client.serving_objects import ENDPOINT, SERVES, subdomain
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.release import INGRESS_DELAY, PREVIOUS, STORED, VERSION, is_rolled_out, switch
+from mlops_infra.pod.keys import DEFAULT_ENTRY, caller_of
+from mlops_infra.pod.replicas import has_helper
+from mlops_infra.pod.switching import (
+    INGRESS_DELAY,
+    STORED,
+    VERSION,
+    adjust,
+    annotating,
+    conclude,
+    exclude_each_other,
+    is_recreating,
+    is_rolled_out,
+    previous_of,
+    switch,
+    version_of,
+)
 from mlops_infra.pod.web import Json
 
 NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,48}[a-z0-9])?")
+_ROLLED_BACK_TO = "mlops/rolled-back-to"
+"""The annotation of a Deployment with the version that the last rollback has chosen."""
 _KINDS = ("ingresses", "horizontalpodautoscalers", "poddisruptionbudgets", "services", "secrets", "deployments")
 
 
@@ -41,22 +56,22 @@ def endpoint_named(session: Session, name: str) -> Endpoint:
     return _endpoint(session, _deployment(session, name))
 
 
-def key_of(session: Session, name: str) -> str:
-    _deployment(session, name)
-    return base64.b64decode(session.api("GET", f"secrets/serve-{name}")["data"]["KEY"]).decode()
-
-
-def roll_back(session: Session, name: str, say: Callable[[str], None]) -> Endpoint:
-    """Serves the version from before the last release, or from before the one that is under way."""
-    _deployment(session, name)
-    stopped = _stop_releases(session, name)
+def roll_back(session: Session, name: str, say: Callable[[str], None], to: str = "") -> Endpoint:
+    """Serves the version from before the last release, or from before the one under way. A repetition only waits."""
+    path, deployment = f"deployments/serve-{name}", _deployment(session, name)
+    target = to or _way_back(session, deployment, say)
+    _refuse_lost_keys(session, _template_of(deployment, target))
+    # This comes first, so that a repetition after an interruption has the same target.
+    session.api("PATCH", path, [annotating(_ROLLED_BACK_TO, target)])
+    _stop_releases(session, name)
     deployment = _deployment(session, name)
-    if not stopped or _endpoint(session, deployment).version in stopped:
-        previous = deployment["metadata"]["annotations"].get(PREVIOUS)
-        if not previous:
-            raise InfraError(f"{name} has no earlier version", remedy=f"`mlops stop {name}` ends the endpoint.")
-        patch = switch(json.loads(previous), json.dumps(deployment["spec"]["template"]))
-        deployment = session.api("PATCH", f"deployments/serve-{name}", patch)
+    if version_of(present := deployment["spec"]["template"]) != target:
+        template = _template_of(deployment, target)
+        if replaces := exclude_each_other(present, template):
+            say(f"{name} will not answer between this version's end and the earlier one's start")
+        deployment = session.api("PATCH", path, switch(template, present, replaces=replaces))
+    if is_recreating(deployment):
+        adjust(session.api, deployment)
     say(f"waiting until all replicas serve {_endpoint(session, deployment).serves}")
     while not is_rolled_out(deployment):
         time.sleep(1)
@@ -64,45 +79,90 @@ def roll_back(session: Session, name: str, say: Callable[[str], None]) -> Endpoi
         reasons = [condition["reason"] for condition in deployment["status"].get("conditions", ())]
         if "ProgressDeadlineExceeded" in reasons:
             raise InfraError(f"The earlier version of {name} does not become ready", remedy=f"mlops logs {name}")
+    conclude(session.api, deployment)
     time.sleep(INGRESS_DELAY)  # Until then the withdrawn version may still get a request.
     return _endpoint(session, deployment)
 
 
-def remove(session: Session, name: str) -> None:
+def _way_back(session: Session, deployment: Json, say: Callable[[str], None]) -> str:
+    """Returns the version that a rollback serves."""
+    present, previous = _endpoint(session, deployment), previous_of(deployment)
+    under_way = [run.id for run in releases_under_way(session, present.name)]
+    if under_way and present.version not in under_way:
+        return present.version
+    if deployment["metadata"]["annotations"].get(_ROLLED_BACK_TO) == present.version:
+        other = (
+            f" To serve {_serves(previous)}: mlops rollback {present.name} --to {version_of(previous)}"
+            if previous
+            else ""
+        )
+        say(f"{present.name} was rolled back already.{other}")
+        return present.version
+    if not previous:
+        remedy = f"`mlops stop {present.name}` ends the endpoint."
+        raise InfraError(f"{present.name} has no earlier version", remedy=remedy)
+    return version_of(previous)
+
+
+def _template_of(deployment: Json, version: str) -> Json:
+    templates = {version_of(template): template for template in _templates(deployment)}
+    if version not in templates:
+        kept = ", ".join(f"{id_} ({_serves(template)})" for id_, template in templates.items())
+        raise InfraError(f"The version {version} is not kept", remedy=f"Give --to one of {kept}.")
+    return templates[version]
+
+
+def _templates(deployment: Json) -> list[Json]:
+    """Returns the pod templates of the versions that an endpoint keeps."""
+    return list(filter(None, (deployment["spec"]["template"], previous_of(deployment))))
+
+
+def _serves(template: Json) -> str:
+    return str(template["metadata"]["annotations"][SERVES])
+
+
+def _refuse_lost_keys(session: Session, template: Json) -> None:
+    name = template["metadata"]["labels"][ENDPOINT]
+    if has_helper(template):
+        return
+    secret = session.api("GET", f"secrets/serve-{name}") or {}
+    if others := sorted({caller_of(entry) for entry in secret.get("data", ()) if entry != DEFAULT_ENTRY}):
+        raise InfraError(
+            f"That version has the gateway of an earlier `mlops`, which would refuse keys of {', '.join(others)}",
+            remedy=f"Release it anew ({_serves(template)}) with `mlops serve --keep`, or first withdraw those keys.",
+        )
+
+
+def has_keys(session: Session, name: str) -> bool:
+    """Whether an endpoint of this name has keys. They may be all that is left of it."""
+    secret = session.api("GET", f"secrets/serve-{name}") if NAME.fullmatch(name) else None
+    return secret is not None and ENDPOINT in secret["metadata"].get("labels", {})
+
+
+def remove(session: Session, name: str, *, keep_keys: bool = False) -> None:
     """Removes an endpoint. Its Deployment goes last, so that an interrupted removal can be repeated."""
-    if _stop_releases(session, name) and not session.api("GET", f"deployments/serve-{name}"):
-        return  # Its first release has cleaned up.
-    deployment = _deployment(session, name)
-    templates = [deployment["spec"]["template"]]
-    if previous := deployment["metadata"]["annotations"].get(PREVIOUS):
-        templates.append(json.loads(previous))
-    for template in templates:
-        session.tracking.delete(template["metadata"]["annotations"][STORED])
+    selected, was_released = f"{ENDPOINT}={name}", NAME.fullmatch(name) and _stop_releases(session, name)
+    # A first release cleans up when it is stopped, and an earlier removal may have left the keys.
+    is_partly_gone = was_released or has_keys(session, name)
+    if not is_partly_gone or session.api("GET", f"deployments/serve-{name}"):
+        for template in _templates(_deployment(session, name)):
+            session.tracking.delete(template["metadata"]["annotations"][STORED])
     for kind in _KINDS:
-        session.api("DELETE", kind, labelSelector=f"{ENDPOINT}={name}")
-
-
-def replica_logs(session: Session, name: str) -> dict[str, str]:
-    """Returns the last lines of each replica's program, or of its init container while that has not ended."""
-    found = {}
-    for pod in session.items("pods", f"{ENDPOINT}={name}"):
-        container = "fetch" if pod["status"]["phase"] == "Pending" else "program"
-        try:
-            text = session.api("GET", f"pods/{pod['metadata']['name']}/log", container=container, tailLines=200)
-        except InfraError as error:
-            text = f"mlops: its log cannot be read: {error.details}\n"
-        found[pod["metadata"]["name"]] = text or ""
-    return found
+        if kind == "secrets" and keep_keys:
+            session.api("DELETE", kind, labelSelector=selected, fieldSelector=f"metadata.name!=serve-{name}")
+        else:
+            session.api("DELETE", kind, labelSelector=selected)
 
 
 def releases_under_way(session: Session, name: str) -> list[Run]:
     return [run for run in map(run_of, session.items("jobs", f"{ENDPOINT}={name}")) if not run.has_ended]
 
 
-def _stop_releases(session: Session, name: str) -> list[str]:
+def _stop_releases(session: Session, name: str) -> bool:
+    """Returns whether there were any."""
     stopped = [stop(session, run) for run in releases_under_way(session, name)]
     wait_until_saved(session, stopped, lambda _: None)
-    return [run.id for run in stopped]
+    return bool(stopped)
 
 
 def _deployment(session: Session, name: str) -> Json:

@@ -57,7 +57,7 @@ def plural(kind: str) -> str:
 
 @cache
 def _programs() -> Programs:
-    return Programs(*(f"mlops_infra.pod.{name}" for name in ("agent", "fetch", "gateway", "model_server")))
+    return Programs(*(f"mlops_infra.pod.{name}" for name in ("agent", "fetch", "gateway_helper", "model_server")))
 
 
 @cache
@@ -236,8 +236,13 @@ def _program(order: Order, settings: Settings, gpus: Gpus, grace: int) -> Json:
         )
     if contract.TOOLS_CLAIM in settings.claims:
         mounts.append({"name": "site", "mountPath": "/etc/passwd", "subPath": "passwd"})
-    # The agent fills these folders, and numbers them in the same order.
-    for number, path in enumerate(recipe.data):
-        view = f"views/$(MLOPS_POD)/{number}"
-        mounts.append({"name": "cache", "mountPath": path, "subPathExpr": view, "readOnly": True})
+    mounts += data_mounts(recipe)
     return program
+
+
+def data_mounts(recipe: Recipe) -> list[Json]:
+    """Returns the mounts for a container with the variable MLOPS_POD. `DataSets` numbers the folders in this order."""
+    return [
+        {"name": "cache", "mountPath": path, "subPathExpr": f"views/$(MLOPS_POD)/{number}", "readOnly": True}
+        for number, path in enumerate(recipe.data)
+    ]

@@ -4,35 +4,53 @@ from __future__ import annotations
 
 import json
 import re
-import secrets
 import shlex
-from collections.abc import Callable, Container, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from mlops_infra.client.defaults import with_defaults
+from mlops_infra.client.endpoint_keys import Keys
 from mlops_infra.client.endpoints import NAME, releases_under_way, url_of
+from mlops_infra.client.gateway import Program
+from mlops_infra.client.kept_options import Earlier, lasting
 from mlops_infra.client.login import ca_copy
-from mlops_infra.client.objects import manifest, own_program
-from mlops_infra.client.project.conda_files import name_in, of_environment
-from mlops_infra.client.project.plan import CONDA, with_python
-from mlops_infra.client.project.python import DEFAULT, python_named
-from mlops_infra.client.project.sources import with_conda_file
+from mlops_infra.client.objects import manifest
 from mlops_infra.client.run_options import EndpointOptions, Options, seconds_of
-from mlops_infra.client.runs import Run, model_version, run_of
-from mlops_infra.client.serving_objects import ENDPOINT, Serving, rollout_of
-from mlops_infra.client.session import ExistsError, Session
+from mlops_infra.client.runs import Run, run_of
+from mlops_infra.client.served_model import MODEL_PORT, model_recipe
+from mlops_infra.client.serving_objects import ENDPOINT, Serving, Version, gateway_image, rollout_of
+from mlops_infra.client.session import Session
 from mlops_infra.client.submit import Submission
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
-from mlops_infra.pod.contract import Needs, Recipe, Rollout
-from mlops_infra.pod.tracking import Tracking, artifact_path
+from mlops_infra.pod.contract import Rollout
+from mlops_infra.pod.switching import ROUTING
 from mlops_infra.pod.web import Json
 
-MODEL_PORT = 8080
-SERVER_PACKAGES = ("mlflow-skinny", "numpy", "pandas")
 _LONGEST_EXAMPLE = 2000
+_HAS_SESSIONS = re.compile(rb"(?m)^\s*(?:import|from) +(gradio|streamlit|chainlit|nicegui)\b")
+"""The imports of a page whose requests all have to reach one replica."""
+_USE_REPLACE = "Add --replace, which ends the old version first"
+
+
+def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) -> None:
+    """Raises UsageError unless these arguments of `mlops serve` go together."""
+    if is_model(words):
+        is_complete = not (endpoint.port or endpoint.health)
+    else:
+        is_complete = bool(words and endpoint.name and (endpoint.port or endpoint.keep))
+    if not is_complete:
+        raise UsageError("Give models:/NAME@ALIAS, or else --name, --port and a command", remedy="mlops serve --help")
+    if is_model(words) and (resume or endpoint.grpc or endpoint.sticky):
+        raise UsageError("--resume, --grpc and --sticky are for your own server", remedy="Leave that out.")
+    if not is_model(words) and endpoint.value("batch") > 1:
+        raise UsageError("--batch is for a model of MLflow", remedy="Leave it out.")
+
+
+def is_model(words: Sequence[str]) -> bool:
+    return len(words) == 1 and words[0].startswith("models:")
 
 
 @dataclass(frozen=True)
@@ -43,55 +61,55 @@ class NewVersion:
     serving: Serving
 
     @classmethod
-    def of_model(cls, session: Session, uri: str, endpoint: EndpointOptions, options: Options) -> NewVersion:
-        """Prepares a model's version. Its alias is read only now: a restarted replica must not change its model."""
-        serving = _serving(session, _host_name(endpoint.name, uri), endpoint, options)
-        version, tracking = model_version(session, uri), session.tracking
-        model, number = version["name"], version["version"]
-        path = _path_of_model(tracking, model, number)
-        files = tracking.entries(path)
-        description = tracking.download(f"{path}/MLmodel").decode() if "MLmodel" in files else ""
-        if "python_function:" not in description:
-            remedy = "Log it with `mlflow.FLAVOR.log_model`."
-            raise InfraError(f"{uri} has no model that Python can load", remedy=remedy)
-        recipe = _recipe(own_program("model_server", serving.name, number, str(MODEL_PORT)), options)
-        recipe = replace(recipe, model=path, tags={"mlops.command": f"models:/{model}/{number}"})
-        if not options.image:
-            logged_with = re.search(r"python_version: \W?([\d.]+)", description)
-            python = python_named(options.python or (logged_with[1] if logged_with else DEFAULT), uri)
-            if python in ("3.8", "3.9"):
-                raise InfraError(f"{uri} needs Python {python}", remedy="Serve it with --python 3.10, or log it again.")
-            needs, python = with_python(_needs_of_model(tracking, path, files, options), python, options.packages)
-            recipe = replace(recipe, needs=needs, python=python)
-        return cls(Submission(session, recipe), serving)
-
-    @classmethod
-    def of_tree(  # noqa: PLR0917
+    def prepare(  # noqa: PLR0917
         cls,
         session: Session,
-        command: Sequence[str],
+        words: Sequence[str],
         endpoint: EndpointOptions,
         options: Options,
         folder: Path,
         say: Callable[[str], None],
     ) -> NewVersion:
-        """Prepares the project's own server."""
-        serving = _serving(session, _host_name(endpoint.name, ""), endpoint, options)
-        return cls(Submission.of_tree(session, _recipe(command, options), options.packages, folder, say), serving)
+        """Prepares a model of MLflow, or the project's own server, and says which options that changes."""
+        name = _host_name(endpoint.name, words[0] if is_model(words) else "")
+        running, kept_secrets = _running(session, name), {}
+        if running:
+            earlier = Earlier(session, running)
+            if endpoint.keep and not earlier.is_complete:
+                say("the old version is from an earlier `mlops`: --python, --canary and --start-timeout are not kept")
+            if endpoint.keep:
+                kept_secrets = {key: text for key, text in earlier.secrets().items() if key not in options.secrets}
+                endpoint, options = earlier.kept(endpoint, options, is_model=is_model(words))
+            earlier.show_changes(lasting(endpoint, options), say)
+        endpoint = replace(endpoint, keep=False)
+        check_version(words, endpoint, "")
+        serving = _serving(session, name, endpoint, options, is_model=is_model(words))
+        if not is_model(words):
+            options = with_defaults(options, "release", folder, say)
+        recipe = replace(options.recipe("release", words), experiment="mlops-endpoints")
+        if is_model(words):
+            recipe = model_recipe(session, words[0], name, endpoint.value("batch"), recipe, options, say)
+            submission = Submission(session, recipe, say=say)
+        else:
+            submission = Submission.of_tree(session, recipe, options.packages, folder, say)
+            if endpoint.sticky is None and (library := _library_with_sessions(submission)):
+                say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
+                serving = replace(serving, is_sticky=True)
+        submission.kept_secrets = kept_secrets
+        return cls(submission, replace(serving, replaces=serving.replaces and running is not None))
 
     def plan(self) -> Rollout:
         """Returns its objects. Raises InfraError if the endpoint cannot have its name or its replicas."""
         session, name = self.submission.session, self.serving.name
-        rollout = self._rollout(stored="")
-        running = session.api("GET", f"deployments/serve-{name}")
+        rollout, running = self._rollout(stored=""), _running(session, name)
         self._refuse_taken_host(rollout.serving["ingresses"]["spec"]["rules"][0]["host"])
-        if running and ENDPOINT not in running["metadata"].get("labels", {}):
-            raise InfraError(f"The Deployment serve-{name} is not one of `mlops`", remedy="Choose another --name.")
         if others := releases_under_way(session, name):
             remedy = f"Wait for it: mlops logs -f {others[0].id}"
             raise InfraError(f"{others[0].person} is releasing {name}", remedy=remedy)
-        most_pods = self.serving.replicas + 1 if running else self.serving.replicas
-        self.submission.refuse_impossible(rollout.serving["deployments"]["spec"]["template"], most_pods)
+        template = rollout.serving["deployments"]["spec"]["template"]
+        self.submission.refuse_impossible(template, self.serving.replicas)
+        if running and not self.serving.replaces:
+            self._refuse_coexistence(template, running)
         self._refuse_borrowing(running)
         self.submission.draft(rollout)
         return rollout
@@ -100,11 +118,16 @@ class NewVersion:
         """Starts the release, and returns its run."""
         submission, session, labels = self.submission, self.submission.session, {ENDPOINT: self.serving.name}
         self.plan()
+        if not session.settings.gateway_image:
+            submission.say(
+                f"this platform is older than your `mlops`: its nodes have to pull {gateway_image(session.settings)}. "
+                "If they cannot, ask who runs it to upgrade mlops-infra."
+            )
+        if self.serving.replaces:
+            submission.say(f"{self.serving.name} will not answer between the old version's end and the new one's start")
         # Not among the artifacts of the run, which somebody may delete.
         rollout = self._rollout(stored=f"{submission.experiment_id}/versions/{submission.id}.tar.gz")
-        with suppress(ExistsError):
-            key = manifest("Secret", f"serve-{self.serving.name}", labels, stringData={"KEY": secrets.token_hex(24)})
-            session.api("POST", "secrets", key)
+        rollout = replace(rollout, keeps_keys=not Keys(session, self.serving.name, submission.say).create())
         if values := submission.secret_values():
             session.api("POST", "secrets", manifest("Secret", f"version-{submission.id}", labels, stringData=values))
         return run_of(submission.start(rollout, labels=labels))
@@ -112,6 +135,8 @@ class NewVersion:
     def curl_line(self) -> str:
         """Returns a command that calls the endpoint: with the model's own example, if it has a short one."""
         session, model, name = self.submission.session, self.submission.recipe.model, self.serving.name
+        if self.serving.program == "grpc":
+            return self._grpcurl_line()
         path, body = f"/v2/models/{name}" if model else self.serving.health or "/", ""
         if model and "serving_input_example.json" in session.tracking.entries(model):
             example = json.dumps(json.loads(session.tracking.download(f"{model}/serving_input_example.json")))
@@ -122,11 +147,22 @@ class NewVersion:
             curl += f" --cacert {shlex.quote(str(ca_copy()))}"
         return f"{curl} {shlex.quote(url_of(session, name) + path)}{body}"
 
+    def _grpcurl_line(self) -> str:
+        session, name, line = self.submission.session, self.serving.name, "grpcurl"
+        if not self.serving.is_public:
+            line = f"KEY=$(mlops key {name}) grpcurl -expand-headers -H 'Authorization: Bearer ${{KEY}}'"
+        if session.tracking.server.ca_file:
+            line += f" -cacert {shlex.quote(str(ca_copy()))}"
+        host = url_of(session, name).removeprefix("https://")
+        return f"{line} {host if ':' in host else f'{host}:443'} list"
+
     def _rollout(self, *, stored: str) -> Rollout:
-        submission, settings = self.submission, self.submission.session.settings
-        return rollout_of(
-            self.serving, submission.recipe, submission.id, stored, settings=settings, gpus=submission.gpus
-        )
+        submission = self.submission
+        version = Version(
+            id=submission.id, stored=stored, serving=self.serving, recipe=submission.recipe,
+            settings=submission.session.settings, gpus=submission.gpus,
+        )  # fmt: skip
+        return rollout_of(version)
 
     def _refuse_taken_host(self, host: str) -> None:
         session = self.submission.session
@@ -139,6 +175,18 @@ class NewVersion:
             if not is_ours and any(rule.get("host") == host for rule in ingress["spec"].get("rules", ())):
                 raise InfraError(f"{namespace}/{name} has {host} already", remedy="Choose another --name.")
 
+    def _refuse_coexistence(self, template: Json, running: Json) -> None:
+        """Raises InfraError if the new version cannot answer beside the old one."""
+        was_grpc = "GRPC" in running["spec"]["template"]["metadata"]["annotations"].get(ROUTING, "")
+        if was_grpc != (self.serving.program == "grpc"):
+            brief = "Only one of the two versions has --grpc, so they cannot share the requests"
+            raise InfraError(brief, remedy=f"{_USE_REPLACE}, or choose another --name.")
+        try:
+            self.submission.refuse_impossible(template, self.serving.replicas + 1)
+        except InfraError as error:
+            cause = "A new version starts before the old one ends."
+            raise InfraError(error.brief, cause=cause, remedy=f"{_USE_REPLACE}, or use fewer --replicas.") from None
+
     def _refuse_borrowing(self, running: Json | None) -> None:
         """Raises InfraError if the replicas, and one more during a release, exceed the team's guaranteed GPUs."""
         new_gpus, resource = self.submission.recipe.gpus, self.submission.gpus.resource
@@ -148,37 +196,34 @@ class NewVersion:
         if not quota or key not in quota["status"].get("used", {}):
             return
         guaranteed, served = (int(quantity(quota["status"][part][key])) for part in ("hard", "used"))
-        old_gpus = old_replicas = 0
-        cause, to_stop = "Served models never borrow GPUs.", "NAME"
-        if running:
-            old_gpus = int(Pod(running["spec"]["template"]).requests(resource))
-            old_replicas = running["status"].get("replicas", 0)
-            cause, to_stop = f"{cause} A new version starts before the old one ends.", self.serving.name
-        # The first new replica starts beside all old ones, and the last beside one.
-        peaks = old_gpus * old_replicas + new_gpus, new_gpus * old_replicas + old_gpus
-        needed = max(*peaks, new_gpus * self.serving.replicas)
-        left = max(guaranteed - served + old_gpus * old_replicas, 0)
+        old_gpus = int(Pod(running["spec"]["template"]).requests(resource)) if running else 0
+        old_replicas = running["status"].get("replicas", 0) if running else 0
+        needed, left = new_gpus * self.serving.replicas, max(guaranteed - served + old_gpus * old_replicas, 0)
+        cause = "Served models never borrow GPUs."
+        remedy = "Use fewer --replicas, or first end another endpoint: mlops stop NAME"
+        if needed <= left and not self.serving.replaces:
+            # The first new replica starts beside all old ones, and the last beside one.
+            needed = max(old_gpus * old_replicas + new_gpus, new_gpus * old_replicas + old_gpus)
+            cause, remedy = f"{cause} A new version starts before the old one ends.", f"{_USE_REPLACE}."
         if needed > left:
-            raise InfraError(
-                f"This needs {needed} of the team's {guaranteed} guaranteed GPUs, and its other models leave {left}",
-                cause=cause,
-                remedy=f"Use fewer --replicas, or first end an endpoint: mlops stop {to_stop}",
-            )
+            brief = f"This needs {needed} of the team's {guaranteed} guaranteed GPUs, and its other models leave {left}"
+            raise InfraError(brief, cause=cause, remedy=remedy)
 
 
-def _recipe(command: Sequence[str], options: Options) -> Recipe:
-    return replace(options.recipe("release", command), experiment="mlops-endpoints")
+def _running(session: Session, name: str) -> Json | None:
+    found: Json | None = session.api("GET", f"deployments/serve-{name}")
+    if found and ENDPOINT not in found["metadata"].get("labels", {}):
+        raise InfraError(f"The Deployment serve-{name} is not one of `mlops`", remedy="Choose another --name.")
+    return found
 
 
-def _needs_of_model(tracking: Tracking, path: str, files: Container[str], options: Options) -> Needs:
-    """Returns the packages of a model. Each has a conda.yaml, which counts if it names more than Python and pip."""
-    packages = [*SERVER_PACKAGES, *(package for package in options.packages if not package.startswith(CONDA))]
-    needs = Needs(source="requirements.txt" if "requirements.txt" in files else "", packages=packages)
-    if "conda.yaml" in files:
-        file = of_environment("The model's conda.yaml", tracking.download(f"{path}/conda.yaml").decode())
-        if set(map(name_in, file.packages)) - {"python", "pip", "setuptools", "wheel"}:
-            return with_conda_file(needs, file)
-    return needs
+def _library_with_sessions(submission: Submission) -> str:
+    """Returns the library for web pages that a script or module in the command imports, if it is one of those."""
+    files, command = submission.code.files if submission.code else dict[str, bytes](), submission.recipe.command
+    named = set(re.findall(r"\w+", " ".join(command)))
+    scripts = [path for path in files if path.endswith(".py") and set(re.findall(r"\w+", Path(path).stem)) <= named]
+    found = (match[1].decode() for path in scripts for match in _HAS_SESSIONS.finditer(files[path]))
+    return next(found, "streamlit" if "streamlit" in named else "")
 
 
 def _host_name(given: str, model_uri: str) -> str:
@@ -191,25 +236,22 @@ def _host_name(given: str, model_uri: str) -> str:
     return name
 
 
-def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Options) -> Serving:
+def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Options, *, is_model: bool) -> Serving:
+    replicas, has_gpus = endpoint.value("replicas"), bool(options.limits().get("gpus"))
+    own_protocol: Program = "grpc" if endpoint.grpc else "http"
     return Serving(
         person=session.login.person,
         name=name,
+        program="model" if is_model else own_protocol,
         port=endpoint.port or MODEL_PORT,
         health=f"/{endpoint.health.lstrip('/')}" if endpoint.health else "",
-        is_public=endpoint.public,
-        replicas=endpoint.replicas,
-        max_replicas=endpoint.max_replicas or endpoint.replicas * (1 if options.gpus else 2),
-        trial=seconds_of(endpoint.canary, "--canary"),
-        start_timeout=seconds_of(endpoint.start_timeout, "--start-timeout"),
+        is_public=endpoint.value("public"),
+        is_sticky=bool(endpoint.sticky),
+        replicas=replicas,
+        max_replicas=endpoint.max_replicas or replicas * (1 if has_gpus else 2),
+        trial=seconds_of(endpoint.value("canary"), "--canary"),
+        start_timeout=seconds_of(endpoint.value("start_timeout"), "--start-timeout"),
+        replaces=endpoint.replace,
+        allows_slower=endpoint.allow_slower,
+        options=lasting(endpoint, options),
     )
-
-
-def _path_of_model(tracking: Tracking, model: str, number: str) -> str:
-    """Returns where a version's files are among the artifacts."""
-    uri = tracking.get("model-versions/get-download-uri", name=model, version=number)["artifact_uri"]
-    if found := re.fullmatch(r"models:/(m-\w+)", uri):
-        uri = tracking.get(f"logged-models/{found[1]}")["model"]["info"]["artifact_uri"]
-    elif found := re.fullmatch(r"runs:/(\w+)/(.*)", uri):
-        uri = f"{tracking.get('runs/get', run_id=found[1])['run']['info']['artifact_uri']}/{found[2]}"
-    return artifact_path(uri)

@@ -10,7 +10,7 @@ from types import UnionType
 from typing import Any, Literal, get_args
 
 from mlops_infra.errors import UsageError
-from mlops_infra.pod.contract import Recipe
+from mlops_infra.pod.contract import GATEWAY_PORT, METRICS_PORT, Recipe
 
 Priority = Literal["low", "normal", "high"]
 _VARIABLE = re.compile(r"[A-Za-z_]\w*", re.ASCII)
@@ -98,28 +98,57 @@ class Options:
         return replace(recipe, **self.limits())
 
 
+ENDPOINT_DEFAULTS = {"public": False, "grpc": False, "batch": 1, "replicas": 2, "canary": "2m", "start_timeout": "15m"}
+
+
 @dataclass(frozen=True, kw_only=True)
 class EndpointOptions:
-    """The options that only `mlops serve` has. Raises UsageError for a wrong value."""
+    """The options that only `mlops serve` has. None stands for the default, or with `keep` for the earlier value.
+
+    Raises UsageError for a wrong value.
+    """
 
     name: str = ""
     port: int = 0
     health: str = ""
-    public: bool = False
-    replicas: int = 2
+    public: bool | None = None
+    grpc: bool | None = None
+    sticky: bool | None = None
+    batch: int | None = None
+    replicas: int | None = None
     max_replicas: int | None = None
-    canary: str = "2m"
-    start_timeout: str = "15m"
+    canary: str | None = None
+    start_timeout: str | None = None
+    keep: bool = False
+    replace: bool = False
+    allow_slower: bool = False
 
     def __post_init__(self) -> None:
         _check_count("--port", self.port, least=0, most=65535)
+        if self.port in (GATEWAY_PORT, METRICS_PORT):
+            raise UsageError(f"The gateway has the port {self.port}", remedy="Let your server listen on another.")
+        _check_count("--batch", self.batch, least=1, most=1000)
         _check_count("--replicas", self.replicas, least=1)
         _check_count("--max-replicas", self.max_replicas, least=1)
-        if self.max_replicas is not None and self.max_replicas < self.replicas:
-            raise UsageError(f"--max-replicas is below the {self.replicas} of --replicas")
-        check_type("public", self.public, bool, "True or False")
-        seconds_of(self.canary, "--canary")
-        seconds_of(self.start_timeout, "--start-timeout")
+        is_open = self.keep and self.replicas is None
+        if self.max_replicas is not None and not is_open and self.max_replicas < self.value("replicas"):
+            raise UsageError(f"--max-replicas is below the {self.value('replicas')} of --replicas")
+        for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower"):
+            check_type(name, getattr(self, name), bool | None, "True or False")
+        if self.grpc and self.health:
+            raise UsageError("--health does not go with --grpc", remedy="Open the port only when the server is ready.")
+        seconds_of(self.value("canary"), "--canary")
+        seconds_of(self.value("start_timeout"), "--start-timeout")
+
+    def has(self, name: str) -> bool:
+        """Whether this option is given."""
+        value = getattr(self, name)
+        return value is False or bool(value)
+
+    def value(self, name: str) -> Any:
+        """Returns one of the options in ENDPOINT_DEFAULTS, or its default."""
+        value = getattr(self, name)
+        return ENDPOINT_DEFAULTS[name] if value is None else value
 
 
 def check_type(name: str, value: object, expected: type | UnionType, in_words: str) -> None:

@@ -13,6 +13,7 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
 
 if TYPE_CHECKING:
+    from mlops_infra.client.endpoint_keys import Caller
     from mlops_infra.client.endpoints import Endpoint
     from mlops_infra.client.gpus import Hours
     from mlops_infra.client.runs import Run
@@ -95,6 +96,13 @@ class Screen:
         tables = ["\n".join(table(part, style)) for part in parts if len(part) > 1]
         shape = {"runs": list(map(asdict, runs)), "endpoints": list(map(asdict, endpoints)), **(gpus or {})}
         self.answer(shape, "\n\n".join(tables) or "Nothing runs. `mlops ps --all` has the runs of the last day too.")
+
+    def callers(self, callers: Sequence[Caller]) -> None:
+        rows = [
+            ("CALLER", "KEYS"),
+            *((caller.name, "new and old" if caller.has_old_key else "one") for caller in callers),
+        ]
+        self.answer({"callers": list(map(asdict, callers))}, "\n".join(table(rows, style_for(sys.stdout))))
 
     def usage(self, since: str, hours: Sequence[Hours]) -> None:
         rows = [("TEAM", "PERSON", "HELD", "USED", "LOAD")]

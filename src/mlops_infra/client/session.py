@@ -129,6 +129,19 @@ class Session:
                 await socket.receive_bytes(20)
             yield Tunnel(socket)
 
+    def page(self, pod: str, port: int, path: str) -> str:
+        """Returns the body of a small page on a pod's loopback. Raises the errors of any layer of the connection."""
+
+        async def read() -> str:
+            async with asyncio.timeout(10), self.connect(pod, port) as tunnel:
+                await tunnel.send(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+                answer = b""
+                while not (body := answer.partition(b"\r\n\r\n")[2]).endswith(b"\n"):
+                    answer += await tunnel.receive()
+                return body.decode()
+
+        return self.start(read()).result()
+
     async def _request(self, method: str, path: str, body: object, query: Json) -> Any:
         async with asyncio.timeout(30):
             if self._client is None:

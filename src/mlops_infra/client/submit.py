@@ -135,6 +135,8 @@ class Submission:
     code: Code | None = None
     locks: Mapping[str, bytes] = field(default_factory=dict)
     say: Callable[[str], None] = lambda _: None
+    kept_secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The values of those secrets that do not come from the shell."""
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
 
@@ -223,9 +225,10 @@ class Submission:
             raise InfraError(brief, remedy="Ask for less with --gpus, --cpus or --memory, or for fewer copies.")
 
     def secret_values(self) -> dict[str, str]:
-        if missing := [name for name in self.recipe.secrets if name not in os.environ]:
+        known = {**os.environ, **self.kept_secrets}
+        if missing := [name for name in self.recipe.secrets if name not in known]:
             raise UsageError(f"The secret {missing[0]} is not set in this shell", remedy=f"export {missing[0]}=…")
-        return {name: os.environ[name] for name in self.recipe.secrets}
+        return {name: known[name] for name in self.recipe.secrets}
 
     def draft(self, rollout: Rollout | None = None) -> Json:
         """Returns the Job, without its place in MLflow. Raises InfraError if the platform would not start it."""

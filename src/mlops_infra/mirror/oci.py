@@ -82,6 +82,7 @@ class Image:
     volumes: tuple[str, ...] = ()
     env: tuple[str, ...] = ()
     """The variables beside PATH, as `NAME=value`."""
+    stop_signal: str = ""
 
     def config(self) -> bytes:
         settings = {
@@ -91,6 +92,7 @@ class Image:
             "User": self.user,
             "WorkingDir": self.workdir,
             "Volumes": {path: {} for path in self.volumes},
+            "StopSignal": self.stop_signal,
         }
         document = {
             "architecture": "amd64",

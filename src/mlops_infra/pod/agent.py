@@ -40,12 +40,10 @@ from .job import (
 )
 from .keeping import Keeping
 from .log import Log
-from .packs import remove
 from .program import Program
 from .release import Release
 from .restore import fetch_code
 from .snapshot import SNAPSHOTS, FormatError
-from .source import Source
 from .tracking import DAMAGED_CODE, EXIT_CODE, Tracking, tags_of
 from .waiting import Waiting
 from .watch import Ending
@@ -115,7 +113,9 @@ class Agent:
             return int(tags[EXIT_CODE])
         if needs := recipe.needs:
             self.installed = when_possible(lambda: self.install(needs, stored))
-        when_possible(self.provide_data)
+        if not self.order.rollout:
+            sets = DataSets(self.order.cache_size, self.log.say, self.job.stopping)
+            when_possible(lambda: sets.provide_all(recipe.data.values(), self.view))
         if not self.order.has_node_keeper:
             self.pruning.start()
         if self.order.rollout:
@@ -172,14 +172,6 @@ class Agent:
                 if report or seconds > 30:
                     return report
         return ""
-
-    def provide_data(self) -> None:
-        sets = DataSets(self.order.cache_size, self.log.say, self.job.stopping)
-        for number, url in enumerate(self.recipe.data.values()):
-            # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
-            for path in (self.view / str(number)).glob("*"):
-                remove(path)
-            sets.provide(Source(url, os.environ, retry_seconds=60), self.view / str(number))
 
     def start_script(self, first_address: str, *, is_new: bool) -> str:
         """Returns the script that the program's container reads before it starts the program."""

@@ -62,12 +62,18 @@ def environment_for(
     return environment
 
 
+def hold_view(pod: str, cache: Path = CACHE) -> Path:
+    """Returns the folder with a pod's data sets, which is not pruned while this process runs."""
+    _lock(cache / "locks" / pod, fcntl.LOCK_SH)
+    return cache / VIEWS / pod
+
+
 def view_of(pod: str, cache: Path = CACHE) -> Path:
     """Returns the folder with a pod's data sets. It is deleted when this process ends, or else by pruning."""
-    _lock(lock := cache / "locks" / pod, fcntl.LOCK_SH)
-    atexit.register(lock.unlink, missing_ok=True)
-    atexit.register(shutil.rmtree, cache / VIEWS / pod, ignore_errors=True)
-    return cache / VIEWS / pod
+    view = hold_view(pod, cache)
+    atexit.register((cache / "locks" / pod).unlink, missing_ok=True)
+    atexit.register(shutil.rmtree, view, ignore_errors=True)
+    return view
 
 
 def prune(limit: int, cache: Path = CACHE) -> None:

@@ -37,6 +37,15 @@ PYTHON_LOCK, CONDA_LOCK = "requirements.lock", "conda.lock"
 CONDA_MIRROR = "MLOPS_CONDA_MIRROR"
 """The variable with the site's address for conda's channels."""
 DEFAULT_SAVE_LIMIT = 5 * 2**30
+GATEWAY_PORT, METRICS_PORT = 15080, 15090
+"""Where a replica takes requests, and where its gateway's helper answers."""
+KEY_MAP, LOADED = "keys.map", "loaded"
+"""HAProxy's map with the digests of the keys, and its entry with their fingerprint."""
+ADMIN_SOCKET, LOG_SOCKET = "admin", "log"
+OWN_LOGIN = "MLOPS_FETCH_"
+"""The prefix of the platform's variables for MLflow in a replica's init container, where the user's must not count."""
+BATCH_HINT = "with --batch"
+"""How the line in a replica's log begins that a release passes on."""
 
 
 class NewerFormatError(ValueError):
@@ -72,6 +81,8 @@ class Settings:
     gpu_grace: int = 0
     """The seconds that a pod with GPUs has after SIGTERM, if teams can take GPUs back."""
     has_node_keeper: bool = False
+    gateway_image: str = ""
+    """HAProxy's image."""
 
     def to_json(self) -> str:
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
@@ -213,6 +224,59 @@ class Rollout:
     canary: dict[str, dict[str, Any]]
     trial: int
     start_timeout: int
+    replaces: bool = False
+    """Whether the old replicas end before the new ones start, without a canary."""
+    allows_slower: bool = False
+    keeps_keys: bool = False
+    """Whether the keys are older than this release, and so stay if it fails."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Gateway:
+    """What `mlops` tells the helper of a replica's gateway. Both are of one release, so it has no format number."""
+
+    endpoint: str
+    version: str
+    port: int
+    """Where the program listens."""
+    health: str = ""
+    """The program's path that says whether it is ready. Without one an open port is enough."""
+    files: str
+    """The folder with HAProxy's configuration."""
+    sockets: str
+    """The folder that the helper shares with HAProxy."""
+    keys: str = ""
+    """The folder with the Secret's files. A public endpoint has none."""
+    has_data: bool = False
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> Gateway:
+        return cls(**json.loads(text))
+
+
+@dataclass(frozen=True, kw_only=True)
+class ServedModel:
+    """What `mlops` tells the model server. Both are of one release, so it has no format number."""
+
+    name: str
+    version: str
+    port: int
+    batch: int = 1
+    """The most requests that are predicted together."""
+    cpus: float = 0
+    gpus: int = 0
+    memory: int = 0
+    """The limit in bytes, if there is one."""
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> ServedModel:
+        return cls(**json.loads(text))
 
 
 @dataclass(frozen=True, kw_only=True)

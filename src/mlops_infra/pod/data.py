@@ -9,7 +9,7 @@ import hashlib
 import os
 import posixpath
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +18,7 @@ from threading import Event
 from . import cache
 from .cache_contents import CHECKED, Contents
 from .job import RunError, StoppedError
+from .packs import remove
 from .pruning import Disk, keep_within
 from .s3 import Entry
 from .source import Source
@@ -36,6 +37,14 @@ class DataSets:
     say: Callable[[str], None]
     stopping: Event
     root: Path = cache.CACHE
+
+    def provide_all(self, urls: Iterable[str], view: Path) -> None:
+        """Fills a numbered folder in a pod's view for each address, with the S3 login of this process."""
+        for number, url in enumerate(urls):
+            # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
+            for path in (view / str(number)).glob("*"):
+                remove(path)
+            self.provide(Source(url, os.environ, retry_seconds=60), view / str(number))
 
     def provide(self, source: Source, view: Path) -> None:
         """Fills `view` with the objects as they are now."""

@@ -1,4 +1,7 @@
-"""The init container of a replica: it unpacks the archive of its version, whose path and digest are the arguments."""
+"""The init container of a replica: it unpacks the archive of its version, and fetches its data sets.
+
+The arguments are the archive's path, the cache's size, the addresses of the data sets, and the archive's digest.
+"""
 
 from __future__ import annotations
 
@@ -6,19 +9,42 @@ import os
 import shutil
 import sys
 import tarfile
+import time
+from threading import Event
 
+from . import cache
+from .contract import OWN_LOGIN
+from .data import DataSets
 from .environment import WORK
+from .job import RunError
 from .restore import digest_of_file
+from .text import say
 from .tracking import Tracking
 
-if __name__ == "__main__":
+_LONGEST_PULL = 3 * 3600
+
+
+def main(path: str, cache_size: str, *more: str) -> None:
+    *urls, digest = more
     # It runs again after a reboot, and then the files may be incomplete.
     for folder in WORK.iterdir():
         shutil.rmtree(folder, ignore_errors=True)
-    path, digest = sys.argv[1:]
-    Tracking(os.environ, retry_seconds=120).download(path, archive := WORK / "version.tar.gz")
+    own = {name.removeprefix(OWN_LOGIN): value for name, value in os.environ.items() if name.startswith(OWN_LOGIN)}
+    Tracking(own, retry_seconds=120).download(path, archive := WORK / "version.tar.gz")
     if digest_of_file(archive) != digest:
         sys.exit(f"mlops: {path} in the store is not the version that was released. Run `mlops serve` again.")
     with tarfile.open(archive) as files:
         files.extractall(WORK, filter="tar")  # An environment has an absolute link to its Python
     archive.unlink()
+    if urls:
+        sets = DataSets(int(cache_size), say, Event())
+        try:
+            sets.provide_all(urls, view := cache.hold_view(os.environ["POD"]))
+        except RunError as error:
+            sys.exit(f"mlops: {error.problem} {error.remedy}")
+        # The helper holds the view only after the program's image is pulled. Until then it must not look abandoned.
+        os.utime(view, (time.time(), time.time() + _LONGEST_PULL))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

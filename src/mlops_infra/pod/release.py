@@ -3,55 +3,40 @@
 from __future__ import annotations
 
 import json
-import re
 import tarfile
 import time
-from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 
-from .contract import Rollout
+from .canary import ENOUGH, Comparison
+from .contract import BATCH_HINT, Rollout
+from .counts import LONGEST_WAIT, Counts
 from .environment import CODE, CONTROL, ENVIRONMENT
-from .job import Job, RunError, StoppedError, conditions, is_leaving
+from .job import Job, RunError, StoppedError, conditions
 from .log import Log
+from .replicas import Replicas, ready_among, why_broken, why_unscheduled
 from .restore import digest_of_file
+from .switching import (
+    INGRESS_DELAY,
+    REPLACED,
+    SCALE,
+    STORED,
+    adjust,
+    conclude,
+    is_rolled_out,
+    previous_of,
+    switch,
+    version_of,
+)
 from .text import literal
 from .tracking import Tracking
 from .waiting import Waiting
-from .web import Json, RequestError, Server, address
+from .web import Json, RequestError
 
-VERSION, PREVIOUS, STORED = "mlops/version", "mlops/previous", "mlops/stored"
-"""The label of a version's pods, and the annotations with the earlier pod template and the path of the archive."""
-GATEWAY_PORT, METRICS_PORT = 15080, 15090
-_ENOUGH, _MARGIN = 50, 0.05
-INGRESS_DELAY = 5
-"""Seconds until all ingress controllers have read a change."""
-
-
-def is_bad(canary: Counter[str], serving: Counter[str], *, is_final: bool) -> bool:
-    """Whether the canary fails more often than the serving version. Both count requests as `all` and `failed`."""
-    allowed = (serving["failed"] / max(serving["all"], 1) + _MARGIN) * canary["all"]
-    return canary["failed"] > (allowed if is_final else allowed + 3)
-
-
-def refuses_callers(canary: Counter[str], serving: Counter[str]) -> bool:
-    """Whether the canary answers 4xx far more often. Some of these, counted as `refused`, are the callers' mistakes."""
-    new, old = (counts["refused"] / max(counts["refused"] + counts["all"], 1) for counts in (canary, serving))
-    return canary["refused"] >= 5 and new > old + 0.5
-
-
-def is_rolled_out(deployment: Json) -> bool:
-    status, wanted = deployment["status"], deployment["spec"]["replicas"]
-    is_seen = status.get("observedGeneration") == deployment["metadata"]["generation"]
-    return is_seen and all(status.get(key) == wanted for key in ("replicas", "updatedReplicas", "availableReplicas"))
-
-
-def switch(template: Json, previous: str) -> list[Json]:
-    """Returns the patch that gives a Deployment this pod template."""
-    return [
-        {"op": "replace", "path": "/spec/template", "value": template},
-        {"op": "add", "path": f"/metadata/annotations/{PREVIOUS.replace('/', '~1')}", "value": previous},
-    ]
+_GRACE_WHEN_REJECTED = 60
+_WARM_UP = 10
+"""The seconds in which a new version may be slow."""
+_CORRECT_IT = "Correct it, and run `mlops serve` again."
 
 
 class Release:
@@ -62,10 +47,10 @@ class Release:
         self.serving, self.canary = rollout.serving, rollout.canary
         deployment = rollout.serving["deployments"]
         self.name, self.template = deployment["metadata"]["name"], deployment["spec"]["template"]
-        self.path = f"deployments/{self.name}"
+        self.path, self.replicas = f"deployments/{self.name}", Replicas(job.api, self.name, job.id)
 
     def roll_out(self, variables: Mapping[str, str]) -> None:
-        """Raises RunError if the version is turned down. `variables` activate its environment."""
+        """Raises RunError if the version is rejected. `variables` activate its environment."""
         for objects in (self.serving, self.canary):
             own = objects["deployments"]["spec"]["template"]["spec"]["containers"][0]["env"]
             names = {variable["name"] for variable in own}
@@ -76,30 +61,50 @@ class Release:
         if running is None or not self._has_this_version(running):
             self._store()
         try:
-            if running is None:
-                self.log.say("starting the first version")
-                self._create({"deployments": self.serving["deployments"]})
-            elif not self._has_this_version(running):
-                self._try_canary()
-                self.job.api("PATCH", self.path, switch(self.template, json.dumps(running["spec"]["template"])))
-            self._wait(self.name)
-            self._create(self.serving)
-            for kind in ("ingresses", "horizontalpodautoscalers"):
-                self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
-        except (RunError, RequestError):
-            self._undo(running)
-            raise
+            self._take_over(running)
         except StoppedError:
             # With its Job another pod would go on.
             if self.job.api("GET", f"jobs/{self.job.name}") is None:
                 self._undo(running)
             raise
-        if running and not self._has_this_version(running) and (oldest := _previous(running)):
-            self._forget(json.loads(oldest))
+        except Exception:
+            if self._undo(running) and self.rollout.replaces:
+                self._wait_for_old_version()
+            raise
+        if running and not self._has_this_version(running) and (oldest := previous_of(running)):
+            self._forget(oldest)
+        for line in self.replicas.last_lines().decode(errors="replace").splitlines():
+            if line.startswith(f"mlops: {BATCH_HINT}"):
+                self.log.say(line.removeprefix("mlops: "))
         time.sleep(INGRESS_DELAY)
 
+    def _take_over(self, running: Json | None) -> None:
+        history = Counts()
+        if running is None:
+            self.log.say("starting the first version")
+            self._create({"deployments": self.serving["deployments"]})
+        elif not self._has_this_version(running):
+            if self.rollout.replaces:
+                history = self.replicas.counts()
+                self.log.say("ending the old version: the endpoint does not answer until the new one has started")
+            else:
+                self._try_canary()
+            self._switch(running)
+        deployment = self.job.api("GET", self.path)
+        is_replacing = bool(self.rollout.replaces and deployment and previous_of(deployment))
+        if is_replacing:
+            adjust(self.job.api, deployment)
+        deployment = self._wait(self.replicas)
+        if is_replacing:
+            self.log.say(f"the new version answers, and is watched for up to {self.rollout.trial} s")
+            self._judge(self.replicas, None, history)
+        self._create(self.serving)
+        for kind in ("ingresses", "horizontalpodautoscalers"):
+            self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
+        conclude(self.job.api, deployment)
+
     def _has_this_version(self, deployment: Json) -> bool:
-        return bool(deployment["spec"]["template"]["metadata"]["labels"][VERSION] == self.job.id)
+        return version_of(deployment["spec"]["template"]) == self.job.id
 
     def _store(self) -> None:
         self.log.say("storing the code with its environment")
@@ -115,20 +120,52 @@ class Release:
         for objects in (self.serving, self.canary):
             objects["deployments"]["spec"]["template"]["spec"]["initContainers"][0]["command"].append(digest)
 
-    def _undo(self, before: Json | None) -> None:
-        now = self.job.api("GET", self.path)
+    def _switch(self, running: Json) -> None:
+        old, replaces = running["spec"]["template"], self.rollout.replaces
+        if replaces:
+            self.template["metadata"]["annotations"][REPLACED] = version_of(old)
+        # The way back needs the number of replicas too, which a version of release 0.3 does not have.
+        if replaces and (autoscaler := self.job.api("GET", f"horizontalpodautoscalers/{self.name}")):
+            scale = {key: autoscaler["spec"][key] for key in ("minReplicas", "maxReplicas")}
+            old["metadata"]["annotations"][SCALE] = json.dumps(scale)
+        deadline = self.serving["deployments"]["spec"]["progressDeadlineSeconds"]
+        step = {"op": "add", "path": "/spec/progressDeadlineSeconds", "value": deadline}
+        self.job.api("PATCH", self.path, [*switch(self.template, old, replaces=replaces), step])
+
+    def _undo(self, before: Json | None) -> bool:
+        """Returns whether the old version had to be put back."""
+        api, previous = self.job.api, None
+        now = api("GET", self.path)
         if now and self._has_this_version(now):
-            if previous := _previous(now):
-                older = _previous(before) if before and not self._has_this_version(before) else ""
-                self.job.api("PATCH", self.path, switch(json.loads(previous), older))
+            if previous := previous_of(now):
+                older = previous_of(before) if before and not self._has_this_version(before) else None
+                if self.rollout.replaces:
+                    self.replicas.end_new_ones(_GRACE_WHEN_REJECTED)
+                adjust(api, api("PATCH", self.path, switch(previous, older, replaces=self.rollout.replaces)))
             else:
-                for kind in (*self.serving, "secrets"):
-                    self.job.api("DELETE", f"{kind}/{self.name}")
+                for kind in self.serving:
+                    api("DELETE", f"{kind}/{self.name}")
+                if not self.rollout.keeps_keys:
+                    api("DELETE", f"secrets/{self.name}")
         self._forget(self.template)
+        return previous is not None
+
+    def _wait_for_old_version(self) -> None:
+        self.log.say("the new version has failed: starting the old one again")
+        for seconds in self.job.every(1):
+            deployment = self.job.api("GET", self.path)
+            if deployment and is_rolled_out(deployment):
+                conclude(self.job.api, deployment)
+                time.sleep(INGRESS_DELAY)
+                self.log.say("the old version answers again")
+                return
+            if not deployment or seconds > self.rollout.start_timeout + _GRACE_WHEN_REJECTED:
+                self.log.say("the old version is not ready yet either: `mlops ps` and `mlops logs` show its state")
+                return
 
     def _forget(self, template: Json) -> None:
         with suppress(RequestError):
-            self.job.api("DELETE", f"secrets/version-{template['metadata']['labels'][VERSION]}")
+            self.job.api("DELETE", f"secrets/version-{version_of(template)}")
             self.tracking.delete(template["metadata"]["annotations"][STORED])
 
     def _create(self, objects: Json, **metadata: object) -> None:
@@ -141,109 +178,80 @@ class Release:
 
     def _try_canary(self) -> None:
         name, own = self.canary["deployments"]["metadata"]["name"], self.job.pods()[self.job.pod_name]["metadata"]
+        canary, is_rejected = Replicas(self.job.api, name, self.job.id), False
         # If this pod is killed, the canary still goes with its Job.
         owner = [{key: own["ownerReferences"][0][key] for key in ("apiVersion", "kind", "name", "uid")}]
         try:
             self.log.say("starting the canary")
             self._create({kind: self.canary[kind] for kind in ("deployments", "services")}, ownerReferences=owner)
-            self._wait(name)
+            self._wait(canary)
+            history = self.replicas.counts()
             self._create(self.canary, ownerReferences=owner)
             self.log.say(f"the canary gets a tenth of the requests, for up to {self.rollout.trial} s")
-            self._judge(name)
+            self._judge(canary, self.replicas, history)
+        except RunError:
+            is_rejected = True
+            raise
         finally:
             if self.job.api("DELETE", f"ingresses/{name}"):
                 time.sleep(INGRESS_DELAY)
+            if is_rejected:
+                canary.end_new_ones(_GRACE_WHEN_REJECTED)
             for kind in ("services", "deployments"):
                 self.job.api("DELETE", f"{kind}/{name}")
 
-    def _judge(self, name: str) -> None:
-        before = self._requests(self.name)
+    def _judge(self, new: Replicas, old: Replicas | None, history: Counts) -> None:
+        """Raises RunError if the new replicas do worse than the old ones, or than their history if they are gone."""
+        ended = None
         for seconds in self.job.every(1):
-            self._check_pods(name)
-            canary, serving = self._requests(name), self._requests(self.name) - before
-            is_final = canary["all"] >= _ENOUGH or seconds > self.rollout.trial
-            if refuses_callers(canary, serving):
-                raise self._refused(name, f"it has refused {canary['refused']} requests (4xx), unlike the old version")
-            if is_bad(canary, serving, is_final=is_final):
-                raise self._refused(name, f"{canary['failed']} of its {canary['all']} requests have failed")
-            if is_final and canary["pods"]:
-                self.log.say(f"the canary has answered {canary['all']} requests, and takes over")
+            self._refuse_if(new, why_broken(new.new()))
+            comparison = Comparison(
+                new=new.counts(),
+                old=old.counts().since(history) if old else history,
+                history=history,
+                allows_slower=self.rollout.allows_slower,
+            )
+            counts, slowness = comparison.new, comparison.slowness()
+            is_warming_up = bool(slowness) and seconds < _WARM_UP
+            if ended is None and (seconds > self.rollout.trial or (counts.accepted >= ENOUGH and not is_warming_up)):
+                ended = seconds
+            # Silence is no success: the requests of the trial have to be answered first, or to count as failed.
+            since_end = 0 if ended is None else seconds - ended
+            is_settled = since_end > comparison.hang_seconds or not counts.waiting_for(int(since_end))
+            is_final = ended is not None and is_settled and counts.replicas > 0
+            self._refuse_if(new, comparison.fault(is_final=is_final))
+            if is_final:
+                self._refuse_if(new, "" if ready_among(new.new()) else "it is not ready any more")
+                self._refuse_if(new, slowness, "If that is expected, add --allow-slower.")
+                who = "the canary" if old else "the new version"
+                self.log.say(f"{who} has answered {counts.accepted} requests, and takes over")
                 return
-            if seconds > self.rollout.trial + 60:
-                raise self._refused(name, "its metrics cannot be read")
+            if since_end > 60 and not counts.replicas:
+                self._refuse_if(new, "its metrics cannot be read")
 
-    def _pods(self, name: str) -> list[Json]:
-        pods = self.job.api("GET", "pods", labelSelector=f"app.kubernetes.io/name={name}")["items"]
-        return [pod for pod in pods if not is_leaving(pod)]
-
-    def _new_pods(self, name: str) -> list[Json]:
-        return [pod for pod in self._pods(name) if pod["metadata"]["labels"][VERSION] == self.job.id]
-
-    def _requests(self, name: str) -> Counter[str]:
-        """Counts the requests that the ready pods of a Deployment have answered, and as `pods` those that tell."""
-        counts = Counter[str]()
-        for pod in self._pods(name):
-            if "Ready" in conditions(pod):
-                with suppress(RequestError):
-                    counts += _counted(_metrics_of(pod))
-        return counts
-
-    def _wait(self, name: str) -> None:
-        last_obstacle = ""
+    def _wait(self, replicas: Replicas) -> Json:
+        """Returns the Deployment when all its replicas are ready. Each of them has the whole time to start."""
+        last_obstacle, most_ready, began = "", 0, 0.0
         for seconds in self.job.every(1):
-            deployment = self.job.api("GET", f"deployments/{name}")
-            if deployment is None:
-                raise self._refused(name, "its Deployment was deleted")
+            deployment = self.job.api("GET", f"deployments/{replicas.name}")
+            self._refuse_if(replicas, "" if deployment else "its Deployment was deleted")
             if is_rolled_out(deployment):
-                return
-            self._check_pods(name)
-            obstacle = _why_unscheduled(self._new_pods(name))
-            obstacle = obstacle or conditions(deployment).get("ReplicaFailure", {}).get("message", "")
+                break
+            pods = replicas.new()
+            self._refuse_if(replicas, why_broken(pods))
+            obstacle = why_unscheduled(pods) or conditions(deployment).get("ReplicaFailure", {}).get("message", "")
             if obstacle and obstacle != last_obstacle:
                 self.log.say(f"a replica waits: {obstacle}")
                 last_obstacle = obstacle
-            if seconds > (limit := self.rollout.start_timeout):
-                raise self._refused(name, f"it was not ready in {limit} s (--start-timeout). {obstacle}")
+            are_old_ones_ending = self.rollout.replaces and not pods and seconds < LONGEST_WAIT
+            if ready_among(pods) > most_ready or are_old_ones_ending:
+                most_ready, began = ready_among(pods), seconds
+            if seconds - began > (limit := self.rollout.start_timeout):
+                self._refuse_if(replicas, f"it was not ready in {limit} s (--start-timeout). {obstacle}")
+        return dict(deployment)
 
-    def _check_pods(self, name: str) -> None:
-        for pod in self._new_pods(name):
-            for status in pod["status"].get("containerStatuses", ()):
-                if end := status["state"].get("terminated") or status["lastState"].get("terminated"):
-                    cause = end.get("message") or end["reason"]
-                    raise self._refused(name, f"it has ended with {end['exitCode']} ({cause})")
-                if status["state"].get("waiting", {}).get("reason") in ("ImagePullBackOff", "InvalidImageName"):
-                    raise self._refused(name, f"its image {status['image']} cannot be pulled")
-
-    def _refused(self, name: str, why: str) -> RunError:
-        with suppress(RequestError):
-            if pods := self._new_pods(name):
-                self.log.add(self.job.api.last_lines(pods[0]["metadata"]["name"]))
-        return RunError(
-            f"The new version is turned down: {why.strip(' .')}.", "Correct it, and run `mlops serve` again."
-        )
-
-
-def _metrics_of(pod: Json) -> str:
-    return Server(f"http://{address(pod['status']['podIP'], METRICS_PORT)}").send("GET", "/metrics").decode()
-
-
-def _counted(metrics: str) -> Counter[str]:
-    """Returns the counts of one gateway. A request that was refused as the caller's mistake is not among `all`."""
-    counts = Counter(pods=1)
-    for status, count in re.findall(r'requests_total\{.*code="(\d+)"\} (\d+)', metrics):
-        counts["refused" if status.startswith("4") else "all"] += int(count)
-        if status.startswith("5"):
-            counts["failed"] += int(count)
-    return counts
-
-
-def _why_unscheduled(pods: list[Json]) -> str:
-    for pod in pods:
-        for condition in pod["status"].get("conditions", ()):
-            if condition.get("reason") == "Unschedulable":
-                return str(condition["message"])
-    return ""
-
-
-def _previous(deployment: Json) -> str:
-    return str(deployment["metadata"]["annotations"].get(PREVIOUS, ""))
+    def _refuse_if(self, replicas: Replicas, why: str, remedy: str = _CORRECT_IT) -> None:
+        """Raises RunError if there is a reason, after it has shown the end of a replica's log."""
+        if why:
+            self.log.add(replicas.last_lines())
+            raise RunError(f"The new version is turned down: {why.strip(' .')}.", remedy)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 import time
 from collections.abc import Iterable
 
@@ -28,3 +29,9 @@ def some_of(names: Iterable[str], most: int = 5) -> str:
 def literal(text: str) -> str:
     """Escapes a text for a command or a variable, in which the kubelet would replace `$(NAME)` and `$$`."""
     return re.sub(r"\$(?=[$(])|(?<=\$)\$", "$$", text)
+
+
+def say(text: str) -> None:
+    """Writes a line of ours into the log of a replica's container."""
+    sys.stderr.write(f"mlops: {text}\n")
+    sys.stderr.flush()

@@ -8,6 +8,7 @@ import os
 import re
 import subprocess
 import sys
+from base64 import b64encode
 from copy import deepcopy
 from itertools import count
 from pathlib import Path
@@ -24,7 +25,14 @@ from mlops_infra.pod.job import ID
 from mlops_infra.pod.tracking import tags_of
 from mlops_infra.pod.web import RequestError
 
-SETTINGS = Settings(image="uv:1-python3.13", domain="ml.test", cache_size=2**30, variables={}, has_node_keeper=True)
+SETTINGS = Settings(
+    image="uv:1-python3.13",
+    domain="ml.test",
+    cache_size=2**30,
+    variables={},
+    has_node_keeper=True,
+    gateway_image="haproxy",
+)
 VARIABLES = {
     "MLFLOW_TRACKING_URI": "https://mlflow.ml.test",
     "MLFLOW_TRACKING_USERNAME": "ada",
@@ -61,7 +69,7 @@ class StandInKubernetes(dict):
         self.server, self.requests = SimpleNamespace(retry_seconds=0), []
         self.before = lambda method, what: None
 
-    def __call__(self, method, what, body=None, labelSelector="", dryRun="", **_):  # noqa: N803
+    def __call__(self, method, what, body=None, labelSelector="", fieldSelector="", dryRun="", **_):  # noqa: N803
         self.requests.append(f"{method} {what}")
         self.before(method, what)
         body = deepcopy(body)
@@ -69,6 +77,7 @@ class StandInKubernetes(dict):
             return self._create(f"{what}/{body['metadata']['name']}", body, is_dry=bool(dryRun))
         if "/" not in what:
             names = [name for name in self if name.startswith(f"{what}/") and is_selected(self[name], labelSelector)]
+            names = [name for name in names if fieldSelector != f"metadata.name!={name.partition('/')[2]}"]
             return {"items": [self._answer(method, name, body) for name in names]}
         return self._answer(method, what, body) if what in self else None
 
@@ -80,7 +89,10 @@ class StandInKubernetes(dict):
             raise RequestError("", 409, "already exists")
         body["metadata"] = {"annotations": {}, "creationTimestamp": CREATED, "uid": name} | body["metadata"]
         body["metadata"]["namespace"] = self.namespace
+        body["metadata"]["resourceVersion"] = "1"
         body.setdefault("status", {})
+        for key, text in body.get("stringData", {}).items():
+            body.setdefault("data", {})[key] = b64encode(text.encode()).decode()
         if not is_dry:
             self[name] = body
             self._control(name)
@@ -110,7 +122,10 @@ class StandInKubernetes(dict):
         crashes = any(variable["name"] == "CRASH" for variable in pod["spec"]["containers"][0]["env"])
         state = {"terminated": {"exitCode": 3, "reason": "Error"}} if crashes else {"running": {}}
         pod["metadata"]["name"] = deployment["metadata"]["name"]
-        pod["status"] = {"phase": "Running", "containerStatuses": [{"state": state, "lastState": {}}]}
+        pod["status"] = {
+            "phase": "Running",
+            "containerStatuses": [{"name": "program", "state": state, "lastState": {}}],
+        }
         pod["status"]["conditions"] = [{"type": "Ready", "status": str(not crashes)}]
         self[f"pods/{pod['metadata']['name']}"] = pod
         ready = 0 if crashes else replicas

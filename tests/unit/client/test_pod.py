@@ -3,7 +3,6 @@
 import ast
 import socket
 import sys
-from collections import Counter
 from contextlib import nullcontext
 from pathlib import Path
 from threading import Thread
@@ -14,35 +13,18 @@ from mlops_infra.pod import disk, log
 from mlops_infra.pod.cuda import check_driver, check_torch
 from mlops_infra.pod.environment import headless, shared_part
 from mlops_infra.pod.job import RunError, refuse_another_eviction
-from mlops_infra.pod.release import is_bad, refuses_callers
 
 
 @pytest.mark.parametrize("file", sorted(Path(log.__file__).parent.glob("*.py")), ids=lambda file: file.name)
 def test_it_needs_only_python_3_10(file):
     allowed = sys.stdlib_module_names - {"tomllib"}
-    allowed |= {"mlflow", "numpy", "pandas"} if file.stem == "model_server" else set()
+    allowed |= {"mlflow", "numpy", "pandas", "uvicorn"} if file.stem.startswith("model_") else set()
     for node in ast.walk(ast.parse(file.read_bytes(), feature_version=(3, 10))):
         if isinstance(node, ast.Import):
             assert {one.name.partition(".")[0] for one in node.names} <= allowed
         elif isinstance(node, ast.ImportFrom):
             assert node.level == 1 or (not node.level and node.module.partition(".")[0] in allowed)
             assert not {one.name for one in node.names} & {"UTC", "Self", "StrEnum", "Never", "chdir", "file_digest"}
-
-
-@pytest.mark.parametrize(
-    ("failed", "requests", "failed_before", "verdicts"),
-    [
-        (0, 0, 0, [False, False]),
-        (1, 1, 0, [False, True]),
-        (4, 4, 0, [True, True]),
-        (2, 50, 0, [False, False]),
-        (25, 50, 50, [False, False]),
-        (40, 50, 50, [True, True]),
-    ],
-)
-def test_a_canary_is_compared_with_the_serving_version(failed, requests, failed_before, verdicts):
-    canary, serving = Counter(all=requests, failed=failed), Counter(all=requests * 2, failed=failed_before)
-    assert [is_bad(canary, serving, is_final=one) for one in (False, True)] == verdicts
 
 
 @pytest.mark.parametrize(
@@ -115,11 +97,6 @@ def test_a_log_continues_at_the_clients_byte(tmp_path):
 def test_a_full_disk_does_not_stop_the_program():
     (lines := log.Log(Path("/dev/full"))).add(b"last words")
     assert lines.tail == b"last words"
-
-
-@pytest.mark.parametrize(("refused_before", "verdict"), [(0, True), (900, False)])
-def test_a_canary_may_refuse_only_what_was_refused_before(refused_before, verdict):
-    assert refuses_callers(Counter(refused=9), Counter(all=100, refused=refused_before)) is verdict
 
 
 def evicted(message, **annotations):

@@ -1,40 +1,72 @@
 """Releases and rollbacks: the Python API and the release's pod, on a platform in memory."""
 
+import base64
+import json
 from collections import Counter
+from dataclasses import replace
 
 import pytest
+from stand_in_platform import SETTINGS
 
-from mlops_infra.client import endpoints
-from mlops_infra.client.api import EndpointOptions, InfraError, Options
+from mlops_infra.client import endpoint_keys, endpoints
+from mlops_infra.client.api import Client, EndpointOptions, InfraError, Options
 from mlops_infra.client.objects import manifest
-from mlops_infra.pod import release
+from mlops_infra.pod import release, replicas
+from mlops_infra.pod.counts import Counts
 from mlops_infra.pod.job import Job
 
 SHOP = EndpointOptions(name="shop", port=8000)
+DEPLOYMENT = "deployments/serve-shop"
 
 
 @pytest.fixture(autouse=True)
 def _gateways(monkeypatch):
-    """Stands in for the gateways, each of which has answered 60 more requests with its STATUS whenever it is asked."""
-    answered = Counter()
+    """Stands in for the gateways, each of which has had 60 more requests whenever it is asked.
 
-    def metrics(pod):
-        variables = {variable["name"]: variable["value"] for variable in pod["spec"]["containers"][0]["env"]}
-        answered[pod["metadata"]["name"]] += 60
-        return f'requests_total{{code="{variables.get("STATUS", 200)}"}} {answered[pod["metadata"]["name"]]}'
+    The program's variables STATUS, MILLISECONDS and HANGS say what has become of them. Each wait counts as 5 s.
+    """
+    asked = Counter()
 
-    monkeypatch.setattr(release, "_metrics_of", metrics)
+    def counts(pod):
+        variables = {variable["name"]: variable.get("value") for variable in pod["spec"]["containers"][0]["env"]}
+        asked[version := pod["metadata"]["labels"]["mlops/version"]] += 1
+        if "HANGS" in variables:
+            return Counts(waiting=Counter({5 * (asked[version] - 1): 1}), replicas=1)
+        statuses = Counter({int(variables.get("STATUS", 200)): 60 * asked[version]})
+        return Counts(statuses, Counter({int(variables.get("MILLISECONDS", 9)): statuses[200]}), replicas=1)
+
+    def every(job, _, real=Job.every):
+        return (5 * number for number, _ in enumerate(real(job, 0)))
+
+    monkeypatch.setattr(replicas, "counts_of", counts)
+    monkeypatch.setattr(Job, "every", every)
+    monkeypatch.setattr(endpoint_keys.Keys, "_has_loaded", lambda *_: True)
     for module in (release, endpoints):
         monkeypatch.setattr(module, "INGRESS_DELAY", 0)
 
 
-def serve(client, **env):
-    return client.serve(["server"], SHOP, Options(image="debian", env=env))
+def serve(client, endpoint=SHOP, **env):
+    return client.serve(["server"], endpoint, Options(image="debian", env=env))
 
 
-def released(platform, client, **env):
-    platform.run_pod(run := serve(client, **env))
+def released(platform, client, endpoint=SHOP, **env):
+    platform.run_pod(run := serve(client, endpoint, **env))
     return client.wait(run)
+
+
+def variables_of(platform):
+    program = platform.kubernetes[DEPLOYMENT]["spec"]["template"]["spec"]["containers"][0]
+    return {variable["name"]: variable.get("value") for variable in program["env"]}
+
+
+def as_release_0_3_made_it(platform):
+    """Gives the Deployment the gateway of that release, and takes its stored options away."""
+    template = platform.kubernetes[DEPLOYMENT]["spec"]["template"]
+    env = [{"name": "PORT", "value": "8000"}, {"name": "HEALTH", "value": "/up"}]
+    template["spec"]["containers"][1:] = [{"name": "gateway", "env": env, "envFrom": [{"secretRef": {}}]}]
+    for name in ("options", "routing", "scale"):
+        del template["metadata"]["annotations"][f"mlops/{name}"]
+    platform.kubernetes("PATCH", DEPLOYMENT, {})
 
 
 def endpoint_objects(platform):
@@ -64,12 +96,20 @@ def test_only_the_last_two_versions_are_stored_and_none_after_the_removal(platfo
 
 @pytest.mark.parametrize(
     ("env", "reason"),
-    [({"CRASH": "1"}, "has ended with 3"), ({"STATUS": "500"}, "have failed"), ({"STATUS": "404"}, "has refused")],
+    [
+        ({"CRASH": "1"}, "has ended with 3"),
+        ({"STATUS": "500"}, "have failed"),
+        ({"STATUS": "404"}, "has refused"),
+        ({"STATUS": "499"}, "have given up"),
+        ({"HANGS": "1"}, "1 have had no answer"),
+        ({"MILLISECONDS": "120"}, "its median is 120 ms"),
+    ],
 )
-def test_a_bad_version_changes_nothing(platform, client, env, reason):
+@pytest.mark.parametrize("replaces", [False, True])
+def test_a_bad_version_changes_nothing(platform, client, env, reason, replaces):
     good = released(platform, client)
     objects = endpoint_objects(platform)
-    bad = released(platform, client, **env)
+    bad = released(platform, client, replace(SHOP, replace=replaces, canary="1s"), **env)
     assert bad.state == "failed" and reason in bad.reason and "last words of the replica" in str(client.logs(bad))
     assert (client.endpoint("shop").version, endpoint_objects(platform), archives(platform)) == (
         good.id,
@@ -117,3 +157,143 @@ def test_served_models_borrow_no_gpus(platform, client):
     platform.kubernetes("POST", "resourcequotas", manifest("ResourceQuota", "guaranteed-gpus", status=status))
     with pytest.raises(InfraError, match="needs 2 of the team's 2 guaranteed GPUs, and its other models leave 1"):
         client.serve(["server"], SHOP, Options(gpus=1))
+
+
+def test_a_slower_version_takes_over_if_that_is_allowed(platform, client):
+    released(platform, client)
+    assert released(platform, client, replace(SHOP, allow_slower=True), MILLISECONDS="900").state == "finished"
+
+
+def test_a_repeated_rollback_stays_and_a_version_can_be_named(platform, client):
+    first, second = released(platform, client), released(platform, client)
+    assert [client.rollback("shop").version for _ in range(2)] == [first.id] * 2
+    assert [client.rollback("shop", to=second.id).version for _ in range(2)] == [second.id] * 2
+    with pytest.raises(InfraError, match="is not kept"):
+        client.rollback("shop", to="abc")
+    released(platform, client)
+    assert client.rollback("shop").version == second.id
+
+
+def test_a_rollback_that_has_stopped_a_release_goes_no_further_when_it_is_repeated(platform, client):
+    _, second, _ = released(platform, client), released(platform, client), serve(client)
+    assert [client.rollback("shop").version for _ in range(2)] == [second.id] * 2
+
+
+def test_a_replacement_changes_the_replicas_and_the_protocol_and_so_does_its_rollback(platform, client):
+    def state():
+        spec, ingress = platform.kubernetes[DEPLOYMENT]["spec"], platform.kubernetes["ingresses/serve-shop"]
+        least = platform.kubernetes["horizontalpodautoscalers/serve-shop"]["spec"]["minReplicas"]
+        return spec["strategy"]["type"], spec["replicas"], least, "GRPC" in ingress["metadata"]["annotations"].values()
+
+    released(platform, client)
+    key, grpc = client.key("shop"), replace(SHOP, grpc=True, replicas=1)
+    with pytest.raises(InfraError, match="Only one of the two versions has --grpc"):
+        serve(client, grpc)
+    done = released(platform, client, replace(grpc, replace=True))
+    assert "does not answer until" in str(client.logs(done)) and "canary" not in str(client.logs(done))
+    assert (state(), client.key("shop")) == (("RollingUpdate", 1, 1, True), key)
+    assert released(platform, client, grpc, CRASH="1").state == "failed"
+    client.rollback("shop")
+    assert state() == ("RollingUpdate", 2, 2, False)
+
+
+def test_a_model_that_fills_the_gpus_is_told_to_use_replace(platform, client):
+    whole = Options(gpus=1, image="debian")
+    platform.run_pod(client.serve(["server"], SHOP, whole))
+    with pytest.raises(InfraError) as refusal:
+        client.serve(["server"], SHOP, whole)
+    assert "--replace" in refusal.value.remedy
+    assert platform.run_pod(client.serve(["server"], replace(SHOP, replace=True), whole)) == 0
+
+
+def test_omitted_options_are_shown_and_reset_unless_they_are_kept(platform, client, monkeypatch, tmp_path):
+    said, first = [], Options(image="debian", memory="1G", env={"A": "1", "B": "1"}, secrets=["TOKEN"])
+    client = Client(client._folder, say=said.append)
+    monkeypatch.setenv("TOKEN", "first")
+    platform.run_pod(client.serve(["server"], replace(SHOP, replicas=3, public=True), first))
+    monkeypatch.setenv("TOKEN", "that of another project")
+    kept = client.serve(["server"], EndpointOptions(name="shop", keep=True, replicas=2), Options(env={"B": "2"}))
+    platform.run_pod(kept)
+    assert said[0] == "this changes: --replicas from 3 to 2; --env B has another value"
+    assert variables_of(platform).items() >= {"A": "1", "B": "2", "PORT": "8000"}.items()
+    assert base64.b64decode(platform.kubernetes[f"secrets/version-{kept.id}"]["data"]["TOKEN"]) == b"first"
+    said.clear()
+    serve(client)
+    assert said[0].startswith("this changes: without --public; --memory from 1G to the default; without --env A;")
+    assert "--keep" in said[1]
+
+
+def test_an_endpoint_of_release_0_3_keeps_its_options_and_is_not_given_keys_that_it_cannot_check(platform, client):
+    old = released(platform, client, replace(SHOP, replicas=3), A="1")
+    as_release_0_3_made_it(platform)
+    with pytest.raises(InfraError, match="has only one key"):
+        client.add_key("shop", "app")
+    platform.run_pod(client.serve(["server"], EndpointOptions(name="shop", keep=True)))
+    options = json.loads(
+        platform.kubernetes[DEPLOYMENT]["spec"]["template"]["metadata"]["annotations"]["mlops/options"]
+    )
+    assert options == {"replicas": 3, "port": 8000, "health": "/up", "env": {"A": "1"}, "image": "debian"}
+    client.add_key("shop", "app")
+    with pytest.raises(InfraError, match="would refuse keys of app"):
+        client.rollback("shop")
+    client.withdraw_key("shop", "app")
+    assert client.rollback("shop").version == old.id
+
+
+def test_the_life_of_a_callers_key(platform, client):
+    def callers():
+        return {caller.name: caller.has_old_key for caller in client.callers("shop")}
+
+    released(platform, client)
+    default, first = client.key("shop"), client.add_key("shop", "app")
+    second = client.replace_key("shop", "app")
+    assert (client.key("shop", "app"), callers()) == (second, {"app": True, "default": False}) and first != second
+    for refused in (client.add_key, client.replace_key):
+        with pytest.raises(InfraError, match="already"):
+            refused("shop", "app")
+    client.withdraw_key("shop", "app", only_old=True)
+    assert (client.key("shop", "app"), callers()["app"], client.key("shop")) == (second, False, default)
+    for name in ("app", "default"):
+        client.withdraw_key("shop", name)
+    # Without its entry a gateway of release 0.3 would let everybody in.
+    assert callers() == {"default": False} and client.key("shop") != default
+
+
+def test_kept_keys_outlive_a_removal_and_a_first_version_that_fails(platform, client):
+    released(platform, client)
+    key = client.add_key("shop", "app")
+    client.remove("shop", keep_keys=True)
+    assert released(platform, client, CRASH="1").state == "failed"
+    assert (endpoint_objects(platform), client.key("shop", "app")) == (["secrets/serve-shop"], key)
+    client.remove("shop")
+    assert endpoint_objects(platform) == []
+
+
+def test_a_replica_gets_data_and_the_shared_folder(platform, client):
+    platform.tell(replace(SETTINGS, claims={"mlops-shared": "/shared"}).to_json())
+    options = Options(image="debian", data=["s3://sets/a:/data"], env={"AWS_ENDPOINT_URL": "https://s3.test"})
+    pod = client.prepare_version(["server"], SHOP, options, resume="").plan().serving["deployments"]["spec"]["template"]
+    assert {"/data", "/shared"} <= {mount["mountPath"] for mount in pod["spec"]["containers"][0]["volumeMounts"]}
+    assert pod["spec"]["initContainers"][0]["command"][-1] == "s3://sets/a"
+
+
+@pytest.mark.parametrize(
+    ("script", "sticky", "is_sticky"), [("page", None, True), ("page", False, False), ("api", None, False)]
+)
+def test_a_page_of_gradio_stays_with_its_replica(client, write, script, sticky, is_sticky):
+    write({"page.py": "import gradio as gr", "api.py": "import fastapi"})
+    version = client.prepare_version(
+        ["python", f"{script}.py"], replace(SHOP, sticky=sticky), Options(image="a"), resume=""
+    )
+    assert ("cookie" in version.plan().serving["ingresses"]["metadata"]["annotations"].values()) == is_sticky
+
+
+def test_a_canary_that_is_not_ready_any_more_does_not_take_over(platform, client):
+    def lose_readiness(method, what):
+        for name, pod in platform.kubernetes.items():
+            if name.startswith("pods/canary-") and name.replace("pods/", "ingresses/") in platform.kubernetes:
+                pod["status"]["conditions"] = []
+
+    released(platform, client)
+    platform.kubernetes.before = lose_readiness
+    assert "is not ready any more" in released(platform, client).reason

@@ -125,12 +125,13 @@ def build(channel, debian, said, tmp_path, monkeypatch):
     for name in ("uv", "uvx"):
         (tmp_path / name).write_text(name)
     monkeypatch.setattr(workbench, "uv_program", lambda _: tmp_path / "uv")
+    monkeypatch.setattr(workbench, "haproxy_layer", lambda *_: None)
     minors = {reference: minor for minor, reference in NAMES.items()}
 
     def built(cache_name="cache"):
         cache = Cache(tmp_path / cache_name)
         maker = AddonImages(Versions(), {}, tmp_path, cache, Say(lambda event: said.append(event.text)), None)
-        images = workbench.RECIPE.images(maker, "workbench")
+        images = [image for image in workbench.RECIPE.images(maker, "workbench") if image.reference in minors]
         return {minors[image.reference]: like_official(image, tmp_path, cache) for image in images}
 
     return built

@@ -533,6 +533,8 @@ CASES: tuple[Case, ...] = (
     Case("MlQueueDown", *_both('kube_deployment_status_replicas_available{namespace="kueue-system"}', "0x60", "1x60")),
     Case("SharedFolderFails", *_both('shared_folder_works{node="w1"}', "0x30", "1x30")),
     Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "0+100x60"} for one in _both('mlops_endpoint_requests_total{endpoint="a",code="500"}', "0+6x60", "0+5x60"))),
+    Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "0+100x60"} for one in _both('mlops_endpoint_requests_total{endpoint="a",code="499"}', "0+6x60", "0+5x60"))),
+    Case("MlEndpointFails", *({**one, 'mlops_endpoint_requests_total{endpoint="a",code="200"}': "7x60"} for one in _both('mlops_endpoint_hanging_requests{endpoint="a"}', "1x60", "0x60"))),
     Case("LogStoreDown", *_both('log_store_used_bytes{job="logging"}', "1x2 stale", "1x60")),
     Case("LogStoreFull", *_both('log_store_read_only{job="logging",node="w1"}', "1x60", "0x60")),
     *(

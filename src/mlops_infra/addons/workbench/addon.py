@@ -17,6 +17,7 @@ from mlops_infra.addons.workbench.report import REPORT, Report
 from mlops_infra.core import API, ApiObject, Facts, Phase, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
+from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
@@ -124,14 +125,15 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored, Reports):
         return [disk.summary for disk in report.disks if disk.has_notable_caches] if report else []
 
     def _objects(self, cluster: Cluster, context: PhaseContext) -> Iterator[Manifest]:
-        claims = {contract.TOOLS_CLAIM: "/opt/mlops"}
+        images, claims = addon_images(self.name, cluster.versions), {contract.TOOLS_CLAIM: "/opt/mlops"}
         if cluster.ml.shared:
             claims[contract.SHARED_CLAIM] = "/shared"
         for name in cluster.user_namespaces:
             team = name if name in cluster.team_names else ""
             settings = contract.Settings(
                 team=team,
-                image=self.images(cluster)[0],
+                image=images["uv"],
+                gateway_image=images["gateway"],
                 domain=cluster.ingress.domain or "",
                 cache_size=size_of(cluster.workbench.cache_size),
                 variables=_variables(cluster),

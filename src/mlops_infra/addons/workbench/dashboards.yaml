@@ -3,6 +3,8 @@ title: Served models
 graphs:
   - {title: Requests, unit: reqps, queries: {
       '{{endpoint}} {{version}}': 'sum by (endpoint, version) (rate(mlops_endpoint_requests_total[5m]))'}}
+  - {title: Callers, unit: reqps, queries: {
+      '{{endpoint}} {{caller}} {{key}}': 'sum by (endpoint, caller, key) (rate(mlops_endpoint_requests_total{caller!=""}[5m]))'}}
   - {title: Errors, unit: reqps, queries: {
       '{{endpoint}} {{code}}': 'sum by (endpoint, code) (rate(mlops_endpoint_requests_total{code=~"[45].."}[5m]))'}}
   - {title: Latency, unit: s, queries: {

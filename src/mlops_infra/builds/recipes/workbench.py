@@ -1,4 +1,4 @@
-"""The recipe for the add-on `workbench`: uv's image and its siblings, one for each Python that a run can ask for."""
+"""The recipe for the add-on `workbench`: HAProxy's image, and uv's with a sibling for each Python of a run."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from mlops_infra.builds.addon_images import AddonImages
 from mlops_infra.builds.buildpack_deps import buildpack_layer
+from mlops_infra.builds.haproxy import haproxy_layer
 from mlops_infra.builds.local_python import DEBIAN_PYTHON, PYTHONS, conda_python_layer, debian_python_layer
 from mlops_infra.builds.recipes import AddonRecipe
 from mlops_infra.mirror.oci import Image, LayerFile, layer_of_files
@@ -28,6 +29,13 @@ def uv_images(versions: Versions) -> dict[str, str]:
 
 
 def _images(maker: AddonImages, _: str) -> Iterator[Image]:
+    yield from _uv_images(maker)
+    gateway = addon_images("workbench", maker.versions)["gateway"]
+    maker.say(f"image {gateway} (Debian's program)")
+    yield Image(gateway, (haproxy_layer(maker.cache, maker.say),))
+
+
+def _uv_images(maker: AddonImages) -> Iterator[Image]:
     cache, say = maker.cache, maker.say
     base, programs = buildpack_layer(cache, say), uv_program(cache).parent
     uv = layer_of_files([LayerFile(programs / name, f"/usr/local/bin/{name}") for name in ("uv", "uvx")], cache, "uv")

@@ -1,0 +1,89 @@
+"""What the gateways of a version have counted, as a release reads it."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter
+from dataclasses import dataclass, field
+
+GAVE_UP = 499
+"""The status of a request whose caller has left before the end of its answer, as nginx has it."""
+LONGEST_WAIT = 600
+"""The seconds after which the ingress controller gives a silent request up."""
+
+
+@dataclass(frozen=True)
+class Counts:
+    """The requests of some replicas. Each counter has the number of requests for each value."""
+
+    statuses: Counter[int] = field(default_factory=Counter)
+    milliseconds: Counter[int] = field(default_factory=Counter)
+    """The durations of the successful requests."""
+    waiting: Counter[int] = field(default_factory=Counter)
+    """The seconds for which requests have had no answer so far."""
+    open_answers: int = 0
+    """The answers that have begun and not ended, without WebSockets."""
+    left_streams: int = 0
+    """The streams of events that their callers have ended, which counts as a success."""
+    replicas: int = 0
+
+    def __add__(self, other: Counts) -> Counts:
+        return Counts(**{name: value + getattr(other, name) for name, value in vars(self).items()})
+
+    def since(self, earlier: Counts) -> Counts:
+        return Counts(
+            statuses=self.statuses - earlier.statuses,
+            milliseconds=self.milliseconds - earlier.milliseconds,
+            waiting=self.waiting,
+            open_answers=self.open_answers,
+            left_streams=max(self.left_streams - earlier.left_streams, 0),
+            replicas=self.replicas,
+        )
+
+    @property
+    def refused(self) -> int:
+        """The requests that got 4xx, which may be their callers' mistake."""
+        return sum(count for status, count in self.statuses.items() if 400 <= status < GAVE_UP)
+
+    @property
+    def accepted(self) -> int:
+        """The other requests that have ended."""
+        return self.statuses.total() - self.refused
+
+    @property
+    def failed(self) -> int:
+        return sum(count for status, count in self.statuses.items() if status >= GAVE_UP)
+
+    def waiting_for(self, seconds: float) -> int:
+        """Returns the number of requests that have had no answer for at least so long."""
+        return sum(count for waited, count in self.waiting.items() if waited >= seconds)
+
+    def quantile(self, share: float) -> int | None:
+        """Returns the milliseconds within which this share of the successful requests has ended, if there are any."""
+        seen, total = 0, self.milliseconds.total()
+        for duration in sorted(self.milliseconds):
+            seen += self.milliseconds[duration]
+            if seen and seen >= share * total:
+                return duration
+        return None
+
+    def to_json(self) -> str:
+        return json.dumps(vars(self))
+
+    @classmethod
+    def from_json(cls, text: bytes) -> Counts:
+        """Passes over the fields of later releases."""
+        values = {name: value for name, value in json.loads(text).items() if name in vars(cls())}
+        for name in ("statuses", "milliseconds", "waiting"):
+            values[name] = Counter({int(key): count for key, count in values[name].items()})
+        return cls(**values)
+
+    @classmethod
+    def from_metrics(cls, text: str) -> Counts:
+        """Reads the metrics of a gateway of release 0.3. Each duration is taken as the upper bound of its bucket."""
+        statuses = Counter({int(code): int(count) for code, count in re.findall(r'code="(\d+)"\} (\d+)', text)})
+        milliseconds = Counter[int]()
+        for bound, count in re.findall(r'le="([^"]+)"\} (\d+)', text):
+            milliseconds[round(min(float(bound), LONGEST_WAIT) * 1000)] = int(count) - milliseconds.total()
+        return cls(statuses=statuses, milliseconds=milliseconds, replicas=1)

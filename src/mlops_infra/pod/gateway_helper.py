@@ -1,0 +1,174 @@
+"""The container beside a replica's gateway. No request passes it.
+
+It gives HAProxy the keys, counts its log, and tells the kubelet when the replica is ready and when it may end.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import socket
+import sys
+import time
+from collections import Counter
+from contextlib import closing, suppress
+from dataclasses import replace
+from http.client import HTTPConnection, HTTPException
+from pathlib import Path
+from threading import Thread
+
+from . import cache, keys
+from .contract import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT, Gateway
+from .counts import LONGEST_WAIT, Counts
+from .metrics import MetricsServer, UnavailableError, as_text
+from .request_log import Ended, RequestLog
+from .text import say
+
+_LEAVING = 8
+"""The seconds until all ingress controllers have dropped a replica that ends."""
+_LONGEST_STREAM = 240
+_HANGING = LONGEST_WAIT // 2
+
+
+class Helper:
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway, self._log = gateway, RequestLog()
+        self._map = f"{gateway.files}/{KEY_MAP}"
+        self._log.expect([""])
+
+    def page_at(self, path: str) -> str:
+        """Raises UnavailableError."""
+        pages = {
+            "/metrics": self._metrics,
+            "/counts": lambda: self._counts().to_json(),
+            "/keys": lambda: f"{self._loaded_keys()}\n",
+            "/ready": self._readiness,
+            "/drained": self._wait_until_drained,
+        }
+        if path not in pages:
+            raise UnavailableError(f"The pages are {', '.join(pages)}.")
+        try:
+            return pages[path]()
+        except (OSError, HTTPException) as error:
+            raise UnavailableError(str(error)) from None
+
+    def count_forever(self) -> None:
+        path = Path(self._gateway.sockets, LOG_SOCKET)
+        path.unlink(missing_ok=True)
+        with socket.socket(socket.AF_UNIX) as listener:
+            listener.bind(str(path))
+            listener.listen()
+            while True:
+                # HAProxy opens one for each of its threads.
+                Thread(target=self._count, args=(listener.accept()[0],), daemon=True).start()
+
+    def _count(self, connection: socket.socket) -> None:
+        rest = b""
+        with connection, suppress(OSError):
+            while received := connection.recv(2**20):
+                *lines, rest = (rest + received).split(b"\n")
+                for line, count in Counter(lines).items():
+                    try:
+                        self._log.add(Ended.of_line(line.decode()), count)
+                    except ValueError:
+                        say(f"not counted: {line!r}")
+                # Waking up for each line would take CPU time from the program.
+                time.sleep(0.05)
+
+    def load_keys(self) -> None:
+        """Gives HAProxy the keys in the Secret, unless it has them. Raises OSError."""
+        present = self._keys()
+        if self._loaded_keys() == keys.fingerprint(present):
+            return
+        entries = keys.by_digest(present)
+        self._log.expect(entries.values())
+        # Requests see the old map or the new one, and never a part.
+        version = self._ask(f"prepare map {self._map}").rpartition(":")[2].strip()
+        for digest, entry in (entries | {LOADED: keys.fingerprint(present)}).items():
+            self._change(f"add map @{version} {self._map} {digest} {entry}")
+        self._change(f"commit map @{version} {self._map}")
+
+    def _keys(self) -> dict[str, bytes]:
+        # The kubelet replaces this link when the Secret changes.
+        folder = Path(self._gateway.keys, "..data").resolve(strict=True)
+        return {path.name: path.read_bytes() for path in folder.iterdir()}
+
+    def _loaded_keys(self) -> str:
+        found = re.search(r'value="(\w+)"', self._ask(f"get map {self._map} {LOADED}"))
+        return found[1] if found else ""
+
+    def _ask(self, command: str) -> str:
+        with socket.socket(socket.AF_UNIX) as connection:
+            connection.settimeout(4)
+            connection.connect(str(Path(self._gateway.sockets, ADMIN_SOCKET)))
+            connection.sendall(f"{command}\n".encode())
+            with connection.makefile(encoding="utf-8") as answer:
+                return answer.read()
+
+    def _change(self, command: str) -> None:
+        if complaint := self._ask(command).strip():
+            raise OSError(f"HAProxy refuses the keys: {complaint}")
+
+    def _under_way(self, table: str) -> Counter[int]:
+        """Returns the requests in one of HAProxy's tables, by the second in which they began."""
+        rows = re.findall(r"key=(\d+) .*conn_cur=(\d+)", self._ask(f"show table {table} data.conn_cur gt 0"))
+        return Counter({int(second): int(count) for second, count in rows})
+
+    def _counts(self) -> Counts:
+        started, answered, upgraded = map(self._under_way, ("started", "answered", "upgraded"))
+        now, waiting = int(time.time()), Counter[int]()
+        for second, count in (started - answered).items():
+            waiting[max(now - second, 0)] += count
+        return replace(self._log.counts(), waiting=waiting, open_answers=(answered - upgraded).total())
+
+    def _metrics(self) -> str:
+        labels = f'endpoint="{self._gateway.endpoint}",version="{self._gateway.version}"'
+        samples = self._log.samples(labels)
+        with suppress(OSError):
+            samples[f"hanging_requests{{{labels}}}"] = self._counts().waiting_for(_HANGING)
+        return as_text(samples, "mlops_endpoint_")
+
+    def _readiness(self) -> str:
+        if not self._loaded_keys() and self._gateway.keys:
+            raise UnavailableError("The gateway has no keys yet.")
+        with closing(HTTPConnection("localhost", self._gateway.port, timeout=4)) as program:
+            program.connect()
+            if health := self._gateway.health:
+                program.request("GET", health)
+                if (status := program.getresponse().status) >= 400:
+                    raise UnavailableError(f"{health} answers with {status}.")
+        return "ready\n"
+
+    def _wait_until_drained(self) -> str:
+        """The kubelet asks this before it ends a container. An open page must not keep a replica for long."""
+        time.sleep(_LEAVING)
+        began = time.monotonic()
+        while (seconds := time.monotonic() - began) < LONGEST_WAIT:
+            if not self._under_way("started") - self._under_way(
+                "upgraded" if seconds < _LONGEST_STREAM else "answered"
+            ):
+                break
+            time.sleep(0.2)
+        return "drained\n"
+
+
+def main(gateway: Gateway, port: int = METRICS_PORT) -> None:
+    if gateway.has_data:
+        cache.hold_view(os.environ["POD"])
+    helper, last_problem = Helper(gateway), ""
+    MetricsServer(port, helper.page_at).serve_in_background()
+    if not gateway.keys:
+        helper.count_forever()
+    Thread(target=helper.count_forever, daemon=True).start()
+    while True:
+        try:
+            helper.load_keys()
+        except OSError as error:
+            if str(error) != last_problem:
+                say(f"the keys are not loaded yet: {error}")
+            last_problem = str(error)
+        time.sleep(0.5)
+
+
+if __name__ == "__main__":
+    main(Gateway.from_json(sys.argv[1]))

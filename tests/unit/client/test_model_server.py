@@ -1,0 +1,320 @@
+"""The real model server with real models, beside MLflow's own server."""
+
+import json
+import os
+import signal
+import subprocess
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from local_replica import SOURCE, environment, free_port, model_server, process, until
+from mlops_infra.client.served_model import SERVER_PACKAGES
+
+pytestmark = pytest.mark.tools
+
+JSON, CSV, PARQUET = "application/json", "text/csv", "application/vnd.apache.parquet"
+VALUES = {
+    "boolean": [True, False, "false", 1],
+    "integer": [3, -1, 3.7, "4"],
+    "long": [2**60 + 1, 0, 2.0],
+    "float": [0.1, 2, "NaN"],
+    "double": [0.1, 2, 1e308, float("inf")],
+    "string": ["007", "é NaN", "", 5],
+    "datetime": ["2024-02-28T10:00:00", "2024-02-29", "2024-02-28T10:00:00+01:00", 1700000000],
+}
+NESTED = {
+    "array": [[1.5, 2.5], []],
+    "object": [{"a": 1, "b": "x"}, {"a": 2}],
+    "map": [{"k": 1}, {}],
+    "any": [1, "a", [1]],
+}
+TENSOR, PICTURE = [[[1, 2], [3, 4]]], "/9j/AAA="
+MESSAGES = [{"role": "user", "content": "hi"}]
+OTHERS = {
+    "tensor": [
+        {"inputs": TENSOR},
+        {"inputs": [[[1.7, "2"], [True, 4]]]},
+        {"inputs": TENSOR, "other": 1},
+        {"instances": TENSOR},
+        {"dataframe_split": {"data": [[[1, 2, 3, 4]]]}},
+    ],
+    "tensors": [{"inputs": {"a": [[1, 2]], "b": [3]}}, {"instances": [{"a": [1, 2], "b": 3}] * 2}],
+    "text": [{"inputs": "one"}, {"inputs": ["a", "b"]}, {"instances": ["a"]}, {"dataframe_records": [["a"]]}],
+    "unsigned": [{"inputs": [[1, 2.5]]}, {"inputs": {"a": [1]}}, {"inputs": "x"}, {"dataframe_records": [{"a": None}]}],
+    "hinted": [{"inputs": [PICTURE, ""]}],
+    "dated": [{"inputs": ["2024-02-28T10:00:00"]}],
+    "chat": [{"messages": MESSAGES, "max_tokens": 5}, {"inputs": {"messages": MESSAGES}}],
+}
+
+
+@pytest.fixture(scope="module")
+def python():
+    return environment("models", ("mlflow-skinny==3.18.0", *SERVER_PACKAGES, "pyarrow", "scipy"))
+
+
+@pytest.fixture(scope="module")
+def models(python, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("models")
+    subprocess.run([python, Path(__file__).with_name("served_models.py"), folder], check=True, cwd=folder)
+    return folder
+
+
+@contextmanager
+def asking(port, body, path="/invocations", kind=JSON):
+    with closing(HTTPConnection("127.0.0.1", port, 120)) as connection:
+        content = json.dumps(body).encode() if isinstance(body, dict) else body
+        connection.request("GET" if body is None else "POST", path, content, {"Content-Type": kind})
+        yield connection
+
+
+def answer_on(connection, parse_constant=lambda word: pytest.fail(f"{word} is no JSON")):
+    with connection.getresponse() as answer:
+        text = answer.read()
+        return answer.status, json.loads(text, parse_constant=parse_constant) if text.startswith(b"{") else text
+
+
+def call(port, *arguments, **options):
+    with asking(port, *arguments, **options) as connection:
+        return answer_on(connection)
+
+
+def formats_of(rows):
+    names = list(rows[0])
+    split = {"columns": names, "data": [list(row.values()) for row in rows]}
+    columns = {name: [row[name] for row in rows] for name in names}
+    yield from ({"dataframe_records": rows}, {"dataframe_split": split}, {"instances": rows}, {"inputs": rows})
+    yield from ({"dataframe_split": split | {"index": ["r"] * len(rows)}}, {"inputs": columns}, {"inputs": rows[0]})
+
+
+def requests_for(name, models):
+    """Yields each body with its content type."""
+    if name in OTHERS:
+        yield from ((body, JSON) for body in OTHERS[name])
+        return
+    for column, values in (NESTED if name == "nested" else VALUES).items():
+        for chosen in (*([value] for value in values), [values[0], None], values[:2]):
+            for body in formats_of([{"id": 1, column: value} for value in chosen]):
+                yield from ((body, JSON), (body | {"params": {"show": True}}, f"{JSON}; charset=UTF-8"))
+    if name == "nested":
+        return
+    yield from ((body, JSON) for body in list(formats_of([{"id": 1, "binary": PICTURE}]))[:2])
+    yield b"id,integer,double,string,boolean\n1,3,,01234,True\n2,4,0.5,\xc3\xa9,False\n", CSV
+    yield b"\xef\xbb\xbfid,double\r\n1,2\r\n", CSV
+    yield json.dumps({"inputs": {"id": [1]}}).encode("utf-16"), JSON
+    yield (models / "table.parquet").read_bytes(), PARQUET
+
+
+@pytest.mark.parametrize("name", ["columns", "nested", *OTHERS])
+def test_whatever_mlflows_server_accepts_gets_the_same_answer(python, models, name):
+    their_port, accepted = free_port(), 0
+    command = [python, "-m", "uvicorn", "--no-access-log", "--port", their_port, "mlflow.pyfunc.scoring_server.app:app"]
+    env = os.environ | {"__pyfunc_model_path__": str(models / name)}
+    with process(command, their_port, env=env, cwd=models), model_server(python, models / name) as (_, port):
+        for body, kind in requests_for(name, models):
+            with asking(their_port, body, kind=kind) as connection:
+                theirs = answer_on(connection, parse_constant=lambda _: None)
+            if theirs[0] == 200:
+                accepted += 1
+                assert call(port, body, kind=kind) == theirs, body
+        assert call(port, None, "/version") == call(their_port, None, "/version")
+        assert call(port, None, "/v2/models/m")[0] == 200
+    assert accepted >= {"columns": 400, "nested": 100}.get(name, 1)
+
+
+@pytest.fixture(scope="module")
+def columns(python, models):
+    with model_server(python, models / "columns") as (_, port):
+        yield port
+
+
+def test_base64_becomes_bytes_in_every_format(columns):
+    for body in formats_of([{"id": 1, "binary": PICTURE}]):
+        shown = {"id": ["1"], "binary": [r"b'\xff\xd8\xff\x00\x00'"]}
+        assert call(columns, body | {"params": {"show": True}}) == (200, {"predictions": shown}), body
+    assert call(columns, body | {"params": {"show": True}})[1]["predictions"]["binary"] == [
+        r"b'\xff\xd8\xff\x00\x00'"
+    ], body
+    assert (
+        call(columns, f"id,binary\n1,{PICTURE}\n".encode(), kind=CSV)[1]["predictions"][0]["binary"].strip() == PICTURE
+    )
+
+
+def infer(port, name, datatype, data, shape=None):
+    tensors = [{"name": "id", "datatype": "INT64", "shape": [2], "data": [1, 2]}]
+    tensors.append({"name": name, "datatype": datatype, "shape": shape or [2], "data": data})
+    status, answer = call(port, {"inputs": tensors}, "/v2/models/m/infer")
+    return answer["outputs"][1]["data"] if status == 200 else status
+
+
+@pytest.mark.parametrize(
+    ("name", "datatype", "data"),
+    [
+        ("double", "FP64", [None, 1.5]),
+        ("string", "BYTES", ["a", None]),
+        ("boolean", "BOOL", [True, False]),
+        ("datetime", "BYTES", ["2024-02-28T10:00:00", None]),
+        ("binary", "BYTES", [PICTURE, ""]),
+    ],
+)
+def test_gaps_dates_and_bytes_go_in_and_out_of_v2(columns, name, datatype, data):
+    assert infer(columns, name, datatype, data) == data
+
+
+def test_v2_takes_columns_of_arrays_and_of_objects(python, models):
+    with model_server(python, models / "nested") as (_, port):
+        assert infer(port, "array", "FP64", [1, 2, 3, 4], [2, 2]) == ["[1.0, 2.0]", "[3.0, 4.0]"]
+        for name, texts in {"object": ['{"a": 1}', '{"a": 2, "b": "x"}'], "array": ["[1.5]", "[2.5, 3.5]"]}.items():
+            assert infer(port, name, "BYTES", texts) == texts
+
+
+def test_v2_refuses_what_numpy_would_change(columns):
+    wrong = [("boolean", "BOOL", ["false", True]), ("long", "INT64", [3.7, 1]), ("long", "WORDS", [1, 2])]
+    assert [infer(columns, *mistake) for mistake in wrong] == [400] * 3
+
+
+def test_mistakes_of_callers_get_4xx(columns):
+    asked = [
+        ({"dataframe_records": [{"other": 1}]},),
+        (b"{",),
+        (b"\xff",),
+        (b"[]",),
+        ({"inputs": []}, "/v2/models/m/infer"),
+    ]
+    assert [call(columns, *request)[0] for request in asked] == [400] * 5
+    assert (call(columns, b"a", kind="image/png")[0], call(columns, None, "/nothing")[0]) == (415, 404)
+
+
+@pytest.fixture(scope="module")
+def rows(models):
+    return models / "rows"
+
+
+@contextmanager
+def held(rows, port):
+    """Keeps a worker busy, so that other requests wait. Afterwards the list has the rows of each later prediction."""
+    (rows / "calls").write_text("")
+    (rows / "hold").touch()
+    sizes = []
+    with asking(port, {"inputs": {"x": [0.0]}}) as first:
+        try:
+            until((rows / "calls").read_text)
+            yield sizes
+        finally:
+            (rows / "hold").unlink(missing_ok=True)
+        assert answer_on(first)[0] == 200
+    sizes += [int(line.split()[1]) for line in (rows / "calls").read_text().splitlines()[1:]]
+
+
+def all_at_once(rows, port, requests):
+    with ExitStack() as stack, held(rows, port) as sizes:
+        connections = [stack.enter_context(asking(port, *request)) for request in requests]
+        call(port, None, "/ping")
+        (rows / "hold").unlink()
+        answers = list(map(answer_on, connections))
+    return answers, sizes
+
+
+@pytest.fixture(scope="module")
+def batching(python, rows):
+    with model_server(python, rows, batch=8, stderr=subprocess.DEVNULL) as (_, port):
+        yield port
+
+
+@st.composite
+def any_request(draw):
+    values = draw(st.lists(st.sampled_from([1.0, 2.5, -7.0, 40.0, None, 13.0, "a"]), min_size=1, max_size=3))
+    params = {
+        "scale": draw(st.sampled_from([2.0, 2.0, 3.0])),
+        "form": draw(st.sampled_from(["table", "array", "sorted", "sum", "pair"])),
+    }
+    tensor = {"name": "x", "datatype": "FP64", "shape": [len(values)], "data": values}
+    bodies = [(body | {"params": params},) for body in formats_of([{"x": value} for value in values])]
+    return draw(st.sampled_from([*bodies, ({"inputs": [tensor], "parameters": params}, "/v2/models/m/infer"), (b"{",)]))
+
+
+@settings(max_examples=40, suppress_health_check=list(HealthCheck))
+@given(st.data())
+def test_no_caller_gets_the_rows_or_the_error_of_another(rows, batching, data):
+    kinds = data.draw(st.lists(any_request(), min_size=1, max_size=3))
+    # Requests that differ only in their values are those that get joined.
+    relatives = [
+        (json.loads(json.dumps(body).replace("1.0", "5.0").replace("13.0", "6.0")), *rest)
+        for body, *rest in kinds
+        if body != b"{"
+    ]
+    requests = data.draw(st.permutations([*kinds, *relatives, *kinds[:2]]))
+    assert all_at_once(rows, batching, requests)[0] == [call(batching, *request) for request in requests]
+
+
+def test_a_result_that_fits_a_batch_by_chance_is_not_shared_out(rows, batching):
+    requests = [({"inputs": {"x": [x]}, "params": {"form": "pair", "scale": 10.0}},) for x in (1.0, 2.0)]
+    answers = [answer["predictions"] for _, answer in all_at_once(rows, batching, requests)[0]]
+    assert answers == [[[1], [10]], [[2], [20]]]
+
+
+def test_those_that_wait_are_joined_up_to_the_limit(rows, batching):
+    all_at_once(rows, batching, [({"dataframe_records": [{"x": 1}]},)] * 2)
+    answers, sizes = all_at_once(rows, batching, [({"dataframe_records": [{"x": x}]},) for x in range(10)])
+    assert sizes == [8, 2] and [answer["predictions"] for _, answer in answers] == [
+        [{"x": x, "y": 2 * x}] for x in range(10)
+    ]
+
+
+@pytest.fixture
+def plain(python, rows, tmp_path):
+    with (tmp_path / "log").open("w") as log, model_server(python, rows, stderr=log) as started:
+        yield started
+
+
+def test_without_batch_nothing_is_joined_but_that_is_suggested_and_who_has_left_is_skipped(rows, plain, tmp_path):
+    port, body = plain[1], {"inputs": {"x": [1.0]}}
+    assert all_at_once(rows, port, [(body,)] * 3)[1] == [1, 1, 1]
+    with held(rows, port) as sizes:
+        with asking(port, {"inputs": {"x": [1.0] * 7}}):
+            call(port, None, "/ping")
+        call(port, None, "/ping")
+        (rows / "hold").unlink()
+        assert call(port, body)[0] == 200
+    assert sizes == [1] and "mlops: with --batch 32" in (tmp_path / "log").read_text()
+    assert call(port, {"inputs": {"x": [13.0]}}) == (
+        500,
+        {"error": "The model has failed: ValueError: unlucky: [13.0]"},
+    )
+
+
+def test_an_overload_gets_503_before_the_model_is_free_and_sigterm_cuts_nothing_off(rows, plain):
+    (server, port), body = plain, {"inputs": {"x": [1.0]}}
+    with ThreadPoolExecutor(200) as pool, held(rows, port):
+        waiting = []
+        until(lambda: waiting.append(pool.submit(call, port, body)) or any(request.done() for request in waiting))
+        assert {request.result()[0] for request in waiting if request.done()} == {503}
+        until(waiting[-1].done)
+        server.send_signal(signal.SIGTERM)
+    assert {request.result()[0] for request in waiting} == {200, 503} and server.wait(60) is not None
+
+
+def test_each_cpu_gets_a_worker_and_the_server_ends_if_one_dies(python, rows):
+    with model_server(python, rows, cpus=2) as (server, port):
+        with held(rows, port), asking(port, {"inputs": {"x": [1.0]}}):
+            until(lambda: len(set((rows / "calls").read_text().splitlines())) == 2)
+        with asking(port, {"inputs": {"x": [66.0]}}):
+            assert server.wait(60) == 1
+
+
+def test_a_model_with_a_gpu_that_its_torch_does_not_see_is_not_served(python, rows, tmp_path):
+    """The torch here is a stand-in, as that for the CPU answers."""
+    stand_in = (
+        "from types import SimpleNamespace as N\ncuda, version, __version__ = N(is_available=bool), N(cuda=None), '2'"
+    )
+    (tmp_path / "torch.py").write_text(stand_in)
+    (tmp_path / "sitecustomize.py").write_text("import torch")
+    log, variables = tmp_path / "log", {"PYTHONPATH": f"{tmp_path}:{SOURCE}"}
+    with log.open("w") as file, model_server(python, rows, gpus=1, variables=variables, stderr=file) as (server, _):
+        assert server.wait(60) == 1
+    assert "has a GPU, but torch 2 sees none: it is built for the CPU" in log.read_text()
