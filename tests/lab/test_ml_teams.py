@@ -151,6 +151,27 @@ def test_a_served_model_gets_its_gpu_and_never_borrows(lab, ada, sam, record_pro
         ada("stop", "shop", "--yes")
 
 
+def test_a_model_that_fills_its_teams_gpus_is_replaced(ada):
+    def serve(version, *options, rc=0):
+        line = f"test {version} != broken && echo {version} >version && exec python -m http.server"
+        return ada("serve", "--name=shop", "--port=8000", "--gpus=2", "--replicas=1", *options, line, rc=rc)
+
+    def served():
+        return ada.call("shop-vision", "/version", key=key)
+
+    serve("one")
+    try:
+        key = ada("key", "shop").stdout.strip()
+        assert "Add --replace" in serve("two", rc=1).stderr
+        assert "the old version answers again" in serve("broken", "--replace", rc=1).stdout
+        assert served() == (200, "one\n")
+        assert "will not answer" in serve("two", "--replace", "--canary=2s").stderr and served() == (200, "two\n")
+        ada("rollback", "shop")
+        assert served() == (200, "one\n")
+    finally:
+        ada("stop", "shop", "--yes")
+
+
 @pytest.mark.parametrize("name", ["system-node-critical", "mlops-queued"])
 def test_a_pod_cannot_choose_a_class_that_takes_the_gpus_of_others(lab, name):
     spec = json.dumps({"spec": {"priorityClassName": name}})
