@@ -21,6 +21,7 @@ _CONNECTIONS = {
 }
 _LUA = f"""\
 -- HAProxy has no setting that limits a body without a length while it streams.
+local MOST_BYTES = {MOST_MEBIBYTES * 2**20}
 local Limit = {{id = "limit", flags = filter.FLT_CFG_FL_HTX}}
 Limit.__index = Limit
 
@@ -34,10 +35,20 @@ function Limit:start_analyze(txn, channel)
   end
 end
 
+-- An answer in the middle of a body loses its text and closes the connection, and an ingress controller that is cut
+-- off while it sends answers 502. So the rest of the body is dropped first, up to twice the limit.
 function Limit:http_payload(txn, message)
   self.size = self.size + message:input()
-  if self.size > {MOST_MEBIBYTES * 2**20} then
-    local headers = {{["content-type"] = {{"application/json"}}}}
+  if self.size > 2 * MOST_BYTES then
+    txn:done({{status = 413}})
+  elseif self.size > MOST_BYTES then
+    message:remove()
+  end
+end
+
+function Limit:http_end(txn, message)
+  if self.size > MOST_BYTES then
+    local headers = {{["content-type"] = {{"application/json"}}, ["access-control-allow-origin"] = {{"*"}}}}
     txn:done({{status = 413, headers = headers, body = [[{json.dumps({"error": _TOO_LARGE})}]]}})
   end
 end

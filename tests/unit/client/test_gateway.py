@@ -19,6 +19,7 @@ from mlops_infra.pod.counts import Counts
 
 pytestmark = pytest.mark.tools
 
+CUT_OFF = -1
 KEY = {"Authorization": "Bearer key"}
 PASSWORD = {"Authorization": f"Basic {base64.b64encode(b'anybody:key').decode()}"}
 PREFLIGHT = {"Origin": "https://app.test", "Access-Control-Request-Method": "POST"}
@@ -63,10 +64,12 @@ class StandInProgram(BaseHTTPRequestHandler):
         if "Transfer-Encoding" not in self.headers:
             return len(self.rfile.read(int(self.headers.get("Content-Length", 0))))
         size = 0
-        while part := int(self.rfile.readline().strip() or b"0", 16):
-            size += len(self.rfile.read(part + 2)) - 2
+        while line := self.rfile.readline().strip():
+            if line == b"0":
+                return size
+            size += len(self.rfile.read(int(line, 16) + 2)) - 2
             self.server.has_begun.set()
-        return size
+        return CUT_OFF
 
     def answer(self, status, body):
         with suppress(OSError):
@@ -175,11 +178,13 @@ def test_a_body_streams_and_one_above_the_limit_is_refused_without_memory(site):
     before = peak()
     assert call(site, body=parts(99), method="POST")[:2] == (200, b"%d" % (99 * 2**20 + 1))
     assert call(site, headers=KEY | {"Content-Length": str(100 * 2**20 + 1)}, method="POST")[0] == 413
-    with closing(HTTPConnection("127.0.0.1", site.gateway.port, 60)) as connection:
-        with suppress(OSError):
-            connection.request("POST", "/", parts(130), KEY)
-        assert connection.getresponse().status == 413
-    assert peak() - before < 8000 and statuses(site, 3) == {200: 1, 413: 2}
+    status, body = call(site, body=parts(130), method="POST")[:2]
+    assert status == 413 and b"larger than 100 MiB" in body
+    with pytest.raises(OSError):
+        call(site, body=parts(1000), method="POST")
+    assert peak() - before < 8000 and statuses(site, 4) == {200: 1, 413: 3}
+    until(lambda: len(site.program.seen) == 3)
+    assert [size for _, _, size in site.program.seen[1:]] == [CUT_OFF, CUT_OFF]
 
 
 def test_an_early_answer_of_the_program_arrives(site):
