@@ -275,7 +275,7 @@ def logs(
         None, "--since", metavar="SPAN", help="Only an endpoint's lines of this time, such as 10m."
     ),
     tail: int | None = typer.Option(
-        None, "--tail", metavar="N", help="Only the last N lines of each replica. Default without --since: 200."
+        None, "--tail", metavar="N", help="Of an endpoint, each replica's last N lines. Default without --since: 200."
     ),
     as_json: bool = shared.JSON,
 ) -> int:

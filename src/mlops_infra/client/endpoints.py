@@ -91,12 +91,10 @@ def _way_back(session: Session, deployment: Json, say: Callable[[str], None]) ->
     if under_way and present.version not in under_way:
         return present.version
     if deployment["metadata"]["annotations"].get(_ROLLED_BACK_TO) == present.version:
-        other = (
-            f" To serve {_serves(previous)}: mlops rollback {present.name} --to {version_of(previous)}"
-            if previous
-            else ""
-        )
-        say(f"{present.name} was rolled back already.{other}")
+        say(f"{present.name} was rolled back already")
+        if previous:
+            command = f"mlops rollback {present.name} --to {version_of(previous)}"
+            say(f"to return to the version that the rollback has withdrawn ({_serves(previous)}): {command}")
         return present.version
     if not previous:
         remedy = f"`mlops stop {present.name}` ends the endpoint."
@@ -108,7 +106,7 @@ def _template_of(deployment: Json, version: str) -> Json:
     templates = {version_of(template): template for template in _templates(deployment)}
     if version not in templates:
         kept = ", ".join(f"{id_} ({_serves(template)})" for id_, template in templates.items())
-        raise InfraError(f"The version {version} is not kept", remedy=f"Give --to one of {kept}.")
+        raise InfraError(f"The version {version} is not kept", remedy=f"Give --to one of {kept}. The first serves now.")
     return templates[version]
 
 

@@ -157,7 +157,7 @@ def _preflight() -> list[str]:
 
 
 def _key_check(key_map: str) -> list[str]:
-    no_key = _error("This endpoint needs `Authorization: Bearer KEY`.")
+    no_key = _error("This endpoint needs `Authorization: Bearer KEY`, with a key that is valid.")
     challenge = "hdr www-authenticate 'Basic realm=\"Enter the key as the password\"'"
     elsewhere = _error("A page of another origin has to send `Authorization: Bearer KEY`.")
     known = f"sha2(256),hex,map_str({key_map})"

@@ -38,11 +38,12 @@ _USE_REPLACE = "Add --replace, which ends the old version first"
 def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) -> None:
     """Raises UsageError unless these arguments of `mlops serve` go together."""
     if is_model(words):
-        is_complete = not (endpoint.port or endpoint.health)
-    else:
-        is_complete = bool(words and endpoint.name and (endpoint.port or endpoint.keep))
-    if not is_complete:
+        if endpoint.port or endpoint.health:
+            raise UsageError("--port and --health are for your own server", remedy="Leave that out.")
+    elif not (words and endpoint.name):
         raise UsageError("Give models:/NAME@ALIAS, or else --name, --port and a command", remedy="mlops serve --help")
+    elif not (endpoint.port or endpoint.keep):
+        raise UsageError("--port is missing", remedy="Add --port with the port on which your server listens.")
     if is_model(words) and (resume or endpoint.grpc or endpoint.sticky):
         raise UsageError("--resume, --grpc and --sticky are for your own server", remedy="Leave that out.")
     if not is_model(words) and endpoint.value("batch") > 1:

@@ -221,7 +221,7 @@ def find_run(session: Session, name: str) -> Run:
             return found[0]
     raise InfraError(
         f"No run of `mlops` was found for {asked}",
-        remedy="Give its name or its whole id, from `mlops ps --all` or from MLflow.",
+        remedy="Give its name or its whole id, from `mlops ps --all` or from MLflow. `mlops ps` lists endpoints too.",
     )
 
 

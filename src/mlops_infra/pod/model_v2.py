@@ -79,7 +79,10 @@ def _array(tensor: Json) -> Any:
     if len(given) < len(data) and kind.kind != "f":
         # As in pandas, whole numbers with gaps are floats.
         kind = np.dtype(float if kind.kind in "iu" else object)
-    return np.array(data, kind).reshape(tensor["shape"])
+    try:
+        return np.array(data, kind).reshape(tensor["shape"])
+    except ValueError as error:
+        raise ValueError(f"{tensor['name']} is no {datatype} of the shape {tensor['shape']}: {error}") from None
 
 
 def _kind_of(column: Any) -> str:

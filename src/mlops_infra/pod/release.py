@@ -36,6 +36,7 @@ from .web import Json, RequestError
 _GRACE_WHEN_REJECTED = 60
 _WARM_UP = 10
 """The seconds in which a new version may be slow."""
+_UNTESTED = "Call it now; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
 _CORRECT_IT = "Correct it, and run `mlops serve` again."
 
 
@@ -77,11 +78,12 @@ class Release:
             if line.startswith(f"mlops: {BATCH_HINT}"):
                 self.log.say(line.removeprefix("mlops: "))
         time.sleep(INGRESS_DELAY)
+        self.log.say("all replicas serve this version")
 
     def _take_over(self, running: Json | None) -> None:
         history = Counts()
         if running is None:
-            self.log.say("starting the first version")
+            self.log.say(f"starting the first version, which may take {self.rollout.start_timeout} s (--start-timeout)")
             self._create({"deployments": self.serving["deployments"]})
         elif not self._has_this_version(running):
             if self.rollout.replaces:
@@ -224,7 +226,10 @@ class Release:
                 self._refuse_if(new, "" if ready_among(new.new()) else "it is not ready any more")
                 self._refuse_if(new, slowness, "If that is expected, add --allow-slower.")
                 who = "the canary" if old else "the new version"
-                self.log.say(f"{who} has answered {counts.accepted} requests, and takes over")
+                if counts.accepted:
+                    self.log.say(f"{who} has answered {counts.accepted} requests, and takes over")
+                else:
+                    self.log.say(f"warning: {who} has answered no request, so it takes over untested. {_UNTESTED}")
                 return
             if since_end > 60 and not counts.replicas:
                 self._refuse_if(new, "its metrics cannot be read")
