@@ -6,6 +6,7 @@ import re
 import shutil
 import signal
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
@@ -76,12 +77,15 @@ def release(member, version, *options, rc=0):
 def steady_load(member, caller):
     """Has wrk call through the load balancer. Afterwards the dictionary says how often each answer or error came."""
     member.write("../load.lua", served_programs.LOAD)
+    (end := member.folder.with_name("load.ends")).unlink(missing_ok=True)
     wrk = f"wrk -t1 -c4 -d1h --timeout 20s -s ../load.lua https://shop.{DOMAIN}/"
     answers, script = {}, f"echo $$; KEY=$(mlops key shop --caller {caller}) exec {wrk}"
     with member.start("bash", "-c", script) as load:
         process = int(load.stdout.readline())
         try:
             yield answers
+            end.touch()
+            time.sleep(5)  # for the answers to the last requests
         finally:
             os.kill(process, signal.SIGINT)
         answers |= {text: int(count) for count, text in re.findall(r"counted\t(\d+)\t(.*)", load.stdout.read())}
