@@ -197,6 +197,7 @@ class NewVersion:
         if not quota or key not in quota["status"].get("used", {}):
             return
         guaranteed, served = (int(quantity(quota["status"][part][key])) for part in ("hard", "used"))
+        served = max(served - _gpus_being_freed(self.submission.session, resource), 0)
         old_gpus = int(Pod(running["spec"]["template"]).requests(resource)) if running else 0
         old_replicas = running["status"].get("replicas", 0) if running else 0
         needed, left = new_gpus * self.serving.replicas, max(guaranteed - served + old_gpus * old_replicas, 0)
@@ -209,6 +210,13 @@ class NewVersion:
         if needed > left:
             brief = f"This needs {needed} of the team's {guaranteed} guaranteed GPUs, and its other models leave {left}"
             raise InfraError(brief, cause=cause, remedy=remedy)
+
+
+def _gpus_being_freed(session: Session, resource: str) -> int:
+    """Returns the GPUs of replicas that are ending, as after `mlops stop`. The quota still counts them."""
+    pods = [pod for pod in session.items("pods", ENDPOINT) if "deletionTimestamp" in pod["metadata"]]
+    running = [pod for pod in pods if pod["status"].get("phase") not in ("Succeeded", "Failed")]
+    return sum(int(Pod(pod).requests(resource)) for pod in running)
 
 
 def _running(session: Session, name: str) -> Json | None:

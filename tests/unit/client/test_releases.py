@@ -159,6 +159,17 @@ def test_served_models_borrow_no_gpus(platform, client):
         client.serve(["server"], SHOP, Options(gpus=1))
 
 
+def test_the_gpus_of_an_endpoint_that_was_just_stopped_count_as_free(platform, client):
+    status = {"hard": {"requests.nvidia.com/gpu": "2"}, "used": {"requests.nvidia.com/gpu": "2"}}
+    platform.kubernetes("POST", "resourcequotas", manifest("ResourceQuota", "guaranteed-gpus", status=status))
+    container = {"name": "program", "resources": {"requests": {"nvidia.com/gpu": "1"}}}
+    pod = manifest("Pod", "serve-old", spec={"containers": [container]}, status={"phase": "Running"})
+    pod["metadata"] |= {"labels": {"mlops/endpoint": "old"}, "deletionTimestamp": "2026-01-01T00:00:00Z"}
+    platform.kubernetes("POST", "pods", pod)
+    with pytest.raises(InfraError, match="its other models leave 1"):
+        client.serve(["server"], SHOP, Options(gpus=1))
+
+
 def test_a_slower_version_takes_over_if_that_is_allowed(platform, client):
     released(platform, client)
     assert released(platform, client, replace(SHOP, allow_slower=True), MILLISECONDS="900").state == "finished"
