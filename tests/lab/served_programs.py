@@ -117,24 +117,14 @@ PAGE_CLIENT = """
 LOAD = """
     -- A script for wrk, which writes how often each answer came.
     wrk.method, wrk.body, wrk.headers["Authorization"] = "POST", "{}", "Bearer " .. os.getenv("KEY")
-    -- wrk calls `request` once to check it.
-    answers, unanswered = {}, -1
+    answers = {}
     local thread
     function setup(first) thread = first end
-    function delay() return io.open("../load.ends") and 3600000 or 100 end
-    function request()
-      unanswered = unanswered + 1
-      return wrk.format()
-    end
-    function response(status, _, body)
-      unanswered = unanswered - 1
-      answers[status .. " " .. body] = (answers[status .. " " .. body] or 0) + 1
-    end
+    function delay() return 100 end
+    function response(status, _, body) answers[status .. " " .. body] = (answers[status .. " " .. body] or 0) + 1 end
     function done(summary)
       for answer, count in pairs(thread:get("answers")) do print("counted", count, answer) end
-      -- wrk's read errors include idle connections that nginx closes when it reloads. Those cost no request.
-      if thread:get("unanswered") ~= 0 then print("counted", math.abs(thread:get("unanswered")), "unanswered") end
-      for _, kind in ipairs({"connect", "write", "timeout"}) do
+      for _, kind in ipairs({"connect", "read", "write", "timeout"}) do
         if summary.errors[kind] > 0 then print("counted", summary.errors[kind], kind) end
       end
     end

@@ -6,7 +6,6 @@ import re
 import shutil
 import signal
 import sys
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
@@ -74,18 +73,15 @@ def release(member, version, *options, rc=0):
 
 
 @contextmanager
-def steady_load(member, caller):
+def steady_load(member, caller, options=""):
     """Has wrk call through the load balancer. Afterwards the dictionary says how often each answer or error came."""
     member.write("../load.lua", served_programs.LOAD)
-    (end := member.folder.with_name("load.ends")).unlink(missing_ok=True)
-    wrk = f"wrk -t1 -c4 -d1h --timeout 20s -s ../load.lua https://shop.{DOMAIN}/"
+    wrk = f"wrk -t1 -c4 -d1h --timeout 20s -s ../load.lua {options} https://shop.{DOMAIN}/"
     answers, script = {}, f"echo $$; KEY=$(mlops key shop --caller {caller}) exec {wrk}"
     with member.start("bash", "-c", script) as load:
         process = int(load.stdout.readline())
         try:
             yield answers
-            end.touch()
-            time.sleep(5)  # for the answers to the last requests
         finally:
             os.kill(process, signal.SIGINT)
         answers |= {text: int(count) for count, text in re.findall(r"counted\t(\d+)\t(.*)", load.stdout.read())}
@@ -160,7 +156,9 @@ def test_streamlit_and_gradio_work_in_a_browser_with_the_key_as_the_password(pag
 def test_under_load_no_change_costs_a_request_to_a_good_version(lab, ada, controller, record_property):
     before, caller = ada.call("shop")[1], f"load-{controller}"
     ada("key", "shop", "--add", caller)
-    with steady_load(ada, caller) as answers:
+    # nginx closes idle connections when it reloads. wrk counts that as an error, although no request is under way.
+    options = "-H 'Connection: close'" if controller == "nginx" else ""
+    with steady_load(ada, caller, options) as answers:
         id_ = release(ada, "bad", "--detach")["id"]
         old, new = (ada.json("key", "shop", option, "app")["key"] for option in ("--add", "--replace"))
         assert [ada.call("shop", key=key)[0] != 401 for key in (old, new)] == [True, True]
