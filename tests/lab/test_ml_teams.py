@@ -179,6 +179,18 @@ def test_a_pod_cannot_choose_a_class_that_takes_the_gpus_of_others(lab, name):
     assert "mlops-infra-team-priorities" in said
 
 
+def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada):
+    lab("mirror", "add", "--package", "six", timeout=600)
+    login = (ada.home / "login.json").read_text()
+    report = json.loads(ada.run("mlops-infra", "--lab", "smoke", "--ml", "--json", timeout=1200).stdout)
+    assert {check["id"]: check["result"] for check in report["checks"]} == {
+        **dict.fromkeys(("ml.run", "ml.resume", "ml.serve"), "ok"),
+        **dict.fromkeys(("ml.cuda.worker-1", "ml.cuda.worker-2"), "skipped"),
+    }
+    assert "mlops-infra-smoke" not in lab("--lab", "access", "list") + lab.kubectl("get deployments,ingresses -A")
+    assert (ada.home / "login.json").read_text() == login
+
+
 def test_shared_is_one_folder_for_each_team(lab, ada, sam):
     ada("run", "--nodes=2", "--gpus=2", "sh", "-ec", "mkdir -p /shared/ranks; echo ada >/shared/ranks/$RANK")
     bob = Member.logged_in(lab, "bob", "operator", "--team", "vision")

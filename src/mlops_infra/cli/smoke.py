@@ -6,15 +6,19 @@ import typer
 
 from mlops_infra.cli import flow
 from mlops_infra.cli.options import options_of
+from mlops_infra.errors import UsageError
 
 app = typer.Typer()
 
 
-@app.command(epilog="Examples:  mlops-infra smoke  |  mlops-infra smoke --full  |  mlops-infra smoke --limit worker-1")
+@app.command(epilog="Examples:  mlops-infra smoke  |  mlops-infra smoke --full  |  mlops-infra smoke --ml")
 def smoke(
     ctx: typer.Context,
     full: bool = typer.Option(
         False, "--full", help="Also test an ML service, a volume, metrics, monitoring; on every node."
+    ),
+    ml: bool = typer.Option(
+        False, "--ml", help="Instead run, resume and serve a program with mlops, and compute on each GPU host."
     ),
 ) -> int:
     """Test DNS, pods, Services, LoadBalancer and Ingress with real traffic.
@@ -27,8 +31,17 @@ def smoke(
     from mlops_infra.ui.smoke import smoke_shape, smoke_text
 
     options = options_of(ctx)
-    terminal = flow.terminal_of(options, {})
-    done = smoke_test(open_site(options.config, options.lab), terminal, limit=options.limit, full=full)
+    if ml and full:
+        raise UsageError(
+            "--ml and --full are separate tests", remedy="mlops-infra smoke --full; mlops-infra smoke --ml"
+        )
+    terminal, site = flow.terminal_of(options, {}), open_site(options.config, options.lab)
+    if ml:
+        from mlops_infra.cli.smoke_ml import smoke_test_of_ml
+
+        done = smoke_test_of_ml(options, site.cluster, terminal.note)
+    else:
+        done = smoke_test(site, terminal, limit=options.limit, full=full)
     terminal.out.text(smoke_text(done, terminal.out.style))
     terminal.out.answer(smoke_shape(done))
     return done.exit_code

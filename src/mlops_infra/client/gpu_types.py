@@ -16,6 +16,7 @@ from mlops_infra.pod.web import Json
 WHOLE, SHARED = "nvidia.com/gpu", "nvidia.com/gpu.shared"
 _PRODUCT, _MEMORY = "nvidia.com/gpu.product", "nvidia.com/gpu.memory"
 """The labels of a node, which `up` or NVIDIA's operator sets. The memory is in MiB."""
+_HOST_NAME = "kubernetes.io/hostname"
 _TIME_SLICED = "shared"
 """The type in --gpus that stands for the resource SHARED."""
 Used = Mapping[str, Mapping[str, str | int | Decimal]]
@@ -47,12 +48,16 @@ class Gpus:
 
     resource: str = WHOLE
     types: Sequence[GpuType] = ()
+    node: str = ""
+    """The only node that may give them. The smoke test uses it."""
 
     def affinity(self) -> Json:
         """Returns the part of a pod's affinity that keeps it on the nodes with these types."""
-        if not self.types:
+        if not self.types and not self.node:
             return {}
         terms = []
+        if self.node:
+            terms.append({"matchExpressions": [{"key": _HOST_NAME, "operator": "In", "values": [self.node]}]})
         for kind in self.types:
             labels = {_PRODUCT: kind.name, _MEMORY: kind.memory}
             equal = [{"key": key, "operator": "In", "values": [str(value)]} for key, value in labels.items() if value]
