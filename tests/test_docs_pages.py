@@ -7,6 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
+import yaml
 
 from console_blocks import Example, examples_of, matches, outputs_of
 from mlops_infra.cli.main import run
@@ -111,10 +112,37 @@ def yaml_of(page: str) -> list[str]:
     return re.findall(r"```yaml\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
 
 
-def test_the_cluster_of_the_readme_is_valid(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    (config := tmp_path / "cluster.yaml").write_text(yaml_of("README.md")[0])
-    assert run(["--config", str(config), "validate"]) == 0
-    assert "CloudNativePG" not in capsys.readouterr().err
+HOSTS = ("--lb=10.0.0.10", "--master=10.0.0.11", *(f"--worker=10.0.0.{number}" for number in (21, 22, 23)))
+
+
+def new_file(folder: Path) -> Path:
+    options = ("--name=ml", "--user=ubuntu", "--ml=ml.example.com", "--gpu=worker-2", "--gpu=worker-3")
+    assert run(["--config", str(folder / "cluster.yaml"), "init", *options, *HOSTS]) == 0
+    return folder / "cluster.yaml"
+
+
+def test_the_cluster_of_the_readme_is_an_excerpt_of_a_new_file(tmp_path: Path) -> None:
+    written = iter(line.partition("#")[0].rstrip() for line in new_file(tmp_path).read_text().splitlines())
+    for line in yaml_of("README.md")[0].splitlines():
+        # The search uses the iterator up, so the order has to be the same.
+        assert line == "# …" or line in written, line
+
+
+def complete_files() -> list[object]:
+    """Returns the blocks of the docs that a reader may take for a whole cluster.yaml."""
+    found = []
+    for page in PAGES:
+        for block in yaml_of(str(page)):
+            keys = set(re.findall(r"^(\w+):", block, re.MULTILINE))
+            if {"name", "hosts"} <= keys and "# …" not in block:
+                found.append(pytest.param(block, id=page.name))
+    return found
+
+
+@pytest.mark.parametrize("text", [*complete_files(), (ROOT / "examples/train-and-serve/cluster.yaml").read_text()])
+def test_a_cluster_file_that_looks_complete_is_valid(text: str, tmp_path: Path) -> None:
+    (config := tmp_path / "cluster.yaml").write_text(text)
+    assert run(["--config", str(config), "validate", "--no-secrets"]) == 0
 
 
 def test_the_checklist_ends_the_warnings_about_alerts_and_backups(
@@ -125,7 +153,8 @@ def test_the_checklist_ends_the_warnings_about_alerts_and_backups(
         assert run(["--config", str(config), "validate", "--no-secrets"]) == 0
         return set(re.findall("no receiver|in no backup", capsys.readouterr().err))
 
-    first = yaml_of("README.md")[0]
+    written = yaml.safe_load(new_file(tmp_path).read_text())
+    first = yaml.safe_dump({key: written[key] for key in ("name", "ssh", "hosts", "ingress", "ml")})
     assert warnings(first) == {"no receiver", "in no backup"}
     # Its `ingress` names the site's certificate, which this test does not have.
     added = [block for block in yaml_of("docs/how-to/before-production.md") if not block.startswith("ingress:")]

@@ -183,7 +183,9 @@ def _root(
         False, "--version", is_eager=True, callback=lambda value: _version(wanted=value), help="Show the version."
     ),
 ) -> None:
-    """Turns bare machines into a highly available Kubernetes platform over SSH, and keeps it healthy.
+    """Turns your own servers into a machine learning platform on Kubernetes over SSH, and keeps it healthy.
+
+    This command is for the administrator. Those who train and serve models on the platform use the command `mlops`.
 
     cluster.yaml describes the platform; `plan` shows what would change, `up` applies it. For one part, use
     `up --only PART` and `status PART`. The manual's command reference also has the less common commands.

@@ -59,7 +59,7 @@ def serve(
 ) -> int:
     """Serve a model of MLflow, or this project's own server.
 
-    A new version gets a tenth of the requests first, and is turned down if they fail, hang or are much slower.
+    A new version gets a tenth of the requests first, and is rejected if they fail, hang or are much slower.
 
     \b
     Examples:  mlops serve models:/wine@champion

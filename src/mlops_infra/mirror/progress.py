@@ -13,6 +13,7 @@ __all__ = ["Compiling", "MirrorError", "Say", "say_through", "silent"]
 
 _SAY_EVERY = 30.0
 """Seconds."""
+_FOLLOWS = "the add-ons and images come next, and can take longer"
 
 
 class MirrorError(InfraError):
@@ -32,7 +33,8 @@ class Say:
 class Compiling:
     """Says twice a minute how many packages are compiled, and how long the others will take.
 
-    `total` is an estimate, like the result: packages differ in size.
+    `total` is an estimate, like the result: packages differ in size. It covers only the programs of the first step
+    of a build, so the message must not sound like the end.
     """
 
     def __init__(self, say: Say, total: int, *, clock: Callable[[], float] = time.monotonic) -> None:
@@ -51,7 +53,7 @@ class Compiling:
         if done > total:
             self._say(f"{done:,} packages are compiled, more than expected: the time left is unknown")
         else:
-            self._say(f"{done:,} of about {total:,} packages are compiled, about {much} left")
+            self._say(f"{done:,} of about {total:,} packages are compiled, about {much} left for them; {_FOLLOWS}")
 
 
 def silent(_event: Event) -> None:

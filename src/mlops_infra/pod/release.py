@@ -259,4 +259,4 @@ class Release:
         """Raises RunError if there is a reason, after it has shown the end of a replica's log."""
         if why:
             self.log.add(replicas.last_lines())
-            raise RunError(f"The new version is turned down: {why.strip(' .')}.", remedy)
+            raise RunError(f"The new version is rejected: {why.strip(' .')}.", remedy)
