@@ -2,8 +2,11 @@
 
 import json
 import os
+import re
 import subprocess
 import time
+from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from failure_site import configure, vault
@@ -11,6 +14,7 @@ from ml_site import LB, WORKERS, ml_platform, series, up, wait_until_healthy
 from platform_lab import wait_for
 from workbench_site import WITH_GPUS, Member
 
+from console_blocks import examples_of, matches
 from mlops_infra.addons.ml.addon import ADDON
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
@@ -189,6 +193,19 @@ def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada)
     }
     assert "mlops-infra-smoke" not in lab("--lab", "access", "list") + lab.kubectl("get deployments,ingresses -A")
     assert (ada.home / "login.json").read_text() == login
+
+
+@pytest.mark.parametrize("page", ["run.md", "queue.md", "serve.md"])
+def test_a_guide_shows_what_its_commands_print(ada, page):
+    guides = Path(__file__).parents[2] / "docs/how-to"
+    reader = replace(ada, folder=ada.folder.with_name(f"guide-{page}"))
+    reader.write("train.py", re.search(r"```python\n(.*?)```", (guides / "run.md").read_text(), re.DOTALL)[1])
+    wrong = []
+    for example in examples_of(guides / page):
+        done = reader.run("bash", "-c", f"exec 2>&1; {example.command}", rc=None)
+        if done.returncode or not matches(example.output, done.stdout):
+            wrong.append(f"$ {example.command}\n{done.stdout}")
+    assert not wrong, "\n".join(wrong)
 
 
 def test_shared_is_one_folder_for_each_team(lab, ada, sam):
