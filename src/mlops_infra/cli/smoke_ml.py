@@ -67,7 +67,7 @@ def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], N
                 left_behind.append(f"its runs or its endpoint ({error.brief}): see `mlops ps --all`.")
     versions = (
         f"mlops-infra {__version__} with Python {platform.python_version()} on {platform.system()}; "
-        f"Kubernetes {cluster.versions.kubernetes}, {cluster.ingress.controller}"
+        f"Kubernetes {cluster.versions.kubernetes}"
     )
     return SmokeResult("", tuple(checks), time.monotonic() - began, (versions,), " ".join(left_behind))
 
