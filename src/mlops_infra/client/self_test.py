@@ -46,7 +46,7 @@ class SelfTest:
     def __init__(self, folder: Path) -> None:
         folder.mkdir()
         for name, text in _PROGRAMS.items():
-            (folder / name).write_text(text)
+            (folder / name).write_text(text, "utf-8")
         self._client = Client(folder)
         self._started: list[Run] = []
         self._first: Run | None = None
@@ -99,7 +99,7 @@ class SelfTest:
 
     def _count(self, expected: str, resume: str = "") -> Run:
         run = self._finish(self._client.run(["python", "count.py"], Options(experiment=NAME), resume=resume))
-        counts = [path.read_text() for path in self._client.pull(run).files if path.name == "count"]
+        counts = [path.read_text("utf-8") for path in self._client.pull(run).files if path.name == "count"]
         if counts != [expected]:
             raise InfraError(f"The run {run.id} should have kept the count {expected}, but has kept {counts}")
         return run
