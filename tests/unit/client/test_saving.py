@@ -287,7 +287,9 @@ def test_a_list_cannot_lead_out_of_its_folder(paths):
         Snapshot.from_bytes(Snapshot(entries).to_bytes())
 
 
-@pytest.mark.parametrize(("content", "said"), [(b"junk", "damaged"), (gzip.compress(b'{"format": 2}'), "newer")])
+@pytest.mark.parametrize(
+    ("content", "said"), [(b"junk", "damaged"), (gzip.compress(b'{"format": 2}', mtime=0), "newer")]
+)
 def test_an_unknown_list_is_refused(content, said):
     with pytest.raises(FormatError, match=said):
         Snapshot.from_bytes(content)
