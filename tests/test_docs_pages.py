@@ -128,6 +128,11 @@ def test_the_cluster_of_the_readme_is_an_excerpt_of_a_new_file(tmp_path: Path) -
         assert line == "# …" or line in written, line
 
 
+def test_the_cluster_of_the_readme_is_valid(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["--config", str(new_file(tmp_path)), "validate"]) == 0
+    assert "CloudNativePG" not in capsys.readouterr().err
+
+
 def complete_files() -> list[object]:
     """Returns the blocks of the docs that a reader may take for a whole cluster.yaml."""
     found = []

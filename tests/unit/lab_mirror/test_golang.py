@@ -159,7 +159,10 @@ def test_the_progress_tells_what_is_left() -> None:
     for second in range(1, 421):
         now[0] = float(second)
         compiling.one_more()
-    assert said[0].startswith("30 of about 400 packages are compiled, about 6 min left for them; the add-ons")
+    assert said[0] == (
+        "30 of about 400 packages are compiled, about 6 min left for them; "
+        "the add-ons and images come next, and can take longer"
+    )
     assert said[13:] == ["420 packages are compiled, more than expected: the time left is unknown"]
 
 
