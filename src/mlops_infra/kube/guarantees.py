@@ -1,6 +1,6 @@
 """Guaranteed GPUs: who has them, who borrows, and which Jobs must return theirs. Kueue's sidecar runs this.
 
-Kueue's own preemption knows nothing of served models, and stops any Job of a queue that borrows only CPUs.
+docs/decisions/0030-preemption-is-ours.md says why Kueue does not decide that.
 """
 
 from __future__ import annotations
@@ -16,14 +16,17 @@ from typing import Literal
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_nodes
 from mlops_infra.kube.objects import Object, quantity
 
-__all__ = ["PAUSED_UNTIL", "PERSON", "Consumer", "Shares", "person_of"]
+__all__ = ["JOB_UID", "PAUSED_UNTIL", "PERSON", "WORKLOAD", "Consumer", "Shares", "person_of"]
 
 PAUSED_UNTIL = "mlops/paused-until"
 """The annotation of a Workload that is inactive until this time, in seconds since 1970."""
 PERSON = "mlops/person"
 """The annotation of a pod with the name of who has started it."""
+WORKLOAD = "kueue.x-k8s.io/workload"
+"""The annotation of a queued pod with the name of its Workload."""
+JOB_UID = "kueue.x-k8s.io/job-uid"
+"""The label of a Workload with the uid of its Job."""
 _MOST_SWAPS = 50
-_WORKLOAD = "kueue.x-k8s.io/workload"
 
 
 def person_of(pod: Object) -> str:
@@ -67,7 +70,7 @@ def _consumers(workloads: Iterable[Object], pods: Iterable[Object]) -> Iterator[
     of_workload = defaultdict[str, list[Object]](list)
     for pod in pods:
         if "deletionTimestamp" not in pod.metadata:
-            of_workload[f"{pod.namespace}/{pod.annotations.get(_WORKLOAD, '')}"].append(pod)
+            of_workload[f"{pod.namespace}/{pod.annotations.get(WORKLOAD, '')}"].append(pod)
     for workload in workloads:
         own, (asked, *_) = of_workload.pop(workload.full_name, []), workload.spec["podSets"]
         done = sum(pod_set["count"] for pod_set in workload.status.get("reclaimablePods", ()))

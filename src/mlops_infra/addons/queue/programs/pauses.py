@@ -4,7 +4,7 @@ import logging
 import time
 
 from mlops_infra.addons.queue.programs.placement import KUEUE
-from mlops_infra.kube.guarantees import PAUSED_UNTIL
+from mlops_infra.kube.guarantees import JOB_UID, PAUSED_UNTIL
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.api import Api
 from mlops_infra.pod.web import Json
@@ -24,7 +24,7 @@ def pause_and_resume(api: Api, workloads: list[Object], pods: list[Object]) -> N
     }
     for workload in workloads:
         until = workload.metadata.get("annotations", {}).get(PAUSED_UNTIL)
-        is_asked = workload.labels.get("kueue.x-k8s.io/job-uid") in asking
+        is_asked = workload.labels.get(JOB_UID) in asking
         changes: Json
         if until and time.time() > int(until):
             changes = {"metadata": {"annotations": {PAUSED_UNTIL: None}}, "spec": {"active": True}}

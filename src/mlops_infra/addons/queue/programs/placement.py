@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from urllib.parse import quote
 
 from mlops_infra.kube.fit import requests_of, reserved_nodes
-from mlops_infra.kube.guarantees import PERSON
+from mlops_infra.kube.guarantees import PERSON, WORKLOAD
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.api import GROUPS, Api
 from mlops_infra.pod.web import Json
@@ -19,6 +19,8 @@ GATE = "kueue.x-k8s.io/topology"
 """The scheduling gate that Kueue replaces with a node selector."""
 UNPINNED = "mlops-infra/unpinned"
 """An annotation on the pods that have passed `unpin`."""
+QUEUED_CLASS = "mlops-queued"
+"""The priority class that exempts the pods of a team's queued Job from the quota of what is not queued."""
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _PREFERRED = "preferredDuringSchedulingIgnoredDuringExecution"
 
@@ -30,7 +32,7 @@ def unpin(api: Api, namespace: str, pod: Json) -> list[Json]:
     # A Job that asks Kueue for a topology itself has another annotation, and is pinned.
     if {"name": GATE} not in gates or "kueue.x-k8s.io/podset-unconstrained-topology" not in notes:
         return []
-    name = quote(notes["kueue.x-k8s.io/workload"], safe="")
+    name = quote(notes[WORKLOAD], safe="")
     workload = api.get(f"{KUEUE}/namespaces/{namespace}/workloads/{name}")
     nodes = [node for _, node in sorted(reserved_nodes(Object(workload or {})))]
     affinity = spec.get("affinity", {})
@@ -72,8 +74,7 @@ def prepare_job(job: Json, user: str, settings: Json) -> list[Json]:
     if (grace := settings["grace"]) and template["spec"].get("terminationGracePeriodSeconds", 0) > grace:
         patch.append(_set("/spec/template/spec/terminationGracePeriodSeconds", grace))
     if job["metadata"].get("namespace") in settings["guarantees"]:
-        # This class exempts its pods from the quota of what is not queued.
-        patch.append(_set("/spec/template/spec/priorityClassName", "mlops-queued"))
+        patch.append(_set("/spec/template/spec/priorityClassName", QUEUED_CLASS))
     return patch
 
 

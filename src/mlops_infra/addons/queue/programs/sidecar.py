@@ -1,6 +1,6 @@
 """Kueue's sidecar: serves the webhooks, and tells Kueue of freed room, moved volumes and failed indexes.
 
-Beside the replica that leads, it also runs teams.py, usage.py and pauses.py.
+Beside the replica that leads, it also runs teams.py, usage.py, pauses.py and orphans.py.
 
 The arguments are the port, the directory of Kueue's certificate, and the name of the root Cohort.
 """
@@ -15,6 +15,7 @@ import threading
 import time
 from pathlib import Path
 
+from mlops_infra.addons.queue.programs.orphans import end_orphans
 from mlops_infra.addons.queue.programs.pauses import pause_and_resume
 from mlops_infra.addons.queue.programs.placement import KUEUE, has_moved
 from mlops_infra.addons.queue.programs.teams import Teams
@@ -103,6 +104,7 @@ def watch_gpus(api: Api, teams: Teams, usage: Usage) -> None:
                 teams.watch(api, workloads, pods)
                 usage.watch(api, pods)
                 pause_and_resume(api, workloads, pods)
+                end_orphans(api, workloads, pods)
         except RequestError as error:
             log.warning("%s", error)
         except Exception:  # One odd object must not take the webhooks down.

@@ -7,13 +7,12 @@ from itertools import islice
 
 from mlops_infra.addons.queue.programs.placement import KUEUE
 from mlops_infra.kube.fit import used_on_nodes
-from mlops_infra.kube.guarantees import Consumer, Shares, person_of
+from mlops_infra.kube.guarantees import JOB_UID, Consumer, Shares, person_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.api import Api
 from mlops_infra.pod.web import Json
 
 CONFIG_MAPS = "/api/v1/namespaces/kueue-system/configmaps"
-_JOB = "kueue.x-k8s.io/job-uid"
 _START_TIMEOUT, _PAUSE = 180, 1800
 """Who has not started within the first number of seconds lacks something else, such as a volume. It then stops nobody
 until the second has passed."""
@@ -48,11 +47,11 @@ class Teams:
                 "gpus": consumer.gpus,
                 "state": consumer.state,
             }
-            | {"job": consumer.source.labels.get(_JOB, "")}
+            | {"job": consumer.source.labels.get(JOB_UID, "")}
             for consumer in listed
         ]
         board: Json = {"guarantees": shares.guarantees, "queue": queue, "used": used_on_nodes(pods)}
-        board["due"] = [consumer.source.labels.get(_JOB, "") for consumer in due]
+        board["due"] = [consumer.source.labels.get(JOB_UID, "") for consumer in due]
         publish(api, "mlops-queue", api.get(f"{CONFIG_MAPS}/mlops-queue"), board)
 
     def reclaim(self, api: Api, shares: Shares) -> list[Consumer]:
