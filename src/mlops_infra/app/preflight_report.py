@@ -7,6 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
+from mlops_infra.app.access.guards import access_findings, access_probes
 from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.object_guards import object_findings
 from mlops_infra.app.scope import Request, selected_phases
@@ -42,7 +43,8 @@ def preflight_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
         asked[host.name] |= RECORD_PROBES
         for operation in ("kubeadm-init", "kubeadm-join"):
             asked[host.name] |= evidence_probes(host.name, operation)
-    return {**asked, API: version_probes().union(*(addon.plan_probes(cluster) for addon in having(GuardsPlans)))}
+    of_addons = (addon.plan_probes(cluster) for addon in having(GuardsPlans))
+    return {**asked, API: version_probes().union(access_probes(cluster), *of_addons)}
 
 
 def judged(
@@ -68,6 +70,7 @@ def judged(
         *downgrade_findings(cluster, request, phases, plan, seen),
         *_broken_addons(plan),
         *object_findings(context, request, phases, plan, seen.api),
+        *access_findings(cluster, seen.api),
         *repository_findings(cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
     )
     orphans = (

@@ -11,13 +11,13 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from mlops_infra.client.objects import manifest
-from mlops_infra.client.serving_objects import ENDPOINT
 from mlops_infra.client.session import ExistsError, Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod import keys
 from mlops_infra.pod.contract import METRICS_PORT
 from mlops_infra.pod.job import conditions, is_leaving
 from mlops_infra.pod.replicas import has_helper
+from mlops_infra.pod.switching import ENDPOINT
 from mlops_infra.pod.web import Json
 
 _CALLER = re.compile(r"[a-z0-9]([a-z0-9_-]{0,48}[a-z0-9])?")

@@ -8,9 +8,9 @@ from collections.abc import Callable
 from typing import NoReturn
 
 from mlops_infra.client.endpoints import endpoint_named
-from mlops_infra.client.serving_objects import ENDPOINT
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.pod.switching import ENDPOINT
 from mlops_infra.pod.web import Json
 
 _USUAL_TAIL = 200

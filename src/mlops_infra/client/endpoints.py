@@ -8,13 +8,15 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from mlops_infra.client.runs import Run, run_of, stop, wait_until_saved
-from mlops_infra.client.serving_objects import ENDPOINT, SERVES, subdomain
+from mlops_infra.client.serving_objects import subdomain
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.keys import DEFAULT_ENTRY, caller_of
 from mlops_infra.pod.replicas import has_helper
 from mlops_infra.pod.switching import (
+    ENDPOINT,
     INGRESS_DELAY,
+    SERVES,
     STORED,
     VERSION,
     adjust,

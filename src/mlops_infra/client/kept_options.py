@@ -12,11 +12,11 @@ from mlops_infra.client.defaults import merged_with
 from mlops_infra.client.run_options import ENDPOINT_DEFAULTS, EndpointOptions, Options
 from mlops_infra.client.runs import find_run
 from mlops_infra.client.served_model import SERVER_PACKAGES
-from mlops_infra.client.serving_objects import OPTIONS, SERVES
+from mlops_infra.client.serving_objects import OPTIONS
 from mlops_infra.client.session import Session
 from mlops_infra.client.submit import recipe_of
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.switching import version_of
+from mlops_infra.pod.switching import SERVES, version_of
 from mlops_infra.pod.web import Json, RequestError
 
 _OF_ENDPOINT = (*ENDPOINT_DEFAULTS, "max_replicas", "port", "health", "sticky")

@@ -19,14 +19,14 @@ from mlops_infra.client.objects import manifest
 from mlops_infra.client.run_options import EndpointOptions, Options, seconds_of
 from mlops_infra.client.runs import Run, run_of
 from mlops_infra.client.served_model import MODEL_PORT, model_recipe
-from mlops_infra.client.serving_objects import ENDPOINT, Serving, Version, gateway_image, rollout_of
+from mlops_infra.client.serving_objects import Serving, Version, gateway_image, rollout_of
 from mlops_infra.client.session import Session
 from mlops_infra.client.submit import Submission
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.pod.contract import Rollout
-from mlops_infra.pod.switching import ROUTING
+from mlops_infra.pod.switching import ENDPOINT, ROUTING
 from mlops_infra.pod.web import Json
 
 _LONGEST_EXAMPLE = 2000

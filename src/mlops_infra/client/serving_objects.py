@@ -34,11 +34,11 @@ from mlops_infra.pod.contract import (
 )
 from mlops_infra.pod.counts import LONGEST_WAIT
 from mlops_infra.pod.environment import CODE, ENVIRONMENT
-from mlops_infra.pod.switching import NGINX, ROLLING, ROUTING, SCALE, STORED, VERSION
+from mlops_infra.pod.switching import ENDPOINT, NGINX, ROLLING, ROUTING, SCALE, SERVES, STORED, VERSION
 from mlops_infra.pod.web import Json
 
-ENDPOINT, SERVES, OPTIONS = "mlops/endpoint", "mlops/serves", "mlops/options"
-"""The label of all objects of an endpoint, and the annotations of its pods: what they serve, and with which options."""
+OPTIONS = "mlops/options"
+"""The annotation of an endpoint's pods with the options that `--keep` reuses."""
 _ANNOTATIONS = {
     # Then the next pod is tried: that of a dead node stays in the Service for most of a minute.
     "proxy-connect-timeout": "1",

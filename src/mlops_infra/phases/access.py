@@ -10,14 +10,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from mlops_infra.core import API, Phase, Resource, Step, StepId
+from mlops_infra.core import API, ApiObject, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.objects import config_map
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.earlier_operators import EarlierOperators
 from mlops_infra.phases.kubeadm.first_master import seed_of
+from mlops_infra.phases.user_pods import user_pods_policy
 from mlops_infra.resources import ApiObjects, Namespaces
 
-__all__ = ["FOR_VIEWERS", "OPERATOR", "VIEWER", "access_phase", "team_record", "team_role"]
+__all__ = ["FOR_VIEWERS", "OPERATOR", "VIEWER", "access_phase", "team_record", "team_record_probe", "team_role"]
 
 NAME = "access"
 VIEWER = "mlops-infra:viewer"
@@ -53,12 +55,17 @@ def team_record(team: str) -> str:
     return f"mlops-infra-team-{team}"
 
 
+def team_record_probe(team: str) -> ApiObject:
+    return ApiObject("v1", "ConfigMap", team_record(team), "kube-system")
+
+
 def access_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """One step at the API, as soon as the first master is ready."""
     records = tuple(config_map(team_record(name), "kube-system", {"team": name}) for name in cluster.team_names)
     resources: tuple[Resource, ...] = (
+        user_pods_policy(cluster),
         ApiObjects("roles for users", (*_roles(), *_team_roles(cluster)), inventory="access", parting=_PARTING),
-        *([ApiObjects("records of teams", records)] if records else []),
+        *([ApiObjects("records of teams", records), EarlierOperators(cluster.team_names)] if records else []),
         # No inventory, so that a namespace is not deleted when it is removed from the list.
         Namespaces("operators' namespaces", cluster.user_namespaces, cluster.access.pod_security),
     )

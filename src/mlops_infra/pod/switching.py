@@ -8,6 +8,8 @@ from typing import Any
 
 from .web import Json
 
+ENDPOINT, SERVES = "mlops/endpoint", "mlops/serves"
+"""The label of all objects of an endpoint, and the annotation of its pods with the model or the command."""
 VERSION, PREVIOUS, STORED = "mlops/version", "mlops/previous", "mlops/stored"
 """The label of a version's pods, and the annotations with the earlier pod template and the path of the archive."""
 ROUTING, SCALE = "mlops/routing", "mlops/scale"

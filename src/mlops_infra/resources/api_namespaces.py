@@ -13,7 +13,7 @@ from mlops_infra.resources.api_objects import ApiObjects, probe_of
 from mlops_infra.resources.api_ready import kubectl_prelude
 from mlops_infra.resources.text import quote
 
-__all__ = ["ENFORCE", "Namespaces"]
+__all__ = ["ENFORCE", "Namespaces", "was_created_by_us"]
 
 _POD_SECURITY = "pod-security.kubernetes.io"
 ENFORCE = f"{_POD_SECURITY}/enforce"
@@ -31,6 +31,10 @@ for name in @NAMES@; do
     kubectl @APPLY@ -f -
 done
 """
+
+
+def was_created_by_us(namespace: Mapping[str, Any]) -> bool:
+    return bool((namespace["metadata"].get("labels") or {}).get(_OWNER) == FIELD_MANAGER)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +74,7 @@ class Namespaces:
         answer = facts.answer(probe_of(self._manifest(name, ours=True)))
         if not isinstance(answer, Mapping):
             return True
-        return (answer["metadata"].get("labels") or {}).get(_OWNER) == FIELD_MANAGER
+        return was_created_by_us(answer)
 
     def _manifest(self, name: str, *, ours: bool) -> dict[str, Any]:
         labels = self._enforced() if ours else self._warned()

@@ -11,11 +11,10 @@ from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
+from mlops_infra.pod.switching import ENDPOINT
 
 __all__ = ["Amount", "Collect", "Collected", "Garbage"]
 
-_ENDPOINT = "mlops/endpoint"
-"""The label of an endpoint's Deployment, its canary, their pods, and the Job that releases a version."""
 _ARCHIVE = re.compile(r"[0-9]+/versions/[^/\"\\]+\.tar\.gz")
 
 
@@ -70,7 +69,7 @@ class Collect(PlatformChange[Garbage, Collected]):
 
 def _ask(admin: StoreAdmin, command: str) -> Garbage:
     """Runs a command of programs/server/admin.py with the archives that endpoints need now."""
-    objects = admin.items("deployments,jobs,pods", "--all-namespaces", "-l", _ENDPOINT)
+    objects = admin.items("deployments,jobs,pods", "--all-namespaces", "-l", ENDPOINT)
     # Annotations name them, some within JSON: the earlier template of a Deployment, and the plan of a release.
     served = sorted(set(_ARCHIVE.findall(json.dumps(objects))))
     said = admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", command, *served, deadline=LONGEST)

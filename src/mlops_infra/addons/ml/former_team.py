@@ -84,6 +84,9 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
         if team in (*cluster.user_namespaces, *ml.buckets):
             remedy = "Remove it there, run `mlops-infra up`, and then this command."
             raise UsageError(f"cluster.yaml still has {team} as a team, a namespace or a bucket", remedy=remedy)
+        if charts := [addon.name for addon in cluster.addons if addon.namespace == team]:
+            remedy = "Move it to another namespace or remove it, run `mlops-infra up`, and then this command."
+            raise UsageError(f"{charts[0]} in `addons` has the namespace {team}, and would be deleted", remedy=remedy)
         admin = StoreAdmin(platform, "Nothing was deleted: the cluster cannot be read", "mlops-infra doctor")
         names = admin.kubectl("get", "configmaps,clusterroles", "-n", "kube-system", "-o", "name").split()
         present = {name.partition("/")[2] for name in names}

@@ -5,16 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
 from mlops_infra.addons.ml.login import serving_login
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
+from mlops_infra.addons.workbench import guards
 from mlops_infra.addons.workbench.host import HOSTS_PHASE, TOOLS, hosts_phase
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
 from mlops_infra.addons.workbench.report import REPORT, Report
-from mlops_infra.core import API, ApiObject, Facts, Phase, Probe, Resource, StepId
+from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
 from mlops_infra.model.releases.addons import addon_images
@@ -26,8 +28,12 @@ from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.team_volumes import CACHE, free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
+from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod import contract
 from mlops_infra.resources import ApiObjects, ApiReady
+
+if TYPE_CHECKING:
+    from mlops_infra.app.scope import Request
 
 __all__ = ["ADDON"]
 
@@ -88,7 +94,7 @@ def _variables(cluster: Cluster) -> dict[str, str]:
     return found
 
 
-class Workbench(RunsOnHosts, HasInputs, IsMonitored, Reports):
+class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
         return ("workbench",) if cluster.workbench.enabled else ()
 
@@ -113,6 +119,12 @@ class Workbench(RunsOnHosts, HasInputs, IsMonitored, Reports):
         declared = ApiObjects("workbench", objects, inventory=self.name, before=before, parting=parting)
         keepers = tuple(made for made in objects if made["kind"] == NODE_KEEPER.kind)
         return (declared, ApiReady("node keeper", keepers)) if keepers else (declared,)
+
+    def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
+        return guards.PROBES if self.is_on(cluster) else ()
+
+    def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
+        return guards.refusals(cluster, api) if self.is_on(cluster) else ()
 
     def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
         yield hosts_phase

@@ -22,6 +22,7 @@ from mlops_infra.core import API, Absent, ApiList, ApiObject, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError
 from mlops_infra.phases.addon.registry import having
+from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL
 
 __all__ = [
     "LABEL",
@@ -36,10 +37,7 @@ __all__ = [
 ]
 
 Role = Literal["viewer", "operator"]
-LABEL = "mlops-infra-access"
-"""The label of our bindings, with the id of the grant, and their annotation with its details."""
 CLUSTER_WIDE = ApiList("clusterrolebindings", LABEL)
-IN_NAMESPACES = ApiList("rolebindings", LABEL)
 LOGINS = {
     one: ApiList("secrets", one.login_label, "v1", f"metadata.namespace={one.namespace}")
     for one in having(GrantsLogins)

@@ -20,3 +20,7 @@ class Access(Section):
     """The Pod Security level of these namespaces. It is enforced in namespaces that `up` created; in others, such as
     `default`, it only warns, because running pods may need more. With `privileged` an operator can start a pod that is
     root on its node, and so has the rights of an administrator."""
+    confine_pods: bool | None = None
+    """Whether the API refuses pods in these namespaces and those of the teams if they could run on a master that is not
+    for applications, or have a priority class of the system. Default: yes on a new platform; a running one stays as it
+    is."""

@@ -1,0 +1,102 @@
+"""The admission policy of `access.confine_pods`: users' pods stay off closed masters, and get no system priority."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from mlops_infra.core import Absent, ApiObject, Change, Facts, Probe, Resource
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT
+from mlops_infra.phases.addon.objects import Manifest
+from mlops_infra.resources import ApiObjects
+
+__all__ = ["POLICY", "is_from_before", "user_pods_policy"]
+
+_GROUP = "admissionregistration.k8s.io/v1"
+POLICY = ApiObject(_GROUP, "ValidatingAdmissionPolicy", "mlops-infra-user-pods")
+_ROLE = ApiObject("rbac.authorization.k8s.io/v1", "ClusterRole", "mlops-infra:viewer")
+_SPEC = "!has(object.spec) ? {} : has(object.spec.template) ? object.spec.template.spec : object.spec"
+"""The spec of a pod, or of a workload's pods. A Binding has none."""
+_RULES = {"": ["pods", "pods/binding"], "apps": ["deployments", "daemonsets", "statefulsets"], "batch": ["jobs"]}
+
+
+def user_pods_policy(cluster: Cluster) -> Resource:
+    """The resource for the policy. It has to come before the roles, by which a running platform is known."""
+    setting = cluster.access.confine_pods
+    is_wanted = (not cluster.is_adopted if setting is None else setting) and bool(cluster.user_namespaces)
+    objects = ApiObjects("policy for users' pods", _objects(cluster) if is_wanted else (), inventory="user-pods")
+    return _UnlessRunning(objects) if setting is None else objects
+
+
+def is_from_before(api: Facts) -> bool:
+    """Whether the platform has had users without the policy."""
+    return api.value(_ROLE) is not None and isinstance(api.answer(POLICY), Absent)
+
+
+@dataclass(frozen=True, slots=True)
+class _UnlessRunning:
+    """Objects that a platform from before the policy does not get."""
+
+    objects: ApiObjects
+
+    @property
+    def id(self) -> str:
+        return self.objects.id
+
+    @property
+    def title(self) -> str:
+        return self.objects.title
+
+    def probes(self) -> frozenset[Probe[Any]]:
+        return self.objects.probes() | {POLICY, _ROLE}
+
+    def diff(self, facts: Facts) -> Change | None:
+        return None if is_from_before(facts) else self.objects.diff(facts)
+
+
+def _objects(cluster: Cluster) -> tuple[Manifest, ...]:
+    namespaces = {"key": "kubernetes.io/metadata.name", "operator": "In", "values": sorted(cluster.user_namespaces)}
+    rules = [
+        {"apiGroups": [group], "apiVersions": ["v1"], "resources": resources, "operations": ["CREATE"]}
+        for group, resources in _RULES.items()
+    ]
+    policy = {
+        "failurePolicy": "Fail",
+        "matchConstraints": {"namespaceSelector": {"matchExpressions": [namespaces]}, "resourceRules": rules},
+        "variables": [{"name": "pod", "expression": _SPEC}],
+        "validations": [
+            {"expression": expression, "message": message, "reason": "Forbidden"}
+            for message, expression in _validations(cluster).items()
+        ],
+    }
+    binding = {"policyName": POLICY.name, "validationActions": ["Deny"]}
+    return tuple(
+        {"apiVersion": _GROUP, "kind": kind, "metadata": {"name": POLICY.name}, "spec": spec}
+        for kind, spec in ((POLICY.kind, policy), (f"{POLICY.kind}Binding", binding))
+    )
+
+
+def _validations(cluster: Cluster) -> dict[str, str]:
+    """Returns the expressions in CEL that have to hold, by their messages."""
+    found = {
+        "with a priority class of the system this pod would preempt those of other users: remove priorityClassName": (
+            "!has(variables.pod.priorityClassName) || !variables.pod.priorityClassName.startsWith('system-')"
+        )
+    }
+    closed = [master for master in cluster.hosts.masters if not cluster.runs_pods(master)]
+    if closed:
+        names = json.dumps([master.name for master in closed])
+        # The scheduler's Binding is judged too: a master can have other taints, and tolerations can be added later.
+        found["this master is not for applications"] = (
+            f"!(has(variables.pod.nodeName) && variables.pod.nodeName in {names}) && "
+            f"!(has(object.target) && object.target.name in {names})"
+        )
+    if any(taint.key == CONTROL_PLANE_TAINT.key for master in closed for taint in cluster.taints_of(master)):
+        found["this pod tolerates the taint of the masters, which are not for applications: name the taints it needs"] = (
+            "!has(variables.pod.tolerations) || !variables.pod.tolerations.exists(t, "
+            f"(!has(t.key) || t.key in ['', '{CONTROL_PLANE_TAINT.key}']) && "
+            "(!has(t.effect) || t.effect in ['', 'NoSchedule']))"
+        )
+    return found
