@@ -193,6 +193,7 @@ ml:
   job_start_retries: 10
   buckets: [datasets]
   volume: 100Gi                   # the limit for all objects together
+  object_store_nodes: {}          # labels of the nodes that may get an instance, such as {disk: large}
   database_volume: 10Gi
   password: {generate: true}      # of MLflow's admin
   # database: {address: db.example.com, name: mlflow, user: mlflow, password: {env: MLOPS_ML_DATABASE}}   # instead of ours
@@ -269,6 +270,7 @@ security:
 access:
   operator_namespaces: [apps]     # namespaces in which they deploy; created if missing
   pod_security: baseline          # Pod Security level there; with privileged an operator can become root on the nodes
+  confine_pods: null              # users' pods stay off the masters and get no system priority; default: on a new platform
 
 # Backups (`mlops-infra backup etcd`). Bundles are encrypted with age, for the key in .mlops-infra/site/backup-key.txt.
 backup:

@@ -24,6 +24,7 @@ THEIR_OWN = (
     "model/",
     "lab/",
     "builds/",
+    "cli/access.py",
     "cli/logs.py",
     *(f"addons/{name}/" for name in FOLDERS),
     *(f"cli/{name}.py" for name in FOLDERS),

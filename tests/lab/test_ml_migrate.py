@@ -129,6 +129,17 @@ def test_the_migration_keeps_all_objects_and_the_grants(lab, early):
     assert sum(one["claim"].startswith("data-objects-") for one in lab.json("ml", "status")["volumes"]) == 3
 
 
+def test_the_release_refuses_the_migrated_platform(earlier, lab):
+    overlay = (lab.state / "overlay.yaml").read_text()
+    earlier.forget_later_keys()
+    try:
+        refused = earlier.run("--lab", "up", "--yes", "--no-smoke")
+    finally:
+        (lab.state / "overlay.yaml").write_text(overlay)
+    assert refused.returncode and "needs-mlops-infra-0-4-or-later" in refused.stderr
+    assert selected(lab) == "garage" and lab.json("plan")["empty"]
+
+
 def test_a_backup_of_seaweedfs_is_restored_into_garage(lab):
     user = User.granted(lab, "bob")
     lab.json("backup", "volumes")

@@ -106,9 +106,10 @@ class Member:
         return int(text[-3:]), text[:-3]
 
     @contextmanager
-    def traffic(self, name):
+    def traffic(self, name, subdomain=""):
         """Calls an endpoint all the time. Afterwards the dictionary says how often each answer came."""
-        script = f'eval "$(mlops env)"; KEY=$(mlops key {name}) exec {sys.executable} {CALLER} {name}.{DOMAIN}'
+        host = f"{subdomain or name}.{DOMAIN}"
+        script = f'eval "$(mlops env)"; KEY=$(mlops key {name}) exec {sys.executable} {CALLER} {host}'
         answers = {}
         with self.start("bash", "-c", script, stdin=subprocess.PIPE) as caller:
             yield answers

@@ -13,6 +13,7 @@ from mlops_infra.phases.addon.declaration import Addon
 from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.passes.waits import READY
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.record import GUARD_NAMESPACE
 from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_inventory import Owned, some
 from mlops_infra.resources.api_ownership import ADOPTED
@@ -53,7 +54,8 @@ def object_findings(
 
 
 def _data_loss(cluster: Cluster, option: str, change: Change) -> Iterator[PreflightFinding]:
-    lost = [title for title in change.deletes if title.split()[0] in _WITH_DATA]
+    with_data = (title for title in change.deletes if title.split()[0] in _WITH_DATA)
+    lost = [title for title in with_data if title != f"Namespace {GUARD_NAMESPACE}"]
     if not lost:
         return
     cause = "the settings and versions in cluster.yaml no longer include it"

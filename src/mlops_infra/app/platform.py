@@ -29,7 +29,7 @@ from mlops_infra.app.user_files.before_apply import (
     refused_file_findings,
     without_broken_addons,
 )
-from mlops_infra.core import API, Emit, Event, Phase, Plan, Secret, Step
+from mlops_infra.core import API, Emit, Event, Phase, Plan, Probe, Secret, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.errors import SelectionRefused
 from mlops_infra.engine.lock import RunLock
@@ -283,13 +283,17 @@ class Platform:
         self._preconnect()
         queries = merged(merged(status_probes(self.cluster), preflight_probes(self.cluster)), more or {})
         assumed, (phases, engine) = self.generated, self._phases(None)
-        seen = engine.observe(queries)
+        seen, asked = engine.observe(queries), _asked_at_api(phases).union(queries.get(API, ()))
         if refusal := unknown_secrets(self._learn(seen), self.generated, seen):
             raise InfraError(refusal.brief, cause=refusal.cause, remedy=refusal.remedy)
         seed = choose_seed(self.cluster, seen.facts)
         running = self.with_context(as_running(self.context, seen, self.request.upgrade)[0])
         if running.context != self.context or assumed != self.generated or seed != self.cluster.hosts.masters[0].name:
             phases = running._install_phases(seed)
+        if not _asked_at_api(phases) <= asked:
+            engine.close()
+            phases, engine = running._phases(seed)
+            seen = engine.observe(queries)
         taken = engine.settings.selection.takes
         chosen = frozenset(s.id for p in phases for s in p.steps if taken(s.id))
         return Survey(seen, plan_steps(phases, seen, cluster=self.cluster.name, chosen=chosen), phases, running)
@@ -432,3 +436,9 @@ def open_platform(request: Request, ask_secret: Callable[[str], Secret] | None =
 def _planned(engine: Engine, queries: ProbesByHost) -> tuple[Plan, Observation]:
     plan = engine.plan(more=queries)
     return plan, engine.observation or Observation({})
+
+
+def _asked_at_api(phases: Iterable[Phase]) -> frozenset[Probe[Any]]:
+    """The probes of the resources at the API. What runs can change the names of their objects."""
+    steps = (step for phase in phases for step in phase.steps if step.host == API)
+    return frozenset(probe for step in steps for resource in step.resources for probe in resource.probes())

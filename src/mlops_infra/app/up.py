@@ -26,7 +26,7 @@ from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
 from mlops_infra.phases.addon.capabilities import KeepsData
 from mlops_infra.phases.addon.registry import having
-from mlops_infra.phases.record import CONFIG_COPY, record_phase
+from mlops_infra.phases.record import CONFIG_COPY, FORMAT, record_phase
 from mlops_infra.phases.record import NAME as RECORD
 
 __all__ = ["Converge", "Converged", "UpResult", "smoke_after", "up"]
@@ -151,7 +151,8 @@ def _recorded(planned: Proposal) -> Iterator[None]:
     note_applied(site, record.config, text)
     selection = planned.engine.settings.selection
     others = [name for name in record.members if not selection.takes(StepId(RECORD, name))]
-    if others and (text != record.config or not generated.secrets.items() <= record.secrets.items()):
+    is_recorded = text == record.config and generated.secrets.items() <= record.secrets.items()
+    if others and not (is_recorded and record.format == FORMAT):
         # A part of the file is applied: a colleague's file would undo that part, and their secrets would differ.
         phase = record_phase(platform.cluster, phase_context(platform.context, None, generated))
         steps = tuple(replace(step, needs=frozenset()) for step in phase.steps if step.host in others)

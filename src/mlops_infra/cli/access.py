@@ -1,4 +1,4 @@
-"""`access kubeconfig|list|revoke|apply`."""
+"""`access kubeconfig|list|revoke|rotate|apply`."""
 
 from __future__ import annotations
 
@@ -99,3 +99,35 @@ def revoke(
         terminal.show(done.problem)
     terminal.out.answer(revoked_shape(done))
     return ExitCode.CHANGES if done.rights_left or done.problem else ExitCode.DONE
+
+
+@app.command(epilog="Example:  mlops-infra access revoke ada && mlops-infra access rotate --team vision")
+def rotate(
+    ctx: typer.Context,
+    *,
+    team: str | None = typer.Option(None, "--team", metavar="NAME", help="One of `teams`. Default: outside the teams."),
+    withdraw_keys: bool = typer.Option(
+        False, "--withdraw-keys", help="The old keys of endpoints stop working at once, also for their callers."
+    ),
+) -> int:
+    """Replace the keys and logins that a leaver knows.
+
+    These are the login of served models, the keys of endpoints, and the tokens of service accounts. Endpoints restart
+    without a pause. Shows what it replaces, and asks. Exit 2: it has named something that it could not replace.
+    """
+    from mlops_infra.addons.workbench.rotation import Rotate, Rotated, Rotation
+    from mlops_infra.addons.workbench.rotation_view import rotated_shape, rotated_text, rotation_text
+    from mlops_infra.app.change import change
+    from mlops_infra.app.platform import open_platform
+    from mlops_infra.ui.terminal import as_text
+    from mlops_infra.ui.up import run_views
+
+    if team == "":
+        raise UsageError("--team is empty", remedy="Give the name of one of `teams` in cluster.yaml.")
+    options = options_of(ctx)
+    views = {**run_views(), Rotation: as_text(rotation_text), Rotated: as_text(rotated_text)}
+    terminal = flow.terminal_of(options, views)
+    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
+        done = change(platform, terminal, Rotate(team or "", withdraw_keys))
+    terminal.out.answer(rotated_shape(done))
+    return done.exit_code

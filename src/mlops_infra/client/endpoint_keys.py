@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import base64
 import re
-import secrets
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -32,10 +31,6 @@ class Caller:
     has_old_key: bool
 
 
-def _new_key() -> str:
-    return secrets.token_hex(24)
-
-
 class Keys:
     """All methods raise InfraError."""
 
@@ -45,7 +40,7 @@ class Keys:
 
     def create(self) -> bool:
         """Gives a new endpoint its default key. Returns False if it has keys already."""
-        labels, data = {ENDPOINT: self._endpoint}, {keys.DEFAULT_ENTRY: _encoded(_new_key())}
+        labels, data = {ENDPOINT: self._endpoint}, {keys.DEFAULT_ENTRY: _encoded(keys.new_key())}
         try:
             self._session.api("POST", "secrets", manifest("Secret", f"serve-{self._endpoint}", labels, data=data))
         except ExistsError:
@@ -63,7 +58,7 @@ class Keys:
     def add(self, caller: str) -> str:
         if not _CALLER.fullmatch(caller):
             raise UsageError(f"`{caller}` is no name for a caller", remedy="Use up to 50 of a-z, 0-9, `-` and `_`.")
-        secret, key = self._secret(), _new_key()
+        secret, key = self._secret(), keys.new_key()
         if keys.entry_of(caller) in secret["data"]:
             raise InfraError(f"{caller} has a key already", remedy=f"To print it: {self._command('caller', caller)}")
         if len(secret["data"]) >= _MOST_KEYS:
@@ -74,7 +69,7 @@ class Keys:
 
     def replace(self, caller: str) -> str:
         """Returns the caller's new key. Its old one works until it is withdrawn."""
-        secret, key, old_entry = self._secret(), _new_key(), keys.entry_of(caller, is_old=True)
+        secret, key, old_entry = self._secret(), keys.new_key(), keys.entry_of(caller, is_old=True)
         old_key, finish = self._key_in(secret, caller), self._command("withdraw-old", caller)
         if old_entry in secret["data"]:
             remedy = f"To print the new one: {self._command('caller', caller)}   When it is in use: {finish}"
@@ -92,7 +87,7 @@ class Keys:
                 f"{caller} has no old key", remedy=f"To replace its key: {self._command('replace', caller)}"
             )
         if not only_old:
-            changes[keys.entry_of(caller)] = _new_key() if caller == keys.DEFAULT_CALLER else None
+            changes[keys.entry_of(caller)] = keys.new_key() if caller == keys.DEFAULT_CALLER else None
         self._change(secret, changes)
         if changes.get(keys.DEFAULT_ENTRY):
             self._say(f"an endpoint always has a default key: `mlops key {self._endpoint}` prints the new one")

@@ -14,7 +14,7 @@ from pathlib import PurePosixPath
 from mlops_infra.client.gpu_types import Gpus
 from mlops_infra.pod import contract, shipping
 from mlops_infra.pod.api import GROUPS
-from mlops_infra.pod.contract import Order, Recipe, Settings
+from mlops_infra.pod.contract import ABOUT, Order, Recipe, Settings
 from mlops_infra.pod.environment import CONTROL, DRIVER
 from mlops_infra.pod.job import ID
 from mlops_infra.pod.program import shell_script
@@ -22,8 +22,6 @@ from mlops_infra.pod.shipping import Programs
 from mlops_infra.pod.text import literal
 from mlops_infra.pod.web import Json
 
-ABOUT = "mlops/about"
-"""The annotation of a Job with what `mlops ps` shows."""
 GRACE = 240
 """The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
 _RETRIES = 20

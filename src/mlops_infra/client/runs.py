@@ -11,13 +11,13 @@ from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from decimal import Decimal
 
-from mlops_infra.client.objects import ABOUT, GRACE
+from mlops_infra.client.objects import GRACE
 from mlops_infra.client.run_options import is_run_name
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
-from mlops_infra.pod.contract import SHARED_CLAIM, Result
+from mlops_infra.pod.contract import ABOUT, SHARED_CLAIM, Result
 from mlops_infra.pod.job import ID, WAITS, conditions, has_ended
 from mlops_infra.pod.notes import Note, read_notes
 from mlops_infra.pod.tracking import EXIT_CODE, artifact_path, tags_of

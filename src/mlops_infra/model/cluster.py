@@ -173,9 +173,13 @@ class Cluster(Section):
         names = filter(None, (self.ml_store, self.ml.running.target)) if self.ml.has_object_store else ()
         return tuple(dict.fromkeys(names))
 
-    def with_ml_store(self, name: str, *, target: str = "", sizes: tuple[tuple[str, str], ...] = ()) -> Cluster:
+    def with_ml_store(
+        self, name: str, *, target: str = "", sizes: tuple[tuple[str, str], ...] = (), salts: str = ""
+    ) -> Cluster:
         """The same platform with the object store that it runs; an empty name stands for a new one."""
-        running = RunningStore("" if name == self.new_ml_store else name, "" if target == name else target, sizes)
+        running = RunningStore(
+            "" if name == self.new_ml_store else name, "" if target == name else target, sizes, salts
+        )
         return self if running == self.ml.running else self.model_copy(update={"ml": self.ml.with_running(running)})
 
     @property

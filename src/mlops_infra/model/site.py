@@ -56,6 +56,11 @@ class Site:
         return self.directory / "object-store"
 
     @property
+    def revoked(self) -> Path:
+        """A folder with an empty file for each grant that this workstation has revoked."""
+        return self.directory / "revoked"
+
+    @property
     def overlay(self) -> Path:
         """The settings of the lab that override cluster.yaml (YAML), written by `lab up`; only if `lab`."""
         return self.directory / "overlay.yaml"

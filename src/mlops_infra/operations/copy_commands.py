@@ -6,13 +6,18 @@ POSIX sh: the destination may be a small storage device.
 
 from __future__ import annotations
 
-__all__ = ["COMMIT", "GET", "LIST", "PIECE", "PUT", "REMOVE"]
+__all__ = ["COMMIT", "GET", "LIST", "LIST_REVOKED", "PIECE", "PUT", "REMOVE", "REVOKED"]
 
 PIECE = 16 * 1024 * 1024
 """Bytes that one exchange moves at the most."""
 
 LIST = 'read -r d; cd "$d" 2>/dev/null || exit 0; for f in *.tar.age; do [ ! -f "$f" ] || stat -c "%s %n" "$f"; done'
 """Input: directory. Output: size and name of each bundle."""
+
+REVOKED = ".revoked"
+"""The ending of the empty files that note revoked grants."""
+LIST_REVOKED = f'read -r d; cd "$d" || exit 1; for f in *{REVOKED}; do [ ! -f "$f" ] || echo "$f"; done'
+"""Input: directory. Output: the names of those files. It fails without the directory, whose disk may be missing."""
 
 PUT = (
     'umask 077; read -r d n offset; mkdir -p "$d" && cd "$d" || exit 1; f=".$n.part"; [ "$offset" != 0 ] || '

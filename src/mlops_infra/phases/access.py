@@ -62,10 +62,11 @@ def team_record_probe(team: str) -> ApiObject:
 def access_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     """One step at the API, as soon as the first master is ready."""
     records = tuple(config_map(team_record(name), "kube-system", {"team": name}) for name in cluster.team_names)
+    of_teams: tuple[Resource, ...] = (ApiObjects("records of teams", records), EarlierOperators(cluster.team_names))
     resources: tuple[Resource, ...] = (
         user_pods_policy(cluster),
         ApiObjects("roles for users", (*_roles(), *_team_roles(cluster)), inventory="access", parting=_PARTING),
-        *([ApiObjects("records of teams", records), EarlierOperators(cluster.team_names)] if records else []),
+        *(of_teams if records else ()),
         # No inventory, so that a namespace is not deleted when it is removed from the list.
         Namespaces("operators' namespaces", cluster.user_namespaces, cluster.access.pod_security),
     )

@@ -12,11 +12,16 @@ from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import render
 from mlops_infra.resources import File
 
-__all__ = ["CONFIG_COPY", "DIRECTORY", "NAME", "record_phase"]
+__all__ = ["CONFIG_COPY", "DIRECTORY", "FORMAT", "GUARD_NAMESPACE", "NAME", "record_phase"]
 
 NAME = "record"
 DIRECTORY = "/var/lib/mlops-infra"
 CONFIG_COPY = f"{DIRECTORY}/cluster.yaml"
+FORMAT = 2
+"""The format of all that this release writes to a platform. Raise it when the `up` of the last release would undo
+something, because a tool refuses to change a platform with a higher one. Releases before 0.4 noted none."""
+GUARD_NAMESPACE = "needs-mlops-infra-0-4-or-later"
+"""An empty namespace that stops the releases which read no format: their `up` refuses to delete it."""
 _CONFIG = Sha256(CONFIG_COPY)
 
 

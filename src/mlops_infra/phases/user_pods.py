@@ -85,16 +85,16 @@ def _validations(cluster: Cluster) -> dict[str, str]:
             "!has(variables.pod.priorityClassName) || !variables.pod.priorityClassName.startsWith('system-')"
         )
     }
-    closed = [master for master in cluster.hosts.masters if not cluster.runs_pods(master)]
+    # A master with other taints is for the pods that tolerate these.
+    closed = [master for master in cluster.hosts.masters if CONTROL_PLANE_TAINT in cluster.taints_of(master)]
     if closed:
         names = json.dumps([master.name for master in closed])
-        # The scheduler's Binding is judged too: a master can have other taints, and tolerations can be added later.
+        # The scheduler's Binding is judged too, because tolerations can be added later.
         found["this master is not for applications"] = (
             f"!(has(variables.pod.nodeName) && variables.pod.nodeName in {names}) && "
             f"!(has(object.target) && object.target.name in {names})"
         )
-    if any(taint.key == CONTROL_PLANE_TAINT.key for master in closed for taint in cluster.taints_of(master)):
-        found["this pod tolerates the taint of the masters, which are not for applications: name the taints it needs"] = (
+        found["this pod tolerates the taint of the masters: name only the taints that it needs"] = (
             "!has(variables.pod.tolerations) || !variables.pod.tolerations.exists(t, "
             f"(!has(t.key) || t.key in ['', '{CONTROL_PLANE_TAINT.key}']) && "
             "(!has(t.effect) || t.effect in ['', 'NoSchedule']))"

@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import hashlib
+import secrets
 from collections.abc import Mapping
 
 DEFAULT_CALLER, DEFAULT_ENTRY = "default", "KEY"
 """The caller that each endpoint has, and the entry with its key. Without it a gateway of release 0.3 admits all."""
 OLD = "old"
+
+
+def new_key() -> str:
+    return secrets.token_hex(24)
 
 
 def entry_of(caller: str, *, is_old: bool = False) -> str:

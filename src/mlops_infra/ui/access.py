@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import asdict
 from datetime import datetime
 from typing import Any
 
 from mlops_infra.app.access.grant import Granted, Revoked
 from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.access.leftovers import Leftovers
 from mlops_infra.app.access.listing import Register
 from mlops_infra.app.access.revoke import Revocation
 from mlops_infra.ui.console import Style, table
@@ -61,7 +63,11 @@ def _doubt(one: Grant, teams: Sequence[str]) -> str:
     if one.team and one.team not in teams:
         return f"the team {one.team} has left cluster.yaml, so `up` suspends the grant of {one.name}. To end it"
     taken = [name for name in one.namespaces if name in teams and not one.team]
-    return f"{one.name} can deploy in {', '.join(taken)} by a grant from before the team" if taken else ""
+    return (
+        f"{one.name} can deploy in {', '.join(taken)} by a grant from before the team, until the next `up`. To end it"
+        if taken
+        else ""
+    )
 
 
 def register_shape(register: Register) -> dict[str, Any]:
@@ -128,9 +134,43 @@ def revoked_text(done: Revoked, style: Style) -> str:
         "(`kubectl get clusterrolebindings,rolebindings -A -o wide`)"
         for user in done.rights_left
     ]
-    if any(g.role == "operator" for g in done.revoked):
-        lines.append(f"{style.note('note:')} what this does not revoke: {NOT_REVOCABLE[1]}")
+    lines += [
+        f"{style.warn('warning:')} the copy destination {place} has no note of this, so a restore from another "
+        "workstation could bring the grant back. When it responds: mlops-infra backup copy"
+        for place in done.unaware_copies
+    ]
+    if done.leftovers is None:
+        lines.append(
+            f"{style.warn('warning:')} what they could still use cannot be listed: their runs, the keys of endpoints, "
+            "the login of served models, and tokens. docs/how-to/access.md says how to replace these"
+        )
+    for leftovers in done.leftovers or ():
+        lines += _leftover_lines(leftovers, style)
     return "\n".join(lines)
+
+
+def _leftover_lines(left: Leftovers, style: Style) -> list[str]:
+    lines = []
+    if left.runs:
+        lines.append(f"  their runs go on, and can save nothing. To stop them: mlops stop {' '.join(left.runs)}")
+    if left.jobs:
+        lines.append(f"  their Jobs go on. To stop them: kubectl -n {left.namespace} delete job {' '.join(left.jobs)}")
+    if left.endpoints:
+        lines.append(f"  the keys of the endpoints {', '.join(left.endpoints)}")
+    if left.accounts:
+        lines.append(f"  tokens that they have made for the service accounts {', '.join(left.accounts)}")
+    if left.has_serving_login:
+        option = f" --team {left.team}" if left.team else ""
+        lines += [
+            "  the login of served models, which reads MLflow and S3",
+            "  other Secrets that they have read, such as the logins in their colleagues' runs",
+            f"  To replace the keys, the tokens and the login of served models: mlops-infra access rotate{option}",
+        ]
+    elif left.accounts:
+        lines.append(
+            f"  To end these tokens, create the accounts anew: kubectl -n {left.namespace} get serviceaccounts"
+        )
+    return [f"{style.warn('warning:')} in {left.namespace} they could still use:", *lines] if lines else []
 
 
 def revoked_shape(done: Revoked) -> dict[str, Any]:
@@ -138,6 +178,8 @@ def revoked_shape(done: Revoked) -> dict[str, Any]:
         "revoked": [_shape(g) for g in done.revoked],
         "certificates_still_valid": [g.id for g in done.still_valid],
         "rights_left": list(done.rights_left),
+        "leftovers": None if done.leftovers is None else [asdict(left) for left in done.leftovers],
+        "unaware_copies": list(done.unaware_copies),
     }
 
 

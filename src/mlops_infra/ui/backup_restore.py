@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.backup.data_loss import DataLoss
 from mlops_infra.app.backup.restore import RestorePlan
 from mlops_infra.app.backup.run_restore import Restored, Uploaded
@@ -75,6 +76,13 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
         )
     elif plan.rejoined:
         lines.append(f"local-path volumes that are not on the disks of {', '.join(plan.rejoined)} will be empty.")
+    if plan.endpoints:
+        lines += [
+            "",
+            f"The endpoints {', '.join(plan.endpoints)} go back to the versions that this bundle has.",
+            "One that was released after the last backup of volumes, or twice since this bundle, may lack its archive.",
+            "The last step names it. To mend it, run this with its model or command: mlops serve --keep --name NAME",
+        ]
     return joined(lines)
 
 
@@ -111,6 +119,7 @@ def plan_shape(plan: RestorePlan) -> dict[str, Any]:
         "rebuilt": list(plan.rebuilt),
         "rejoined": list(plan.rejoined),
         "files": list(plan.files),
+        "endpoints": list(plan.endpoints),
         "lost": {
             "known": loss.known,
             "created": list(loss.created),
@@ -180,16 +189,29 @@ def _grant_lines(done: Restored, style: Style) -> list[str]:
         return [
             f"{style.warn('access:')} revoked grants may be valid again, and cannot be listed: mlops-infra access list"
         ]
-    states = {True: ": revoked after the backup", False: "", None: ": it may have been revoked after the backup"}
+    states = {True: ": revoked after the backup", False: "", None: ": it may have been revoked without a note"}
     lines = [
         f"access     {one.name} ({one.id}) is {one.role} until {one.expires:%Y-%m-%d %H:%M} UTC"
         + states[done.was_revoked(one)]
         for one in done.grants
     ]
+    for grant in _ended(done):
+        lines.append(f"access     {grant.name} ({grant.id}) was revoked after the backup, and is revoked again")
+    for team in sorted({grant.team for grant in _ended(done) if grant.role == "operator"}):
+        option = f" --team {team}" if team else ""
+        lines.append(
+            f"{style.warn('keys:')} those that were replaced since work again: mlops-infra access rotate{option}"
+        )
     if command := _revoke_command(done):
         is_known = any(map(done.was_revoked, done.grants))
         lines.append(f"{style.warn('to revoke them again:' if is_known else 'to revoke all of them:')} {command}")
     return lines
+
+
+def _ended(done: Restored) -> list[Grant]:
+    """The revoked grants that the bundle has brought back, and that are gone again."""
+    listed = {grant.id for grant in done.grants or ()}
+    return [grant for grant in done.revoked_again if done.grants is not None and grant.id not in listed]
 
 
 def _revoke_command(done: Restored) -> str | None:
@@ -211,4 +233,5 @@ def restored_shape(done: Restored) -> dict[str, Any]:
         for g in done.grants or ()
     ]
     whole |= {"grants": None if done.grants is None else grants, "revoke": _revoke_command(done)}
+    whole["revoked_again"] = [grant.id for grant in _ended(done)]
     return {**shape, **whole, "smoke": smoked, "doctor": diagnosis}

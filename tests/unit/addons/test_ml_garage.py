@@ -386,6 +386,20 @@ class Dump:
         return steps
 
 
+@pytest.mark.parametrize("is_of_an_earlier_release", [False, True])
+def test_a_store_that_has_gone_back_does_not_replace_its_dump(store, is_of_an_earlier_release):
+    script, s3 = Dump(store), store.client(KEYS["platform"])
+    script.set_up()
+    s3.put_object(Bucket="datasets", Key="later", Body=b"only in the dump")
+    assert script("save").returncode == 0
+    if is_of_an_earlier_release:
+        (script.directory / "marked-objects").unlink()
+    s3.delete_object(Bucket="datasets", Key="later")
+    s3.put_object(Bucket="images", Key=".mlops-infra-in-use", Body=b"2020-01-01 00:00:00 UTC\n")
+    assert "is older than its dump" in script("save").stderr and "later" in script.files("datasets")
+    assert script("use").returncode == script("save").returncode == 0 and not script.files("datasets")
+
+
 def test_a_dump_is_complete_or_says_so_and_fills_only_empty_stores(store):
     script, s3, keys = Dump(store), store.client(KEYS["platform"]), ["a+b (1)/Größe", "train-aug/1", "train/1"]
     assert "not set up" in script("save").stderr

@@ -11,20 +11,26 @@ from mlops_infra.addons.ingress.reserved import reserved_hosts
 from mlops_infra.addons.ml import stores
 from mlops_infra.addons.ml.former_team import DeleteTeamData
 from mlops_infra.addons.ml.guards import refusals
-from mlops_infra.addons.ml.login import Login, serving_login
+from mlops_infra.addons.ml.login import Login, serving_logins
 from mlops_infra.addons.ml.programs.keeper import logins
-from mlops_infra.addons.ml.shared import ROOT, Stores
+from mlops_infra.addons.ml.salts import EMPTIED, SALTS, Salts
+from mlops_infra.addons.ml.shared import ROOT, STATE, Stores
 from mlops_infra.app.access.grant import new_grant
-from mlops_infra.core import Facts, Secret
+from mlops_infra.core import ABSENT, Facts, Secret
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.checks.cluster import check_access
 from mlops_infra.model.checks.teams import PLATFORM_HOSTS, check_teams
 from mlops_infra.model.sections.ml import SEAWEEDFS
-from mlops_infra.phases.access import team_record, team_role
+from mlops_infra.phases.access import team_record, team_record_probe, team_role
 from mlops_infra.phases.context import PhaseContext
 
 VISION = {"name": "vision"}
 RECORD = f"configmap/{team_record('speech')}"
+
+
+def logins_of(team, salts=""):
+    context = PhaseContext(Secret(""), None, None, secrets={ROOT: Secret("a")})
+    return serving_logins(Stores(cluster().with_ml_store("", salts=salts), context), team)
 
 
 def faults(*teams, **more):
@@ -66,7 +72,7 @@ def test_a_grant_has_only_the_namespace_of_its_team(role):
 
 @pytest.mark.parametrize(("team", "words"), [("", 8), ("vision", 9)])
 def test_the_keeper_reads_logins_with_and_without_a_team(team, words):
-    login = serving_login(Stores(cluster(), PhaseContext(Secret(""), None, None, secrets={ROOT: Secret("a")})), team)
+    (login,) = logins_of(team)
     stored = logins.text_of(login.secret(), "login").split(" ")
     assert len(stored) == words and Login.of(login.secret()) == login and login.person == "served-models"
     assert logins.Grant(*stored).team == login.for_mlflow.get("MLFLOW_WORKSPACE", "") == team
@@ -88,9 +94,25 @@ def test_only_the_data_of_a_former_team_is_deleted(monkeypatch, team, names, ser
     def at_api(_context, _transport, script, failure, **_):
         if names is None:
             raise failure
-        keeper = {"data": {"settings.json": json.dumps({"teams": served})}}
+        keeper = {"kind": "ConfigMap", "data": {"settings.json": json.dumps({"teams": served})}}
         return names if "-o name" in script else json.dumps({"items": [keeper]})
 
     monkeypatch.setattr(stores, "at_api", at_api)
     with pytest.raises(InfraError, match=words):
         DeleteTeamData(team).plan(SimpleNamespace(cluster=cluster(teams=[VISION]), context=None, transport=None))
+
+
+def test_the_login_of_served_models_changes_only_for_the_team_that_is_rotated():
+    both = Salts.parse("").with_new("vision")
+    new, old = logins_of("vision", str(both))
+    assert [old] == logins_of("vision") and logins_of("vision", str(both.without_old("vision"))) == [new]
+    assert not {new.id, new.password, new.access_key, new.secret_key} & set(old)
+    assert logins_of("", str(both)) == logins_of("") != logins_of("", str(both.with_new("").without_old("")))
+
+
+@pytest.mark.parametrize(
+    ("emptied", "record", "is_refused"), [("vision", ABSENT, False), ("", ABSENT, True), ("", {"data": {}}, False)]
+)
+def test_a_new_team_is_refused_if_a_dump_may_have_brought_data_with_its_name_back(emptied, record, is_refused):
+    api = Facts({STATE: {"data": {SALTS: "vision=1f", EMPTIED: emptied}}, team_record_probe("vision"): record})
+    assert any("deleted one" in found.brief for found in refusals(cluster(teams=[VISION]), api)) == is_refused

@@ -8,7 +8,7 @@ import pytest
 
 from ml_cluster import cluster
 from mlops_infra.addons.ml.addon import ADDON as ML
-from mlops_infra.addons.ml.login import Login, node_keeper_login, serving_login
+from mlops_infra.addons.ml.login import Login, node_keeper_login, serving_logins
 from mlops_infra.addons.ml.logins import grant_of, keys_of_seaweedfs
 from mlops_infra.addons.ml.programs.keeper import logins
 from mlops_infra.addons.ml.shared import Stores
@@ -82,7 +82,7 @@ def test_its_login_is_no_grant_of_a_person():
 
 
 def test_its_login_opens_neither_the_registry_nor_a_bucket(monkeypatch):
-    served = serving_login(stores(), "vision")
+    served = serving_logins(stores(), "vision")[0]
     grants, allowed, written = [logins.Grant(*node_keeper_login(stores(), "vision")), logins.Grant(*served)], [], []
 
     def garage(*_, **__):

@@ -81,6 +81,11 @@ _CHECKS = (
         report.cdi_fault, "gpu.driver",
     ),
     _check(
+        "gpu.uvm", "Do pods get /dev/nvidia-uvm?",
+        "CUDA needs this device. After a boot it exists only when a program has asked for it.",
+        report.uvm_fault, "gpu.driver",
+    ),
+    _check(
         "gpu.plugin", "Can Kubernetes use all GPUs?",
         "The node's allocatable GPUs must equal its capacity, and there must be some.",
         report.plugin_fault, "gpu.driver", "gpu.xid", "node.ready",

@@ -198,6 +198,17 @@ def cdi_fault(_: Host, facts: Facts) -> Fault | None:
     return Fault("the CDI file is out of date: new pods with a GPU fail", "\n".join(stale[:4]), cause, RESTART_PLUGIN)
 
 
+def uvm_fault(_: Host, facts: Facts) -> Fault | None:
+    if not (files := _values(facts, "without-uvm")):
+        return None
+    return Fault(
+        "pods do not get /dev/nvidia-uvm: nvidia-smi works in them, and CUDA does not",
+        f"{files[0]} does not name it",
+        "the device plugin adds it only if it exists when the plugin starts",
+        f"nvidia-modprobe -u -c 0 && {RESTART_PLUGIN}",
+    )
+
+
 def xid_fault(_: Host, facts: Facts) -> Fault | None:
     lines = [line for line in _values(facts, "xid") if _NEEDS_RESET.search(line)]
     return (

@@ -22,6 +22,7 @@ fi
 for file in "$cdi"/k8s.device-plugin.nvidia.com-*.json; do
   [ -f "$file" ] || continue
   echo "cdi $file"
+  grep -q '"/dev/nvidia-uvm"' "$file" || echo "without-uvm $file"
   grep -o '"hostPath":"[^"]*"' "$file" | cut -d '"' -f 4 | sort -u | while read -r path; do
     [ -e "$path" ] || echo "stale $path no longer exists"
   done

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from mlops_infra.addons.ml import garage_nodes
 from mlops_infra.addons.ml.database import OPERATOR
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.guards import refusals
@@ -32,6 +33,7 @@ from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.ui.capabilities import DrillsBackup
 
 if TYPE_CHECKING:
+    from mlops_infra.app.nodes.situation import Situation
     from mlops_infra.app.platform import Platform
     from mlops_infra.app.scope import Request
     from mlops_infra.app.site.context import SiteContext
@@ -82,7 +84,7 @@ class MlServices(
         return replace(context, texts={**context.texts, **texts})
 
     def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
-        return STORE_PROBES if self.is_on(cluster) else ()
+        return STORE_PROBES | garage_nodes.probes(cluster) if self.is_on(cluster) else ()
 
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
         return refusals(cluster, api, request.rotate) if self.is_on(cluster) else ()
@@ -122,6 +124,11 @@ class MlServices(
         # Below three nodes the default is one instance, but the stores cannot shrink: the third waits for a new node.
         would_shrink = after.ml.has_own_stores and after.ml_replicas != before.ml_replicas
         return {"replicas": before.ml_replicas} if would_shrink else {}
+
+    def room_findings(self, now: Situation, node: str) -> Iterable[PreflightFinding]:
+        from mlops_infra.addons.ml.new_instances import replacement_findings
+
+        return replacement_findings(now, node)
 
     def spare(self, platform: Platform, node: str) -> None:
         from mlops_infra.addons.ml.stores import StoreAdmin, spare

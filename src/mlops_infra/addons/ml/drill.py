@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 from urllib.parse import unquote, urlsplit
 
+from mlops_infra.addons.ml.archives import lost_endpoints
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.shared import NAMESPACE
 from mlops_infra.addons.ml.stores import StoreAdmin
@@ -15,6 +16,7 @@ from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.core.left_out import LeftOut
 from mlops_infra.kube.objects import Object
 from mlops_infra.phases.addon.objects import NAME_LABEL
+from mlops_infra.pod.switching import ENDPOINT
 
 __all__ = ["MlDrill", "drill_ml", "missing_models"]
 
@@ -33,6 +35,10 @@ class MlDrill:
     models: int = 0
     missing: tuple[str, ...] = ()
     left_out: LeftOut = field(default_factory=LeftOut)
+    lost_endpoints: tuple[str, ...] = ()
+    """The endpoints whose archives it lacks although they are older."""
+    later_endpoints: tuple[str, ...] = ()
+    """Those that were released after it."""
 
     @property
     def is_complete(self) -> bool:
@@ -40,7 +46,7 @@ class MlDrill:
 
     @property
     def ok(self) -> bool:
-        return self.is_complete and not self.missing
+        return self.is_complete and not self.missing and not self.lost_endpoints
 
 
 def drill_ml(platform: Platform) -> MlDrill:
@@ -70,9 +76,20 @@ def drill_ml(platform: Platform) -> MlDrill:
         raise admin.error("the temporary database has not answered")
     if not ml.has_object_store:
         return MlDrill(snapshot, is_finished=True, runs=int(runs), left_out=left_out)
-    files = (path.removeprefix("/objects/mlflow") for path in ask("files", "/objects/mlflow", "--recursive"))
-    missing = missing_models(models, files)
-    return MlDrill(snapshot, is_finished=True, runs=int(runs), models=len(models), missing=missing, left_out=left_out)
+    files = [path.removeprefix("/objects/mlflow") for path in ask("files", "/objects/mlflow", "--recursive")]
+    deployments = admin.items("deployments", "--all-namespaces", "-l", ENDPOINT)
+    lacking = lost_endpoints(platform.cluster, deployments, {path.lstrip("/") for path in files})
+    saved = f"{snapshot.time:%Y-%m-%dT%H:%M:%SZ}"
+    return MlDrill(
+        snapshot,
+        is_finished=True,
+        runs=int(runs),
+        models=len(models),
+        missing=missing_models(models, files),
+        left_out=left_out,
+        lost_endpoints=tuple(lost.name for lost in lacking if lost.endpoint.changed < saved),
+        later_endpoints=tuple(lost.name for lost in lacking if lost.endpoint.changed >= saved),
+    )
 
 
 def missing_models(models: Iterable[str], files: Iterable[str]) -> tuple[str, ...]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from shlex import join
 
+from mlops_infra.addons.ml.salts import EMPTIED, SALTS, Salts, maybe_restored
 from mlops_infra.addons.ml.shared import DATABASE
 from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
 from mlops_infra.app.access.listing import read_register
@@ -41,10 +42,11 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
     question: str = "Delete all of it?"
 
     def plan(self, platform: Platform) -> TeamData:
-        self._check(platform)
+        has_record = self._check(platform)
         ml, register = platform.cluster.ml, read_register(platform)
         grants = tuple(grant for grant in register.grants if grant.team == self.team)
-        parts = ["namespace", "volumes", "caches"]
+        # Without its record only a restored dump can have brought data back. The namespace may be somebody else's.
+        parts = ["namespace", "volumes", "caches"] if has_record else []
         if ml.has_object_store:
             parts.append("bucket")
         if ml.tracking:
@@ -59,27 +61,40 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
             # They would work again for a new team with this name.
             if problem := Revoke().apply(platform, person, planned.revocation).problem:
                 raise problem
-            person.note("· deleting the namespace")
-            admin.delete("namespace", team)
-            admin.delete("persistentvolumes", "-l", f"mlops/team={team}")
+            # So would the login of its served models. A platform that never had the ML stores has no notes.
+            if noted := admin.state().noted:
+                admin.note(SALTS, str(Salts.parse(noted.get(SALTS, "")).with_new(team).without_old(team)))
+            if "namespace" in planned.parts:
+                person.note("· deleting the namespace")
+                admin.delete("namespace", team)
+                admin.delete("persistentvolumes", "-l", f"mlops/team={team}")
             if "workspace" in planned.parts:
                 person.note("· deleting the workspace")
                 admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", "forget", team, deadline=LONGEST)
             if "bucket" in planned.parts:
                 person.note("· deleting the bucket")
                 admin.tool("keeper", "buckets", "delete", team, deadline=LONGEST)
-            person.note("· deleting the caches")
-            script = join(("rm", "-rf", "--one-file-system", f"{CACHE}/{team}")).encode()
-            for node in platform.cluster.nodes:
-                session = platform.transport.connect(targets_of(platform.context)[node.name])
-                if (reply := session.exchange(SCRIPT_COMMAND, script, deadline=LONGEST)).rc:
-                    raise admin.error(f"{node.name}: {reply.stderr.strip()[-600:]}")
+            if "caches" in planned.parts:
+                person.note("· deleting the caches")
+                self._delete_caches(platform, admin)
+            if noted:
+                admin.note(EMPTIED, " ".join(sorted({team, *noted.get(EMPTIED, "").split()})))
             # Last, so that an interrupted run can be repeated.
             admin.delete("configmap", team_record(team), "-n", "kube-system")
         return TeamDataDeleted(team, planned.parts)
 
-    def _check(self, platform: Platform) -> None:
-        """Raises unless this was a team, nothing uses its name, and all of its data can be reached."""
+    def _delete_caches(self, platform: Platform, admin: StoreAdmin) -> None:
+        script = join(("rm", "-rf", "--one-file-system", f"{CACHE}/{self.team}")).encode()
+        for node in platform.cluster.nodes:
+            session = platform.transport.connect(targets_of(platform.context)[node.name])
+            if (reply := session.exchange(SCRIPT_COMMAND, script, deadline=LONGEST)).rc:
+                raise admin.error(f"{node.name}: {reply.stderr.strip()[-600:]}")
+
+    def _check(self, platform: Platform) -> bool:
+        """Raises unless this was a team, nothing uses its name, and all of its data can be reached.
+
+        Returns whether it still has its record, as it does until its data is deleted for the first time.
+        """
         team, cluster, ml = self.team, platform.cluster, platform.cluster.ml
         if team in (*cluster.user_namespaces, *ml.buckets):
             remedy = "Remove it there, run `mlops-infra up`, and then this command."
@@ -90,13 +105,15 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
         admin = StoreAdmin(platform, "Nothing was deleted: the cluster cannot be read", "mlops-infra doctor")
         names = admin.kubectl("get", "configmaps,clusterroles", "-n", "kube-system", "-o", "name").split()
         present = {name.partition("/")[2] for name in names}
-        known = {name.removeprefix(team_record("")) for name in present if name.startswith(team_record(""))}
+        recorded = {name.removeprefix(team_record("")) for name in present if name.startswith(team_record(""))}
+        state = admin.state()
+        known = recorded | maybe_restored(state.noted)
         if team not in known:
             former = ", ".join(sorted(known - set(cluster.team_names))) or "none"
             raise UsageError(f"No team {team} has left data", remedy=f"Name one of the former teams: {former}.")
         if team_role(team) in present or team in admin.teams():
             raise InfraError(f"Nothing was deleted: the cluster still serves the team {team}", remedy="mlops-infra up")
-        state = admin.state()
         if (state.claims_of(DATABASE) and not ml.tracking) or (state.claims_of(state.store) and not ml.has_stores):
             remedy = "Set `ml.tracking: true`, run `mlops-infra up`, and then this command."
             raise InfraError("Nothing was deleted: ML stores that are switched off may have its data", remedy=remedy)
+        return team in recorded

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 
 from mlops_infra.addons.ml.dump import DUMP_PODS
-from mlops_infra.addons.ml.shared import ROOT
+from mlops_infra.addons.ml.garage_nodes import stranded_instances
+from mlops_infra.addons.ml.salts import maybe_restored
+from mlops_infra.addons.ml.shared import ROOT, STATE
 from mlops_infra.addons.ml.stages import own_stores
-from mlops_infra.core import Facts
+from mlops_infra.core import Absent, Facts
 from mlops_infra.model.checks.ml import outdated_store
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import SEAWEEDFS
+from mlops_infra.phases.access import team_record, team_record_probe
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
 __all__ = ["refusals"]
@@ -32,9 +35,25 @@ def refusals(cluster: Cluster, api: Facts, rotate: Collection[str] = ()) -> Iter
     if cluster.teams and SEAWEEDFS in cluster.ml_stores:
         remedy = "remove `teams` from cluster.yaml, run `mlops-infra ml migrate`, and add them again"
         yield PreflightFinding("", "refuse", "SeaweedFS cannot keep teams apart", "a key can read all buckets", remedy)
+    yield from _inheritances(cluster, api)
+    yield from stranded_instances(cluster, api)
     if ROOT in rotate and SEAWEEDFS in cluster.ml_stores:
         cause = "instances of SeaweedFS with different secrets cannot talk to each other"
         yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated yet", cause, "mlops-infra ml migrate")
     if ROOT in rotate and (dump := api.value(DUMP_PODS)) and not dump.get("status", {}).get("readyReplicas"):
         cause = "the pod `dump` is not ready, so the services would keep logins that no longer work"
         yield PreflightFinding("", "refuse", f"{ROOT} cannot be rotated now", cause, "mlops-infra ml status")
+
+
+def _inheritances(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
+    """Refuses a new team with the name of a deleted one, if a dump has been loaded since."""
+    for team in sorted(maybe_restored((api.value(STATE) or {}).get("data") or {}) & set(cluster.team_names)):
+        if isinstance(api.answer(team_record_probe(team)), Absent):
+            yield PreflightFinding(
+                "",
+                "refuse",
+                f"the new team {team} may get the bucket and the workspace of the deleted one with its name",
+                "A backup of the ML stores was loaded after that deletion.",
+                f"take it out of `teams` again for `mlops-infra ml delete-team-data {team}`; or, to give it that data: "
+                f"kubectl -n kube-system create configmap {team_record(team)} --field-manager=mlops-infra",
+            )

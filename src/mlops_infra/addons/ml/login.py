@@ -6,11 +6,12 @@ import base64
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from mlops_infra.addons.ml.salts import FIRST, Salts
 from mlops_infra.addons.ml.shared import NAMESPACE, Stores
 from mlops_infra.addons.ml.tool import LOGIN_LABEL
 from mlops_infra.phases.addon.objects import Manifest, secret
 
-__all__ = ["Login", "node_keeper_login", "serving_login", "user_name"]
+__all__ = ["Login", "node_keeper_login", "serving_logins", "user_name"]
 
 _NEVER = "32503680000"
 """The year 3000."""
@@ -67,12 +68,20 @@ def user_name(person: str, team: str, id_: str) -> str:
     return "+".join(filter(None, (person, team, id_)))
 
 
-def serving_login(stores: Stores, team: str = "") -> Login:
-    """The login of a team's served models, or of those outside the teams. It only reads, and belongs to no person."""
-    of = f" of {team}" if team else ""
-    id_, password = stores.derived(f"serving{of}", "id")[:8], stores.derived(f"serving{of}")[:48]
-    user = user_name("served-models", team, id_)
-    return Login(id_, _NEVER, "viewer", user, password, _NONE, *stores.key(f"served models{of}"), team)
+def serving_logins(stores: Stores, team: str = "") -> list[Login]:
+    """The logins of a team's served models, or of those outside the teams. They only read, and belong to no person.
+
+    New replicas get the first. There are others while `access rotate` replaces them.
+    """
+    found = []
+    for salt in Salts.parse(stores.cluster.ml.running.salts).of(team):
+        of = f" of {team}" if team else ""
+        if salt != FIRST:
+            of += f" with {salt}"
+        id_, password = stores.derived(f"serving{of}", "id")[:8], stores.derived(f"serving{of}")[:48]
+        user = user_name("served-models", team, id_)
+        found.append(Login(id_, _NEVER, "viewer", user, password, _NONE, *stores.key(f"served models{of}"), team))
+    return found
 
 
 def node_keeper_login(stores: Stores, team: str = "") -> Login:

@@ -11,6 +11,7 @@ from shlex import quote
 
 from mlops_infra.addons.ml.copier import COPIER, copier_pod
 from mlops_infra.addons.ml.logins import keys_of_seaweedfs
+from mlops_infra.addons.ml.new_instances import room_findings
 from mlops_infra.addons.ml.object_store import store_of_claim
 from mlops_infra.addons.ml.room import check_room, space_of
 from mlops_infra.addons.ml.shared import NAMESPACE, Stores
@@ -18,6 +19,7 @@ from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin, StoreState
 from mlops_infra.addons.ml.tool import tool
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
+from mlops_infra.app.nodes.situation import look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse, refuse_problems
 from mlops_infra.errors import ConfigError, ExitCode, InfraError
@@ -203,7 +205,9 @@ def _size(admin: StoreAdmin, source: str, *, is_first: bool) -> int | None:
         return None
     # SeaweedFS spreads two copies over its instances.
     size = sum(one.used for one in disks) // min(len(disks), 2)
-    check_room(size, cluster.ml, [one.room for one in disks if is_first])
+    check_room(size, cluster.ml, ())
+    if is_first:
+        refuse(room_findings(look(admin.platform), size, without=()))
     return size
 
 

@@ -8,6 +8,7 @@ from typing import Any
 from mlops_infra.addons.ingress.names import ingress_for
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.garage import garage_objects
+from mlops_infra.addons.ml.salts import SALTS
 from mlops_infra.addons.ml.seaweedfs import seaweedfs_objects
 from mlops_infra.addons.ml.shared import NAMESPACE, S3_PORT, STATE, Stores
 from mlops_infra.core import Absent, ApiObject, Facts, Probe
@@ -58,7 +59,7 @@ def as_observed(cluster: Cluster, api: Facts) -> Cluster:
     name = serving_store(noted, {name for name, probe in _CLAIMS.items() if api.value(probe)})
     sizes = ((probe.name, _size(api.value(probe) or {})) for probe in _SIZED)
     others = tuple((of, size) for of, size in sizes if size and quantity(size) != quantity(cluster.ml.volume))
-    return cluster.with_ml_store(name, target=noted.get("target", ""), sizes=others)
+    return cluster.with_ml_store(name, target=noted.get("target", ""), sizes=others, salts=noted.get(SALTS, ""))
 
 
 def _size(found: Mapping[str, Any]) -> str:

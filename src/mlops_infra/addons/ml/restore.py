@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from mlops_infra.addons.ml.archives import Lost, archives_of, lost_endpoints
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.room import check_room, space_of
 from mlops_infra.addons.ml.shared import NAMESPACE, has_dump
@@ -16,6 +17,7 @@ from mlops_infra.app.wait import attempts
 from mlops_infra.core.left_out import LeftOut, parse_left_out
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
+from mlops_infra.pod.switching import ENDPOINT
 
 __all__ = ["MlRestore", "RestoreMl"]
 
@@ -30,6 +32,7 @@ class MlRestore:
     follow_up: FollowUp
     ml: Ml
     left_out: LeftOut
+    lost_endpoints: tuple[Lost, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +57,7 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
             rooms = [one.room + one.used for one in space_of(store, admin.tool("space"))]
             check_room(int(admin.tool("dump", "size", deadline=LONGEST)), cluster.ml, rooms)
         left_out = parse_left_out(admin.tool("left_out").split("\n"))
-        return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml, left_out)
+        return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml, left_out, _without_archive(admin))
 
     def refuse(self, planned: MlRestore) -> None:
         refuse(planned.follow_up.refusals)
@@ -71,3 +74,16 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
             StoreAdmin(platform, "Nothing was deleted", _AGAIN).tool("dump", "hold", planned.saved)
             wipe(StoreAdmin(platform, "The ML stores were not deleted completely", _AGAIN))
             return Followed(planned.follow_up.apply(platform, person))
+
+
+def _without_archive(admin: StoreAdmin) -> tuple[Lost, ...]:
+    """Returns the endpoints whose archives the dump lacks. Those in the site's own bucket stay where they are."""
+    cluster = admin.platform.cluster
+    if not (cluster.workbench.enabled and cluster.ml.has_object_store):
+        return ()
+    deployments = admin.items("deployments", "--all-namespaces", "-l", ENDPOINT)
+    if not (paths := archives_of(cluster, deployments)):
+        return ()
+    script = 'for path; do [ ! -f "/dump/objects/mlflow/$path" ] || printf "%s\\n" "$path"; done'
+    present = admin.tool("inside", DUMP, "sh", "-c", script, "sh", *paths).splitlines()
+    return tuple(lost_endpoints(cluster, deployments, present))

@@ -10,18 +10,20 @@ from mlops_infra.addons.ingress.names import until_ingresses_are_accepted
 from mlops_infra.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects, operator_objects
 from mlops_infra.addons.ml.dump import dump_objects
 from mlops_infra.addons.ml.keeper import keeper_objects
-from mlops_infra.addons.ml.login import node_keeper_login, serving_login
+from mlops_infra.addons.ml.login import node_keeper_login, serving_logins
 from mlops_infra.addons.ml.object_store import object_store_objects, servers_of
 from mlops_infra.addons.ml.registry import node_login, registry_objects
+from mlops_infra.addons.ml.salts import SALTS
 from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump
 from mlops_infra.addons.ml.tool import tool
 from mlops_infra.addons.ml.tracking import tracking_objects
 from mlops_infra.core import ApiObject, Change, Facts, Kind, Probe, Resource, Shell
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.ml import GARAGE
+from mlops_infra.model.sections.ml import GARAGE, SINGLE_GARAGE
 from mlops_infra.phases.addon.objects import Manifest, namespace, never_deleted
 from mlops_infra.phases.addon.shared import addon_resources, until_accepted
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.record import GUARD_NAMESPACE
 from mlops_infra.resources import ApiObjects, kubectl_prelude
 from mlops_infra.resources.api_ready import WAIT_FUNCTIONS, wait_action
 
@@ -85,6 +87,9 @@ def stages(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     before += tuple(until_accepted(one) for one in stored if one["kind"] == CLUSTER.kind)
     if is_on and cluster.ml.has_object_store:
         before += (Shell("note the object store", kubectl_prelude() + tool(cluster, "claim", cluster.ml_store), 120),)
+    if is_on and cluster.workbench.enabled:
+        expected = tool(cluster, "expect", SALTS, cluster.ml.running.salts)
+        before += (Shell("check the logins of served models", kubectl_prelude() + expected, 120),)
     data = ApiObjects("ML stores", stored, inventory="ml-stores", before=before, parting=_DELETION_NOTE)
     if not is_on:
         return (*services, data, *first)
@@ -100,6 +105,9 @@ def stages(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
 
 def _stored(stores: Stores) -> Iterator[Manifest]:
     ml = stores.cluster.ml
+    # Earlier releases would put SeaweedFS back, or the replaced logins of served models.
+    if {GARAGE, SINGLE_GARAGE} & set(stores.cluster.ml_stores) or ml.running.salts:
+        yield namespace(GUARD_NAMESPACE)
     yield from stores.secrets()
     yield from keeper_objects(stores)
     yield from database_objects(stores) if ml.has_database else ()
@@ -108,7 +116,7 @@ def _stored(stores: Stores) -> Iterator[Manifest]:
     yield from (node_login(stores),) if ml.registry else ()
     if stores.cluster.workbench.enabled:
         for team in ("", *stores.cluster.team_names):
-            yield serving_login(stores, team).secret()
+            yield from (login.secret() for login in serving_logins(stores, team))
             yield node_keeper_login(stores, team).secret()
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.object_store import serving_store, store_of_claim
+from mlops_infra.addons.ml.salts import EMPTIED
 from mlops_infra.addons.ml.shared import DATABASE, NAMESPACE, STATE
 from mlops_infra.addons.ml.streaming import STREAMING_SCRIPT, parse_streaming
 from mlops_infra.addons.ml.tool import tool
@@ -159,7 +160,7 @@ def wipe(admin: StoreAdmin, *, also_unused: bool = False) -> None:
     ml, store = state.services(admin.platform.cluster), state.store
     if store:
         admin.note("store", store)
-    for key, value in (("stores", ""), ("services", ""), ("restore", "yes")):
+    for key, value in (("stores", ""), ("services", ""), (EMPTIED, ""), ("restore", "yes")):
         admin.note(key, value)
     admin.delete("deployment", "mlflow", "registry")
     # The database first. After an interruption it may then be older than the objects, but names none that is gone.

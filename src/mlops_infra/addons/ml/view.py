@@ -65,11 +65,22 @@ def restore_text(planned: MlRestore, style: Style) -> str:
     if planned.left_out.count:
         lines += left_out_lines("the dump", planned.left_out, style)
         lines.append("They are deleted with the store, and do not come back. Download those that you need first.")
+    lines += [
+        f"{style.warn('warning:')} the dump lacks the archive of the endpoint {lost.name}. Its replicas keep "
+        f"answering, but no new one will start. Afterwards, with a grant for its namespace: {lost.remedy}"
+        for lost in planned.lost_endpoints
+    ]
     return "\n".join((*lines, "MLflow, the registry and S3 are down meanwhile. An `up` follows."))
 
 
 def drill_text(done: MlDrill, style: Style) -> str:
     lines = [_drill_summary(done, style)]
+    if done.lost_endpoints:
+        lacks = style.bad(f"MISSING: the archives of {', '.join(done.lost_endpoints)}")
+        lines.append(f"endpoints  {lacks}: `mlops-infra doctor --only workbench.archives`")
+    if done.later_endpoints:
+        later = ", ".join(done.later_endpoints)
+        lines.append(f"endpoints  released after this backup, and not in it: {later}: `mlops-infra backup volumes`")
     if done.left_out.count:
         lines += [*left_out_lines("this backup", done.left_out, style), RENAME_OBJECTS]
     return "\n".join(lines)
@@ -99,6 +110,8 @@ def drill_shape(done: MlDrill | None) -> dict[str, Any] | None:
         "complete": done.is_complete,
         **counts,
         "left_out": left_out,
+        "lost_endpoints": list(done.lost_endpoints),
+        "later_endpoints": list(done.later_endpoints),
     }
 
 

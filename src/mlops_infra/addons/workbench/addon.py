@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.ml.login import serving_login
+from mlops_infra.addons.ml.login import serving_logins
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
 from mlops_infra.addons.workbench import guards
@@ -68,6 +68,7 @@ _RIGHTS = {
     ],
 }
 """By service account. Operators have all of these rights themselves."""
+_GROUPS = sorted({group for rules in _RIGHTS.values() for rule in rules for group in rule["apiGroups"]})
 
 
 def _variables(cluster: Cluster) -> dict[str, str]:
@@ -154,7 +155,7 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 gpu_grace=preemption_grace(cluster),
                 has_node_keeper=True,
             )
-            login = serving_login(Stores(cluster, context), team)
+            login = serving_logins(Stores(cluster, context), team)[0]
             variables = login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
             files = {
                 contract.SETTINGS_FILE: settings.to_json(),
@@ -166,6 +167,8 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 "workbench/team", cluster, team=name, folders=folders, files=files, login=variables, rights=_RIGHTS,
                 settings_map=contract.SETTINGS_MAP, notes_map=contract.NOTES_MAP, serving_login=contract.SERVING_LOGIN,
             )  # fmt: skip
+        if cluster.user_namespaces:
+            yield from manifests("workbench/tokens", cluster, accounts=list(_RIGHTS), groups=_GROUPS)
         yield from node_keeper_objects(Stores(cluster, context))
 
 

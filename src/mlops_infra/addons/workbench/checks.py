@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from mlops_infra.addons.workbench.addon import ADDON
+from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.report import REPORT, CacheDisk, Report, gib
 from mlops_infra.core import Probe
@@ -85,4 +86,4 @@ def _held(view: View, host: str, disk: CacheDisk) -> Finding:
     )
 
 
-CHECKS = {LAST: (_keeper, _caches)}
+CHECKS = {LAST: (_keeper, _caches, archives)}

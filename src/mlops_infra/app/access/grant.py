@@ -14,6 +14,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.access.leftovers import Leftovers
 from mlops_infra.app.access.listing import LABEL, Role, bindings, valid_name
 from mlops_infra.app.capabilities.logins import Logins
 from mlops_infra.app.masters import on_first_master
@@ -63,6 +64,10 @@ class Revoked:
     rights_left: tuple[str, ...]
     problem: InfraError | None = None
     """With the logins of the ML services."""
+    leftovers: tuple[Leftovers, ...] | None = ()
+    """None if they cannot be read."""
+    unaware_copies: tuple[str, ...] = ()
+    """The copy destinations at which the revocation could not be noted."""
 
 
 def new_grant(cluster: Cluster, name: str, role: Role, span: timedelta, team: str = "") -> Grant:

@@ -7,12 +7,14 @@ from datetime import datetime
 
 from mlops_infra.app.access.grant import Revoked, revoke
 from mlops_infra.app.access.grant_record import Grant
+from mlops_infra.app.access.leftovers import leftovers_of
 from mlops_infra.app.access.listing import read_register, select_grants
+from mlops_infra.app.access.revocations import note_revoked, share_revocations
 from mlops_infra.app.capabilities.logins import GrantsLogins
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 
-__all__ = ["Revocation", "Revoke"]
+__all__ = ["Revocation", "Revoke", "end_grants"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,6 +24,8 @@ class Revocation:
     grants: tuple[Grant, ...]
     at: datetime
     addons: tuple[GrantsLogins, ...] = ()
+    kept: tuple[Grant, ...] = ()
+    """The other grants that are valid."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,7 +38,9 @@ class Revoke(PlatformChange[Revocation, Revoked]):
 
     def plan(self, platform: Platform) -> Revocation:
         register = read_register(platform)
-        return Revocation(select_grants(register, self.names, expired=self.expired), register.at, register.addons)
+        chosen = select_grants(register, self.names, expired=self.expired)
+        kept = tuple(grant for grant in register.grants if grant not in chosen and not grant.has_expired(register.at))
+        return Revocation(chosen, register.at, register.addons, kept)
 
     def is_needed(self, planned: Revocation) -> bool:
         return bool(planned.grants)
@@ -46,8 +52,17 @@ class Revoke(PlatformChange[Revocation, Revoked]):
 
     def apply(self, platform: Platform, person: Person, planned: Revocation) -> Revoked:
         del person
-        # The logins first: the bindings are what lists a grant, so that an interrupted run can be repeated.
-        problems = [one.logins.remove_logins(platform, planned.grants) for one in planned.addons if planned.grants]
-        problem = next(filter(None, problems), None)
-        done = revoke(platform.context, platform.transport, planned.grants, planned.at, keep_listed=problem is not None)
-        return replace(done, problem=problem)
+        note_revoked(platform.context.site, (grant.id for grant in planned.grants if not grant.has_expired(planned.at)))
+        done = end_grants(platform, planned)
+        failed = share_revocations(platform) if done.still_valid else ()
+        leftovers = leftovers_of(platform, planned.grants, planned.kept)
+        return replace(done, leftovers=leftovers, unaware_copies=tuple(copy.place for copy in failed))
+
+
+def end_grants(platform: Platform, planned: Revocation) -> Revoked:
+    """Deletes their logins and their bindings. Raises InfraError."""
+    # The logins first: the bindings are what lists a grant, so that an interrupted run can be repeated.
+    problems = [one.logins.remove_logins(platform, planned.grants) for one in planned.addons if planned.grants]
+    problem = next(filter(None, problems), None)
+    done = revoke(platform.context, platform.transport, planned.grants, planned.at, keep_listed=problem is not None)
+    return replace(done, problem=problem)

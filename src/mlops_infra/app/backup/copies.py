@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -18,13 +19,14 @@ from mlops_infra.app.site.secrets import resolve
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.backup import CopyDestination, SshDestination
-from mlops_infra.operations.copy_commands import COMMIT, GET, LIST, PIECE, PUT, REMOVE
+from mlops_infra.model.site import Site
+from mlops_infra.operations.copy_commands import COMMIT, GET, LIST, LIST_REVOKED, PIECE, PUT, REMOVE, REVOKED
 from mlops_infra.transport import Session, Target, Transport
 from mlops_infra.transport.errors import LinkLost, TimedOut, explain
 
 __all__ = [
-    "CopiedBundle", "CopyResult", "CopyStore", "copy_bundle", "copy_store_named", "copy_to_all", "fetch_bundle",
-    "fingerprint", "list_copies", "open_copy_store",
+    "CopiedBundle", "CopyResult", "CopyStore", "copy_bundle", "copy_revocations", "copy_store_named", "copy_to_all",
+    "fetch_bundle", "fingerprint", "list_copies", "open_copy_store",
 ]  # fmt: skip
 
 _DEADLINE = 300.0
@@ -40,6 +42,10 @@ class CopyStore(Protocol):
 
     def names(self) -> list[tuple[str, int]]:
         """Name and size of every file that may be a bundle."""
+        ...
+
+    def revoked(self) -> list[str]:
+        """The names of the files that note revoked grants."""
         ...
 
     def put(self, path: Path, digest: str) -> None:
@@ -89,6 +95,9 @@ class SshCopyStore:
         text = self._run(LIST, f"{self._place.directory}\n".encode()).decode("utf-8", "replace")
         pairs = (line.partition(" ") for line in text.splitlines())
         return [(name, int(size)) for size, _, name in pairs if size.isdigit()]
+
+    def revoked(self) -> list[str]:
+        return self._run(LIST_REVOKED, f"{self._place.directory}\n".encode()).decode("utf-8", "replace").split()
 
     def put(self, path: Path, digest: str) -> None:
         offset = 0
@@ -179,10 +188,24 @@ def copy_to_all(path: Path, context: SiteContext, transport: Transport) -> tuple
             store = open_copy_store(place, context, transport)
             if (path.name, path.stat().st_size) not in store.names():
                 store.put(path, digest)
+            copy_revocations(store, context.site)
             results.append(CopyResult(place.name))
         except InfraError as error:
             results.append(CopyResult(place.name, error))
     return tuple(results)
+
+
+def copy_revocations(store: CopyStore, site: Site) -> None:
+    """Copies the notes of revoked grants that a destination lacks. Raises InfraError."""
+    notes = sorted(site.revoked.glob(f"*{REVOKED}"))
+    present: list[str] = []
+    if notes:
+        # A new destination has no directory until the first file is put there.
+        with suppress(InfraError):
+            present = store.revoked()
+    for note in notes:
+        if note.name not in present:
+            store.put(note, hashlib.sha256(note.read_bytes()).hexdigest())
 
 
 def copy_bundle(context: SiteContext, transport: Transport, name: str) -> CopiedBundle:

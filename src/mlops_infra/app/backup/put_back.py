@@ -6,11 +6,15 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from mlops_infra.app.access.listing import LABEL, LOGINS
+from mlops_infra.app.access.revocations import read_revocations
 from mlops_infra.app.backup.chosen import identities_of, objects_named
+from mlops_infra.app.backup.object_files import SavedObject
 from mlops_infra.app.backup.resources import Difference, Selection, differences, fetch, put_back, read_objects
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import ExitCode, UsageError
+from mlops_infra.kube.objects import Object
 
 __all__ = ["ObjectChanges", "PutBack", "PutBackResult"]
 
@@ -54,6 +58,9 @@ class PutBack(PlatformChange[ObjectChanges, PutBackResult]):
             raise UsageError(
                 f"no object in {path} matches", remedy="`mlops-infra backup put-back --all` shows all that differs."
             )
+        if any(map(_grants_of, chosen)):
+            revoked = read_revocations(platform)
+            chosen = [saved_object for saved_object in chosen if not _grants_of(saved_object) & revoked]
         found = differences(chosen, fetch(context, platform.transport)[2].objects)
         return ObjectChanges(tuple(found), len(chosen))
 
@@ -70,3 +77,9 @@ class PutBack(PlatformChange[ObjectChanges, PutBackResult]):
             return PutBackResult(planned)
         left = put_back(platform.context, platform.transport, planned.differences, person.note)
         return PutBackResult(planned, tuple(left))
+
+
+def _grants_of(saved: SavedObject) -> set[str]:
+    """Returns the id of the grant to which a binding or a login belongs; nothing for other objects."""
+    labels = Object(saved.content).labels
+    return {labels[name] for name in (LABEL, *(addon.login_label for addon in LOGINS)) if name in labels}

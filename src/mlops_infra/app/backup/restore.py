@@ -7,6 +7,7 @@ step leaves a mark on its host, so an interrupted restore continues where it sto
 from __future__ import annotations
 
 import hashlib
+import re
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -86,6 +87,8 @@ class RestorePlan:
     """The file with the key for Secrets that bare masters get; empty if there is none."""
     has_volumes: bool = False
     """Whether volumes have backups of their own."""
+    endpoints: tuple[str, ...] = ()
+    """Those of `mlops` in the bundle, as `NAMESPACE/NAME`."""
 
     @property
     def needs_preparing(self) -> bool:
@@ -135,8 +138,18 @@ def plan_restore(
         path, digest, manifest, token or new_token(), token is not None, replaced, tuple(masters), rebuilt,
         tuple(h.name for h in cluster.hosts.workers if hosts[h.name].is_bare),
         _bare_balancers(cluster, hosts, masters), files, ignored, loss, keys, hosts, sessions, encryption,
-        cluster.backup.saves_volumes,
+        cluster.backup.saves_volumes, _endpoints_in(listed or b""),
     )  # fmt: skip
+
+
+def _endpoints_in(keys: bytes) -> tuple[str, ...]:
+    """Returns the endpoints among these keys of etcd. Each has a Deployment and a Secret with the same name."""
+    text = keys.decode("utf-8", "replace")
+    deployments, secrets = (
+        set(re.findall(rf"^/registry/{kind}/([^/]+)/serve-(.+)$", text, re.MULTILINE))
+        for kind in ("deployments", "secrets")
+    )
+    return tuple(f"{namespace}/{name}" for namespace, name in sorted(deployments & secrets))
 
 
 def _bare_balancers(cluster: Cluster, hosts: Mapping[str, HostState], masters: Sequence[str]) -> tuple[str, ...]:

@@ -9,7 +9,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from mlops_infra.app.access.grant_record import Grant
-from mlops_infra.app.access.listing import read_register
+from mlops_infra.app.access.listing import Register, read_register
+from mlops_infra.app.access.revocations import read_revocations
+from mlops_infra.app.access.revoke import Revocation, end_grants
 from mlops_infra.app.addon_data import recover
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
@@ -20,6 +22,8 @@ from mlops_infra.app.backup.restore_preflight import PATIENCE
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.platform import Platform, open_platform
+from mlops_infra.app.preflight_report import refuse
+from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
 from mlops_infra.app.up import Converge, Converged, smoke_after
@@ -76,16 +80,22 @@ class Restored:
     volumes: Refilled = field(default_factory=Refilled)
     grants: tuple[Grant, ...] | None = ()
     """The grants that are valid in the restored cluster; None if they cannot be read."""
+    revocations: frozenset[str] = frozenset()
+    """The ids of the grants whose revocation is noted."""
+    revoked_again: tuple[Grant, ...] = ()
 
     def was_revoked(self, grant: Grant) -> bool | None:
-        """Whether it was deleted after the backup; None where no etcd member could tell."""
+        """Whether it was revoked or deleted after the backup; None where no note and no etcd member tells."""
+        if grant.id in self.revocations:
+            return True
         loss = self.plan.loss
         return any(name.endswith(f":{grant.id}") for name in loss.deleted) if loss.known and loss.back_known else None
 
     @property
     def exit_code(self) -> ExitCode:
         code = self.proof.exit_code if self.proof else self.run.exit_code
-        is_partly = (self.volumes.errors and self.empty_volumes) or self.grants is None
+        may_be_open = self.grants is None or any(grant.id in self.revocations for grant in self.grants)
+        is_partly = (self.volumes.errors and self.empty_volumes) or may_be_open
         return ExitCode.PARTLY if is_partly and code in (ExitCode.DONE, ExitCode.CHANGES) else code
 
 
@@ -103,6 +113,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
     def plan(self, platform: Platform) -> RestorePlan:
         """Raises InfraError where a restore is refused, or is not what the cluster needs."""
         context = platform.context
+        refuse(format_findings(platform.record()))
         path, keys = bundle_named(context, self.bundle), identities_of(context, self.keys)
         return plan_restore(context, platform.transport, path, keys, self.steps, roll_back=self.roll_back)
 
@@ -129,14 +140,20 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         )  # fmt: skip
         if run.exit_code is not ExitCode.DONE:
             return Restored(planned, run, self.steps.seconds, time.monotonic() - started)
+        revocations = read_revocations(platform)
+        revoked = _revoke_again(platform, revocations)
         volumes, empty = restore_emptied(platform, volumes, emptied(context, platform.transport, planned))
         empty, errors = recover(platform, empty)
         volumes = replace(volumes, errors=(*volumes.errors, *errors))
         for error in volumes.errors:
             person.show(error)
         proof = _prove(platform, person, self.steps)
-        grants = _grants(platform)
-        return Restored(planned, run, self.steps.seconds, time.monotonic() - started, empty, proof, volumes, grants)
+        # The ML services were down the first time.
+        revoked |= _revoke_again(platform, revocations)
+        grants, seconds = _grants(platform), time.monotonic() - started
+        return Restored(
+            planned, run, self.steps.seconds, seconds, empty, proof, volumes, grants, revocations, (*revoked.values(),)
+        )
 
 
 def recover_missing_site(config: Path, bundle: str, keys: Sequence[Path], person: Person, *, lab: bool) -> None:
@@ -175,12 +192,29 @@ def _prepare(platform: Platform, person: Person) -> None:
         )
 
 
-def _grants(platform: Platform) -> tuple[Grant, ...] | None:
+def _register(platform: Platform) -> Register | None:
     for _ in attempts(PATIENCE * platform.cluster.timeouts.scale, 3):
         with suppress(InfraError):
-            register = read_register(platform)
-            return tuple(grant for grant in register.grants if not grant.has_expired(register.at))
+            return read_register(platform)
     return None
+
+
+def _grants(platform: Platform) -> tuple[Grant, ...] | None:
+    if (register := _register(platform)) is None:
+        return None
+    return tuple(grant for grant in register.grants if not grant.has_expired(register.at))
+
+
+def _revoke_again(platform: Platform, revocations: frozenset[str]) -> dict[str, Grant]:
+    """Returns the revoked grants that the bundle has brought back, by id. The result names those that stay."""
+    register = _register(platform) if revocations else None
+    if register is None:
+        return {}
+    back = tuple(grant for grant in register.grants if grant.id in revocations)
+    if back:
+        with suppress(InfraError):
+            end_grants(platform, Revocation(back, register.at, register.addons))
+    return {grant.id: grant for grant in back}
 
 
 def _prove(platform: Platform, person: Person, steps: StepTimer) -> Proof:

@@ -12,6 +12,7 @@ from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
 from mlops_infra.model.references import referenced_path
 from mlops_infra.model.sections.backup import S3Destination
+from mlops_infra.operations.copy_commands import REVOKED
 
 __all__ = ["S3CopyStore"]
 
@@ -30,12 +31,18 @@ class S3CopyStore:
         self._made: Any = None
 
     def names(self) -> list[tuple[str, int]]:
+        return self._ending_in(SUFFIX)
+
+    def revoked(self) -> list[str]:
+        return [name for name, _ in self._ending_in(REVOKED)]
+
+    def _ending_in(self, suffix: str) -> list[tuple[str, int]]:
         prefix, found = self._place.prefix, []
         with self._explained("list its files"):
             pages = self._client.get_paginator("list_objects_v2").paginate(Bucket=self._place.bucket, Prefix=prefix)
             for page in pages:
                 found += [(o["Key"].removeprefix(prefix), int(o["Size"])) for o in page.get("Contents", ())]
-        return [(name, size) for name, size in found if "/" not in name and name.endswith(SUFFIX)]
+        return [(name, size) for name, size in found if "/" not in name and name.endswith(suffix)]
 
     def put(self, path: Path, digest: str) -> None:
         key = self._place.prefix + path.name

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from mlops_infra.phases.addon.capabilities import KeepsData
+from mlops_infra.phases.preflight.finding import PreflightFinding
 
 if TYPE_CHECKING:
+    from mlops_infra.app.nodes.situation import Situation
     from mlops_infra.app.platform import Platform
 
 __all__ = ["ManagesCopies"]
@@ -16,6 +18,10 @@ __all__ = ["ManagesCopies"]
 
 class ManagesCopies(KeepsData):
     """It moves and refills the copies of its data on a running platform. These methods raise InfraError."""
+
+    @abstractmethod
+    def room_findings(self, now: Situation, node: str) -> Iterable[PreflightFinding]:
+        """Refuses to remove this node if its copies could move to a disk that is too small for them."""
 
     @abstractmethod
     def spare(self, platform: Platform, node: str) -> None:

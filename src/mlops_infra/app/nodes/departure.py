@@ -174,8 +174,10 @@ def plan_departure(
     plan = platform.plan_only((*out, *_removal(leaving, resets=resets))).plan
     follow_up = plan_follow_up(after, without=host.name)
     warnings = (*leaving.warnings(), *_copy_warnings(host.name, copies, allowed), *(moves.warnings() if moves else ()))
-    plan = replace(plan, notes=remarks_of(warnings))
-    return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, obstacles(leaving), moves)
+    room = [finding for addon in copies_on(now, host.name) for finding in addon.room_findings(now, host.name)]
+    plan = replace(plan, notes=remarks_of((*warnings, *room)))
+    found = (*obstacles(leaving), *(finding for finding in room if finding.severity == "refuse"))
+    return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, found, moves)
 
 
 def with_left_claims(planned: Departure, now: Situation, allowed: Allowed) -> Departure:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from mlops_infra import __version__
 from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
@@ -17,11 +18,24 @@ from mlops_infra.errors import UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.running_versions import CONTAINERD, WORKLOADS, installed_containerd, running_versions
 from mlops_infra.resources import ApiObjects, Packages, parts_of
 from mlops_infra.resources.api_objects import probe_of
 
-__all__ = ["downgrade_findings", "recipient_findings", "secret_findings", "unknown_secrets"]
+__all__ = ["downgrade_findings", "format_findings", "recipient_findings", "secret_findings", "unknown_secrets"]
+
+
+def format_findings(record: Record) -> Iterator[PreflightFinding]:
+    """Refuses a platform that a later release has changed. No option allows it."""
+    if record.format > FORMAT:
+        yield PreflightFinding(
+            "",
+            "refuse",
+            f"a later release of mlops-infra has changed this platform, and this one is {__version__}",
+            f"The masters have format {record.format}. This release knows format {FORMAT}, and could undo its work.",
+            "upgrade mlops-infra on this machine: docs/how-to/upgrade-the-tool.md",
+        )
 
 
 def unknown_secrets(record: Record, generated: Generated, seen: Observation) -> PreflightFinding | None:

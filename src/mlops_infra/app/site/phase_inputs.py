@@ -32,6 +32,7 @@ from mlops_infra.phases.addon.capabilities import HasInputs
 from mlops_infra.phases.addon.manifests import pinned_files
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.context import AptKey, BackupInputs, PhaseContext
+from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.user_addons.inputs import Prepared
 from mlops_infra.render.catalogue import artifact, fetch, version_key
 from mlops_infra.render.parsed import as_json, cached
@@ -71,6 +72,7 @@ def phase_context(
     known = {**secrets, **generated.secrets}
     kept = {name: one.reveal() for name, one in known.items() if name in RECORDED or name in generated.secrets}
     copies = {"cluster.yaml": Secret(config_copy(context)), "secrets.json": Secret(json.dumps(kept) + "\n")}
+    copies["format"] = Secret(f"{FORMAT}\n")
     if generated.replaces_key:
         copies["recipient"] = Secret(generated.recipient + "\n")
     backup = BackupInputs(own=generated.recipient)

@@ -32,8 +32,11 @@ SECRETS = ReadText(f"{DIRECTORY}/secrets.json")
 RECIPIENT = ReadText(f"{DIRECTORY}/recipient")
 _CONFIG = ReadText(CONFIG_COPY, 4 << 20)
 _LOG = ReadText(f"{DIRECTORY}/applied.log")
+_FORMAT = ReadText(f"{DIRECTORY}/format")
 _TIMER = ReadText(RECIPIENTS)
-PROBES: frozenset[Probe[Any]] = frozenset({SECRETS, RECIPIENT, _CONFIG, _LOG, _TIMER, MANIFEST, ADMIN_KUBECONFIG})
+PROBES: frozenset[Probe[Any]] = frozenset(
+    {SECRETS, RECIPIENT, _CONFIG, _LOG, _FORMAT, _TIMER, MANIFEST, ADMIN_KUBECONFIG}
+)
 """For each master."""
 _LINE = re.compile(r"^(-|\d[\dT:.-]+Z) ([0-9a-f]{64}) ?(.*)$", re.MULTILINE)
 _PUBLIC_KEY = re.compile(r"\bage1[0-9a-z]{58}\b")
@@ -72,6 +75,8 @@ class Record:
     """The masters that responded and are part of the cluster."""
     silent: tuple[str, ...] = ()
     """The masters that did not respond, or whose secrets cannot be read."""
+    format: int = 1
+    """The highest format that a release has written to the platform."""
 
 
 def digest_of(config: str) -> str:
@@ -96,6 +101,7 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
         tuple(dict.fromkeys((*(key for key in scheduled if key != own[0]), *named))),
         tuple(name for name, one in ours.items() if one.value(ADMIN_KUBECONFIG) is not None),
         tuple(name for name in names if name not in facts or _is_damaged(facts[name])),
+        max(map(_format, newest), default=1),
     )
 
 
@@ -139,6 +145,11 @@ def _is_of(cluster: Cluster, facts: Facts) -> bool:
 
 def _is_damaged(facts: Facts) -> bool:
     return facts.answer(SECRETS) != ABSENT and not secrets_in(facts.value(SECRETS) or "")
+
+
+def _format(facts: Facts) -> int:
+    found = re.match(r"[0-9]{1,9}", facts.value(_FORMAT) or "")
+    return int(found[0]) if found else 1
 
 
 def _keys(facts: Facts, file: ReadText) -> tuple[str, ...]:

@@ -44,11 +44,20 @@ def check_addons(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
             yield ConfigFinding(("versions", name), f"{addon.title} {'; '.join(problems)}", hint, warning=True)
         elif end is None and is_older(minor, ".".join(supported.split(".")[:2])):
             old[name] = supported
+    if cluster.ml.queue and cluster.pod_nodes:
+        yield from _kueue(cluster.versions.kueue, today)
     if old:
         listed = ", ".join(f"{components()[name].title} {getattr(cluster.versions, name)}" for name in old)
         yield ConfigFinding(
             ("versions", next(iter(old))), f"no longer maintained: {listed}", _remedy(old), warning=True
         )
+
+
+def _kueue(version: str, today: date) -> Iterator[ConfigFinding]:
+    minor = ".".join(version.split(".")[:2])
+    if (end := components()["kueue"].ends.get(minor)) and end < today:
+        hint = "this release of mlops-infra supports no later one"
+        yield ConfigFinding(("versions", "kueue"), f"Kueue {minor} gets no more fixes", hint, warning=True)
 
 
 def _remedy(supported: dict[str, str]) -> str:

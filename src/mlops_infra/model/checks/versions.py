@@ -75,8 +75,17 @@ def _age(component: str, version: str, minor: Minor, keys: Keys, today: date) ->
         yield ConfigFinding(keys, message, _alive(component, today), warning=True)
     elif fixes:
         message = f"{TITLES[component]} {version} lacks the fixes of {fixes}"
-        hint = f"{minor.last} has them" if minor.is_packaged else _alive(component, today)
+        hint = _fixed_in(component, minor) if minor.is_packaged else _alive(component, today)
         yield ConfigFinding(keys, message, hint, warning=True)
+
+
+def _fixed_in(component: str, minor: Minor) -> str:
+    still_lacking = releases().lacking(component, minor.last)
+    fixed = [version for fix in still_lacking for version in fix.fixed if minor_of(version) == minor.name]
+    if not fixed:
+        return f"{minor.last} has them"
+    last = max(fixed, key=lambda version: parse_version(version) or ())
+    return f"{last} has them, but no package of it was seen yet: `apt-cache madison containerd.io` on a node lists them"
 
 
 def _alive(component: str, today: date) -> str:

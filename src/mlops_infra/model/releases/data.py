@@ -64,11 +64,12 @@ class Fix:
     title: str
     fixed: tuple[str, ...]
     source: str
+    since: str = "0.0.0"
 
     def is_lacking(self, version: str) -> bool:
         """Whether a version lacks the fix: it is older than the fixed patch release, or its minor release has none."""
         number = parse_version(version)
-        if number is None:
+        if number is None or number < (parse_version(self.since) or ()):
             return False
         fixed = sorted(v for f in self.fixed if (v := parse_version(f)))
         same = [v for v in fixed if v[:2] == number[:2]]

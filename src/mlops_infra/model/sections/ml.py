@@ -11,7 +11,16 @@ from mlops_infra.model.sections.backup import S3Destination
 from mlops_infra.model.sections.base import FileName, Port, Section
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.model.sections.units import Size, Span
-from mlops_infra.model.sections.values import AnyText, Bucket, HostOrAddress, NamespaceName, example, matches
+from mlops_infra.model.sections.values import (
+    AnyText,
+    Bucket,
+    HostOrAddress,
+    LabelValue,
+    NamespaceName,
+    QualifiedName,
+    example,
+    matches,
+)
 
 __all__ = [
     "GARAGE",
@@ -51,12 +60,13 @@ class RunningStore:
     """How a platform's object store differs from the one that a new platform gets; empty where it does not.
 
     `target`: the store that an unfinished migration fills. `sizes`: those that a store's claims or the dump's were
-    made with, by their name.
+    made with, by their name. `salts`: the note on the logins of served models that were replaced.
     """
 
     name: str = ""
     target: str = ""
     sizes: tuple[tuple[str, str], ...] = ()
+    salts: str = ""
 
 
 class Database(Section):
@@ -112,6 +122,8 @@ class Ml(Section):
     """Buckets for your data at `s3.<ingress.domain>`. One that leaves the list stays, but no key opens it."""
     volume: Size = "100Gi"
     """The most that all objects together may take. Each instance of the object store has a copy of them."""
+    object_store_nodes: dict[QualifiedName, LabelValue] = Field(default_factory=dict)
+    """The labels that a node must have to get an instance of Garage, such as `{disk: large}`. Default: any node."""
     database_volume: Size = "10Gi"
     """A larger size counts for new instances of PostgreSQL."""
     password: SecretSource = SecretSource(generate=True)

@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from functools import cache
 from json import loads
 from typing import Any
 from urllib.parse import urlencode
@@ -20,9 +21,9 @@ from mlops_infra.pod.web import Json, RequestError, address, request, unavailabl
 RPC_PORT, ADMIN_PORT = 3901, 3903
 PEERS = "mlops-infra/peers"
 """An annotation of the pods: those with different values have different secrets, and cannot talk to each other."""
-RESERVE, FLOOR, GIVEN_UP = 0.20, 0.17, 0.10
-"""Free parts of a disk. A kubelet evicts pods below 15%. Quotas keep RESERVE free, but Garage checks them only after
-it has stored an upload: below FLOOR the keys stop writing."""
+RESERVE, FLOOR, EVICTS, GIVEN_UP = 0.20, 0.17, 0.15, 0.10
+"""Free parts of a disk. A kubelet evicts pods below EVICTS. Quotas keep RESERVE free, but Garage checks them only
+after it has stored an upload: below FLOOR the keys stop writing."""
 MARGIN = 2 * 2**30
 """What can be written before the keeper notices: instances report their disks every ten seconds."""
 TIMEOUTS = {"GetNodeInfo": 4, "GetClusterStatus": 10}
@@ -102,6 +103,7 @@ def arrange(api: Api, store: str, size: int, capacity: int) -> Garage | None:
         changes = {name: node for name, node in ids.items() if places.get(name) != node}
         if len(changes) != 1 or len(ids) != size or size == 1:
             changes = {}
+        changes = {name: node for name, node in changes.items() if has_room(garage, name, node)}
     if changes:
         roles = [{"id": places[name], "remove": True} for name in changes if name in places]
         roles += [{"id": node, "zone": name, "capacity": capacity, "tags": []} for name, node in changes.items()]
@@ -112,6 +114,25 @@ def arrange(api: Api, store: str, size: int, capacity: int) -> Garage | None:
         # Garage would wait for the replaced instance for ever.
         garage("ClusterLayoutSkipDeadNodes", {"version": layout["version"], "allowMissingData": False})
     return garage if places or changes else None
+
+
+def has_room(garage: Garage, name: str, node: str) -> bool:
+    """Whether all objects fit on a new instance. Garage would copy them until its disk is full."""
+    nodes = garage("GetClusterStatus")["nodes"]
+    disk = next((found.get("dataPartition") for found in nodes if found["id"] == node), None)
+    if disk is None:
+        return False
+    # Less than RESERVE, so that the objects of a full store still fit on the disk that they have just left.
+    room = max(disk["available"] - disk["total"] * EVICTS, 0)
+    if sum(map(bytes_in, garage.buckets().values())) > room:
+        say_once(f"{name} gets no data, because its disk is too small: docs/how-to/object-store.md#choose-the-nodes")
+        return False
+    return True
+
+
+@cache
+def say_once(text: str) -> None:
+    print(text, flush=True)
 
 
 def first_places(pods: list[Json], ids: dict[str, str], size: int) -> dict[str, str]:

@@ -130,6 +130,19 @@ def plan_sweep(*served: str) -> None:
     sys.stdout.write(json.dumps(asdict(Collection(served).plan())) + "\n")
 
 
+def archives() -> None:
+    """Prints the paths of the archives of all served versions."""
+    import boto3
+
+    from mlops_infra.addons.ml.programs.server.bucket import Bucket
+    from mlops_infra.addons.ml.programs.server.unused import experiment_folders
+
+    client = boto3.client("s3")
+    bucket = Bucket(os.environ["ARTIFACTS"], lambda: client)
+    for folder in experiment_folders(bucket):
+        sys.stdout.writelines(f"{item.path}\n" for item in bucket.files(f"{folder}/versions"))
+
+
 def forget(team: str) -> None:
     """Deletes the workspace of a former team. Its artifacts go first: without the workspace nothing reaches them."""
     if team in TEAMS:
@@ -145,6 +158,7 @@ COMMANDS: dict[str, Callable[..., None]] = {
     "collect": collect,
     "sweep": sweep,
     "plan-sweep": plan_sweep,
+    "archives": archives,
     "forget": forget,
 }
 

@@ -20,6 +20,9 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 HEADER = "X-MLFLOW-WORKSPACE"
 GRANTED = re.compile(rb"[^+:]+\+(?:([a-z0-9-]+)\+)?[0-9a-f]{8}:")
 """The start of a grant's login: PERSON+TEAM+ID or PERSON+ID."""
+SERVED_MODELS = b"served-models+"
+READING_POST = re.compile(r"/api/[23]\.0/mlflow/[a-z/-]+/(search|get-latest-versions)")
+"""The routes of POST that only read. MLflow's roles cannot keep a user of `default` from creating things."""
 FEATURES = "/ajax-api/3.0/mlflow/server-info"
 """Where the web page asks whether to offer a choice of workspaces."""
 
@@ -71,6 +74,15 @@ def login_in(headers: MutableHeaders) -> bytes:
     return login
 
 
+def only_reads(scope: Scope) -> bool:
+    method = scope.get("method")
+    return method in ("GET", "HEAD") or (method == "POST" and bool(READING_POST.fullmatch(scope["path"])))
+
+
+def refusal(message: str) -> ASGIApp:
+    return JSONResponse({"error_code": "PERMISSION_DENIED", "message": message}, 403)
+
+
 def confined(mlflow: ASGIApp) -> ASGIApp:
     async def app(scope: Scope, receive: Receive, send: Send) -> None:
         if "headers" not in scope:
@@ -81,8 +93,9 @@ def confined(mlflow: ASGIApp) -> ASGIApp:
             team = (granted[1] or b"").decode()
             own = team or "default"
             if headers.get(HEADER, "") not in ("", own):
-                message = f"This login works only in the workspace {own}."
-                answer = JSONResponse({"error_code": "PERMISSION_DENIED", "message": message}, 403)
+                answer = refusal(f"This login works only in the workspace {own}.")
+            elif granted[0].startswith(SERVED_MODELS) and not only_reads(scope):
+                answer = refusal("The login of served models only reads. To write, give it another with --secret.")
             elif scope["path"] == FEATURES:
                 send = without_choice(send)
             headers[HEADER] = team

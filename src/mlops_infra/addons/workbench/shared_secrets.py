@@ -1,0 +1,174 @@
+"""Reads and replaces the endpoints' keys and the service accounts of one namespace, as the administrator."""
+
+from __future__ import annotations
+
+import base64
+import json
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from shlex import join, quote
+from typing import Any
+
+from mlops_infra.addons.ml.stores import StoreAdmin
+from mlops_infra.app.access.leftovers import bound_accounts
+from mlops_infra.app.wait import attempts
+from mlops_infra.errors import InfraError
+from mlops_infra.kube.fit import holds
+from mlops_infra.kube.objects import Object
+from mlops_infra.kube.pod import Pod
+from mlops_infra.pod import keys
+from mlops_infra.pod.counts import LONGEST_WAIT
+from mlops_infra.pod.replicas import has_helper, why_unscheduled
+from mlops_infra.pod.switching import ENDPOINT, is_recreating, is_rolled_out
+from mlops_infra.resources.api_apply import FIELD_MANAGER
+from mlops_infra.resources.api_ownership import is_applied
+
+__all__ = ["Account", "Endpoint", "Namespace"]
+
+_RESTARTED = "kubectl.kubernetes.io/restartedAt"
+_PAUSE = 3
+_LONGEST_WAIT_FOR_ROOM = 180
+"""A team gets its guaranteed GPUs back within two minutes."""
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """An endpoint with keys. It has none of its replicas after `mlops stop --keep-keys`.
+
+    `can_keep_old_keys` is false while a caller has two keys already, and for the gateway of release 0.3.
+    """
+
+    namespace: str
+    name: str
+    callers: tuple[str, ...]
+    is_running: bool
+    can_keep_old_keys: bool
+
+    @property
+    def full_name(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class Account:
+    """A service account with rights. `is_busy`: a pod has a token of it, which would stop working."""
+
+    namespace: str
+    name: str
+    is_busy: bool
+
+    @property
+    def full_name(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+
+@dataclass(frozen=True, slots=True)
+class Namespace:
+    """All methods raise InfraError."""
+
+    admin: StoreAdmin
+    name: str
+
+    def endpoints(self) -> list[Endpoint]:
+        """Raises InfraError also while one of them is being released."""
+        for job in map(Object, self._items("jobs", "-l", ENDPOINT)):
+            if not (holds(job, "Complete") or holds(job, "Failed")):
+                brief = f"Nothing was replaced: a release of {self.name}/{job.labels[ENDPOINT]} is under way"
+                raise InfraError(brief, remedy="Run this again when `mlops ps` no longer shows it.")
+        templates = {
+            Object(deployment).name: deployment["spec"]["template"]
+            for deployment in self._items("deployments", "-l", ENDPOINT)
+        }
+        found = []
+        for secret in self._items("secrets", "-l", ENDPOINT):
+            name, entries = Object(secret).name, secret.get("data") or {}
+            if name.startswith("serve-"):
+                template = templates.get(name)
+                callers = tuple(sorted(filter(None, set(map(keys.caller_of, entries)))))
+                can_keep = not any(map(keys.is_old, entries)) and (template is None or has_helper(template))
+                found.append(Endpoint(self.name, name.removeprefix("serve-"), callers, template is not None, can_keep))
+        return found
+
+    def replace_keys(self, endpoint: Endpoint, *, keeps_old: bool) -> None:
+        secret = self._named("secrets", f"serve-{endpoint.name}")
+        data: dict[str, str | None] = {}
+        for caller in filter(None, set(map(keys.caller_of, secret["data"]))):
+            data[keys.entry_of(caller, is_old=True)] = secret["data"].get(keys.entry_of(caller)) if keeps_old else None
+            data[keys.entry_of(caller)] = base64.b64encode(keys.new_key().encode()).decode()
+        unchanged = {"resourceVersion": secret["metadata"]["resourceVersion"]}
+        self._patch(f"secret/serve-{endpoint.name}", {"metadata": unchanged, "data": data})
+        # Otherwise a kubelet takes up to two minutes to update the files of a pod.
+        selector = f"{ENDPOINT}={endpoint.name}"
+        self.admin.kubectl(
+            "-n", self.name, "annotate", "--overwrite", "pods", "-l", selector, f"mlops/keys={time.time()}"
+        )
+
+    def restart(self, endpoint: Endpoint) -> bool:
+        """Replaces its replicas without a pause. Returns False, and leaves them, if there is no room for one more."""
+        name = f"serve-{endpoint.name}"
+        running = dict(self._named("deployments", name))
+        if is_recreating(running):
+            return False  # An interrupted `--replace` has left it so.
+        spec = running["spec"]
+        before = Object(spec["template"]).annotations.get(_RESTARTED)
+        self._set_restarted(name, time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime()))
+        rounds_without_room = 0
+        for _ in attempts(spec["replicas"] * spec["progressDeadlineSeconds"] + LONGEST_WAIT, _PAUSE):
+            deployment = dict(self._named("deployments", name))
+            pods = [dict(pod) for pod in self._items("pods", "-l", f"app.kubernetes.io/name={name}")]
+            # A replica that ends may need the old login for its last requests.
+            if is_rolled_out(deployment) and not any("deletionTimestamp" in pod["metadata"] for pod in pods):
+                return True
+            if Object(deployment).conditions.get("Progressing", {}).get("reason") == "ProgressDeadlineExceeded":
+                break
+            lacks_room = why_unscheduled(pods) or holds(Object(deployment), "ReplicaFailure")
+            rounds_without_room = rounds_without_room + 1 if lacks_room else 0
+            if rounds_without_room * _PAUSE > _LONGEST_WAIT_FOR_ROOM:
+                self._set_restarted(name, before)
+                return False
+        self._set_restarted(name, before)
+        raise self.admin.error(f"the new replicas of {endpoint.full_name} are not ready: mlops logs {endpoint.name}")
+
+    def accounts(self) -> list[Account]:
+        present, busy = {Object(account).name for account in self._items("serviceaccounts")}, self._accounts_in_use()
+        bound = bound_accounts(self._items("rolebindings"), self.name)
+        return [Account(self.name, name, name in busy) for name in bound if name in present]
+
+    def renew(self, account: Account) -> bool:
+        """Creates an account anew, which ends all its tokens. Returns False, and leaves it, if a pod uses it."""
+        if account.name in self._accounts_in_use():
+            return False
+        found = self._named("serviceaccounts", account.name, "--show-managed-fields")
+        metadata = {key: found["metadata"].get(key) for key in ("name", "labels", "annotations", "ownerReferences")}
+        again = {key: value for key, value in found.items() if key != "secrets"} | {"metadata": metadata}
+        manager = FIELD_MANAGER if is_applied(found) else "mlops-infra-rotation"
+        delete = join(("kubectl", "-n", self.name, "delete", "serviceaccount", account.name, "--ignore-not-found"))
+        create = join(("kubectl", "-n", self.name, "apply", "--server-side", f"--field-manager={manager}", "-f", "-"))
+        self.admin.run(f"{delete} && printf %s {quote(json.dumps(again))} | {create}")
+        return True
+
+    def _accounts_in_use(self) -> set[str]:
+        return {
+            pod.spec.get("serviceAccountName", "")
+            for pod in map(Pod, self._items("pods"))
+            if not pod.has_ended and "serviceAccountToken" in json.dumps(pod.spec.get("volumes"))
+        }
+
+    def _set_restarted(self, deployment: str, value: str | None) -> None:
+        template = {"metadata": {"annotations": {_RESTARTED: value}}}
+        self._patch(f"deployment/{deployment}", {"spec": {"template": template}})
+
+    def _items(self, *words: str) -> list[Mapping[str, Any]]:
+        return self.admin.items("-n", self.name, *words)
+
+    def _named(self, kind: str, name: str, *options: str) -> Mapping[str, Any]:
+        found = self._items(kind, f"--field-selector=metadata.name={name}", *options)
+        if not found:
+            raise self.admin.error(f"{kind}/{name} in {self.name} was deleted meanwhile")
+        return found[0]
+
+    def _patch(self, what: str, changes: Mapping[str, Any]) -> None:
+        """Keys must not be among the arguments of a program. `printf` is part of the shell."""
+        patch = join(("kubectl", "-n", self.name, "patch", what, "--type=merge", "--patch-file=/dev/stdin"))
+        self.admin.run(f"printf %s {quote(json.dumps(changes))} | {patch}")

@@ -1,0 +1,154 @@
+"""What `up`, `doctor` and `access revoke` make of teams that begin and end, and of their endpoints."""
+
+import json
+
+import pytest
+
+from ml_cluster import cluster
+from mlops_infra.addons.ml import garage_nodes
+from mlops_infra.addons.ml.archives import ENDPOINTS, archives_of, lost_endpoints
+from mlops_infra.addons.workbench import guards
+from mlops_infra.app.access import leftovers
+from mlops_infra.app.access.guards import access_findings
+from mlops_infra.core import ABSENT, ApiObject, Facts, Unknown
+from mlops_infra.kube.node import NODES
+from mlops_infra.phases.access import VIEWER, team_record_probe, team_role
+from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL, EarlierOperators
+from mlops_infra.phases.user_pods import POLICY, user_pods_policy
+from mlops_infra.pod import contract
+from mlops_infra.pod.switching import ENDPOINT, PREVIOUS, SERVES, STORED
+from mlops_infra.resources import ENFORCE
+
+VISION = [{"name": "vision"}]
+ROLE = ApiObject("rbac.authorization.k8s.io/v1", "ClusterRole", VIEWER)
+
+
+def item(namespace, name, labels=(), annotations=(), **content):
+    metadata = {"namespace": namespace, "name": name, "labels": dict(labels), "annotations": dict(annotations)}
+    return {"metadata": metadata, **content}
+
+
+def endpoint(namespace, name="wine", serves="models:/wine@champion", kind="serve"):
+    def template(version):
+        return {"metadata": {"annotations": {STORED: f"1/versions/{version}.tar.gz", SERVES: serves}}}
+
+    notes = {PREVIOUS: json.dumps(template("old"))}
+    return item(namespace, f"{kind}-{name}", {ENDPOINT: name}, notes, spec={"template": template("new")})
+
+
+def refused(namespace, was_team, deployments):
+    inventories = {
+        "mlops-infra-workbench": f"v1 Secret {namespace}/{contract.SERVING_LOGIN}",
+        "mlops-infra-access": f"{ROLE.api_version} ClusterRole /{team_role(namespace)}" if was_team else "",
+    }
+    answers = {probe: {"data": {"objects": inventories[probe.name]}} for probe in guards.PROBES - {ENDPOINTS}}
+    api = Facts({**answers, ENDPOINTS: deployments})
+    return [found.brief for found in guards.refusals(cluster(teams=VISION), api)]
+
+
+@pytest.mark.parametrize(
+    ("namespace", "was_team", "change"),
+    [("vision", False, "become a team"), ("apps", True, "stop being a team"), ("speech", True, "leave cluster.yaml")],
+)
+def test_a_namespace_with_endpoints_keeps_its_team(namespace, was_team, change):
+    assert refused(namespace, was_team, (endpoint(namespace),)) == [
+        f"{namespace} would {change} while it has endpoints: wine"
+    ]
+    assert refused(namespace, was_team, (endpoint("other"),)) == []
+    assert "cannot be read" in refused(namespace, was_team, Unknown("timed out"))[0]
+
+
+def test_endpoints_do_not_stop_an_up_that_leaves_their_team_alone():
+    assert refused("vision", True, (endpoint("vision"),)) == refused("apps", False, (endpoint("apps"),)) == []
+
+
+def test_only_grants_without_a_team_lose_the_namespace_of_a_team():
+    def binding(namespace, name, **grant):
+        return item(namespace, name, {LABEL: name}, {LABEL: json.dumps({"for": name, **grant})})
+
+    kept = (binding("apps", "ada"), binding("vision", "sam", team="vision"), item("vision", "odd", {LABEL: "1"}))
+    assert EarlierOperators(("vision",)).diff(Facts({IN_NAMESPACES: kept})) is None
+    change = EarlierOperators(("vision",)).diff(Facts({IN_NAMESPACES: (*kept, binding("vision", "ada"))}))
+    assert change.reason == "ada (ada) loses the namespace vision"
+    assert change.actions[0].script.count("delete rolebinding") == 1
+
+
+@pytest.mark.parametrize(
+    ("labels", "record", "severities"),
+    [
+        ({}, ABSENT, ["refuse"]),
+        ({ENFORCE: "privileged"}, {}, ["warn"]),
+        ({ENFORCE: "restricted"}, ABSENT, []),
+        ({"app.kubernetes.io/managed-by": "mlops-infra"}, ABSENT, []),
+    ],
+)
+def test_a_team_needs_pod_security(labels, record, severities):
+    namespace = item("", "vision", labels)
+    api = Facts({ApiObject("v1", "Namespace", "vision"): namespace, team_record_probe("vision"): record})
+    assert [found.severity for found in access_findings(cluster(teams=VISION), api)] == severities
+
+
+@pytest.mark.parametrize(
+    ("setting", "role", "is_created", "warns"),
+    [(None, ABSENT, True, False), (None, {}, False, True), (True, {}, True, False), (False, ABSENT, False, False)],
+)
+def test_a_running_platform_gets_the_policy_for_pods_only_with_the_setting(setting, role, is_created, warns):
+    made = cluster(access={"confine_pods": setting})
+    resource = user_pods_policy(made)
+    api = Facts(dict.fromkeys(resource.probes(), ABSENT) | {ROLE: role, POLICY: ABSENT})
+    assert (resource.diff(api) is not None, any(access_findings(made, api))) == (is_created, warns)
+
+
+@pytest.mark.parametrize(
+    ("present", "serves", "remedies"),
+    [
+        (["workspaces/vision/1/versions/new.tar.gz"], "", []),
+        (["workspaces/vision/1/versions/old.tar.gz"], "", ["mlops rollback wine"]),
+        (["1/versions/new.tar.gz"], "models:/wine/3", ["mlops serve --keep --name wine models:/wine/3"]),
+        ([], "python app.py", ["mlops serve --keep --name wine -- python app.py"]),
+    ],
+)
+def test_an_endpoint_without_its_archive_gets_the_command_that_mends_it(present, serves, remedies):
+    deployments = [endpoint("vision", serves=serves), endpoint("vision", kind="canary"), endpoint("former")]
+    assert len(archives_of(cluster(teams=VISION), deployments)) == 2
+    assert [lost.remedy for lost in lost_endpoints(cluster(teams=VISION), deployments, present)] == remedies
+
+
+def test_the_leftovers_of_a_leaver():
+    def run(id_, person, **status):
+        return item("vision", id_, {"mlops/id": id_}, {contract.ABOUT: json.dumps({"person": person})}, status=status)
+
+    listed = {
+        "jobs": (
+            run("a1", "ada"),
+            run("b1", "bob"),
+            run("a2", "ada", conditions=[{"type": "Complete", "status": "True"}]),
+            item("vision", "own", spec={"template": {"metadata": {"annotations": {"mlops/person": "ada"}}}}),
+        ),
+        "secrets": (
+            item("vision", "serve-wine", {ENDPOINT: "wine"}),
+            item("speech", "serve-chat", {ENDPOINT: "chat"}),
+            item("vision", contract.SERVING_LOGIN),
+        ),
+        "rolebindings": (
+            item("vision", "ci", subjects=[{"kind": "ServiceAccount", "name": "ci"}]),
+            item("vision", "x"),
+        ),
+    }
+    api = Facts({probe: listed[probe.resource] for probe in leftovers.PROBES})
+    left = leftovers.leftovers_in(api, "vision", "vision", {"ada"})
+    assert left == leftovers.Leftovers("vision", "vision", ("a1",), ("own",), ("wine",), True, ("ci",))
+
+
+@pytest.mark.parametrize(
+    ("labelled", "found"), [(3, []), (2, [("w2", "refuse"), ("", "warn")])], ids=["all have the label", "one lacks it"]
+)
+def test_no_instance_of_garage_is_left_without_a_node(labelled, found):
+    made = cluster(ml={"object_store_nodes": {"disk": "large"}})
+    nodes = tuple(item("", f"w{number}", {"disk": "large" if number < labelled else "small"}) for number in range(3))
+    claims = {
+        probe: item("", "", annotations={"volume.kubernetes.io/selected-node": f"w{probe.name[-1]}"})
+        for probe in garage_nodes.probes(made) - {NODES}
+    }
+    findings = garage_nodes.stranded_instances(made, Facts({NODES: nodes, **claims}))
+    assert [(finding.host, finding.severity) for finding in findings] == found
