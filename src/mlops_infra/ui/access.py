@@ -22,6 +22,7 @@ __all__ = [
     "revocation_text",
     "revoked_shape",
     "revoked_text",
+    "rotate_command",
 ]
 
 REVOCABLE = ("All rights, at once, also before the certificate expires: `mlops-infra access revoke NAME|ID`",)
@@ -149,6 +150,10 @@ def revoked_text(done: Revoked, style: Style) -> str:
     return "\n".join(lines)
 
 
+def rotate_command(team: str) -> str:
+    return f"mlops-infra access rotate --team {team}" if team else "mlops-infra access rotate"
+
+
 def _leftover_lines(left: Leftovers, style: Style) -> list[str]:
     lines = []
     if left.runs:
@@ -160,11 +165,10 @@ def _leftover_lines(left: Leftovers, style: Style) -> list[str]:
     if left.accounts:
         lines.append(f"  tokens that they have made for the service accounts {', '.join(left.accounts)}")
     if left.has_serving_login:
-        option = f" --team {left.team}" if left.team else ""
         lines += [
             "  the login of served models, which reads MLflow and S3",
             "  other Secrets that they have read, such as the logins in their colleagues' runs",
-            f"  To replace the keys, the tokens and the login of served models: mlops-infra access rotate{option}",
+            f"  To replace the keys, the tokens and the login of served models: {rotate_command(left.team)}",
         ]
     elif left.accounts:
         lines.append(

@@ -15,6 +15,7 @@ from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
+from mlops_infra.ui.access import rotate_command
 from mlops_infra.ui.backup import versions_text
 from mlops_infra.ui.console import Style, joined, size_text
 from mlops_infra.ui.doctor import diagnosis_text
@@ -189,7 +190,11 @@ def _grant_lines(done: Restored, style: Style) -> list[str]:
         return [
             f"{style.warn('access:')} revoked grants may be valid again, and cannot be listed: mlops-infra access list"
         ]
-    states = {True: ": revoked after the backup", False: "", None: ": it may have been revoked without a note"}
+    states = {
+        True: ": revoked after the backup",
+        False: "",
+        None: ": it may have been revoked after the backup",
+    }
     lines = [
         f"access     {one.name} ({one.id}) is {one.role} until {one.expires:%Y-%m-%d %H:%M} UTC"
         + states[done.was_revoked(one)]
@@ -198,10 +203,7 @@ def _grant_lines(done: Restored, style: Style) -> list[str]:
     for grant in _ended(done):
         lines.append(f"access     {grant.name} ({grant.id}) was revoked after the backup, and is revoked again")
     for team in sorted({grant.team for grant in _ended(done) if grant.role == "operator"}):
-        option = f" --team {team}" if team else ""
-        lines.append(
-            f"{style.warn('keys:')} those that were replaced since work again: mlops-infra access rotate{option}"
-        )
+        lines.append(f"{style.warn('keys:')} those that were replaced since work again: {rotate_command(team)}")
     if command := _revoke_command(done):
         is_known = any(map(done.was_revoked, done.grants))
         lines.append(f"{style.warn('to revoke them again:' if is_known else 'to revoke all of them:')} {command}")

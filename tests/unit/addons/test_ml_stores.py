@@ -154,6 +154,7 @@ def platform_of(monkeypatch):
         follow_up = SimpleNamespace(apply=namespace.up, seen=SimpleNamespace(facts={}), plan=Plan("site", ()))
         monkeypatch.setattr(stores, "at_api", namespace.at_api)
         monkeypatch.setattr(migrate, "_PAUSE", 0)
+        monkeypatch.setattr(migrate, "look", lambda platform: SimpleNamespace(cluster=platform.cluster, places=list))
         for module in (migrate, restore):
             monkeypatch.setattr(module, "plan_follow_up", lambda _: follow_up)
         return SimpleNamespace(

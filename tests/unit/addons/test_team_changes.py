@@ -1,19 +1,25 @@
 """What `up`, `doctor` and `access revoke` make of teams that begin and end, and of their endpoints."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 
 from ml_cluster import cluster
 from mlops_infra.addons.ml import garage_nodes
 from mlops_infra.addons.ml.archives import ENDPOINTS, archives_of, lost_endpoints
+from mlops_infra.addons.ml.new_instances import room_findings
 from mlops_infra.addons.workbench import guards
 from mlops_infra.app.access import leftovers
 from mlops_infra.app.access.guards import access_findings
-from mlops_infra.core import ABSENT, ApiObject, Facts, Unknown
+from mlops_infra.app.site.guards import format_findings
+from mlops_infra.app.site.record import Record
+from mlops_infra.app.site.truth import Truth
+from mlops_infra.core import ABSENT, ApiObject, CommandFact, Facts, Unknown
 from mlops_infra.kube.node import NODES
 from mlops_infra.phases.access import VIEWER, team_record_probe, team_role
 from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL, EarlierOperators
+from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.user_pods import POLICY, user_pods_policy
 from mlops_infra.pod import contract
 from mlops_infra.pod.switching import ENDPOINT, PREVIOUS, SERVES, STORED
@@ -152,3 +158,25 @@ def test_no_instance_of_garage_is_left_without_a_node(labelled, found):
     }
     findings = garage_nodes.stranded_instances(made, Facts({NODES: nodes, **claims}))
     assert [(finding.host, finding.severity) for finding in findings] == found
+
+
+def test_no_instance_of_garage_may_get_a_disk_that_is_too_small():
+    made, free = cluster(), {"w0": 90, "w1": 30, "w2": None}
+
+    def look(asked):
+        def facts_of(node):
+            said = f"disk 0 {free[node] * 2**20} {100 * 2**20}" if free[node] else ""
+            return Facts(dict.fromkeys(asked[node], CommandFact(0, said)))
+
+        return SimpleNamespace(of=facts_of)
+
+    now = SimpleNamespace(cluster=made, nodes={}, places=lambda _: made.pod_nodes, platform=SimpleNamespace(look=look))
+    small, unread = room_findings(now, 10 * 2**30, without=())
+    assert (small.host, small.severity, unread.host, unread.severity) == ("w1", "refuse", "w2", "refuse")
+    assert "room for only 8.0 GiB" in small.brief and not list(room_findings(now, 10 * 2**30, without=("w1", "w2")))
+
+
+def test_a_platform_with_a_later_format_is_refused():
+    assert not list(format_findings(Record(format=FORMAT)))
+    (refusal,) = Truth.staleness(SimpleNamespace(), None, Record(format=FORMAT + 1), overwrite=True)
+    assert refusal.severity == "refuse" and "upgrade mlops-infra" in refusal.remedy

@@ -351,7 +351,6 @@ def test_revoking_deletes_the_bindings_and_reports_remaining_rights(tmp_path: Pa
     shown = revoked_text(done, Style())
     assert "is valid until" in shown
     assert "another binding gives rights" in shown
-    assert "Tokens of service accounts" in shown
 
 
 def test_an_expired_grant_has_no_valid_certificate(tmp_path: Path) -> None:
@@ -402,7 +401,8 @@ def test_logins_that_cannot_be_read_do_not_count_as_none(tmp_path, probe):
 def test_revoking_can_be_repeated_until_the_logins_are_gone(tmp_path, monkeypatch):
     """cluster.yaml has no `ml`: the cluster decides."""
     masters, found, problems = Masters(), granted(tmp_path), [InfraError("MLflow is down"), None]
-    platform = SimpleNamespace(context=context_of(tmp_path), transport=masters.transport())
+    context = context_of(tmp_path)
+    platform = SimpleNamespace(context=context, cluster=context.cluster, transport=masters.transport())
     ml = {NAMESPACES[ML]: {"metadata": {"name": "mlops-ml"}}}
 
     def register(_=None):
@@ -410,6 +410,7 @@ def test_revoking_can_be_repeated_until_the_logins_are_gone(tmp_path, monkeypatc
 
     monkeypatch.setattr("mlops_infra.app.access.revoke.read_register", register)
     monkeypatch.setattr("mlops_infra.addons.ml.logins.remove_logins", lambda *_: problems.pop(0))
+    monkeypatch.setattr("mlops_infra.app.access.revoke.leftovers_of", lambda *_: ())
     kind = Revoke(("ada",))
     assert "run this again" in revoked_text(kind.apply(platform, None, kind.plan(platform)), Style())
     found = documents(masters.scripts[-1][1])

@@ -32,6 +32,7 @@ WRITES = {
     "mlops_infra.addons.metallb.set_pool.SetPool": ["metallb", "set-pool", "10.0.0.100-110"],
     "mlops_infra.app.access.kubeconfig.GrantAccess": ["access", "kubeconfig", "--for", "ada"],
     "mlops_infra.app.access.revoke.Revoke": ["access", "revoke", "ada"],
+    "mlops_infra.addons.workbench.rotation.Rotate": ["access", "rotate"],
     "mlops_infra.app.backup.put_back.PutBack": ["backup", "put-back", "--all"],
     "mlops_infra.app.backup.prune.Prune": ["backup", "prune"],
     "mlops_infra.app.backup.run_restore.RestoreCluster": ["backup", "restore"],

@@ -22,6 +22,7 @@ from mlops_infra.app.backup.restore import RestorePlan, _contents, phases_of, pl
 from mlops_infra.app.backup.restore_preflight import parse_host_state, wait_for_leader
 from mlops_infra.app.backup.upload import COMMIT_COMMAND, PIECE_COMMAND, upload
 from mlops_infra.app.site.context import SiteContext, open_site
+from mlops_infra.app.site.record import Record
 from mlops_infra.core import ABSENT, Facts, OperationState, Stat, StatFact
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.site import Site
@@ -339,7 +340,7 @@ def test_private_keys_are_read_once(context: SiteContext, hosts: Hosts, monkeypa
     key = key_path(context.site).rename(context.site.config.parent / "key")
     person: Any = SimpleNamespace(progress=None)
     platform: Any = SimpleNamespace(
-        context=context, transport=hosts.transport(), with_context=lambda *_, **__: platform
+        context=context, transport=hosts.transport(), with_context=lambda *_, **__: platform, record=Record
     )
     restore = run_restore.RestoreCluster(str(bundle), StepTimer(lambda step: None), (key,))
     plan = restore.plan(platform)

@@ -1,4 +1,4 @@
-"""What `doctor` says about the node keeper and the caches of `mlops`."""
+"""What `doctor` says about the node keeper, and the caches and archives of `mlops`."""
 
 import json
 
@@ -6,12 +6,15 @@ import pytest
 from sick import NOW, Platform, cluster_of, daemon
 from test_checks import disk
 
+from mlops_infra.addons.ml.archives import ENDPOINTS
+from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.report import REPORT
-from mlops_infra.core import ABSENT
+from mlops_infra.core import ABSENT, CommandFact
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import OK, Skipped
+from mlops_infra.pod.switching import ENDPOINT, SERVES, STORED
 
 GIB = 2**30
 SUMMARY = "the caches of mlops take 41.0 GiB in /var/lib/mlops-infra/cache (vision 40.0 GiB, apps 1.0 GiB)"
@@ -30,6 +33,24 @@ def with_caches(free=60, vision=40, age=0, keeper=None) -> Platform:
     made.facts["w1"][REPORT] = json.dumps({"time": NOW.timestamp() - age, "disks": [measured | {"caches": caches}]})
     made.api[NODE_KEEPER] = daemon() if keeper is None else keeper
     return made
+
+
+def without_archive(listing="1/versions/other.tar.gz\n", rc=0) -> Platform:
+    """With an endpoint, and this answer to the question for the store's archives."""
+    made = with_caches()
+    template = {"metadata": {"annotations": {STORED: "1/versions/a.tar.gz", SERVES: "models:/wine/3"}}}
+    metadata = {"namespace": "apps", "name": "serve-wine", "labels": {ENDPOINT: "wine"}}
+    made.api[ENDPOINTS] = ({"metadata": metadata, "spec": {"template": template}},)
+    master = made.cluster.hosts.masters[0]
+    made.facts[master.name].update(dict.fromkeys(archives.needs(made.cluster, master), CommandFact(rc, listing)))
+    return made
+
+
+def test_an_archive_is_missing_only_if_the_store_was_listed():
+    (found,) = archives.judge(without_archive().view, "")
+    assert found.remedy.endswith("mlops serve --keep --name wine models:/wine/3")
+    assert archives.judge(without_archive("1/versions/a.tar.gz\n").view, "") == OK
+    assert isinstance(archives.judge(without_archive("", rc=1).view, ""), Skipped)
 
 
 def verdict(check_id, made, host="w1"):

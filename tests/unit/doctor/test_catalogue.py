@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from sick import Platform, cluster_of, deployment, node, pod, service, status_line
-from test_caches import with_caches
+from test_caches import with_caches, without_archive
 from test_checks import ADDONS, CASES, COPIED, TestWhatIsSwitchedOn, no_api_server, system
 from test_failures import with_allow_list, with_claimed_name, with_volume, with_volume_backups
 from test_more_checks import ADVISED, MORE, POOL, has, watched
@@ -187,10 +187,12 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "gpu.kernel": [lambda: with_gpu("kernel 6.1.0-30-amd64\n")],
     "gpu.xid": [lambda: with_gpu("xid NVRM: Xid (PCI:0000:01:00): 79, pid=7\n")],
     "gpu.cdi": [lambda: with_gpu("stale /usr/lib/libcuda.so.1 no longer exists\n")],
+    "gpu.uvm": [lambda: with_gpu("without-uvm /var/run/cdi/k8s.device-plugin.nvidia.com-gpu.json\n")],
     "gpu.plugin": [lambda: with_gpu("", allocatable=1)],
     "shared.folder": [lambda: Platform(cluster=cluster_of(ml={"shared": {"path": "/mnt/ml"}}))],
     "workbench.keeper": [lambda: with_caches(keeper=ABSENT)],
     "workbench.caches": [lambda: with_caches(free=18)],
+    "workbench.archives": [without_archive],
     "addons.state": [with_broken_addon],
     "api.deprecated": [lambda: watched([], [{"removed_release": "1.32"}])],
 }

@@ -35,7 +35,8 @@ def test_what_only_new_files_get_was_seen():
 
 
 def test_a_new_file_has_supported_versions_only(tmp_path):
-    assert list(check_versions(new_cluster(tmp_path), date(2026, 12, 26))) == []
+    (finding,) = check_versions(new_cluster(tmp_path), date(2026, 12, 26))
+    assert finding.keys == ("versions", "containerd") and "no package of it was seen yet" in finding.hint
 
 
 def test_a_new_file_for_an_old_kubernetes_gets_what_runs_with_it(tmp_path):

@@ -54,7 +54,7 @@ def warnings(text: str, today: date = TODAY) -> str:
     return "\n".join(str(p) for p in read(text, today).warnings)
 
 
-NEW = {"kubernetes": "1.37.1", "containerd": "2.3.2", **supported_addons("1.37.1")}
+NEW = {"kubernetes": "1.37.1", "containerd": "2.3.9", **supported_addons("1.37.1")}
 RECEIVERS = {"receivers": [{"name": "team", "webhook": {"url": "http://10.0.9.9/alerts"}}]}
 OPEN_FILES = {"max_open_files": 1048576}
 

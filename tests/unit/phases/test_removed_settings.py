@@ -134,7 +134,7 @@ OFF: Mapping[str, dict[str, Any]] = {
 STAYS = (
     "host.extra_packages", "host.modules", "hosts.labels", "hosts.taints", "kubeadm.cert_sans", "kubeadm.etcd_args",
     "kubeadm.extra_volumes", "lb.ingress.proxy_protocol", "hosts.gpu", "addons", "ml", "workbench", "teams",
-    "containerd.allow_signals",
+    "containerd.allow_signals", "access.confine_pods",
 )  # fmt: skip
 """What a host or the cluster keeps, at least for a while: the page about resources gives the reasons."""
 
