@@ -147,6 +147,9 @@ def test_what_a_leaver_knows_is_listed_and_replaced_without_a_failed_request(lab
     run = bob.json("run", "--detach", "--cpus=0.1", "sleep", "900")["id"]
     login, key = serving_login(lab, "vision"), bob("key", "shop").stdout.strip()
     assert "denied request" in lab.kubectl("-n vision create token mlops-release 2>&1 || :")
+    metadata = {"name": "token", "annotations": {"kubernetes.io/service-account.name": "mlops-release"}}
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": "kubernetes.io/service-account-token"}
+    assert "denied request" in create(lab, "vision", secret)
     lab.kubectl("-n vision create serviceaccount script")
     lab.kubectl("-n vision create rolebinding script --clusterrole=view --serviceaccount=vision:script")
     lab.kubectl("-n vision create token script >/root/token")
