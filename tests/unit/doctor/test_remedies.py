@@ -41,6 +41,7 @@ INSTALLED = {
     "iptables": "iptables-save",
     "kubeadm": "kubeadm",
     "kubectl": "kubectl",
+    "nvidia-container-toolkit-base": "nvidia-ctk",
     "procps": "free pgrep ps sysctl top uptime",
     "iproute2": "ip",
     # In the image of etcd, where `kubectl exec` runs it.
@@ -152,6 +153,7 @@ def test_scripts_for_hosts_are_valid_sh(tmp_path: Path) -> None:
 
 def test_programs_for_hosts_are_installed_there() -> None:
     ours = {*base_packages("master"), "containerd.io", "cri-tools", "kubeadm", "kubectl", "haproxy", "iproute2", "etcd"}
+    ours.add("nvidia-container-toolkit-base")
     has = ALWAYS | {program for package in ours & set(INSTALLED) for program in INSTALLED[package].split()}
     asked = {
         words[0]: script

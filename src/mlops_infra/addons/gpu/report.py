@@ -205,7 +205,7 @@ def uvm_fault(_: Host, facts: Facts) -> Fault | None:
         "pods do not get /dev/nvidia-uvm: nvidia-smi works in them, and CUDA does not",
         f"{files[0]} does not name it",
         "the device plugin adds it only if it exists when the plugin starts",
-        f"nvidia-modprobe -u -c 0 && {RESTART_PLUGIN}",
+        f"nvidia-ctk system create-device-nodes --control-devices --load-kernel-modules && {RESTART_PLUGIN}",
     )
 
 
