@@ -13,6 +13,7 @@ from platform_lab import wait_for
 from ruamel.yaml import YAML
 
 from mlops_infra.addons.gpu.addon import ADDON as GPU
+from mlops_infra.addons.gpu.host import RESTART_PLUGIN
 from mlops_infra.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
@@ -164,6 +165,15 @@ def test_doctor_finds_faults_of_the_driver(lab, fault, repair, check, words):
         assert words in findings(lab)[check]["brief"]
     finally:
         lab.on(HOST, repair)
+
+
+def test_doctor_finds_a_plugin_that_has_started_before_the_device_of_cuda(lab):
+    lab.on(HOST, f"rm {UVM}; {RESTART_PLUGIN}")
+    try:
+        wait_for(lambda: "CUDA does not" in findings(lab).get("gpu.uvm", {}).get("brief", ""), 90, 3)
+    finally:
+        lab.on(HOST, f"mknod {UVM} c 1 3; {RESTART_PLUGIN}")
+    wait_for(lambda: findings(lab) == {}, 120, 3)
 
 
 def test_no_kernel_without_the_module_is_booted(lab):

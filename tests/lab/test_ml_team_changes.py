@@ -1,4 +1,4 @@
-"""Teams and their data when things change: a deleted Job, a leaver, a new team, and a restore.
+"""Teams and their data when things change: a deleted Job, a leaver, a new team, an older tool, and a restore.
 
 Each test uses the platform as the last one left it.
 """
@@ -8,6 +8,7 @@ import shutil
 from contextlib import contextmanager
 
 import pytest
+from earlier_release import earlier_release
 from failure_site import configure, vault
 from ml_site import DOMAIN, LB, WORKERS, ml_platform, up, wait_until_healthy
 from platform_lab import wait_for
@@ -207,8 +208,36 @@ def test_a_new_team_has_nothing_of_a_deleted_one_and_every_command_works_there(l
         assert done.returncode and "Traceback" not in done.stderr and "KeyError" not in done.stderr, words
 
 
-def test_ml_restore_names_the_endpoint_that_its_dump_lacks(lab, ada, olga):
+def test_the_last_release_refuses_the_platform(lab, tmp_path):
+    earlier, overlay = earlier_release("e7e25aec", lab, tmp_path), (lab.state / "overlay.yaml").read_text()
+    earlier.forget_later_keys()
+    try:
+        refused = earlier.run("--lab", "up", "--yes", "--no-smoke")
+    finally:
+        (lab.state / "overlay.yaml").write_text(overlay)
+    assert refused.returncode and "needs-mlops-infra-0-4-or-later" in refused.stderr
+    assert lab.json("plan")["empty"]
+
+
+def test_a_platform_with_a_newer_format_is_not_changed(lab):
+    lab.on("master-1", "cp /var/lib/mlops-infra/format /root && echo 99 >/var/lib/mlops-infra/format")
+    try:
+        for words in ("up", "up --overwrite", "ml apply", "access rotate", "workers remove worker-3"):
+            refused = lab.run("--lab", *words.split(), "--yes")
+            assert refused.returncode and "upgrade mlops-infra" in refused.stdout + refused.stderr, words
+    finally:
+        lab.on("master-1", "cp /root/format /var/lib/mlops-infra")
+
+
+def test_a_store_that_has_gone_back_does_not_replace_its_dump(lab, ada, olga):
     lab.json("backup", "volumes")
+    go_back = "COMMENT ON TABLE mlops_infra_in_use IS '2020-01-01 00:00:00 UTC'"
+    lab.kubectl(f'-n mlops-ml exec -q deployment/dump -- psql -c "{go_back}"')
+    refused = lab.run("--lab", "backup", "volumes")
+    assert refused.returncode and "is older than its dump" in refused.stdout + refused.stderr
+
+
+def test_ml_restore_names_the_endpoint_that_its_dump_lacks(lab, ada, olga):
     serve(ada, "two")
     assert lab.json("backup", "drill", timeout=900)["ml"]["later_endpoints"] == ["vision/shop"]
     said = lab("--lab", "ml", "restore", "--yes", timeout=1500)
@@ -245,3 +274,21 @@ def test_bare_hosts_get_the_endpoints_and_the_training_back_but_no_revoked_grant
     wait_for(lambda: version_at(olga, "shop") == (200, "outside"), 420, 5)
     resumed = lambda line: line.startswith("from step") and line != "from step 0"  # noqa: E731
     wait_for(lambda: any(map(resumed, ada("logs", run).stdout.splitlines())), 600, 10)
+
+
+def test_garage_gets_only_its_nodes_and_no_disk_that_is_too_small(lab):
+    small = {"name": "worker-4", "address": "10.119.42.24"}
+    configure(lab.config, hosts={"workers": [*WITH_GPUS, small]})
+    lab("lab", "up", "--yes", timeout=900)
+    up(lab)
+    lab.on("worker-4", "set -- $(stat -f -c '%a %b %S' /var); fallocate -l $((($1 - $2 / 5) * $3)) /var/filler")
+    refused = lab.run("--lab", "workers", "remove", "worker-3", "--yes")
+    assert refused.returncode and "worker-4" in refused.stderr and "has room for only 0.0 GiB" in refused.stderr
+
+    configure(lab.config, ml={"object_store_nodes": {"disk": "large"}})
+    assert "but not the labels of `ml.object_store_nodes`" in lab.run("--lab", "up", "--yes").stderr
+    configure(lab.config, hosts={"workers": [*(host | {"labels": {"disk": "large"}} for host in WITH_GPUS), small]})
+    up(lab)
+    lab.json("workers", "remove", "worker-3", "--yes", timeout=1500)
+    nodes = lab.kubectl("-n mlops-ml get pods -l app.kubernetes.io/name=garage -o jsonpath={..spec.nodeName}")
+    assert sorted(nodes.split()) == ["worker-1", "worker-2"]
