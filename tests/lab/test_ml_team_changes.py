@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 from earlier_release import earlier_release
 from failure_site import configure, vault
-from ml_site import DOMAIN, LB, WORKERS, ml_platform, up, wait_until_healthy
+from ml_site import DOMAIN, LB, WORKERS, ml_platform, up, wait_until_healthy, whole_instances
 from platform_lab import wait_for
 from workbench_site import WITH_GPUS, Member
 
@@ -238,6 +238,7 @@ def test_a_store_that_has_gone_back_does_not_replace_its_dump(lab, ada, olga):
 
 
 def test_ml_restore_names_the_endpoint_that_its_dump_lacks(lab, ada, olga):
+    lab.json("backup", "etcd")
     serve(ada, "two")
     assert lab.json("backup", "drill", timeout=900)["ml"]["later_endpoints"] == ["vision/shop"]
     said = lab("--lab", "ml", "restore", "--yes", timeout=1500)
@@ -292,3 +293,8 @@ def test_garage_gets_only_its_nodes_and_no_disk_that_is_too_small(lab):
     lab.json("workers", "remove", "worker-3", "--yes", timeout=1500)
     nodes = lab.kubectl("-n mlops-ml get pods -l app.kubernetes.io/name=garage -o jsonpath={..spec.nodeName}")
     assert sorted(nodes.split()) == ["worker-1", "worker-2"]
+
+    lab.on("worker-4", "rm /var/filler")
+    configure(lab.config, hosts={"workers": [host | {"labels": {"disk": "large"}} for host in (*WITH_GPUS[:2], small)]})
+    up(lab)
+    wait_for(lambda: whole_instances(lab) == 3, 300, 5)
