@@ -38,7 +38,7 @@ SERVER = """
 def seconds(ada: Member, command: str, times: int) -> float:
     """The median time of a command, without that of entering the lab's network."""
     script = f"set -e; TIMEFORMAT=%R; for _ in $(seq {times}); do time {command} >/dev/null; done"
-    return median(map(float, ada.run("bash", "-c", script).stderr.split()))
+    return median(map(float, ada.run("bash", "-c", script, timeout=1500).stderr.split()))
 
 
 def first_line(ada: Member) -> Part:
@@ -118,12 +118,20 @@ def many_runs(ada: Member) -> Part:
     return lines, states["finished"] == 200 and max(times) < 2
 
 
+def sweep(ada: Member) -> Part:
+    ada.write("requirements.txt", "")
+    loop = seconds(ada, "(seq 50 | xargs -P 4 -n 1 mlops run echo 2>/dev/null)", 1)
+    swept = seconds(ada, "(mlops run --each n=1..50 --at-most 4 echo {n} 2>/dev/null)", 1)
+    line = f"- 50 short runs, four at a time: {swept:.0f} s as a sweep, and {loop:.0f} s with `xargs mlops run`"
+    return [f"{line}: {swept / loop:.2f}× (target 0.7; once each)"], swept <= 0.7 * loop
+
+
 def main() -> int:
     settings = {"workbench": {"enabled": True}, "monitoring": {"enabled": False}}
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
         ada = Member.logged_in(lab, "bench")
         lines, missed = measured(
-            {one.__name__: partial(one, ada) for one in (first_line, commands, gateway, many_runs)}
+            {one.__name__: partial(one, ada) for one in (first_line, commands, gateway, sweep, many_runs)}
         )
     publish(
         "workbench",

@@ -13,7 +13,6 @@ import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 from functools import cache, partial
-from itertools import pairwise
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -182,25 +181,6 @@ def slow_download():
         return "whole" if answer.read() == content else "wrong"
     except (OSError, http.client.HTTPException):
         return "broken off"
-
-
-def chat(host, key, question):
-    """The answer, the number of pauses in it, and the status without the key."""
-    body = json.dumps(
-        {"messages": [{"role": "user", "content": question}], "stream": True, "temperature": 0, "max_tokens": 80}
-    )
-    while (refused := outcome(request, host, "POST", "/v1/chat/completions", body)) in (404, 503):
-        time.sleep(1)
-    connection = http.client.HTTPSConnection(host, timeout=120, context=TRUST)
-    connection.request("POST", "/v1/chat/completions", body, {"Authorization": f"Bearer {key}"})
-    answer, reads = connection.getresponse(), []
-    while piece := answer.read1():
-        reads.append((time.monotonic(), piece))
-    events = [line[6:] for line in b"".join(piece for _, piece in reads).splitlines() if line.startswith(b"data: {")]
-    text = "".join(json.loads(event)["choices"][0]["delta"].get("content") or "" for event in events)
-    # Reads of a buffered answer follow each other at once.
-    pauses = sum(later - earlier > 0.005 for (earlier, _), (later, _) in pairwise(reads))
-    return {"text": text, "without_key": refused, "pauses": pauses}
 
 
 def load(pause=0.5):

@@ -1,24 +1,18 @@
 """A platform with two workers and one instance of each ML store: the short examples, then its growth and an upgrade.
 
-conda-forge's builds of PyTorch and llama.cpp stand in for PyPI's torch, with its gigabytes of CUDA, and for an image.
+conda-forge's build of PyTorch stands in for PyPI's torch, with its gigabytes of CUDA.
 """
 
 import json
-import subprocess
-import sys
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 from conda_image import stand_in
 from failure_site import configure
-from ml_site import DOMAIN, EXAMPLES, HOSTS, User, install, ml_platform, up, wait_until_healthy, whole_instances
+from ml_site import DOMAIN, EXAMPLES, HOSTS, User, ml_platform, up, wait_until_healthy, whole_instances
 from platform_lab import wait_for
 from site_stores import site_stores
 from workbench_site import Member
-
-from mlops_infra.mirror import default_directory
-from mlops_infra.mirror.layout import MirrorLayout
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -56,24 +50,6 @@ def test_two_workers_train_together(lab):
     lines = [line for line in said.splitlines() if " of 2: " in line]
     (weights,) = {line.partition(": ")[2] for line in lines}
     assert len(lines) == 2 and list(map(float, weights.split())) == pytest.approx([2, -1, 0.5], abs=0.02)
-
-
-def test_a_language_model_streams_through_the_load_balancer(lab, ada, tmp_path):
-    command = (EXAMPLES / "chat/README.md").read_text().split("```")[1].removeprefix("sh")
-    stand_in(command.split("--image ")[1].split()[0], "llama.cpp=9222=cpu*", "/app/llama-server")
-    packages = install(tmp_path, "gguf", "huggingface_hub", "safetensors", "ml_dtypes")
-    converter = [sys.executable, Path(__file__).with_name("gguf_model.py"), "HuggingFaceTB/SmolLM2-135M-Instruct"]
-    model, member = MirrorLayout(default_directory()).files / "chat.gguf", Member.logged_in(lab, "ada")
-    try:
-        subprocess.run([*packages, *converter, model], check=True)
-        member.shell(f"MODEL_URL=http://10.119.42.1:8080/files/{model.name}{command}")
-    finally:
-        model.unlink(missing_ok=True)
-    key = member.json("key", "chat")["key"]
-    done = ada.does("chat", f"chat.{DOMAIN}", key, "What is the capital of France? Describe it in five sentences.")
-    assert "Paris" in done["text"] and done["without_key"] == 401
-    assert done["pauses"] > 10, "the tokens have come all at once"
-    member("stop", "chat", "--yes")
 
 
 def test_a_third_worker_brings_copies_after_a_migration(lab, ada):

@@ -53,7 +53,7 @@ class Member:
             "--name=chat",
             "--name=shop",
             "--name=shop-vision",
-            *(f"--name={name}" for name in ("words", "streamlit", "gradio", "mlops-infra-smoke")),
+            *(f"--name={name}" for name in ("words", "streamlit", "gradio", "chat-vision", "mlops-infra-smoke")),
             "--",
         ]
         env = program_on_path(self.lab) | {"MLOPS_HOME": str(self.home), "TOKEN": "s3cr3t-of-the-shell"}

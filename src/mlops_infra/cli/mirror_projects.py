@@ -11,10 +11,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from mlops_infra.client import notebook
+from mlops_infra.client import inside, notebook
 from mlops_infra.client.code import Code
 from mlops_infra.client.defaults import with_defaults
-from mlops_infra.client.objects import with_python_of
 from mlops_infra.client.project.plan import CONDA, plan_environment, with_python
 from mlops_infra.client.project.python import DEFAULT
 from mlops_infra.client.project.wheels import PYPI, Index
@@ -33,6 +32,7 @@ from mlops_infra.pod.contract import Needs
 from mlops_infra.pod.cuda import USUAL_CUDA
 from mlops_infra.pod.environment import headless, resolve, shared_part
 from mlops_infra.pod.job import RunError
+from mlops_infra.pod.objects import with_python_of
 
 
 @dataclass(frozen=True)
@@ -114,6 +114,9 @@ class Additions:
         locked = add(needs)
         if needs.local:
             wheels.add_build_tools(code / needs.folder, "editable")
+        if needs.conda or inside.works_with(wheels.python):
+            # `mlops` inside a run has an environment of its own, with the Python of the image.
+            self._add_wheels(self._wheels(DEFAULT) if needs.conda else wheels, inside.PACKAGES, code)
         # A model that mlflow-skinny has logged asks for all of mlflow.
         whole = [("serve", (f"mlflow=={version}",)) for version in re.findall(r"mlflow-skinny==(\S+)", locked)]
         for command, more in (("serve", SERVER_PACKAGES), *whole, ("notebook", notebook.PACKAGES)):

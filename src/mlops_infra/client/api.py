@@ -4,35 +4,59 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 from queue import SimpleQueue
 
-from mlops_infra.client import endpoints, runs
+from mlops_infra.client import endpoints, runs, schedules
 from mlops_infra.client.defaults import with_defaults
 from mlops_infra.client.endpoint_keys import Caller, Keys
 from mlops_infra.client.endpoints import Endpoint
 from mlops_infra.client.failures import explaining
 from mlops_infra.client.follow import Follower
+from mlops_infra.client.inside import next_child_id
 from mlops_infra.client.log_decoder import LogDecoder
-from mlops_infra.client.login import current
+from mlops_infra.client.login import current, outer_run
 from mlops_infra.client.pull import Pulled, pull
 from mlops_infra.client.releases import NewVersion, check_version
 from mlops_infra.client.run_options import EndpointOptions, Options, check_type, check_words
 from mlops_infra.client.runs import Run
 from mlops_infra.client.saved import after_stop, final_state
+from mlops_infra.client.schedules import Schedule
 from mlops_infra.client.session import Session
-from mlops_infra.client.submit import Submission, check_request
+from mlops_infra.client.submit import Submission, check_request, trials_of
+from mlops_infra.client.sweeps import USUAL_AT_MOST, check_at_most, sweep_of
+from mlops_infra.client.timetable import timetable_of
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.keys import DEFAULT_CALLER
+from mlops_infra.pod.trials import Trial
 
-__all__ = ["Caller", "Client", "Endpoint", "EndpointOptions", "InfraError", "Options", "Pulled", "Run"]
+__all__ = [
+    "Caller",
+    "Client",
+    "Endpoint",
+    "EndpointOptions",
+    "InfraError",
+    "Options",
+    "Pulled",
+    "Run",
+    "Schedule",
+    "Trial",
+]
 
 _DEFAULTS, _ENDPOINT_DEFAULTS = Options(), EndpointOptions()
 
 
 def _ignore(_: str) -> None:
     pass
+
+
+def _below_outer_run(submission: Submission, *request: object) -> Submission:
+    """Inside a run, gives a submission the id by which a later pod of that run finds it again."""
+    if outer := outer_run():
+        submission.put_below(outer, next_child_id(outer, submission.recipe.kind, *request))
+    return submission
 
 
 class Client:
@@ -60,7 +84,62 @@ class Client:
         self, command: Sequence[str] = (), options: Options = _DEFAULTS, *, again: str = "", resume: str = ""
     ) -> Run:
         """Starts a run, and returns it at once."""
-        return runs.run_of(self.prepare_run(command, options, again=again, resume=resume).start())
+        return self.start(self.prepare_run(command, options, again=again, resume=resume))
+
+    @explaining()
+    def sweep(
+        self,
+        command: Sequence[str],
+        each: Mapping[str, Sequence[object]],
+        options: Options = _DEFAULTS,
+        *,
+        at_most: int = USUAL_AT_MOST,
+    ) -> Run:
+        """Starts a run for each combination of the values, which replace `{NAME}`. Returns the sweep at once."""
+        return self.start(self.prepare_sweep(command, each, options, at_most=at_most))
+
+    @explaining()
+    def trials(self, sweep: Run | str) -> list[Trial]:
+        """Returns the runs of a sweep, with their values and their last metrics."""
+        return trials_of(self.session, self._find(sweep))
+
+    @explaining()
+    def schedule(
+        self,
+        command: Sequence[str],
+        every: str,
+        options: Options,
+        *,
+        time_zone: str = "",
+        deadline: str | None = None,
+    ) -> Run:
+        """Starts to create or change the schedule with the name in `options`. `wait` tells whether that has worked."""
+        return self.start(self.prepare_schedule(command, every, options, time_zone=time_zone, deadline=deadline))
+
+    @explaining()
+    def get_schedule(self, name: str) -> Schedule:
+        """Returns a schedule as it is now."""
+        return schedules.schedule_named(self.session, name)
+
+    @explaining()
+    def start_schedule(self, name: str) -> Run:
+        """Starts a run of a schedule now, also of a paused one, and returns that run."""
+        return schedules.start_now(self.session, name, self._say)
+
+    @explaining()
+    def pause_schedule(self, name: str) -> Schedule:
+        """Lets a schedule start no more runs. One that is under way goes on."""
+        return schedules.set_paused(self.session, name, is_paused=True)
+
+    @explaining()
+    def resume_schedule(self, name: str) -> Schedule:
+        """Ends the pause of a schedule. If it has missed a time, a run starts at once."""
+        return schedules.set_paused(self.session, name, is_paused=False)
+
+    @explaining()
+    def remove_schedule(self, name: str) -> list[Run]:
+        """Removes a schedule, and returns the runs that this has stopped."""
+        return schedules.remove_schedule(self.session, name)
 
     @explaining()
     def get(self, run: Run | str) -> Run:
@@ -150,7 +229,7 @@ class Client:
         *,
         resume: str = "",
     ) -> Run:
-        """Starts the release of a model of MLflow, or of a server's command. `wait` tells whether it took over."""
+        """Starts the release of a model, or of a server's command. `wait` tells whether it took over."""
         return self.prepare_version(what, endpoint, options, resume=resume).release()
 
     @explaining()
@@ -193,38 +272,94 @@ class Client:
         """Removes an endpoint with its versions, and with its keys unless a later one of its name is to have them."""
         endpoints.remove(self.session, name, keep_keys=keep_keys)
 
-    def prepare_run(self, command: Sequence[str], options: Options, *, again: str, resume: str) -> Submission:
-        """Returns what `run` starts. This is for the commands, and not a part of the API."""
+    @explaining()
+    def start(self, submission: Submission) -> Run:
+        """Starts what was prepared. This and the methods that prepare are only for the commands."""
+        return submission.started_before() or runs.run_of(submission.start())
+
+    def prepare_run(
+        self, command: Sequence[str], options: Options, *, again: str, resume: str, at_most: int | None = None
+    ) -> Submission:
         check_words("the command", command)
         check_type("options", options, Options, "Options(…)")
         check_request(command, options, self._folder, again=again, resume=resume)
         earlier = self._find(again or resume) if again or resume else None
+        if earlier and resume and earlier.kind == "sweep":
+            raise UsageError(
+                f"{earlier.id} is a sweep", remedy=f"To repeat what has failed: mlops run --again {resume}"
+            )
         if earlier and not command:
             submission = Submission.again(self.session, earlier, options, self._say)
         else:
-            options = with_defaults(options, "run", self._folder, self._say)
-            recipe = options.recipe("run", command)
-            submission = Submission.of_tree(self.session, recipe, options.packages, self._folder, self._say)
+            submission = self._of_project(command, with_defaults(options, "run", self._folder, self._say))
         if earlier and resume:
             submission.resume(earlier, has_own_limit=options.save_limit is not None)
+        if at_most is not None:
+            check_at_most(at_most)
+            if not (sweep := submission.recipe.sweep):
+                raise UsageError("--at-most is for a sweep", remedy="Add --each NAME=VALUES, or leave it out.")
+            submission.recipe = replace(submission.recipe, sweep=replace(sweep, at_most=at_most))
+        return _below_outer_run(submission, list(command), options, again, resume)
+
+    def prepare_sweep(
+        self, command: Sequence[str], each: Mapping[str, Sequence[object]], options: Options, *, at_most: int
+    ) -> Submission:
+        self._check_new(command, options)
+        options = with_defaults(options, "run", self._folder, self._say)
+        sweep = sweep_of(each, at_most, command, options)
+        if options.priority is None and self.session.settings.has_queue:
+            # In a team only priority and age count, so a sweep would hold up all colleagues.
+            options = replace(options, priority="low")
+        submission = self._of_project(command, options)
+        submission.recipe = replace(submission.recipe, kind="sweep", sweep=sweep)
+        return _below_outer_run(submission, list(command), options, sweep.values)
+
+    def prepare_schedule(
+        self, command: Sequence[str], every: str, options: Options, *, time_zone: str, deadline: str | None
+    ) -> Submission:
+        self._check_new(command, options)
+        schedules.check_name(options.name)
+        options = with_defaults(options, "run", self._folder, self._say)
+        timetable = timetable_of(every, time_zone, deadline, options.limits().get("seconds", 0))
+        if options.name in (endpoint.name for endpoint in endpoints.list_endpoints(self.session)):
+            raise UsageError(f"An endpoint has the name {options.name}", remedy="Choose another --name.")
+        submission = self._of_project(command, options)
+        if not options.with_mlops:
+            submission.add_client(is_required=False)
+        submission.recipe = replace(submission.recipe, kind="schedule", timetable=timetable)
+        submission.check_timetable()
+        if earlier := schedules.find_schedule(self.session, options.name):
+            self._say(f"this replaces {earlier.person}'s schedule {earlier.name}: {earlier.command} at {earlier.every}")
+        return _below_outer_run(submission, list(command), options, timetable)
+
+    def _check_new(self, command: Sequence[str], options: Options) -> None:
+        check_words("the command", command)
+        check_type("options", options, Options, "Options(…)")
+        check_request(command, options, self._folder, again="", resume="")
+
+    def _of_project(self, command: Sequence[str], options: Options) -> Submission:
+        recipe = options.recipe("run", command)
+        submission = Submission.of_tree(self.session, recipe, options.packages, self._folder, self._say)
+        if options.with_mlops:
+            submission.add_client(is_required=True)
         return submission
 
     def prepare_version(
         self, what: str | Sequence[str], endpoint: EndpointOptions, options: Options, *, resume: str
     ) -> NewVersion:
-        """Returns what `serve` releases. This is for the commands, and not a part of the API."""
-        words = [what] if isinstance(what, str) and what.startswith("models:") else what
+        words = [what] if isinstance(what, str) and what.startswith(("models:", "hf://", "s3://")) else what
         check_words("the command", words)
         check_type("endpoint", endpoint, EndpointOptions, "EndpointOptions(…)")
         check_type("options", options, Options, "Options(…)")
-        if options.limits().keys() - {"gpus", "gpu_type", "cpus", "memory"} or options.experiment:
-            raise UsageError("An endpoint takes no nodes, time, priority, save_limit or experiment")
+        if options.limits().keys() - {"gpus", "gpu_type", "cpus", "memory"} or options.experiment or options.with_mlops:
+            raise UsageError("An endpoint takes no nodes, time, priority, save_limit, experiment or with_mlops")
         if options.name:
             raise UsageError("The name of an endpoint belongs into EndpointOptions")
         check_version(words, endpoint, resume)
         version = NewVersion.prepare(self.session, words, endpoint, options, self._folder, self._say)
         if resume:
             version.submission.resume(self._find(resume), has_own_limit=False)
+        _below_outer_run(version.submission, list(words), endpoint, options, resume)
         return version
 
     def _keys(self, name: str) -> Keys:

@@ -15,6 +15,7 @@ from mlops_infra.client.runs import Run, stop, wait_until_saved
 from mlops_infra.client.saved import Kept, after_stop, final_state
 from mlops_infra.client.screen import Screen
 from mlops_infra.client.session import Session
+from mlops_infra.client.submit import trials_of
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.pod.web import RequestError
 from mlops_infra.ui.errors import show
@@ -42,7 +43,7 @@ def _offer_to_stop(session: Session, screen: Screen, run: Run) -> None:
         screen.say(_how_to_return(run))
         return
     stopped = stop(session, run)
-    if run.kind == "release":
+    if not run.has_program:
         screen.say(f"{run.id} is stopped")
         return
     screen.say(f"{run.id} is stopped, and saves its last files also if you press Ctrl-C again")
@@ -71,17 +72,29 @@ def _how_to_return(run: Run) -> str:
 
 def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> None:
     """Says that a run has started, and where MLflow shows it."""
-    page = f"{session.tracking.server.url}/#/experiments/{run.experiment_id}/runs/{run.run}"
+    page = f"{session.login.mlflow_url}/#/experiments/{run.experiment_id}/runs/{run.run}"
     screen.say(f"{run.kind} {run.id}, in MLflow at\n{page}")
     if detach:
         screen.say(_how_to_return(run))
         screen.answer(asdict(run), run.id)
 
 
+def attend(session: Session, screen: Screen, run: Run, *, detach: bool) -> int:
+    """Announces a run that has started, and unless `detach` follows it to its end. Returns the exit code."""
+    announce(session, screen, run, detach=detach)
+    if detach:
+        return 0
+    screen.has_ranks = run.nodes > 1
+    return conclude(session, screen, follow(Follower(session, run, screen.log, screen.say), screen))
+
+
 def conclude(session: Session, screen: Screen, run: Run) -> int:
     """Says how a run has ended, and returns its exit code."""
     run, kept = final_state(session, run)
-    screen.answer(asdict(run))
+    shape = asdict(run)
+    if run.kind == "sweep" and screen.as_json:
+        shape["trials"] = list(map(asdict, trials_of(session, run)))
+    screen.answer(shape)
     if run.reason:
         show(InfraError(f"{run.id} has failed. {run.reason.splitlines()[0]}", remedy=run.remedy), err=sys.stderr)
     elif run.state != "finished":

@@ -12,7 +12,7 @@ from typing import Any
 import typer
 
 from mlops_infra.client import options as shared
-from mlops_infra.client import serve_commands
+from mlops_infra.client import schedule_commands, serve_commands
 from mlops_infra.client.run_options import Options, Priority, seconds_of
 from mlops_infra.client.screen import Screen
 from mlops_infra.errors import Declined, InfraError, UsageError
@@ -29,6 +29,7 @@ app = typer.Typer(
     context_settings={"help_option_names": ["-h", "--help"]},
 )
 app.add_typer(serve_commands.app)
+app.add_typer(schedule_commands.app)
 
 
 def command_line() -> Any:
@@ -109,6 +110,18 @@ def run(
         "", "--resume", metavar="ID", help="Start with that run's files. Without a command, go on with its own."
     ),
     save_limit: str | None = shared.SAVE_LIMIT,
+    with_mlops: bool = typer.Option(False, "--with-mlops", help="Let the command use `mlops` and its Python API."),
+    each: list[str] = typer.Option(
+        [], "--each", metavar="NAME=VALUES", help="Sweep: a run for each of 0.1,0.01 or 1..5 as {NAME} (repeatable)."
+    ),
+    at_most: int | None = typer.Option(None, "--at-most", metavar="N", help="Runs of a sweep at a time. Default: 4."),
+    every: str | None = typer.Option(
+        None, "--every", metavar="CRON", help='Schedule it, such as "0 3 * * *". This needs --name.'
+    ),
+    time_zone: str = typer.Option("", "--time-zone", metavar="ZONE", help="For --every. Default: this machine's."),
+    deadline: str | None = typer.Option(
+        None, "--deadline", metavar="SPAN", help="For --every: the time to wait and run. Default: 24h, or twice --time."
+    ),
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
     as_json: bool = shared.JSON,
@@ -117,30 +130,43 @@ def run(
 
     Its log, and what it writes in the project's folder, are kept. The exit code is the command's.
 
-    Example:  mlops run --gpus 1 -- python train.py --epochs 3
+    \b
+    Examples:  mlops run --gpus 1 -- python train.py --epochs 3
+               mlops run --each lr=0.1,0.01 -- python train.py --lr {lr}
+               mlops run --every "0 3 * * *" --name nightly -- ./retrain.sh
     """
     options = Options(
         gpus=gpus, cpus=cpus, memory=memory, nodes=nodes, time=time, priority=priority, save_limit=save_limit,
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
-        experiment=experiment, name=name,
+        experiment=experiment, name=name, with_mlops=with_mlops,
     )  # fmt: skip
-    from mlops_infra.client.attached import announce, conclude, follow
-    from mlops_infra.client.follow import Follower
+    if every is None and (time_zone or deadline):
+        raise UsageError("--time-zone and --deadline are for a schedule", remedy='Add --every "0 3 * * *".')
+    if every is not None and (each or at_most):
+        raise UsageError("A schedule cannot be a sweep", remedy="Schedule a script that has `mlops run --each …`.")
+    if (every is not None or each) and (again or resume):
+        raise UsageError("--every and --each take a command, and neither --again nor --resume")
+    from mlops_infra.client.attached import attend
     from mlops_infra.client.last_run import remember_run
+    from mlops_infra.client.sweeps import USUAL_AT_MOST, parse_each
 
-    screen = Screen(as_json=as_json)
+    screen, words = Screen(as_json=as_json), command or []
     client = shared.client(screen)
+    if every is not None:
+        prepared = client.prepare_schedule(words, every, options, time_zone=time_zone, deadline=deadline)
+    elif each:
+        limit = USUAL_AT_MOST if at_most is None else at_most
+        prepared = client.prepare_sweep(words, parse_each(each), options, at_most=limit)
+    else:
+        prepared = client.prepare_run(words, options, again=again, resume=resume, at_most=at_most)
     if dry_run:
-        screen.objects(client.prepare_run(command or [], options, again=again, resume=resume).draft())
+        screen.objects(prepared.draft())
         return 0
-    started = client.run(command or [], options, again=again, resume=resume)
-    session = client.session
-    remember_run(session, Path(), started.id)
-    announce(session, screen, started, detach=detach)
-    if detach:
-        return 0
-    screen.has_ranks = started.nodes > 1
-    return conclude(session, screen, follow(Follower(session, started, screen.log, screen.say), screen))
+    started = client.start(prepared)
+    if started.kind == "schedule" and not detach:
+        return schedule_commands.attend_set_up(client, screen, started)
+    remember_run(client.session, Path(), started.id)
+    return attend(client.session, screen, started, detach=detach)
 
 
 @app.command()
@@ -206,20 +232,25 @@ def notebook(
 @app.command()
 def ps(
     all_: bool = typer.Option(
-        False, "--all", "-a", help="Also the ended runs of the last day, the types of GPUs, and who holds them."
+        False, "--all", "-a", help="Also ended runs and those of sweeps, the types of GPUs, and who holds them."
     ),
     as_json: bool = shared.JSON,
 ) -> None:
-    """List runs, notebooks and endpoints, and say why a run waits."""
+    """List runs, notebooks, schedules and endpoints, and say why a run waits."""
     from mlops_infra.client.endpoints import list_endpoints
     from mlops_infra.client.gpus import gpu_queue
     from mlops_infra.client.runs import all_runs, own_jobs
+    from mlops_infra.client.schedules import list_schedules
 
     screen = Screen(as_json=as_json)
     session = shared.client(screen).session
     jobs = own_jobs(session)
-    runs = [run for run in all_runs(session, jobs) if all_ or not run.has_ended]
-    screen.listing(runs, list_endpoints(session), gpu_queue(session, jobs) if all_ else None)
+    runs = all_runs(session, jobs)
+    if not all_:
+        sweeps = {run.id for run in runs if run.kind == "sweep" and not run.has_ended}
+        runs = [run for run in runs if not run.has_ended and run.parent not in sweeps]
+    gpus = gpu_queue(session, jobs) if all_ else None
+    screen.listing(runs, list_endpoints(session), gpus, list_schedules(session))
 
 
 @app.command()
@@ -342,21 +373,23 @@ def pull(
 
 @app.command()
 def stop(
-    names: list[str] = typer.Argument(..., metavar="ID | ENDPOINT", help="From `mlops ps`."),
-    yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask before an endpoint or another person's run ends."),
+    names: list[str] = typer.Argument(..., metavar="ID | NAME", help="From `mlops ps`."),
+    yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask before anything but your own runs ends."),
     keep_keys: bool = typer.Option(False, "--keep-keys", help="Keep an endpoint's keys for the next one of its name."),
     as_json: bool = shared.JSON,
 ) -> int:
-    """Stop runs and notebooks, or remove endpoints."""
+    """Stop runs, sweeps and notebooks, or remove schedules and endpoints."""
     from mlops_infra.client import runs
     from mlops_infra.client.attached import report_stopped
     from mlops_infra.client.endpoints import has_keys, list_endpoints
+    from mlops_infra.client.schedules import list_schedules
 
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     session = client.session
     endpoints, found = [endpoint.name for endpoint in list_endpoints(session) if endpoint.name in names], []
-    for name in [name for name in names if name not in endpoints]:
+    schedules = [schedule.name for schedule in list_schedules(session) if schedule.name in names]
+    for name in [name for name in names if name not in (*endpoints, *schedules)]:
         try:
             found.append(runs.find_run(session, name))
         except InfraError:
@@ -364,6 +397,7 @@ def stop(
                 raise
             endpoints.append(name)
     serious = [f"the endpoint {name}" if keep_keys else f"the endpoint {name} with its keys" for name in endpoints]
+    serious += (f"the schedule {name}" for name in schedules)
     serious += (f"{run.person}'s {run.id}" for run in found if run.person != session.login.person and not run.has_ended)
     if serious and not yes:
         if not screen.can_ask:
@@ -372,7 +406,8 @@ def stop(
             raise Declined
     # All get their signal before the first is waited for.
     stopped = [runs.stop(session, run) for run in found]
-    states = {run.id: run.state for run in stopped}
+    stopped += (run for name in schedules for run in client.remove_schedule(name))
+    states = {run.id: run.state for run in stopped} | dict.fromkeys(schedules, "removed")
     for name in endpoints:
         client.remove(name, keep_keys=keep_keys)
         states[name] = "removed"

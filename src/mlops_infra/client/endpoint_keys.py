@@ -9,12 +9,12 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
-from mlops_infra.client.objects import manifest
 from mlops_infra.client.session import ExistsError, Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod import keys
 from mlops_infra.pod.contract import METRICS_PORT
 from mlops_infra.pod.job import conditions, is_leaving
+from mlops_infra.pod.objects import manifest
 from mlops_infra.pod.replicas import has_helper
 from mlops_infra.pod.switching import ENDPOINT
 from mlops_infra.pod.web import Json

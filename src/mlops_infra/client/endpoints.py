@@ -187,6 +187,4 @@ def _endpoint(session: Session, deployment: Json) -> Endpoint:
 
 def url_of(session: Session, name: str) -> str:
     """Returns an endpoint's address, which has the domain and the port of MLflow's."""
-    return session.login.variables["MLFLOW_TRACKING_URI"].replace(
-        "//mlflow.", f"//{subdomain(name, session.login.team)}.", 1
-    )
+    return session.login.mlflow_url.replace("//mlflow.", f"//{subdomain(name, session.login.team)}.", 1)

@@ -87,7 +87,7 @@ class Follower:
         if job:
             self.run = run_of(job)
         elif not self.run.has_ended:
-            self.run = replace(self.run, state="stopped")
+            self.run = replace(self.run, state="stopped", reason="")
         pods = self.session.items("pods", f"{ID}={self.run.id}")
         self.pods = [pod for pod in pods if pod["spec"].get("nodeName") and not has_ended(pod)]
         names = {log_name(pod): pod["metadata"]["name"] for pod in self.pods}

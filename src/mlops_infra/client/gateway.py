@@ -8,15 +8,18 @@ from typing import Literal
 from mlops_infra.pod.contract import ADMIN_SOCKET, GATEWAY_PORT, KEY_MAP, LOADED, LOG_SOCKET, Gateway
 from mlops_infra.pod.request_log import FORMAT
 
-Program = Literal["model", "http", "grpc"]
+Program = Literal["model", "engine", "http", "grpc"]
 CONFIG_FILE, LUA_FILE = "haproxy.cfg", "limit.lua"
 MOST_MEBIBYTES = 100
 _TOO_LARGE = f"The request is larger than {MOST_MEBIBYTES} MiB."
+_PUBLIC_PATHS = "/v1/models /v1/chat/completions /v1/completions /v1/embeddings /v1/responses /health"
+"""Those of a language model's engine. On the same port it can be paused, and be given other weights."""
 _CONNECTIONS = {
     # It keeps idle connections for longer than HAProxy does.
     "model": "http-reuse always",
     # Servers close idle connections, gunicorn after 2 s, and a request that is sent just then would fail.
     "http": "option http-server-close",
+    "engine": "option http-server-close",
     "grpc": "default-server proto h2",
 }
 _LUA = f"""\
@@ -111,10 +114,13 @@ defaults
 
 def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     rules = [f"bind {bind}", "log ring@requests local0", f"log-format '{FORMAT}'", "option http-ignore-probes"]
-    if gateway.keys or program == "model":
+    if gateway.keys or program in ("model", "engine"):
         rules += _preflight()
     if gateway.keys:
         rules += _key_check(f"{gateway.files}/{KEY_MAP}")
+    if program == "engine":
+        rules.append(f"acl is_public path {_PUBLIC_PATHS}")
+        rules.append(f"http-request return status 404 {_error(f'The paths are {_PUBLIC_PATHS}.')} if !is_public")
     rules += [
         f"acl is_too_large req.hdr_val(content-length) gt {MOST_MEBIBYTES * 2**20}",
         f"http-request return status 413 {_error(_TOO_LARGE)} if is_too_large",
@@ -129,7 +135,7 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
         "# 503 is left to the program, which says with it that it is overloaded.",
         "http-after-response set-status 502 if { status 503 } !{ var(txn.answered) -m found }",
     ]
-    if program == "model":
+    if program in ("model", "engine"):
         rules.append("http-response set-header access-control-allow-origin *")
     if program != "grpc":
         rules.append("use_backend chunked if { req.hdr(transfer-encoding) -m found }")

@@ -10,7 +10,7 @@ from itertools import combinations
 
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
-from mlops_infra.pod.contract import Recipe
+from mlops_infra.pod.contract import Gpus, Recipe
 from mlops_infra.pod.web import Json
 
 WHOLE, SHARED = "nvidia.com/gpu", "nvidia.com/gpu.shared"
@@ -42,27 +42,20 @@ class GpuType:
         return f"{self.total} x {self.name or 'unknown type'}" + (f" ({', '.join(facts)})" if facts else "")
 
 
-@dataclass(frozen=True)
-class Gpus:
-    """How a pod asks for its GPUs. Without `types` any node will do."""
+def _affinity_for(types: Sequence[GpuType]) -> Json:
+    """Returns the part of a pod's affinity that keeps it on the nodes with these types."""
+    terms = []
+    for kind in types:
+        labels = {_PRODUCT: kind.name, _MEMORY: kind.memory}
+        equal = [{"key": key, "operator": "In", "values": [str(value)]} for key, value in labels.items() if value]
+        terms.append({"matchExpressions": equal})
+    return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
 
-    resource: str = WHOLE
-    types: Sequence[GpuType] = ()
-    node: str = ""
-    """The only node that may give them. The smoke test uses it."""
 
-    def affinity(self) -> Json:
-        """Returns the part of a pod's affinity that keeps it on the nodes with these types."""
-        if not self.types and not self.node:
-            return {}
-        terms = []
-        if self.node:
-            terms.append({"matchExpressions": [{"key": _HOST_NAME, "operator": "In", "values": [self.node]}]})
-        for kind in self.types:
-            labels = {_PRODUCT: kind.name, _MEMORY: kind.memory}
-            equal = [{"key": key, "operator": "In", "values": [str(value)]} for key, value in labels.items() if value]
-            terms.append({"matchExpressions": equal})
-        return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
+def affinity_for_node(node: str) -> Json:
+    """Returns the part of a pod's affinity that keeps it on one node. The smoke test uses it."""
+    terms = [{"matchExpressions": [{"key": _HOST_NAME, "operator": "In", "values": [node]}]}]
+    return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
 
 
 def gpu_types(nodes: Sequence[Node], used: Used | None) -> list[GpuType]:
@@ -90,7 +83,7 @@ def choose_gpus(recipe: Recipe, types: Sequence[GpuType]) -> Gpus:
     resource = SHARED if shared else WHOLE
     if not (recipe.gpus and recipe.gpu_type):
         return Gpus(resource)
-    fitting = [kind for kind in types if kind.shared == shared and _fits(recipe.gpu_type, kind)]
+    fitting = [kind for kind in types if kind.shared == shared and fits(recipe.gpu_type, kind)]
     if not fitting:
         raise _no_such_type(recipe.gpu_type, types)
     if recipe.gpu_type == _TIME_SLICED:
@@ -100,10 +93,11 @@ def choose_gpus(recipe: Recipe, types: Sequence[GpuType]) -> Gpus:
     enough = [kind for kind in fitting if kind.total >= needed and kind.most_on_a_node >= recipe.gpus]
     if recipe.nodes > 1:
         fitting = [min(enough or fitting, key=lambda kind: (kind.free or 0) < needed)]
-    return Gpus(resource, fitting)
+    return Gpus(resource, _affinity_for(fitting))
 
 
-def _fits(wanted: str, kind: GpuType) -> bool:
+def fits(wanted: str, kind: GpuType) -> bool:
+    """Whether the type in --gpus stands for this one."""
     if wanted == _TIME_SLICED:
         return True
     if size := re.fullmatch(r"(\d+)g(i?b)?", wanted):

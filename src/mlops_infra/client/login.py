@@ -18,6 +18,8 @@ import typer
 
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.loading.files import Unreadable, read_text
+from mlops_infra.pod.contract import INSIDE, Inside
+from mlops_infra.pod.waiting import present_login
 
 NEW_GRANT = "Ask who runs the platform for a file of `mlops-infra access kubeconfig`, then run: mlops login FILE"
 _BESIDE = "$mlops_infra_files/"
@@ -46,12 +48,41 @@ class Login:
     def team(self) -> str:
         return self.variables.get("MLFLOW_WORKSPACE", "")
 
+    @property
+    def mlflow_url(self) -> str:
+        """MLflow's address outside the cluster."""
+        outer = outer_run()
+        return outer.mlflow_url if outer else self.variables["MLFLOW_TRACKING_URI"]
+
     def refuse_expired(self) -> None:
         if datetime.fromisoformat(self.expires) < datetime.now(UTC):
             raise ConfigError(f"The grant of {self.person} expired on {self.expires[:10]}", remedy=NEW_GRANT)
 
 
+def outer_run() -> Inside | None:
+    """Returns the run in which this process works, if that has asked for `mlops`."""
+    text = os.environ.get(INSIDE)
+    return Inside.from_json(text) if text else None
+
+
+def _login_of(outer: Inside) -> Login:
+    """Returns the login of a run. Without a kubeconfig the client of Kubernetes takes the pod's service account."""
+    wanted = ("MLFLOW_TRACKING_",) if outer.has_own_store else ("MLFLOW_TRACKING_", "AWS_")
+    variables = {name: value for name, value in present_login().items() if name.startswith(wanted)}
+    if outer.team:
+        variables["MLFLOW_WORKSPACE"] = outer.team
+    return Login(
+        outer.person,
+        "this platform",
+        os.environ["MLOPS_NAMESPACE"],
+        datetime.max.replace(tzinfo=UTC).isoformat(),
+        variables,
+    )
+
+
 def current() -> Login:
+    if outer := outer_run():
+        return _login_of(outer)
     try:
         login = Login(**json.loads((home() / "login.json").read_text("utf-8")))
         login.refuse_expired()

@@ -13,9 +13,11 @@ from mlops_infra.client.defaults import with_defaults
 from mlops_infra.client.endpoint_keys import Keys
 from mlops_infra.client.endpoints import NAME, releases_under_way, url_of
 from mlops_infra.client.gateway import Program
+from mlops_infra.client.gpu_types import gpu_types
 from mlops_infra.client.kept_options import Earlier, lasting
+from mlops_infra.client.language_models import ENGINE_PORT, HEALTH, engine_for, is_language_model, with_own_defaults
 from mlops_infra.client.login import ca_copy
-from mlops_infra.client.objects import manifest
+from mlops_infra.client.model_files import model_files, name_in
 from mlops_infra.client.run_options import EndpointOptions, Options, seconds_of
 from mlops_infra.client.runs import Run, run_of
 from mlops_infra.client.served_model import MODEL_PORT, model_recipe
@@ -26,6 +28,7 @@ from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.pod.contract import Rollout
+from mlops_infra.pod.objects import manifest
 from mlops_infra.pod.switching import ENDPOINT, ROUTING
 from mlops_infra.pod.web import Json
 
@@ -37,14 +40,16 @@ _USE_REPLACE = "Add --replace, which ends the old version first"
 
 def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) -> None:
     """Raises UsageError unless these arguments of `mlops serve` go together."""
-    if is_model(words):
+    is_preset = is_model(words) or is_language_model(words)
+    if is_preset:
         if endpoint.port or endpoint.health:
             raise UsageError("--port and --health are for your own server", remedy="Leave that out.")
     elif not (words and endpoint.name):
-        raise UsageError("Give models:/NAME@ALIAS, or else --name, --port and a command", remedy="mlops serve --help")
+        brief = "Give models:/NAME@ALIAS, hf://NAME or s3://…, or else --name, --port and a command"
+        raise UsageError(brief, remedy="mlops serve --help")
     elif not (endpoint.port or endpoint.keep):
         raise UsageError("--port is missing", remedy="Add --port with the port on which your server listens.")
-    if is_model(words) and (resume or endpoint.grpc or endpoint.sticky):
+    if is_preset and (resume or endpoint.grpc or endpoint.sticky):
         raise UsageError("--resume, --grpc and --sticky are for your own server", remedy="Leave that out.")
     if not is_model(words) and endpoint.value("batch") > 1:
         raise UsageError("--batch is for a model of MLflow", remedy="Leave it out.")
@@ -71,26 +76,38 @@ class NewVersion:
         folder: Path,
         say: Callable[[str], None],
     ) -> NewVersion:
-        """Prepares a model of MLflow, or the project's own server, and says which options that changes."""
-        name = _host_name(endpoint.name, words[0] if is_model(words) else "")
+        """Prepares a model, or the project's own server, and says which options that changes."""
+        name, is_own = _host_name(endpoint.name, words), not (is_model(words) or is_language_model(words))
         running, kept_secrets = _running(session, name), {}
+        if is_language_model(words) and not (running and endpoint.keep):
+            endpoint = with_own_defaults(endpoint)
         if running:
             earlier = Earlier(session, running)
             if endpoint.keep and not earlier.is_complete:
                 say("the old version is from an earlier `mlops`: --python, --canary and --start-timeout are not kept")
             if endpoint.keep:
                 kept_secrets = {key: text for key, text in earlier.secrets().items() if key not in options.secrets}
-                endpoint, options = earlier.kept(endpoint, options, is_model=is_model(words))
+                endpoint, options = earlier.kept(endpoint, options, is_model=not is_own)
             earlier.show_changes(lasting(endpoint, options), say)
         endpoint = replace(endpoint, keep=False)
         check_version(words, endpoint, "")
         serving = _serving(session, name, endpoint, options, is_model=is_model(words))
-        if not is_model(words):
+        if is_own:
             options = with_defaults(options, "release", folder, say)
         recipe = replace(options.recipe("release", words), experiment="mlops-endpoints")
         if is_model(words):
             recipe = model_recipe(session, words[0], name, endpoint.value("batch"), recipe, options, say)
             submission = Submission(session, recipe, say=say)
+        elif is_language_model(words):
+            submission = Submission(session, recipe, say=say, kept_secrets=kept_secrets)
+            files = model_files(session, words[0], submission.secret_values().get("HF_TOKEN", "").strip())
+            types = gpu_types(submission.nodes, None)
+            engine = engine_for(files, words[1:], recipe, options, session.settings, types, say)
+            submission.recipe = engine.recipe
+            serving = replace(
+                serving, program="engine", port=ENGINE_PORT, health=HEALTH, usual_memory=engine.memory,
+                has_engine_metrics=engine.has_metrics, model_name=files.name,
+            )  # fmt: skip
         else:
             submission = Submission.of_tree(session, recipe, options.packages, folder, say)
             if endpoint.sticky is None and (library := _library_with_sessions(submission)):
@@ -118,6 +135,8 @@ class NewVersion:
     def release(self) -> Run:
         """Starts the release, and returns its run."""
         submission, session, labels = self.submission, self.submission.session, {ENDPOINT: self.serving.name}
+        if earlier := submission.started_before():
+            return earlier
         self.plan()
         if not session.settings.gateway_image:
             submission.say(
@@ -143,6 +162,14 @@ class NewVersion:
             example = json.dumps(json.loads(session.tracking.download(f"{model}/serving_input_example.json")))
             if len(example) < _LONGEST_EXAMPLE:
                 path, body = "/invocations", f" -H 'Content-Type: application/json' -d {shlex.quote(example)}"
+        if self.serving.model_name:
+            chat = {
+                "model": self.serving.model_name,
+                "messages": [{"role": "user", "content": "Hello"}],
+                "max_tokens": 50,
+            }
+            path = "/v1/chat/completions"
+            body = f" -H 'Content-Type: application/json' -d {shlex.quote(json.dumps(chat))}"
         curl = "curl" if self.serving.is_public else f"mlops key --header {name} | curl -H @-"
         if session.tracking.server.ca_file:
             curl += f" --cacert {shlex.quote(str(ca_copy()))}"
@@ -235,9 +262,13 @@ def _library_with_sessions(submission: Submission) -> str:
     return next(found, "streamlit" if "streamlit" in named else "")
 
 
-def _host_name(given: str, model_uri: str) -> str:
+def _host_name(given: str, words: Sequence[str]) -> str:
     """Returns the name that was given, or else one that is derived from the model's."""
-    model = re.split("[@/]", model_uri.removeprefix("models:/"))[0]
+    model = ""
+    if is_model(words):
+        model = re.split("[@/]", words[0].removeprefix("models:/"))[0]
+    elif is_language_model(words):
+        model = name_in(words[0])
     name = given or re.sub(r"[^a-z0-9]+", "-", model.lower()).strip("-")
     if not NAME.fullmatch(name):
         remedy = "Give --name up to 50 of a-z, 0-9 and `-`."

@@ -40,6 +40,7 @@ class Options:
     python: str = ""
     image: str = ""
     experiment: str = ""
+    with_mlops: bool = False
 
     def __post_init__(self) -> None:
         if self.name != "" and not (isinstance(self.name, str) and is_run_name(self.name)):
@@ -55,6 +56,9 @@ class Options:
         check_words("python, image and experiment", [self.python, self.image, self.experiment])
         if self.image and (self.python or self.packages):
             raise UsageError("With --image nothing is installed", remedy="Leave out --with and --python.")
+        check_type("with_mlops", self.with_mlops, bool, "True or False")
+        if self.image and self.with_mlops:
+            raise UsageError("With --image nothing is installed, not even `mlops`", remedy="Give it to the inner runs.")
         check_type("env", self.env, Mapping, "a dictionary")
         if not all(_VARIABLE.fullmatch(name) and isinstance(value, str) for name, value in self.env.items()):
             raise UsageError("--env takes NAME=VALUE, and the value is a text")
@@ -67,7 +71,8 @@ class Options:
     @property
     def changes_environment(self) -> bool:
         """Whether these options give the program other packages, variables or data."""
-        return bool(self.data or self.env or self.secrets or self.packages or self.python or self.image)
+        installs = self.packages or self.python or self.image or self.with_mlops
+        return bool(self.data or self.env or self.secrets or installs)
 
     def limits(self) -> dict[str, Any]:
         """Returns the fields of a recipe that may differ when a run is repeated, as far as they are given."""
@@ -166,7 +171,7 @@ def check_words(name: str, words: Sequence[str]) -> None:
 
 
 def is_run_name(text: str) -> bool:
-    is_id = re.fullmatch(r"((run|notebook|release)-)?[0-9a-f]{8}|[0-9a-f]{32}", text)
+    is_id = re.fullmatch(r"((run|notebook|release|sweep|schedule)-)?[0-9a-f]{8}|[0-9a-f]{32}", text)
     return not is_id and bool(re.fullmatch(r"\w[\w.-]{0,62}", text, re.ASCII))
 
 

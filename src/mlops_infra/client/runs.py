@@ -11,27 +11,27 @@ from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from decimal import Decimal
 
-from mlops_infra.client.objects import GRACE
 from mlops_infra.client.run_options import is_run_name
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
-from mlops_infra.pod.contract import ABOUT, SHARED_CLAIM, Result
-from mlops_infra.pod.job import ID, WAITS, conditions, has_ended
+from mlops_infra.pod.children import stop_children
+from mlops_infra.pod.contract import ABOUT, SHARED_CLAIM, WITH_PROGRAM, Result
+from mlops_infra.pod.job import ID, PARENT_TAG, TIMED_OUT, WAITS, conditions, has_ended
 from mlops_infra.pod.notes import Note, read_notes
+from mlops_infra.pod.objects import GRACE
+from mlops_infra.pod.sweep import PROGRESS
 from mlops_infra.pod.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.pod.web import Json, RequestError
 
-_TIMED_OUT = 124
-"""As with timeout(1)."""
 _DUE = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
 _UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
 
 @dataclass(frozen=True, slots=True)
 class Run:
-    """A run, a notebook or a release. `reason` says why it waits or has failed.
+    """A run, a notebook, a sweep or a release. `reason` says why it waits or has failed, or how far a sweep is.
 
     `state` is waiting, running, saving, finished, failed or stopped. A run is `saving` when its program has ended,
     and its last files still wait on its node.
@@ -52,6 +52,13 @@ class Run:
     reason: str = ""
     remedy: str = ""
     name: str = ""
+    parent: str = ""
+    """The id of the sweep or the run that has started it."""
+
+    @property
+    def has_program(self) -> bool:
+        """Whether its own pods run a command, and so save files."""
+        return self.kind in WITH_PROGRAM
 
     @property
     def job(self) -> str:
@@ -80,11 +87,13 @@ def run_of(job: Json) -> Run:
         run = replace(run, state="failed", remedy=f"To go on from its files: mlops run --resume {run.id}")
         if failure["reason"] == "DeadlineExceeded":
             remedy = f"To go on from its files: mlops run --resume {run.id} --time SPAN"
-            return replace(run, exit_code=_TIMED_OUT, reason="Its time is up.", remedy=remedy)
+            return replace(run, exit_code=TIMED_OUT, reason="Its time is up.", remedy=remedy)
         return replace(run, exit_code=1, reason="Its pods were lost too often.")
     if holding.keys() & {"Complete", "SuccessCriteriaMet"}:
         return replace(run, state="finished", exit_code=0)
-    return replace(run, state="waiting", reason=annotations[WAITS]) if WAITS in annotations else run
+    if WAITS in annotations:
+        return replace(run, state="waiting", reason=annotations[WAITS])
+    return replace(run, reason=annotations.get(PROGRESS, "")) if run.state == "running" else run
 
 
 def notes_by_run(session: Session) -> dict[str, list[Note]]:
@@ -236,7 +245,7 @@ def _search(session: Session, condition: str) -> list[Run]:
         "max_results": 100,
     }
     return list(
-        map(_recorded, session.tracking.post("runs/search", experiment_ids=experiments, **asked).get("runs", ()))
+        map(run_in_mlflow, session.tracking.post("runs/search", experiment_ids=experiments, **asked).get("runs", ()))
     )
 
 
@@ -260,13 +269,14 @@ def _named(session: Session, name: str) -> Run | None:
 
 
 def stop(session: Session, run: Run) -> Run:
-    """Stops a run. Its program gets SIGTERM, and what it writes before it ends is still saved."""
+    """Stops a run with those that it has started. Its program gets SIGTERM, and what it writes then is still saved."""
     if run.state not in ("waiting", "running"):
         return run
     session.api("DELETE", f"jobs/{run.job}", propagationPolicy="Background")
     # A run must be stoppable while MLflow is away. If it has a pod, that or the node's keeper tells MLflow later.
     with suppress(RequestError):
         session.tracking.end(run.run, "KILLED")
+    stop_children(session.api, session.tracking, run.id)
     return replace(run, state="stopped", reason="")
 
 
@@ -294,12 +304,14 @@ def _noted(note: Note) -> Run:
     return Run(**known, gpus=0, state="stopped")
 
 
-def _recorded(found: Json) -> Run:
+def run_in_mlflow(found: Json) -> Run:
+    """Returns a run whose Job is gone."""
     tags, info = tags_of(found), found["info"]
     return Run(
         id=tags["mlops.id"],
         kind=tags["mlops.kind"],
         name=tags.get("mlops.name", ""),
+        parent=tags.get(PARENT_TAG, ""),
         person=tags.get("mlflow.user", ""),
         command=tags.get("mlops.command", ""),
         gpus=int(tags.get("mlops.gpus", 0)) * int(tags["mlops.nodes"]),

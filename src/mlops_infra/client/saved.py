@@ -85,7 +85,7 @@ def unsaved_error(run: Run, notes: list[Note], loss: str) -> InfraError | None:
 
 def final_state(session: Session, run: Run) -> tuple[Run, Kept | None]:
     """Returns a run that has ended, and what it has kept. It has failed if a result is lost."""
-    if run.kind == "release":
+    if not run.has_program:
         return run, None
     try:
         kept = Kept.of(session, run)
@@ -98,7 +98,7 @@ def final_state(session: Session, run: Run) -> tuple[Run, Kept | None]:
 
 def after_stop(session: Session, run: Run) -> tuple[str, InfraError | None]:
     """Returns what a stopped run has kept, and the error if that is not all."""
-    if run.kind == "release":
+    if not run.has_program:
         return "", None
     if error := unsaved_error(run, notes_by_run(session).get(run.id, []), ""):
         return "", error

@@ -17,6 +17,9 @@ if TYPE_CHECKING:
     from mlops_infra.client.endpoints import Endpoint
     from mlops_infra.client.gpus import Hours
     from mlops_infra.client.runs import Run
+    from mlops_infra.client.schedules import Schedule
+
+_VERBS = {"release": "serve ", "sweep": "sweep ", "schedule": "schedule "}
 
 
 class Screen:
@@ -78,12 +81,21 @@ class Screen:
 
         self.answer({"objects": objects}, "---\n".join(map(to_yaml, objects)).rstrip())
 
-    def listing(self, runs: Sequence[Run], endpoints: Sequence[Endpoint], gpus: dict[str, Any] | None = None) -> None:
+    def schedule_table(self, schedules: Sequence[Schedule]) -> str:
+        return "\n".join(table(_schedule_rows(schedules), style_for(sys.stdout)))
+
+    def listing(
+        self,
+        runs: Sequence[Run],
+        endpoints: Sequence[Endpoint],
+        gpus: dict[str, Any] | None = None,
+        schedules: Sequence[Schedule] = (),
+    ) -> None:
         style = style_for(sys.stdout)
         rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]
         for run in runs:
             state = f"{run.state} ({run.exit_code})" if run.exit_code else run.state
-            command = f"serve {run.command}" if run.kind == "release" else run.command
+            command = _VERBS.get(run.kind, "") + run.command
             if run.name:
                 command = f"{run.name}: {command}"
             why = run.reason.partition("\n")[0]
@@ -92,9 +104,10 @@ class Screen:
         for endpoint in endpoints:
             ready = f"{endpoint.ready}/{endpoint.replicas}"
             served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves)))
-        parts: list[Sequence[Sequence[str]]] = [rows, served, *_gpu_tables(gpus or {})]
+        parts: list[Sequence[Sequence[str]]] = [rows, _schedule_rows(schedules), served, *_gpu_tables(gpus or {})]
         tables = ["\n".join(table(part, style)) for part in parts if len(part) > 1]
         shape = {"runs": list(map(asdict, runs)), "endpoints": list(map(asdict, endpoints)), **(gpus or {})}
+        shape["schedules"] = list(map(asdict, schedules))
         self.answer(shape, "\n\n".join(tables) or "Nothing runs. `mlops ps --all` has the runs of the last day too.")
 
     def callers(self, callers: Sequence[Caller]) -> None:
@@ -117,6 +130,21 @@ class Screen:
         text = "\n".join((f"GPU hours since {since}:", *table(rows, style_for(sys.stdout))))
         shape = {"since": since, "teams": teams, "people": people}
         self.answer(shape, text if hours else f"No GPU hours were counted since {since}.")
+
+
+def _schedule_rows(schedules: Sequence[Schedule]) -> list[tuple[str, ...]]:
+    rows: list[tuple[str, ...]] = [("SCHEDULE", "PERSON", "EVERY", "NEXT", "LAST", "COMMAND")]
+    for schedule in schedules:
+        upcoming = "paused" if schedule.is_paused else schedule.next[:16].replace("T", " ")
+        if schedule.present:
+            upcoming += f", {schedule.present.id} is under way"
+        result = "none yet"
+        if last := schedule.last:
+            state = f"{last.state} ({last.exit_code})" if last.exit_code else last.state
+            result = f"{last.id} {state}, {_age(last.began)} ago. {last.reason}".removesuffix(". ")
+        every = f"{schedule.every} {schedule.time_zone}"
+        rows.append((schedule.name, schedule.person, every, upcoming, result, _short(schedule.command)))
+    return rows
 
 
 def _gpu_tables(gpus: dict[str, Any]) -> tuple[list[tuple[str, ...]], ...]:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from mlops_infra.client.api import Client, EndpointOptions, Options, Run
 from mlops_infra.client.failures import explaining
+from mlops_infra.client.gpu_types import affinity_for_node
 from mlops_infra.client.runs import run_of
 from mlops_infra.errors import InfraError
 
@@ -108,7 +109,7 @@ class SelfTest:
     def _output_on(self, node: str, command: list[str], options: Options, seconds: int, *, marker: str) -> str:
         """Runs a command on this node, and returns its last line of output that has the marker."""
         submission = self._client.prepare_run(command, options, again="", resume="")
-        submission.gpus = replace(submission.gpus, node=node)
+        submission.gpus = replace(submission.gpus, affinity=affinity_for_node(node))
         lines = self._log(self._finish(run_of(submission.start()), seconds))
         found = [line for line in lines if marker in line and not line.startswith("mlops:")]
         if not found:

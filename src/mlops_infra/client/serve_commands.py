@@ -57,12 +57,13 @@ def serve(
     dry_run: bool = shared.DRY_RUN,
     as_json: bool = shared.JSON,
 ) -> int:
-    """Serve a model of MLflow, or this project's own server.
+    """Serve a model of MLflow, a language model, or this project's own server.
 
     A new version gets a tenth of the requests first, and is rejected if they fail, hang or are much slower.
 
     \b
     Examples:  mlops serve models:/wine@champion
+               mlops serve hf://HuggingFaceTB/SmolLM2-135M-Instruct
                mlops serve --name shop --port 8000 -- uvicorn app:app
     """
     options = Options(

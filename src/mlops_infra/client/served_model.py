@@ -6,7 +6,6 @@ import re
 from collections.abc import Callable, Container
 from dataclasses import replace
 
-from mlops_infra.client.objects import own_program
 from mlops_infra.client.project.conda_files import name_in, of_environment
 from mlops_infra.client.project.plan import CONDA, with_python
 from mlops_infra.client.project.python import DEFAULT, python_named
@@ -18,6 +17,7 @@ from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.pod.contract import Needs, Recipe, ServedModel
+from mlops_infra.pod.objects import own_program
 from mlops_infra.pod.tracking import Tracking, artifact_path
 
 MODEL_PORT = 8080

@@ -7,8 +7,23 @@ from dataclasses import dataclass
 
 from mlops_infra.client import gateway
 from mlops_infra.client.gateway import Program
-from mlops_infra.client.gpu_types import Gpus
-from mlops_infra.client.objects import (
+from mlops_infra.kube.guarantees import PERSON
+from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.pod.contract import (
+    GATEWAY_PORT,
+    METRICS_PORT,
+    OWN_LOGIN,
+    SERVING_LOGIN,
+    SHARED_CLAIM,
+    Gateway,
+    Gpus,
+    Recipe,
+    Rollout,
+    Settings,
+)
+from mlops_infra.pod.counts import LONGEST_WAIT
+from mlops_infra.pod.environment import CODE, ENVIRONMENT
+from mlops_infra.pod.objects import (
     container,
     data_mounts,
     manifest,
@@ -19,21 +34,6 @@ from mlops_infra.client.objects import (
     site_variables,
     with_python_of,
 )
-from mlops_infra.kube.guarantees import PERSON
-from mlops_infra.model.releases.addons import addon_images
-from mlops_infra.pod.contract import (
-    GATEWAY_PORT,
-    METRICS_PORT,
-    OWN_LOGIN,
-    SERVING_LOGIN,
-    SHARED_CLAIM,
-    Gateway,
-    Recipe,
-    Rollout,
-    Settings,
-)
-from mlops_infra.pod.counts import LONGEST_WAIT
-from mlops_infra.pod.environment import CODE, ENVIRONMENT
 from mlops_infra.pod.switching import ENDPOINT, NGINX, ROLLING, ROUTING, SCALE, SERVES, STORED, VERSION
 from mlops_infra.pod.web import Json
 
@@ -71,6 +71,11 @@ class Serving:
     allows_slower: bool
     options: Json
     """What `--keep` reuses."""
+    usual_memory: str = "512Mi"
+    """What a replica reserves without --memory."""
+    has_engine_metrics: bool = False
+    model_name: str = ""
+    """What the callers of a language model give as `model`."""
 
     @property
     def routing(self) -> dict[str, str]:
@@ -176,6 +181,7 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         sockets=_SOCKETS,
         keys="" if serving.is_public else _KEYS,
         has_data=bool(recipe.data),
+        has_engine_metrics=serving.has_engine_metrics,
     )
     containers = [_program(version), _proxy(version), _helper(version, told)]
     for server in containers:
@@ -183,7 +189,7 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         server["lifecycle"] = {"preStop": {"httpGet": {"path": "/drained", "port": METRICS_PORT}}}
     template = pod(labels, containers, has_gpus=bool(recipe.gpus))
     spec, files = template["spec"], gateway.files(told, serving.program)
-    spec["affinity"] |= version.gpus.affinity()
+    spec["affinity"] |= version.gpus.affinity
     spec["initContainers"] = [_fetch(version)]
     spec["automountServiceAccountToken"] = False
     # As the first process of its container, a program without a handler would ignore SIGTERM.
@@ -229,7 +235,7 @@ def _program(version: Version) -> Json:
         "program", image, recipe.command, env | recipe.env, *_secrets(version), MLOPS_POD="metadata.name"
     )
     program["workingDir"] = (CODE / recipe.folder).as_posix()
-    program["resources"] = resources(recipe, version.gpus, 0.25, "512Mi")
+    program["resources"] = resources(recipe, version.gpus, 0.25, version.serving.usual_memory)
     program["volumeMounts"] += data_mounts(recipe)
     if SHARED_CLAIM in claims:
         program["volumeMounts"].append({"name": SHARED_CLAIM, "mountPath": claims[SHARED_CLAIM]})

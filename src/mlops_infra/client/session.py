@@ -145,11 +145,18 @@ class Session:
     async def _request(self, method: str, path: str, body: object, query: Json) -> Any:
         async with asyncio.timeout(30):
             if self._client is None:
-                self._client = await kr8s.asyncio.api(kubeconfig=self.login.variables["KUBECONFIG"])
+                self._client = await kr8s.asyncio.api(kubeconfig=self.login.variables.get("KUBECONFIG"))
             base, _, last = path.rpartition("/")
             options = {"params": query, "json": body, "headers": {"Content-Type": content_type(method, body)}}
-            async with self._client.call_api(method, "", base, url=last, raise_for_status=False, **options) as answer:
-                return answer
+            for _ in range(2):
+                async with self._client.call_api(
+                    method, "", base, url=last, raise_for_status=False, **options
+                ) as answer:
+                    if answer.status_code != 401 or "KUBECONFIG" in self.login.variables:
+                        break
+                # The kubelet has renewed the token of this pod.
+                self._client = await kr8s.asyncio.Api(bypass_factory=True)
+            return answer
 
     def _namespaces(self) -> list[str]:
         found = self.items("configmaps", namespace=self.login.team, fieldSelector=f"metadata.name={SETTINGS_MAP}")

@@ -38,6 +38,8 @@ class Target:
         _refuse_ended(run)
         if run.kind == "release":
             raise UsageError(f"{run.id} is the release of an endpoint", remedy=f"mlops logs {run.id}")
+        if not run.has_program:
+            raise UsageError(f"{run.id} is a {run.kind}, and has no program", remedy="`mlops ps --all` lists its runs.")
         if self.rank >= run.nodes:
             raise UsageError(f"The highest rank of {run.id} is {run.nodes - 1}")
         asked = {"namespace": self.session.namespace, "verb": "create", "resource": "pods", "subresource": "exec"}

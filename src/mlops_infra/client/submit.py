@@ -16,17 +16,16 @@ from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from pathlib import Path
 
-from mlops_infra.client import objects
 from mlops_infra.client.code import Code
-from mlops_infra.client.gpu_types import Gpus, choose_gpus, gpu_types
+from mlops_infra.client.gpu_types import choose_gpus, gpu_types
 from mlops_infra.client.gpus import refuse_without_queue, used_on_nodes
-from mlops_infra.client.login import home
-from mlops_infra.client.objects import manifest
+from mlops_infra.client.inside import ClientArchive, works_with
+from mlops_infra.client.login import home, outer_run
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.run_options import Options
-from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_of, wait_until_saved
+from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_in_mlflow, run_of, wait_until_saved
 from mlops_infra.client.saved import Kept, unsaved_error
 from mlops_infra.client.session import UPGRADE, ExistsError, Session
 from mlops_infra.client.tree import Tree, read_tree
@@ -36,20 +35,25 @@ from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
+from mlops_infra.pod import objects
+from mlops_infra.pod.children import locks_of, record, recorded, without_origin
 from mlops_infra.pod.contract import (
-    CONDA_LOCK,
     ORDER,
-    PYTHON_LOCK,
     Earlier,
+    Gpus,
     Identity,
+    Inside,
+    Needs,
     NewerFormatError,
     Order,
     Recipe,
     Rollout,
 )
-from mlops_infra.pod.job import RunError
+from mlops_infra.pod.job import PARENT_TAG, SCHEDULE, SCHEDULE_TAG, RunError
+from mlops_infra.pod.objects import manifest
+from mlops_infra.pod.schedule import cron_job
 from mlops_infra.pod.source import Source
-from mlops_infra.pod.tracking import artifact_path
+from mlops_infra.pod.trials import Trial, read_trials, with_values
 from mlops_infra.pod.web import Json, RequestError
 
 _LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
@@ -87,12 +91,18 @@ def recipe_of(session: Session, run: Run) -> Recipe:
         raise _of_a_newer_client(run) from None
 
 
+def trials_of(session: Session, run: Run) -> list[Trial]:
+    if not (sweep := recipe_of(session, run).sweep):
+        raise UsageError(f"{run.id} is no sweep")
+    return read_trials(session.tracking, run.id, sweep.values)
+
+
 def renew_logins(session: Session) -> list[str]:
     """Gives this person's unfinished runs the present grant, with which they save. Returns their ids."""
     renewed = []
     for job in own_jobs(session):
         run = run_of(job)
-        if run.person != session.login.person or run.has_ended:
+        if run.person != session.login.person or run.has_ended or SCHEDULE in job["metadata"]["labels"]:
             continue
         try:
             order = Order.from_json(job["spec"]["template"]["metadata"]["annotations"][ORDER])
@@ -116,14 +126,24 @@ def _index_of(session: Session, recipe: Recipe) -> Index:
     return Index(own or session.settings.variables.get(name, PYPI), home() / "wheels")
 
 
-def _with_experiment(recipe: Recipe, tree: Tree, words: Sequence[str]) -> Recipe:
+def _with_experiment(recipe: Recipe, tree: Tree, words: Sequence[str], usual: str) -> Recipe:
     """Returns the recipe with its experiment, and with whether the program's own MLflow run can continue ours."""
     in_code = own_experiment(tree, words) if recipe.kind == "run" else None
-    experiment = recipe.experiment or in_code or recipe.env.get("MLFLOW_EXPERIMENT_NAME") or tree.root.name
+    experiment = recipe.experiment or in_code or recipe.env.get("MLFLOW_EXPERIMENT_NAME") or usual
     # If the code does not show its choice, a user who names an experiment is taken to know it.
     is_vouched_for = in_code is None and recipe.kind == "run" and bool(recipe.experiment)
     is_continued = is_vouched_for or in_code in ("", experiment)
     return replace(recipe, experiment=experiment, is_continued=is_continued)
+
+
+def _resolve_alike(first: Recipe, second: Recipe) -> bool:
+    """Whether the versions of one recipe's packages fit the other. conda chooses other builds for GPUs."""
+
+    def deciding(recipe: Recipe) -> object:
+        needs = replace(recipe.needs or Needs(), paths=[], links=[], creates_venv=False)
+        return needs, recipe.python, recipe.image, bool(needs.conda and recipe.gpus)
+
+    return deciding(first) == deciding(second)
 
 
 @dataclass
@@ -137,6 +157,8 @@ class Submission:
     say: Callable[[str], None] = lambda _: None
     kept_secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
     """The values of those secrets that do not come from the shell."""
+    client: ClientArchive | None = field(default=None, repr=False)
+    """The `mlops` that goes with new code."""
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
 
@@ -159,25 +181,83 @@ class Submission:
             if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
                 name_missing_imports(tree, command.words, plan, say)
             recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
+        usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
+        if outer := outer_run():
+            around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
+            usual_experiment = around.experiment
+            origin = origin or {key: value for key, value in around.tags.items() if ".git." in key}
+            if _resolve_alike(recipe, around):
+                locks = locks_of(session.tracking, outer.artifacts)
         recipe = replace(
-            _with_experiment(recipe, tree, command.words),
+            _with_experiment(recipe, tree, command.words, usual_experiment),
             folder=tree.folder,
             saved="." if recipe.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
             ignored=tree.ignore_files(),
-            tags={"mlops.command": shlex.join(typed), **tree.origin(), **recipe.tags},
+            tags={"mlops.command": shlex.join(typed), **origin, **recipe.tags},
         )
-        return cls(session, recipe, Code(tree), say=say)
+        return cls(session, recipe, Code(tree), locks, say)
 
     @classmethod
     def again(cls, session: Session, run: Run, options: Options, say: Callable[[str], None]) -> Submission:
-        """Prepares a run with the code, the packages and the command of an earlier one."""
-        tracking, recipe = session.tracking, recipe_of(session, run)
-        if recipe.kind != "run":
+        """Prepares a run with the code, the packages and the command of an earlier one.
+
+        Of a sweep it prepares another, with those runs that have not finished.
+        """
+        recipe = recipe_of(session, run)
+        if recipe.kind not in ("run", "sweep"):
             raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
-        stored = tracking.entries(run.artifacts).keys() & {PYTHON_LOCK, CONDA_LOCK}
-        locks = {name: tracking.download(f"{run.artifacts}/{name}") for name in stored}
-        repeated = replace(recipe, **options.limits(), tags=recipe.tags | {"mlops.repeats": run.id})
+        if recipe.sweep:
+            if not run.has_ended:
+                raise InfraError(f"{run.id} has not ended", remedy=f"Wait for it: mlops logs -f {run.id}")
+            trials = read_trials(session.tracking, run.id, recipe.sweep.values)
+            if not (left := [trial.values for trial in trials if trial.state != "finished"]):
+                raise InfraError(
+                    f"All runs of {run.id} have finished", remedy="--again also takes the id of one of them."
+                )
+            say(f"repeating {len(left)} of its {len(trials)} runs")
+            recipe = replace(recipe, sweep=replace(recipe.sweep, values=left))
+        repeated = replace(recipe, **options.limits(), tags=without_origin(recipe.tags) | {"mlops.repeats": run.id})
+        locks = locks_of(session.tracking, run.artifacts)
         return cls(session, replace(repeated, name=options.name or recipe.name), locks=locks, say=say)
+
+    def add_client(self, *, is_required: bool) -> None:
+        """Lets `mlops` work inside the run. Where it cannot, this raises UsageError only if it `is_required`."""
+        recipe, obstacle = self.recipe, ""
+        if recipe.image or recipe.nodes > 1:
+            obstacle = "with --image or --nodes"
+        elif recipe.python and not works_with(recipe.python):
+            obstacle = f"with Python {recipe.python}"
+        if not obstacle:
+            self.client = ClientArchive.of_this_release()
+        elif is_required:
+            raise UsageError(f"`mlops` does not work inside a run {obstacle}", remedy="Give that to the inner runs.")
+
+    def put_below(self, outer: Inside, id_: str) -> None:
+        """Makes this a run that another has started, and that ends with it."""
+        tags = {PARENT_TAG: outer.id, SCHEDULE_TAG: outer.schedule}
+        self.id = id_
+        self.recipe = replace(self.recipe, tags=self.recipe.tags | {key: text for key, text in tags.items() if text})
+
+    def started_before(self) -> Run | None:
+        """Returns this very run, if an earlier pod of the outer run has started it."""
+        if PARENT_TAG not in self.recipe.tags:
+            return None
+        session, name = self.session, f"{self.recipe.kind}-{self.id}"
+        if job := session.api("GET", f"jobs/{name}"):
+            found = run_of(job)
+        elif not (earlier := recorded(session.tracking, self.experiment_id, self.id)):
+            return None
+        elif earlier["info"]["status"] != "RUNNING":
+            found = run_in_mlflow(earlier)
+        else:
+            # That pod has ended before it created the Job. Its record must not be taken for the new one.
+            session.tracking.end(earlier["info"]["run_id"], "KILLED")
+            session.tracking.post("runs/delete-tag", run_id=earlier["info"]["run_id"], key="mlops.id")
+            for secret in (name, f"version-{self.id}"):
+                session.api("DELETE", f"secrets/{secret}")
+            return None
+        self.say(f"this run has started {self.id} before it was interrupted, and does not start it again")
+        return found
 
     def resume(self, run: Run, *, has_own_limit: bool) -> None:
         """Has this run start with the files of an earlier one. Raises InfraError if that has none, or still runs."""
@@ -235,8 +315,17 @@ class Submission:
         job = self._job(Identity(self.id, self.session.login.person), rollout)
         if self.recipe.priority != "normal":
             refuse_without_queue(self.session, "--priority orders the queue")
-        self._check_data()
-        self.refuse_impossible(job["spec"]["template"], self.recipe.nodes)
+        if (self.client or self.recipe.launches) and not self.session.settings.can_launch:
+            remedy = "Ask who runs it to upgrade mlops-infra, and to run `mlops-infra up`."
+            raise InfraError("This platform is too old for schedules, sweeps and `mlops` inside a run", remedy=remedy)
+        first = with_values(self.recipe, self.recipe.sweep.values[0]) if self.recipe.sweep else self.recipe
+        self._check_data(first)
+        if self.recipe.sweep or self.recipe.timetable:
+            order = self._order(Identity(self.id, ""), None)
+            of_a_run = objects.job(replace(order, recipe=replace(first, kind="run")), self.session.settings)
+            self.refuse_impossible(of_a_run["spec"]["template"], first.nodes)
+        else:
+            self.refuse_impossible(job["spec"]["template"], self.recipe.nodes)
         # This also tells a viewer, before anything is written.
         self.session.api(
             "POST",
@@ -274,14 +363,19 @@ class Submission:
         """Creates the Job, and returns it."""
         tracking = self.session.tracking
         self.draft(rollout)
-        if not rollout:
+        if self.recipe.has_program or self.recipe.sweep:
             self._warn_of_what_keeps_it_from_saving()
         with ThreadPoolExecutor() as pool:
             uploads = [pool.submit(self._store_programs)]
             experiment_id = self.experiment_id
             if self.code:
                 self.recipe = replace(self.recipe, code=self.code.path_in(experiment_id))
-            identity = pool.submit(self._record)
+            if self.client:
+                stored = self.client.description(experiment_id, self.session.login.mlflow_url)
+                self.recipe = replace(self.recipe, client=stored)
+                uploads.append(pool.submit(self.client.store, tracking, stored.path))
+            own = Identity(self.id, self.session.login.person, experiment_id=experiment_id)
+            identity = pool.submit(record, tracking, self.recipe, own)
 
             def store_file(name: str, content: bytes) -> None:
                 tracking.upload(f"{identity.result().artifacts}/{name}", content)
@@ -308,23 +402,33 @@ class Submission:
             when = f"{expires:%Y-%m-%d at %H:%M} UTC"
             self.say(f"your grant expires on {when}; `mlops login` with a new one hands that to your runs")
 
-    def _job(self, identity: Identity, rollout: Rollout | None, labels: Mapping[str, str] | None = None) -> Json:
+    def _order(self, identity: Identity, rollout: Rollout | None) -> Order:
         settings = self.session.settings
-        order = Order(
+        return Order(
             recipe=self.recipe,
             identity=identity,
             cache_size=settings.cache_size,
             has_node_keeper=settings.has_node_keeper,
             rollout=rollout,
+            placement=self.gpus,
         )
-        return objects.job(order, settings, self.gpus, labels)
 
-    def _check_data(self) -> None:
+    def _job(self, identity: Identity, rollout: Rollout | None, labels: Mapping[str, str] | None = None) -> Json:
+        return objects.job(self._order(identity, rollout), self.session.settings, labels)
+
+    def check_timetable(self) -> None:
+        """Raises InfraError unless the API would accept the CronJob. Its cron knows less than ours."""
+        wanted = cron_job(self._order(Identity(self.id, ""), None), self.session.settings)
+        with suppress(ExistsError):
+            self.session.api("POST", "cronjobs", wanted, dryRun="All")
+
+    def _check_data(self, recipe: Recipe) -> None:
         """Finds a wrong name before the run has waited for its GPUs. Only the pod may reach another store."""
         variables = self.session.login.variables
-        if any(name.startswith("AWS_") for name in (*self.recipe.env, *self.recipe.secrets)):
+        if any(name.startswith("AWS_") for name in (*recipe.env, *recipe.secrets)):
             return
-        for url in self.recipe.data.values():
+        to_be_copied = {recipe.weights.url} if recipe.weights else set()
+        for url in set(recipe.data.values()) - to_be_copied:
             if "AWS_ENDPOINT_URL" not in variables:
                 remedy = "Add --env AWS_ENDPOINT_URL=… --secret AWS_ACCESS_KEY_ID --secret AWS_SECRET_ACCESS_KEY"
                 raise UsageError(f"Your grant has no key for {url}", remedy=remedy)
@@ -337,21 +441,6 @@ class Submission:
     def _store_programs(self) -> None:
         with suppress(ExistsError):
             self.session.api("POST", "configmaps", objects.programs())
-
-    def _record(self) -> Identity:
-        """Creates the run in MLflow."""
-        recipe, person = self.recipe, self.session.login.person
-        shown = ("gpus", "gpu_type", "cpus", "memory", "nodes", "image", "code", "kind", "name")
-        sizes = {name: getattr(recipe, name) for name in shown}
-        sizes["data"] = " ".join(f"{url}:{folder}" for folder, url in recipe.data.items())
-        tags = {"mlops.id": self.id, "mlflow.user": person, **recipe.tags}
-        tags |= {f"mlops.{name}": str(value) for name, value in sizes.items() if value}
-        listed = [{"key": key, "value": value[:5000]} for key, value in tags.items()]
-        now, name = int(time.time() * 1000), recipe.name or f"{recipe.kind}-{self.id}"
-        run = self.session.tracking.post(
-            "runs/create", experiment_id=self.experiment_id, run_name=name, start_time=now, tags=listed
-        )["run"]["info"]
-        return Identity(self.id, person, run["run_id"], self.experiment_id, artifact_path(run["artifact_uri"]))
 
     def _create(self, job: Json, more_secrets: Mapping[str, str]) -> Json:
         """Creates the Job and its Secret, which goes with it. That comes first, or a pod would wait seconds."""

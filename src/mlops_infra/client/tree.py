@@ -14,8 +14,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
+from mlops_infra.client.login import outer_run
 from mlops_infra.client.tree_files import Files, Part
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.environment import CODE
 from mlops_infra.ui.console import size_text
 
 LARGEST = 2 * 2**30
@@ -63,6 +65,8 @@ class Tree:
 
 def root_of(here: Path) -> Path:
     """Returns the top of the git repository that has this folder, or else the folder."""
+    if outer_run() and here.is_relative_to(CODE) and not (here / ".git").exists():
+        return CODE  # The project has come without its history.
     top = next((folder for folder in (here, *here.parents) if (folder / ".git").exists()), here)
     return here if top != here and git(here, "check-ignore", ".", may_fail=True) else top
 

@@ -15,13 +15,12 @@ from typing import Literal
 
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_nodes
 from mlops_infra.kube.objects import Object, quantity
+from mlops_infra.pod.contract import PERSON
 
 __all__ = ["JOB_UID", "PAUSED_UNTIL", "PERSON", "WORKLOAD", "Consumer", "Shares", "person_of"]
 
 PAUSED_UNTIL = "mlops/paused-until"
 """The annotation of a Workload that is inactive until this time, in seconds since 1970."""
-PERSON = "mlops/person"
-"""The annotation of a pod with the name of who has started it."""
 WORKLOAD = "kueue.x-k8s.io/workload"
 """The annotation of a queued pod with the name of its Workload."""
 JOB_UID = "kueue.x-k8s.io/job-uid"

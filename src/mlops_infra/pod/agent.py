@@ -21,11 +21,13 @@ from pathlib import Path
 from threading import Thread
 
 from . import cache
-from .contract import ORDER_FILE, Needs, Order, Result
+from .children import stop_children
+from .contract import ORDER_FILE, Needs, Order, Result, Rollout
 from .data import DataSets
 from .disk import Home, watch_disk
 from .environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
 from .idle import IdleWatch
+from .inner_client import ACTIVATION, install_client
 from .installation import Installation, Installed
 from .job import (
     DISK_REMEDY,
@@ -43,11 +45,14 @@ from .log import Log
 from .program import Program
 from .release import Release
 from .restore import fetch_code
+from .schedule import set_up_schedule
 from .snapshot import SNAPSHOTS, FormatError
+from .sweep import RunningSweep
 from .tracking import DAMAGED_CODE, EXIT_CODE, Tracking, tags_of
 from .waiting import Waiting
 from .watch import Ending
 from .web import Json, RequestError
+from .weights import copy_weights
 
 _LOG_SAVED_EVERY = 15
 _DISK_IS_FULL = b"No space left on device"
@@ -68,8 +73,7 @@ class Agent:
         self.order, self.recipe, self.identity = order, order.recipe, order.identity
         self.program, self.job, self.log = program, Job(order), Log(CONTROL / "log")
         self.tracking = Tracking(os.environ, retry_seconds=10)
-        # The GPUs of a release are those of its replicas.
-        self.has_gpus = bool(order.recipe.gpus) and not order.rollout
+        self.has_gpus = bool(order.recipe.gpus) and order.recipe.has_program
         self.waiting = Waiting(self.job, self.tracking, self.log.say, has_gpus=self.has_gpus)
         self.keeping: Keeping | None = None
         self.installed: Installed | None = None
@@ -100,7 +104,7 @@ class Agent:
         return self.finish(result)
 
     def work(self, keeping: Keeping) -> int:
-        """Prepares and runs the program, or the release. Returns its exit code."""
+        """Prepares and runs the program, or does what the run's kind does instead. Returns its exit code."""
         recipe, when_possible = self.recipe, self.waiting.when_possible
         if job := self.job.api("GET", f"jobs/{self.job.name}"):
             # The last pod was evicted just as it had reported its result, or a backup has brought the Job back.
@@ -113,18 +117,22 @@ class Agent:
             return int(tags[EXIT_CODE])
         if needs := recipe.needs:
             self.installed = when_possible(lambda: self.install(needs, stored))
-        if not self.order.rollout:
+        if recipe.has_program:
             sets = DataSets(self.order.cache_size, self.log.say, self.job.stopping)
             when_possible(lambda: sets.provide_all(recipe.data.values(), self.view))
         if not self.order.has_node_keeper:
             self.pruning.start()
-        if self.order.rollout:
-            if recipe.resumes:
-                keeping.note_code()
-                keeping.restore(self.waiting, self.tracking)
-            release = Release(self.order.rollout, self.job, self.tracking, self.waiting, self.log)
-            release.roll_out(self.installed.variables if self.installed else {})
+        if rollout := self.order.rollout:
+            self.release(rollout, keeping)
             return 0
+        if recipe.sweep:
+            RunningSweep(self.order, self.job, self.tracking, self.waiting, self.log).run(keeping.save_log)
+            return 0
+        if recipe.timetable:
+            set_up_schedule(self.order, self.job.api)
+            return 0
+        if client := recipe.client:
+            when_possible(lambda: install_client(client, self.tracking, self.log.say))
         first_address = self.job.meet_peers()
         (CODE / recipe.saved).mkdir(parents=True, exist_ok=True)
         keeping.note_code()
@@ -132,6 +140,15 @@ class Agent:
         if has_notes or SNAPSHOTS in stored or recipe.resumes or recipe.nodes > 1:
             keeping.restore(self.waiting, self.tracking)
         return self.supervise(keeping, self.start_script(first_address, is_new="logs" not in stored))
+
+    def release(self, rollout: Rollout, keeping: Keeping) -> None:
+        if weights := self.recipe.weights:
+            self.waiting.when_possible(lambda: copy_weights(weights, self.log.say, self.job.stopping))
+        if self.recipe.resumes:
+            keeping.note_code()
+            keeping.restore(self.waiting, self.tracking)
+        release = Release(rollout, self.job, self.tracking, self.waiting, self.log)
+        release.roll_out(self.installed.variables if self.installed else {})
 
     def fetch(self, keeping: Keeping) -> tuple[dict[str, str], dict[str, Json], bool]:
         """Unpacks the code. Returns the run's tags, the top of its artifacts, and whether files wait on a node."""
@@ -149,7 +166,7 @@ class Agent:
         if model := self.recipe.model:
             for name in self.tracking.files(model):
                 self.tracking.download(f"{model}/{name}", CODE / name)
-        else:
+        elif self.recipe.code:
             try:
                 fetch_code(self.tracking, self.recipe.code, CODE, cache.CACHE / "code")
             except FormatError as error:
@@ -197,6 +214,8 @@ class Agent:
         if self.installed:
             values |= self.installed.variables
             lines.append(f'export PATH="{ENVIRONMENT}/bin:$PATH"')
+        if self.recipe.client:
+            lines += ACTIVATION
         own = {name: value for name, value in values.items() if name not in self.recipe.env}
         return "\n".join([*lines, *(f"export {name}={shlex.quote(str(value))}" for name, value in own.items())])
 
@@ -241,6 +260,8 @@ class Agent:
             remedy = f"If its name is right, add the package that has it, such as --with conda:{name} or --with {name}."
             if name in ("conda", "mamba", "micromamba", "pixi", "poetry", "pdm", "pipenv"):
                 remedy = f"The project's packages are installed and active already, so leave out the calls of {name}."
+            if name == "mlops":
+                remedy = "Add --with-mlops."
             return Result(code, f"The program {name} is not installed.", remedy)
         for symptom, (problem, remedy) in _SYMPTOMS.items():
             if symptom in self.log.tail:
@@ -263,6 +284,11 @@ class Agent:
         is_from_our_signal = was_stopped and code == 128 + signal.SIGTERM
         is_from_a_signal = 128 < code <= 128 + signal.SIGRTMAX and not is_from_our_signal
         return Ending.KILLED if is_from_a_signal or _DISK_IS_FULL in self.log.tail else Ending.INTERRUPTED
+
+    def stop_what_it_has_started(self, job: Json | None) -> None:
+        """Does so if this run was stopped, or its time is up. After an eviction the next pod finds them again."""
+        if self.recipe.launches and (job is None or "FailureTarget" in conditions(job)):
+            stop_children(self.job.api, self.tracking, self.job.id)
 
     def finish(self, result: Result) -> int:
         """Saves everything, and reports the result unless another pod goes on. Returns this container's exit code."""
@@ -290,6 +316,7 @@ class Agent:
             status = "FINISHED"
         else:
             status = ""
+        self.stop_what_it_has_started(present_job)
         if keeping:
             keeping.leave(status, result.exit_code if reports else None)
         if is_stopped:

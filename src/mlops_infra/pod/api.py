@@ -15,6 +15,7 @@ from .web import Json, RequestError, Server, address
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 GROUPS = {
     "jobs": "batch/v1",
+    "cronjobs": "batch/v1",
     "deployments": "apps/v1",
     "ingresses": "networking.k8s.io/v1",
     "horizontalpodautoscalers": "autoscaling/v2",

@@ -22,14 +22,22 @@ NOTES_MAP = "mlops-unsaved"
 """The ConfigMap with the notes about files that wait on a node."""
 SERVING_LOGIN = "mlops-serving"
 """The Secret with the platform's own login for served models, which does not expire."""
+SCHEDULE_LOGIN = "mlops-schedules"
+"""The Secret with the login of scheduled runs. It writes, and belongs to no person."""
 CACHE_CLAIM, TOOLS_CLAIM, SHARED_CLAIM = "mlops-cache", "mlops-tools", "mlops-shared"
 """The claims with the node's cache, with the programs for `mlops ssh`, and with the team's shared folder."""
 RUN_ACCOUNT, RELEASE_ACCOUNT = "mlops-run", "mlops-release"
 """The service accounts of runs and notebooks, and of releases."""
+LAUNCH_ACCOUNT = "mlops-launch"
+"""The service account of what starts other runs. It has the rights of an operator in its namespace."""
+INSIDE = "MLOPS_INSIDE"
+"""The variable with the `Inside` of a run in which `mlops` works."""
 ORDER, ORDER_FILE = "mlops/run", "/etc/mlops/run/run.json"
 """The annotation of a pod that has its `Order`, and the file in which the agent finds that."""
 LOGIN_FOLDER = "/etc/mlops/login"
 """The agent's copy of the run's Secret. Unlike its variables, it changes when `mlops login` brings a new grant."""
+PERSON = "mlops/person"
+"""The annotation of a pod with the name of who has started it."""
 ABOUT = "mlops/about"
 """The annotation of a Job with what `mlops ps` shows."""
 RESULT = "mlops/result"
@@ -38,6 +46,8 @@ PYTHON_LOCK, CONDA_LOCK = "requirements.lock", "conda.lock"
 """The artifacts of a run with the exact versions of its packages."""
 CONDA_MIRROR = "MLOPS_CONDA_MIRROR"
 """The variable with the site's address for conda's channels."""
+WITH_PROGRAM = ("run", "notebook")
+"""The kinds of runs whose pods have a program, and so save files."""
 DEFAULT_SAVE_LIMIT = 5 * 2**30
 GATEWAY_PORT, METRICS_PORT = 15080, 15090
 """Where a replica takes requests, and where its gateway's helper answers."""
@@ -85,6 +95,10 @@ class Settings:
     has_node_keeper: bool = False
     gateway_image: str = ""
     """HAProxy's image."""
+    can_launch: bool = False
+    """Whether the namespace has LAUNCH_ACCOUNT and SCHEDULE_LOGIN."""
+    bucket: str = ""
+    """Where the weights of language models are kept, if the platform has a bucket."""
 
     def to_json(self) -> str:
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
@@ -141,11 +155,52 @@ class Earlier:
 
 
 @dataclass(frozen=True, kw_only=True)
+class StoredClient:
+    """The `mlops` that works inside a run. `path` is that of its archive, and ends with the archive's digest."""
+
+    path: str
+    packages: list[str]
+    preferred: list[str]
+    """The versions of those on the machine that has sent it."""
+    mlflow_url: str
+    """MLflow's address outside the cluster."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Sweep:
+    """The values of each run of a sweep, and how many of these runs may wait or run at a time."""
+
+    values: list[dict[str, str]]
+    at_most: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class Timetable:
+    """When a schedule starts its run, and within how many seconds that has to end."""
+
+    cron: str
+    time_zone: str
+    deadline: int
+
+
+@dataclass(frozen=True, kw_only=True)
+class Weights:
+    """The files of a model at Hugging Face, which a release copies to the address `url` in S3."""
+
+    name: str
+    commit: str
+    url: str
+    sizes: dict[str, int]
+    digests: dict[str, str]
+    """The SHA-256 of those files for which the hub names one."""
+
+
+@dataclass(frozen=True, kw_only=True)
 class Recipe:
     """All that is needed to repeat a run. It is stored with the run, and has only the names of secrets."""
 
     kind: str = "run"
-    """`run`, `notebook`, or `release` for a new version of an endpoint."""
+    """`run`, `notebook`, `sweep`, `schedule`, or `release` for a new version of an endpoint."""
     name: str = ""
     command: list[str]
     code: str = ""
@@ -185,6 +240,25 @@ class Recipe:
     is_continued: bool = False
     """Whether the program's own `mlflow.start_run()` continues the run."""
     tags: dict[str, str] = field(default_factory=dict)
+    client: StoredClient | None = None
+    sweep: Sweep | None = None
+    timetable: Timetable | None = None
+    weights: Weights | None = None
+
+    @property
+    def has_program(self) -> bool:
+        """Whether its own pods run the command. For the other kinds, GPUs and limits are those of what they start."""
+        return self.kind in WITH_PROGRAM
+
+    @property
+    def copies(self) -> int:
+        """The number of its own pods."""
+        return self.nodes if self.has_program else 1
+
+    @property
+    def launches(self) -> bool:
+        """Whether its own pods start other runs."""
+        return bool(self.client or self.sweep or self.timetable)
 
     def to_json(self) -> str:
         return json.dumps({"format": FORMAT, **asdict(self)}, indent=1)
@@ -201,7 +275,9 @@ class Recipe:
 
 def _recipe_among(values: Mapping[str, Any]) -> Recipe:
     known = _known(values, Recipe)
-    for name, kind in (("needs", Needs), ("resumes", Earlier)):
+    parts: dict[str, type] = {"needs": Needs, "resumes": Earlier, "client": StoredClient}
+    parts |= {"sweep": Sweep, "timetable": Timetable, "weights": Weights}
+    for name, kind in parts.items():
         if known.get(name):
             known[name] = kind(**_known(known[name], kind))
     return Recipe(**known)
@@ -216,6 +292,35 @@ class Identity:
     run: str = ""
     experiment_id: str = ""
     artifacts: str = ""
+
+
+@dataclass(frozen=True)
+class Gpus:
+    """How a pod asks for its GPUs. `affinity` keeps it on the nodes with their type."""
+
+    resource: str = "nvidia.com/gpu"
+    affinity: dict[str, Any] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Inside:
+    """What the `mlops` inside a run knows about that run. Both are of one release, so it has no format number."""
+
+    id: str
+    person: str
+    artifacts: str
+    team: str
+    schedule: str
+    mlflow_url: str
+    has_own_store: bool
+    """Whether the run's variables for S3 are those of another store."""
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @classmethod
+    def from_json(cls, text: str) -> Inside:
+        return cls(**json.loads(text))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -250,6 +355,8 @@ class Gateway:
     keys: str = ""
     """The folder with the Secret's files. A public endpoint has none."""
     has_data: bool = False
+    has_engine_metrics: bool = False
+    """Whether the program is vLLM or llama.cpp, which count tokens."""
 
     def to_json(self) -> str:
         return json.dumps(asdict(self))
@@ -290,6 +397,7 @@ class Order:
     cache_size: int
     has_node_keeper: bool = False
     rollout: Rollout | None = None
+    placement: Gpus = field(default_factory=Gpus)
 
     @property
     def job_name(self) -> str:
@@ -299,6 +407,7 @@ class Order:
         values = {"format": FORMAT, **asdict(self.recipe), **asdict(self.identity)}
         if self.rollout:
             values |= asdict(self.rollout)
+        values["placement"] = asdict(self.placement)
         return json.dumps(values | {"cache_size": self.cache_size, "has_node_keeper": self.has_node_keeper})
 
     @classmethod
@@ -311,6 +420,7 @@ class Order:
             cache_size=values["cache_size"],
             has_node_keeper=values.get("has_node_keeper", False),
             rollout=Rollout(**_known(values, Rollout)) if "serving" in values else None,
+            placement=Gpus(**_known(values.get("placement", {}), Gpus)),
         )
 
 
@@ -331,5 +441,5 @@ class Result:
     @classmethod
     def of_job(cls, job: Mapping[str, Any]) -> Result | None:
         """Returns None while no pod has reported one."""
-        text = job["metadata"]["annotations"].get(RESULT)
+        text = job["metadata"].get("annotations", {}).get(RESULT)
         return cls(**_known(json.loads(text), cls)) if text else None

@@ -23,11 +23,27 @@ from .counts import LONGEST_WAIT, Counts
 from .metrics import MetricsServer, UnavailableError, as_text
 from .request_log import Ended, RequestLog
 from .text import say
+from .web import RequestError, request
 
 _LEAVING = 8
 """The seconds until all ingress controllers have dropped a replica that ends."""
 _LONGEST_STREAM = 240
 _HANGING = LONGEST_WAIT // 2
+_OF_ENGINES = {
+    "prompt_tokens_total": ("vllm:prompt_tokens_total", "llamacpp:prompt_tokens_total"),
+    "generated_tokens_total": ("vllm:generation_tokens_total", "llamacpp:tokens_predicted_total"),
+    "waiting_requests": ("vllm:num_requests_waiting", "llamacpp:requests_deferred"),
+    "running_requests": ("vllm:num_requests_running", "llamacpp:requests_processing"),
+}
+
+
+def engine_samples(page: str) -> dict[str, float]:
+    """Returns the metrics of a language model's engine, by names that are the same for all engines."""
+    found = {}
+    for name, originals in _OF_ENGINES.items():
+        if values := re.findall(rf"(?m)^(?:{'|'.join(originals)})(?:{{.*}})? (\S+)$", page):
+            found[name] = sum(map(float, values))
+    return found
 
 
 class Helper:
@@ -126,6 +142,10 @@ class Helper:
         samples = self._log.samples(labels)
         with suppress(OSError):
             samples[f"hanging_requests{{{labels}}}"] = self._counts().waiting_for(_HANGING)
+        if self._gateway.has_engine_metrics:
+            with suppress(RequestError):
+                page = request("GET", f"http://localhost:{self._gateway.port}/metrics", timeout=2).decode()
+                samples |= {f"{name}{{{labels}}}": value for name, value in engine_samples(page).items()}
         return as_text(samples, "mlops_endpoint_")
 
     def _readiness(self) -> str:

@@ -14,6 +14,12 @@ from .web import Json
 
 ID = "mlops/id"
 """The label of a run's Job and pods."""
+PARENT, SCHEDULE = "mlops/parent", "mlops/schedule"
+"""The labels of a Job with the id of the run that has started it, and with the name of the schedule behind that."""
+PARENT_TAG, SCHEDULE_TAG = "mlops.parent", "mlops.schedule"
+"""The same as tags of a recipe."""
+TIMED_OUT = 124
+"""The exit code of a run whose time is up, as with timeout(1)."""
 RANK = "batch.kubernetes.io/job-completion-index"
 _PEERS = "mlops/peers"
 WAITS = "mlops/waits"
@@ -42,6 +48,16 @@ def conditions(resource: Json) -> dict[str, Json]:
     """Returns the conditions of an object that hold, by type."""
     listed = resource.get("status", {}).get("conditions", ())
     return {condition["type"]: condition for condition in listed if condition["status"] == "True"}
+
+
+def exit_code_of(job: Json) -> int | None:
+    """Returns None while a Job has not ended."""
+    if result := Result.of_job(job):
+        return result.exit_code
+    holding = conditions(job)
+    if failure := holding.get("Failed") or holding.get("FailureTarget"):
+        return TIMED_OUT if failure["reason"] == "DeadlineExceeded" else 1
+    return 0 if holding.keys() & {"Complete", "SuccessCriteriaMet"} else None
 
 
 def has_ended(pod: Json) -> bool:
@@ -88,7 +104,7 @@ class Job:
     """
 
     def __init__(self, order: Order) -> None:
-        self.name, self.id, self.size = order.job_name, order.identity.id, order.recipe.nodes
+        self.name, self.id, self.size = order.job_name, order.identity.id, order.recipe.copies
         self.pod_name, self.rank = os.environ["POD"], os.environ["JOB_COMPLETION_INDEX"]
         self.stopping = Event()
         self.peers: list[str] = []

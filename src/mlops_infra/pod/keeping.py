@@ -59,7 +59,7 @@ class Keeping:
 
     def has_notes(self) -> bool:
         """Whether files of an earlier pod of this run wait on a node."""
-        if not self._has_keeper or self._recipe.kind == "release":
+        if not self._has_keeper or not self._recipe.has_program:
             return False
         return any(note.origin.id == self._identity.id for note in read_notes(self._job.api))
 

@@ -1,4 +1,4 @@
-"""Signs requests to an S3 store, and lists and reads a bucket.
+"""Signs requests to an S3 store, and lists, reads and writes a bucket.
 
 The images have no S3 client, and another container would delay the start of a run by seconds.
 """
@@ -15,7 +15,8 @@ import shutil
 import ssl
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import BinaryIO, NamedTuple
 from urllib.parse import quote, unquote, unquote_plus, urlencode, urlsplit
@@ -23,8 +24,6 @@ from urllib.request import getproxies, proxy_bypass
 from xml.etree import ElementTree
 
 from .web import RequestError, repeated
-
-_NO_BODY = hashlib.sha256().hexdigest()
 
 
 class Entry(NamedTuple):
@@ -34,19 +33,27 @@ class Entry(NamedTuple):
 
 
 def signed(
-    login: Mapping[str, str], host: str, path: str, query: str, *, method: str = "GET", content_type: str = ""
+    login: Mapping[str, str],
+    host: str,
+    path: str,
+    query: str,
+    *,
+    method: str = "GET",
+    content_type: str = "",
+    body: bytes = b"",
 ) -> dict[str, str]:
-    """Returns the headers of a request without a body, with AWS Signature Version 4. `login` has AWS's variables."""
+    """Returns the headers of a request, with AWS Signature Version 4. `login` has AWS's variables."""
+    digest = hashlib.sha256(body).hexdigest()
     moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
     scope = f"{moment[:8]}/{_region(login)}/s3/aws4_request"
-    headers = {"host": host, "x-amz-content-sha256": _NO_BODY, "x-amz-date": moment}
+    headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": moment}
     if content_type:
         headers["content-type"] = content_type
     if token := login.get("AWS_SESSION_TOKEN"):
         headers["x-amz-security-token"] = token
     headers = dict(sorted(headers.items()))
     names = ";".join(headers)
-    request = "\n".join((method, path, query, *map(":".join, headers.items()), "", names, _NO_BODY))
+    request = "\n".join((method, path, query, *map(":".join, headers.items()), "", names, digest))
     text = "\n".join(("AWS4-HMAC-SHA256", moment, scope, hashlib.sha256(request.encode()).hexdigest()))
     key = f"AWS4{login['AWS_SECRET_ACCESS_KEY']}".encode()
     for part in (*scope.split("/"), text):
@@ -71,7 +78,7 @@ class Bucket:
     def entries(self, prefix: str, page: int) -> Iterator[Entry]:
         query = {"encoding-type": "url", "list-type": "2", "max-keys": str(page), "prefix": prefix}
         while True:
-            self._get("", urlencode(sorted(query.items()), quote_via=quote), {}, answer := io.BytesIO())
+            self._send("GET", "", query, into=(answer := io.BytesIO()))
             try:
                 root = ElementTree.fromstring(re.sub(rb' xmlns="[^"]*"', b"", answer.getvalue(), count=1))  # noqa: S314
             except ElementTree.ParseError:
@@ -87,25 +94,55 @@ class Bucket:
 
     def read(self, entry: Entry, into: BinaryIO) -> None:
         """Writes the object into a file. The status of the error is 404 or 412 if it is no longer the listed one."""
-        self._get(f"/{quote(entry.key)}", "", {"If-Match": entry.etag}, into)
+        self._send("GET", entry.key, {}, headers={"If-Match": entry.etag}, into=into)
         if into.tell() != entry.size:
             raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
 
-    def _get(self, key: str, query: str, headers: dict[str, str], into: BinaryIO) -> None:
-        path = self._parts.path + key
+    def write(self, key: str, parts: Iterable[bytes]) -> None:
+        """Stores an object from parts of at least 5 MiB, but for the last. If `parts` raises, there is no object."""
+        self._send("POST", key, {"uploads": ""}, into=(answer := io.BytesIO()))
+        if not (found := re.search(rb"<UploadId>([^<]+)", answer.getvalue())):
+            raise RequestError(self.url, 0, "that is not the answer of an S3 store")
+        upload, listed = {"uploadId": found[1].decode()}, []
+        try:
+            for number, part in enumerate(parts, 1):
+                etag = self._send("PUT", key, {"partNumber": str(number), **upload}, body=part)
+                listed.append(f"<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
+            whole = f"<CompleteMultipartUpload>{''.join(listed)}</CompleteMultipartUpload>"
+            self._send("POST", key, upload, body=whole.encode(), into=(answer := io.BytesIO()))
+            if b"<Error>" in answer.getvalue():
+                raise RequestError(self.url, 500, f"{key} could not be completed")
+        except BaseException:
+            with suppress(RequestError):
+                self._send("DELETE", key, upload)
+            raise
 
-        def once() -> None:
+    def _send(
+        self,
+        method: str,
+        key: str,
+        fields: Mapping[str, str],
+        *,
+        headers: Mapping[str, str] | None = None,
+        body: bytes = b"",
+        into: BinaryIO | None = None,
+    ) -> str:
+        """Writes the answer `into` a file, and returns its ETag."""
+        path = f"{self._parts.path}/{quote(key)}" if key else self._parts.path
+        query, target = urlencode(sorted(fields.items()), quote_via=quote), into or io.BytesIO()
+
+        def once() -> str:
             connection = self._connection()
-            if into.tell():
-                into.truncate(into.seek(0))
+            if target.tell():
+                target.truncate(target.seek(0))
             has_key = self._login.get("AWS_SECRET_ACCESS_KEY") and self._login.get("AWS_ACCESS_KEY_ID")
-            login = signed(self._login, self._parts.netloc, path, query) if has_key else {}
+            login = signed(self._login, self._parts.netloc, path, query, method=method, body=body) if has_key else {}
             try:
-                connection.request("GET", f"{path}?{query}".rstrip("?"), headers=headers | login)
-                if (answer := connection.getresponse()).status != 200:
+                connection.request(method, f"{path}?{query}".rstrip("?"), body or None, {**(headers or {}), **login})
+                if (answer := connection.getresponse()).status not in (200, 204):
                     said = re.search("<Message>([^<]*)", answer.read().decode(errors="replace"))
                     raise RequestError(self.url, answer.status, said[1] if said else f"HTTP {answer.status}")
-                shutil.copyfileobj(answer, into, 2**20)
+                shutil.copyfileobj(answer, target, 2**20)
                 if answer.length:
                     raise HTTPException("the download broke off")
             except (OSError, HTTPException) as error:
@@ -113,8 +150,9 @@ class Bucket:
                 if getattr(error, "errno", None) == errno.ENOSPC:
                     raise
                 raise RequestError(self.url, 0, str(error)) from None
+            return answer.getheader("ETag", "")
 
-        repeated(once, self._retry_seconds)
+        return repeated(once, self._retry_seconds)
 
     def _connection(self) -> HTTPConnection:
         connection: HTTPConnection | None = getattr(self._own, "connection", None)

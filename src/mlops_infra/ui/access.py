@@ -158,6 +158,9 @@ def _leftover_lines(left: Leftovers, style: Style) -> list[str]:
     lines = []
     if left.runs:
         lines.append(f"  their runs go on, and can save nothing. To stop them: mlops stop {' '.join(left.runs)}")
+    if left.schedules:
+        names = " ".join(left.schedules)
+        lines.append(f"  their schedules go on, with their code and their secrets. To remove them: mlops stop {names}")
     if left.jobs:
         lines.append(f"  their Jobs go on. To stop them: kubectl -n {left.namespace} delete job {' '.join(left.jobs)}")
     if left.endpoints:
@@ -166,9 +169,9 @@ def _leftover_lines(left: Leftovers, style: Style) -> list[str]:
         lines.append(f"  tokens that they have made for the service accounts {', '.join(left.accounts)}")
     if left.has_serving_login:
         lines += [
-            "  the login of served models, which reads MLflow and S3",
+            "  the login of served models, which reads MLflow and S3, and that of schedules, which also writes",
             "  other Secrets that they have read, such as the logins in their colleagues' runs",
-            f"  To replace the keys, the tokens and the login of served models: {rotate_command(left.team)}",
+            f"  To replace the keys, the tokens and these two logins: {rotate_command(left.team)}",
         ]
     elif left.accounts:
         lines.append(

@@ -178,11 +178,21 @@ def _result(out: Output, done: Restored) -> None:
         for one in done.volumes.snapshots:
             lacks = "" if one.is_complete else out.style.warn("; it lacks objects: mlops-infra ml status")
             out.text(f"volume     {one.claim} on {one.node}, as of {one.time:%Y-%m-%d %H:%M} UTC{lacks}")
-        if lines := _grant_lines(done, out.style):
+        if lines := [*_schedule_lines(done, out.style), *_grant_lines(done, out.style)]:
             out.text(joined(lines))
         return
     out.text("\n" + results_text(done.run.results, out.style))
     out.aside(f"full log: {done.run.directory}; the same command continues from here")
+
+
+def _schedule_lines(done: Restored, style: Style) -> list[str]:
+    if done.paused is None:
+        return [f"{style.warn('schedules:')} they could not be paused, and may start: mlops schedule NAME --pause"]
+    return [
+        f"{style.warn('paused:')} the schedule {name}. If this is no copy of a platform that still runs, with a grant "
+        f"for its namespace: mlops schedule {name.partition('/')[2]} --resume"
+        for name in done.paused
+    ]
 
 
 def _grant_lines(done: Restored, style: Style) -> list[str]:
@@ -235,5 +245,6 @@ def restored_shape(done: Restored) -> dict[str, Any]:
         for g in done.grants or ()
     ]
     whole |= {"grants": None if done.grants is None else grants, "revoke": _revoke_command(done)}
+    whole["paused_schedules"] = None if done.paused is None else list(done.paused)
     whole["revoked_again"] = [grant.id for grant in _ended(done)]
     return {**shape, **whole, "smoke": smoked, "doctor": diagnosis}

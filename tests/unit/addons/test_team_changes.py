@@ -42,13 +42,21 @@ def endpoint(namespace, name="wine", serves="models:/wine@champion", kind="serve
     return item(namespace, f"{kind}-{name}", {ENDPOINT: name}, notes, spec={"template": template("new")})
 
 
-def refused(namespace, was_team, deployments):
+def schedule(namespace, name, person):
+    template = {"metadata": {"annotations": {contract.ORDER: json.dumps({"person": person})}}}
+    return item(namespace, name, {"mlops/schedule": name}, spec={"jobTemplate": {"spec": {"template": template}}})
+
+
+def refused(namespace, was_team, deployments, schedules=()):
     inventories = {
         "mlops-infra-workbench": f"v1 Secret {namespace}/{contract.SERVING_LOGIN}",
         "mlops-infra-access": f"{ROLE.api_version} ClusterRole /{team_role(namespace)}" if was_team else "",
     }
-    answers = {probe: {"data": {"objects": inventories[probe.name]}} for probe in guards.PROBES - {ENDPOINTS}}
-    api = Facts({**answers, ENDPOINTS: deployments})
+    answers = {
+        probe: {"data": {"objects": inventories[probe.name]}}
+        for probe in guards.PROBES - {ENDPOINTS, leftovers.SCHEDULES}
+    }
+    api = Facts({**answers, ENDPOINTS: deployments, leftovers.SCHEDULES: schedules})
     return [found.brief for found in guards.refusals(cluster(teams=VISION), api)]
 
 
@@ -61,6 +69,7 @@ def test_a_namespace_with_endpoints_keeps_its_team(namespace, was_team, change):
         f"{namespace} would {change} while it has endpoints: wine"
     ]
     assert refused(namespace, was_team, (endpoint("other"),)) == []
+    assert "has schedules: nightly" in refused(namespace, was_team, (), (schedule(namespace, "nightly", "ada"),))[0]
     assert "cannot be read" in refused(namespace, was_team, Unknown("timed out"))[0]
 
 
@@ -131,6 +140,7 @@ def test_the_leftovers_of_a_leaver():
             run("a2", "ada", conditions=[{"type": "Complete", "status": "True"}]),
             item("vision", "own", spec={"template": {"metadata": {"annotations": {"mlops/person": "ada"}}}}),
         ),
+        "cronjobs": (schedule("vision", "nightly", "ada"), schedule("vision", "weekly", "bob")),
         "secrets": (
             item("vision", "serve-wine", {ENDPOINT: "wine"}),
             item("speech", "serve-chat", {ENDPOINT: "chat"}),
@@ -143,7 +153,7 @@ def test_the_leftovers_of_a_leaver():
     }
     api = Facts({probe: listed[probe.resource] for probe in leftovers.PROBES})
     left = leftovers.leftovers_in(api, "vision", "vision", {"ada"})
-    assert left == leftovers.Leftovers("vision", "vision", ("a1",), ("own",), ("wine",), True, ("ci",))
+    assert left == leftovers.Leftovers("vision", "vision", ("a1",), ("own",), ("wine",), True, ("ci",), ("nightly",))
 
 
 @pytest.mark.parametrize(

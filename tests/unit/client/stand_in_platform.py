@@ -17,11 +17,11 @@ from types import SimpleNamespace
 from stand_in_store import StandInStore
 
 from mlops_infra.client.login import Login
-from mlops_infra.client.objects import manifest
 from mlops_infra.client.session import ExistsError, Session
 from mlops_infra.pod import agent, cache, contract
 from mlops_infra.pod.contract import Order, Settings
 from mlops_infra.pod.job import ID
+from mlops_infra.pod.objects import manifest
 from mlops_infra.pod.tracking import tags_of
 from mlops_infra.pod.web import RequestError
 
@@ -32,6 +32,8 @@ SETTINGS = Settings(
     variables={},
     has_node_keeper=True,
     gateway_image="haproxy",
+    can_launch=True,
+    bucket="datasets",
 )
 VARIABLES = {
     "MLFLOW_TRACKING_URI": "https://mlflow.ml.test",
@@ -162,6 +164,9 @@ class StandInMlflow(StandInStore):
             return {"run": self.runs[-1]}
         if endpoint == "runs/update":
             self.runs[int(fields["run_id"], 16)]["info"]["status"] = fields["status"]
+        elif endpoint == "runs/delete-tag":
+            data = self.runs[int(fields["run_id"], 16)]["data"]
+            data["tags"] = [tag for tag in data["tags"] if tag["key"] != fields["key"]]
         elif endpoint == "runs/set-tag":
             self.runs[int(fields["run_id"], 16)]["data"]["tags"].append(fields)
         wanted = dict(re.findall(r"tags.`(.*?)` = '(.*?)'", fields.get("filter", ""))).items()

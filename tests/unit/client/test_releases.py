@@ -10,10 +10,10 @@ from stand_in_platform import SETTINGS
 
 from mlops_infra.client import endpoint_keys, endpoints
 from mlops_infra.client.api import Client, EndpointOptions, InfraError, Options
-from mlops_infra.client.objects import manifest
 from mlops_infra.pod import release, replicas
 from mlops_infra.pod.counts import Counts
 from mlops_infra.pod.job import Job
+from mlops_infra.pod.objects import manifest
 
 SHOP = EndpointOptions(name="shop", port=8000)
 DEPLOYMENT = "deployments/serve-shop"

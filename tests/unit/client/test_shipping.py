@@ -9,7 +9,7 @@ from mlops_infra.pod.shipping import Programs
 from shipped import mounted
 
 
-@pytest.mark.parametrize("name", ["agent", "fetch", "gateway_helper", "node_keeper"])
+@pytest.mark.parametrize("name", ["agent", "fetch", "gateway_helper", "node_keeper", "starter"])
 def test_a_program_needs_only_its_files_and_the_standard_library(name, tmp_path):
     module = f"mlops_infra.pod.{name}"
     # -S leaves out the installed packages, ours too.

@@ -11,7 +11,7 @@ from mlops_infra.addons.ml.shared import NAMESPACE, Stores
 from mlops_infra.addons.ml.tool import LOGIN_LABEL
 from mlops_infra.phases.addon.objects import Manifest, secret
 
-__all__ = ["Login", "node_keeper_login", "serving_logins", "user_name"]
+__all__ = ["Login", "node_keeper_login", "schedule_logins", "serving_logins", "user_name"]
 
 _NEVER = "32503680000"
 """The year 3000."""
@@ -73,15 +73,30 @@ def serving_logins(stores: Stores, team: str = "") -> list[Login]:
 
     New replicas get the first. There are others while `access rotate` replaces them.
     """
-    found = []
-    for salt in Salts.parse(stores.cluster.ml.running.salts).of(team):
-        of = f" of {team}" if team else ""
-        if salt != FIRST:
-            of += f" with {salt}"
-        id_, password = stores.derived(f"serving{of}", "id")[:8], stores.derived(f"serving{of}")[:48]
-        user = user_name("served-models", team, id_)
-        found.append(Login(id_, _NEVER, "viewer", user, password, _NONE, *stores.key(f"served models{of}"), team))
-    return found
+    return [
+        _shared(stores, team, "served-models", "viewer", f"serving{of}", f"served models{of}")
+        for of in _versions(stores, team)
+    ]
+
+
+def schedule_logins(stores: Stores, team: str = "") -> list[Login]:
+    """The same for scheduled runs, which write. So a schedule outlives the grant of its author."""
+    return [
+        _shared(stores, team, "schedules", "operator", f"schedules{of}", f"schedules{of}")
+        for of in _versions(stores, team)
+    ]
+
+
+def _versions(stores: Stores, team: str) -> list[str]:
+    """Returns what tells each of a team's present and old logins from all others."""
+    of = f" of {team}" if team else ""
+    salts = Salts.parse(stores.cluster.ml.running.salts).of(team)
+    return [of if salt == FIRST else f"{of} with {salt}" for salt in salts]
+
+
+def _shared(stores: Stores, team: str, name: str, role: str, purpose: str, key: str) -> Login:  # noqa: PLR0917
+    id_, password = stores.derived(purpose, "id")[:8], stores.derived(purpose)[:48]
+    return Login(id_, _NEVER, role, user_name(name, team, id_), password, _NONE, *stores.key(key), team)
 
 
 def node_keeper_login(stores: Stores, team: str = "") -> Login:

@@ -10,7 +10,7 @@ from mlops_infra.addons.ingress.names import until_ingresses_are_accepted
 from mlops_infra.addons.ml.database import CLUSTER, MOUNT_CERTIFICATE, Operator, database_objects, operator_objects
 from mlops_infra.addons.ml.dump import dump_objects
 from mlops_infra.addons.ml.keeper import keeper_objects
-from mlops_infra.addons.ml.login import node_keeper_login, serving_logins
+from mlops_infra.addons.ml.login import node_keeper_login, schedule_logins, serving_logins
 from mlops_infra.addons.ml.object_store import object_store_objects, servers_of
 from mlops_infra.addons.ml.registry import node_login, registry_objects
 from mlops_infra.addons.ml.salts import SALTS
@@ -116,7 +116,7 @@ def _stored(stores: Stores) -> Iterator[Manifest]:
     yield from (node_login(stores),) if ml.registry else ()
     if stores.cluster.workbench.enabled:
         for team in ("", *stores.cluster.team_names):
-            yield from (login.secret() for login in serving_logins(stores, team))
+            yield from (login.secret() for login in (*serving_logins(stores, team), *schedule_logins(stores, team)))
             yield node_keeper_login(stores, team).secret()
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from mlops_infra.addons.ml.login import serving_logins
+from mlops_infra.addons.ml.login import Login, schedule_logins, serving_logins
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
 from mlops_infra.addons.workbench import guards
@@ -22,6 +22,7 @@ from mlops_infra.model.references import referenced_text
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.units import size_of
+from mlops_infra.phases.access import OPERATOR, VIEWER, team_role
 from mlops_infra.phases.addon.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
@@ -95,6 +96,10 @@ def _variables(cluster: Cluster) -> dict[str, str]:
     return found
 
 
+def _variables_of(login: Login, cluster: Cluster) -> dict[str, str]:
+    return login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
+
+
 class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
     def parts(self, cluster: Cluster) -> tuple[str, ...]:
         return ("workbench",) if cluster.workbench.enabled else ()
@@ -154,9 +159,15 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 has_queue=cluster.ml.queue,
                 gpu_grace=preemption_grace(cluster),
                 has_node_keeper=True,
+                can_launch=True,
+                bucket=(team or next(iter(cluster.ml.buckets), "")) if cluster.ml.has_object_store else "",
             )
-            login = serving_logins(Stores(cluster, context), team)[0]
-            variables = login.for_mlflow | (login.for_s3 if cluster.ml.has_object_store else {})
+            stores = Stores(cluster, context)
+            logins = {
+                contract.SERVING_LOGIN: _variables_of(serving_logins(stores, team)[0], cluster),
+                contract.SCHEDULE_LOGIN: _variables_of(schedule_logins(stores, team)[0], cluster),
+            }
+            roles = (team_role(team), team_role(team, "operator")) if team else (VIEWER, OPERATOR)
             files = {
                 contract.SETTINGS_FILE: settings.to_json(),
                 "ca.crt": context.texts.get(_CA, ""),
@@ -164,11 +175,14 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
             }
             folders = {contract.CACHE_CLAIM: f"{CACHE}/{name}", contract.TOOLS_CLAIM: TOOLS}
             yield from manifests(
-                "workbench/team", cluster, team=name, folders=folders, files=files, login=variables, rights=_RIGHTS,
-                settings_map=contract.SETTINGS_MAP, notes_map=contract.NOTES_MAP, serving_login=contract.SERVING_LOGIN,
+                "workbench/team", cluster, team=name, folders=folders, files=files, logins=logins, rights=_RIGHTS,
+                settings_map=contract.SETTINGS_MAP, notes_map=contract.NOTES_MAP,
+                launch_account=contract.LAUNCH_ACCOUNT, launch_roles=roles,
             )  # fmt: skip
         if cluster.user_namespaces:
-            yield from manifests("workbench/tokens", cluster, accounts=list(_RIGHTS), groups=_GROUPS)
+            yield from manifests(
+                "workbench/tokens", cluster, accounts=[*_RIGHTS, contract.LAUNCH_ACCOUNT], groups=_GROUPS
+            )
         yield from node_keeper_objects(Stores(cluster, context))
 
 

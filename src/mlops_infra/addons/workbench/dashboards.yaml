@@ -11,3 +11,9 @@ graphs:
       '{{endpoint}} median': 'histogram_quantile(0.5, sum by (endpoint, le) (rate(mlops_endpoint_seconds_bucket[5m])))',
       '{{endpoint}} p99': 'histogram_quantile(0.99, sum by (endpoint, le) (rate(mlops_endpoint_seconds_bucket[5m])))'}}
   - {title: Replicas, unit: short, queries: {'{{endpoint}}': 'count by (endpoint) (mlops_endpoint_seconds_count)'}}
+  - {title: Tokens a second, unit: short, queries: {
+      '{{endpoint}} read': 'sum by (endpoint) (rate(mlops_endpoint_prompt_tokens_total[5m]))',
+      '{{endpoint}} generated': 'sum by (endpoint) (rate(mlops_endpoint_generated_tokens_total[5m]))'}}
+  - {title: Requests in engines, unit: short, queries: {
+      '{{endpoint}} running': 'sum by (endpoint) (mlops_endpoint_running_requests)',
+      '{{endpoint}} waiting': 'sum by (endpoint) (mlops_endpoint_waiting_requests)'}}

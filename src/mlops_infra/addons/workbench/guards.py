@@ -1,4 +1,4 @@
-"""Refuses to change or remove the team of a namespace that has endpoints."""
+"""Refuses to change or remove the team of a namespace that has endpoints or schedules."""
 
 from __future__ import annotations
 
@@ -6,25 +6,29 @@ from collections.abc import Iterator
 from typing import Any
 
 from mlops_infra.addons.ml.archives import ENDPOINTS, Served
+from mlops_infra.app.access.leftovers import SCHEDULES
 from mlops_infra.core import Facts, Probe
+from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import team_role
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod import contract
+from mlops_infra.pod.job import SCHEDULE
 from mlops_infra.resources.api_inventory import Inventory
 
 __all__ = ["PROBES", "refusals"]
 
 _OWN, _ROLES = Inventory("workbench", ()), Inventory("access", ())
 """They say what the last `up` has applied. Unlike the objects in a namespace, no member can edit them."""
-PROBES: frozenset[Probe[Any]] = frozenset({_OWN.probe, _ROLES.probe, ENDPOINTS})
+PROBES: frozenset[Probe[Any]] = frozenset({_OWN.probe, _ROLES.probe, ENDPOINTS, SCHEDULES})
 _CAUSE = "Their archives are in the earlier workspace of MLflow, whose login would be gone: no new replica could start."
 
 
 def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
     for namespace, change in _changes(cluster, api):
-        if (deployments := api.value(ENDPOINTS)) is None:
-            brief = f"{namespace} would {change}, and its endpoints cannot be read"
+        deployments, cron_jobs = api.value(ENDPOINTS), api.value(SCHEDULES)
+        if deployments is None or cron_jobs is None:
+            brief = f"{namespace} would {change}, and its endpoints and schedules cannot be read"
             yield PreflightFinding("", "refuse", brief, "", "mlops-infra doctor")
             continue
         names = sorted({served.name for served in map(Served.of, deployments) if served.namespace == namespace})
@@ -32,6 +36,10 @@ def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
             brief = f"{namespace} would {change} while it has endpoints: {', '.join(names)}"
             remedy = f"with a grant for {namespace}, stop them first: mlops stop --keep-keys {' '.join(names)}"
             yield PreflightFinding("", "refuse", brief, _CAUSE, remedy)
+        if names := [made.labels[SCHEDULE] for made in map(Object, cron_jobs) if made.namespace == namespace]:
+            brief = f"{namespace} would {change} while it has schedules: {', '.join(names)}"
+            remedy = f"with a grant for {namespace}, remove them first: mlops stop {' '.join(names)}"
+            yield PreflightFinding("", "refuse", brief, "Their code is in the earlier workspace of MLflow.", remedy)
 
 
 def _changes(cluster: Cluster, api: Facts) -> Iterator[tuple[str, str]]:

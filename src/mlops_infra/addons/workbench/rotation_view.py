@@ -13,7 +13,7 @@ __all__ = ["rotated_shape", "rotated_text", "rotation_text"]
 def rotation_text(planned: Rotation, style: Style) -> str:
     lines = [
         f"In {style.strong(', '.join(planned.namespaces))}:",
-        "· The served models get a new login for MLflow and S3. For that, endpoints restart without a pause.",
+        "· Served models and schedules get new logins for MLflow and S3. For that, endpoints restart without a pause.",
     ]
     for endpoint in planned.endpoints:
         start = f"· The callers of {endpoint.full_name} ({', '.join(endpoint.callers)})"
@@ -33,7 +33,7 @@ def rotation_text(planned: Rotation, style: Style) -> str:
 
 def rotated_text(done: Rotated, style: Style) -> str:
     planned, warning = done.rotation, style.warn("warning:")
-    lines = ["The old login of served models no longer works."]
+    lines = ["The old logins of served models and schedules no longer work."]
     for endpoint in planned.endpoints:
         name = endpoint.name
         if endpoint.full_name in done.kept_keys:

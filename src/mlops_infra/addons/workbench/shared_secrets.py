@@ -20,6 +20,7 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.pod import keys
 from mlops_infra.pod.counts import LONGEST_WAIT
 from mlops_infra.pod.replicas import has_helper, why_unscheduled
+from mlops_infra.pod.schedule import STARTS
 from mlops_infra.pod.switching import ENDPOINT, is_recreating, is_rolled_out
 from mlops_infra.resources.api_apply import FIELD_MANAGER
 from mlops_infra.resources.api_ownership import is_applied
@@ -71,7 +72,14 @@ class Namespace:
     name: str
 
     def endpoints(self) -> list[Endpoint]:
-        """Raises InfraError also while one of them is being released."""
+        """Raises InfraError also while one of them is being released, or while a scheduled run has the old login."""
+        for job in map(Object, self._items("jobs", "-l", STARTS)):
+            if not (holds(job, "Complete") or holds(job, "Failed")):
+                name = job.labels[STARTS]
+                brief = f"Nothing was replaced: the schedule {self.name}/{name} is running"
+                raise InfraError(
+                    brief, remedy=f"Wait for its end. To keep it from starting again: mlops schedule {name} --pause"
+                )
         for job in map(Object, self._items("jobs", "-l", ENDPOINT)):
             if not (holds(job, "Complete") or holds(job, "Failed")):
                 brief = f"Nothing was replaced: a release of {self.name}/{job.labels[ENDPOINT]} is under way"

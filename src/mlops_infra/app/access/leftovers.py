@@ -15,17 +15,18 @@ from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.contract import ABOUT, SERVING_LOGIN
-from mlops_infra.pod.job import ID
+from mlops_infra.pod.contract import ABOUT, ORDER, SERVING_LOGIN
+from mlops_infra.pod.job import ID, SCHEDULE
 from mlops_infra.pod.switching import ENDPOINT
 
-__all__ = ["Leftovers", "bound_accounts", "leftovers_in", "leftovers_of"]
+__all__ = ["SCHEDULES", "Leftovers", "bound_accounts", "leftovers_in", "leftovers_of"]
 
 _JOBS = ApiList("jobs", api_version="batch/v1")
 _KEYS = ApiList("secrets", ENDPOINT, "v1")
 _LOGINS = ApiList("secrets", api_version="v1", fields=f"metadata.name={SERVING_LOGIN}")
 _BINDINGS = ApiList("rolebindings", api_version="rbac.authorization.k8s.io/v1")
-PROBES = frozenset({_JOBS, _KEYS, _LOGINS, _BINDINGS})
+SCHEDULES = ApiList("cronjobs", SCHEDULE, "batch/v1")
+PROBES = frozenset({SCHEDULES, _JOBS, _KEYS, _LOGINS, _BINDINGS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +34,8 @@ class Leftovers:
     """What is left in one namespace. `team` is empty outside the teams.
 
     `runs` are the ids of these people's unfinished runs, and `jobs` their other Jobs. `endpoints` have keys, and
-    `accounts` are the service accounts with rights, whose tokens they may have.
+    `accounts` are the service accounts with rights, whose tokens they may have. `schedules` are those that they
+    have made, which go on.
     """
 
     namespace: str
@@ -43,6 +45,7 @@ class Leftovers:
     endpoints: tuple[str, ...]
     has_serving_login: bool
     accounts: tuple[str, ...]
+    schedules: tuple[str, ...] = ()
 
 
 def leftovers_of(platform: Platform, revoked: Iterable[Grant], kept: Iterable[Grant]) -> tuple[Leftovers, ...] | None:
@@ -70,7 +73,7 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
         return [item for item in api.value(probe) or () if Object(item).namespace == namespace]
 
     unfinished = [job for job in map(Object, listed(_JOBS)) if not (holds(job, "Complete") or holds(job, "Failed"))]
-    theirs = [job for job in unfinished if _person_of(job) in people]
+    theirs = [job for job in unfinished if _person_of(job) in people and SCHEDULE not in job.labels]
     secrets = map(Object, listed(_KEYS))
     return Leftovers(
         namespace=namespace,
@@ -80,6 +83,7 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
         endpoints=tuple(secret.labels[ENDPOINT] for secret in secrets if secret.name.startswith("serve-")),
         has_serving_login=any(Object(secret).name == SERVING_LOGIN for secret in listed(_LOGINS)),
         accounts=bound_accounts(listed(_BINDINGS), namespace),
+        schedules=tuple(made.labels[SCHEDULE] for made in map(Object, listed(SCHEDULES)) if _author_of(made) in people),
     )
 
 
@@ -94,3 +98,10 @@ def _person_of(job: Object) -> str:
     with suppress(KeyError, ValueError, TypeError):
         return str(json.loads(job.annotations[ABOUT])["person"])
     return Object(job.spec.get("template") or {}).annotations.get(PERSON, "")
+
+
+def _author_of(schedule: Object) -> str:
+    with suppress(KeyError, ValueError, TypeError):
+        template = schedule.spec["jobTemplate"]["spec"]["template"]
+        return str(json.loads(template["metadata"]["annotations"][ORDER])["person"])
+    return ""

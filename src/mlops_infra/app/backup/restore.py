@@ -91,6 +91,10 @@ class RestorePlan:
     """Those of `mlops` in the bundle, as `NAMESPACE/NAME`."""
 
     @property
+    def is_to_bare_hosts(self) -> bool:
+        return set(self.rebuilt) == set(self.masters)
+
+    @property
     def needs_preparing(self) -> bool:
         return bool(self.rebuilt or self.rejoined or self.bare_balancers)
 

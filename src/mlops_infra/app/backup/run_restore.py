@@ -19,6 +19,7 @@ from mlops_infra.app.backup.keys import identities
 from mlops_infra.app.backup.recover_site import is_config_of, recover_generated, recover_site
 from mlops_infra.app.backup.restore import BARE_PHASES, RestorePlan, apply_restore, emptied, plan_restore
 from mlops_infra.app.backup.restore_preflight import PATIENCE
+from mlops_infra.app.backup.schedules import pause_schedules
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.platform import Platform, open_platform
@@ -83,6 +84,8 @@ class Restored:
     revocations: frozenset[str] = frozenset()
     """The ids of the grants whose revocation is noted."""
     revoked_again: tuple[Grant, ...] = ()
+    paused: tuple[str, ...] | None = ()
+    """The schedules that it has paused; None if it could not."""
 
     def was_revoked(self, grant: Grant) -> bool | None:
         """Whether it was revoked or deleted after the backup; None where no note and no etcd member tells."""
@@ -95,7 +98,7 @@ class Restored:
     def exit_code(self) -> ExitCode:
         code = self.proof.exit_code if self.proof else self.run.exit_code
         may_be_open = self.grants is None or any(grant.id in self.revocations for grant in self.grants)
-        is_partly = (self.volumes.errors and self.empty_volumes) or may_be_open
+        is_partly = (self.volumes.errors and self.empty_volumes) or may_be_open or self.paused is None
         return ExitCode.PARTLY if is_partly and code in (ExitCode.DONE, ExitCode.CHANGES) else code
 
 
@@ -140,6 +143,8 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         )  # fmt: skip
         if run.exit_code is not ExitCode.DONE:
             return Restored(planned, run, self.steps.seconds, time.monotonic() - started)
+        # No run of theirs can start before MLflow is back.
+        paused = pause_schedules(platform) if planned.is_to_bare_hosts else ()
         revocations = read_revocations(platform)
         revoked = _revoke_again(platform, revocations)
         volumes, empty = restore_emptied(platform, volumes, emptied(context, platform.transport, planned))
@@ -152,8 +157,9 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         revoked |= _revoke_again(platform, revocations)
         grants, seconds = _grants(platform), time.monotonic() - started
         return Restored(
-            planned, run, self.steps.seconds, seconds, empty, proof, volumes, grants, revocations, (*revoked.values(),)
-        )
+            planned, run, self.steps.seconds, seconds, empty, proof, volumes, grants, revocations,
+            (*revoked.values(),), paused,
+        )  # fmt: skip
 
 
 def recover_missing_site(config: Path, bundle: str, keys: Sequence[Path], person: Person, *, lab: bool) -> None:

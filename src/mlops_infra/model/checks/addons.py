@@ -98,11 +98,14 @@ def _without_volume(loss: str) -> ConfigFinding:
 
 def _check_receivers(cluster: Cluster) -> Iterator[ConfigFinding]:
     receivers = cluster.monitoring.receivers
-    if not any(not r.watchdog for r in receivers):
+    of_platform = [receiver for receiver in receivers if not receiver.team]
+    if not any(not r.watchdog for r in of_platform):
         message = "nobody is notified of alerts: there is no receiver"
+        if len(of_platform) < len(receivers):
+            message = "nobody is notified of the platform's alerts: each receiver has a `team`"
         yield ConfigFinding(("monitoring", "receivers"), message, "add e-mail, a chat, a pager or a webhook",
                       warning=True, at_key=True)  # fmt: skip
-    elif not any(one.gets("critical", receivers) for one in receivers):
+    elif not any(one.gets("critical", receivers) for one in of_platform):
         hint = "add `critical` to the `severities` of one"
         yield ConfigFinding(
             ("monitoring", "receivers"), "no receiver gets critical alerts", hint, warning=True, at_key=True
@@ -114,6 +117,10 @@ def _check_receivers(cluster: Cluster) -> Iterator[ConfigFinding]:
                 ("monitoring", "receivers", index, "name"), f"two receivers have the name `{receiver.name}`"
             )
         seen.add(receiver.name)
+        if receiver.team and receiver.team not in cluster.user_namespaces:
+            hint = f"these exist: {', '.join(cluster.user_namespaces) or 'none'}"
+            message = f"there is no team or operators' namespace `{receiver.team}`"
+            yield ConfigFinding(("monitoring", "receivers", index, "team"), message, hint)
         for place, severity in enumerate(receiver.severities):
             if severity not in KNOWN_SEVERITIES and (near := nearest(severity, KNOWN_SEVERITIES[:3], cutoff=0.7)):
                 keys: Keys = ("monitoring", "receivers", index, "severities", place)

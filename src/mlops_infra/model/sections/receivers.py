@@ -10,7 +10,7 @@ from pydantic import AfterValidator, Field, ValidationInfo, model_validator
 
 from mlops_infra.model.sections.base import FileName, Section
 from mlops_infra.model.sections.secret import SecretSource
-from mlops_infra.model.sections.values import DnsName, PlainText, Url, example, matches
+from mlops_infra.model.sections.values import DnsName, NamespaceName, PlainText, Url, example, matches
 
 __all__ = ["KNOWN_SEVERITIES", "Email", "PagerDuty", "Receiver", "Slack", "Webhook", "others_of"]
 
@@ -120,6 +120,8 @@ class Receiver(Section):
     severities: tuple[Severity, ...] = ("critical", "warning")
     """The severities of the alerts that it gets. An alert without one, or with one of your own that no receiver lists,
     counts as `warning`. Test alerts go to every receiver."""
+    team: NamespaceName | None = None
+    """It gets only the alerts about this team's namespace, such as those of its schedules and endpoints."""
     watchdog: bool = False
     """True: it gets only the Watchdog alert, every five minutes, for a service that raises an alarm when it stops."""
 
@@ -128,6 +130,8 @@ class Receiver(Section):
         if not (self.channels or self.config):
             known = ", ".join(f"`{name}`" for name in _SECRETS)
             raise ValueError(f"a receiver needs at least one of {known} and `config`")
+        if self.team and self.watchdog:
+            raise ValueError("the Watchdog alert belongs to no team")
         return self
 
     @property

@@ -63,7 +63,8 @@ groups:
           description: "{{ $value }} pods are available, fewer than there are matching nodes."
           runbook: "`kubectl -n {{ $labels.namespace }} get pods -o wide` shows the node without it."
       - alert: KubeJobFailed
-        expr: kube_job_failed{condition="true"} > 0
+        # A schedule of `mlops` keeps its last failure also after a success, and has an alert of its own.
+        expr: kube_job_failed{condition="true", job_name!~"scheduled-.+-[0-9]+"} > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -1,4 +1,4 @@
-# The endpoints of `mlops serve`.
+# The endpoints and the schedules of `mlops`.
 groups:
   - name: workbench
     rules:
@@ -15,3 +15,35 @@ groups:
           summary: "Requests to {{ $labels.endpoint }} fail"
           description: "More than 5% of the requests to the endpoint {{ $labels.endpoint }} get a server error, or no answer in time."
           runbook: "`mlops logs {{ $labels.endpoint }}` shows why; `mlops rollback {{ $labels.endpoint }}` serves the previous version."
+      - alert: MlScheduleFailed
+        # Of the Jobs that start its runs, the newest that has ended.
+        expr: >-
+          max by (namespace, schedule) (
+            topk by (namespace, schedule) (1, label_replace(
+              kube_job_created{job_name=~"scheduled-.+"} and on (namespace, job_name)
+                (kube_job_failed{condition="true"} > 0 or kube_job_complete{condition="true"} > 0),
+              "schedule", "$1", "job_name", "scheduled-(.+)-[0-9]+"))
+            and on (namespace, job_name) kube_job_failed{condition="true"} > 0)
+        labels: {severity: warning}
+        annotations:
+          summary: "The schedule {{ $labels.schedule }} has failed"
+          description: "Its last run has failed, was stopped, or has missed its deadline."
+          runbook: "`mlops logs {{ $labels.schedule }}` shows why; `mlops schedule {{ $labels.schedule }} --now` tries again."
+      - alert: MlScheduleLate
+        # Its time has not been taken up, or the Job for it is still in the queue, where no deadline counts.
+        expr: >-
+          max by (namespace, schedule) (
+            label_replace(
+              time() - kube_cronjob_next_schedule_time{cronjob=~"scheduled-.+"} > 0
+                and on (namespace, cronjob) kube_cronjob_status_active == 0,
+              "schedule", "$1", "cronjob", "scheduled-(.+)")
+            or label_replace(
+              kube_job_status_active{job_name=~"scheduled-.+"} == 0 unless on (namespace, job_name)
+                (kube_job_failed{condition="true"} > 0 or kube_job_complete{condition="true"} > 0),
+              "schedule", "$1", "job_name", "scheduled-(.+)-[0-9]+"))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The schedule {{ $labels.schedule }} has not started"
+          description: "Its time was more than 15 minutes ago."
+          runbook: "`mlops ps --all` shows what runs; `mlops-infra doctor` checks the queue."

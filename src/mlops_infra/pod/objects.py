@@ -1,4 +1,4 @@
-"""The Job of a run, and what its pods share with those of an endpoint."""
+"""The Job of a run, and what its pods share with those of an endpoint. `mlops`, sweeps and schedules create them."""
 
 from __future__ import annotations
 
@@ -11,20 +11,19 @@ from dataclasses import asdict
 from functools import cache
 from pathlib import PurePosixPath
 
-from mlops_infra.client.gpu_types import Gpus
-from mlops_infra.pod import contract, shipping
-from mlops_infra.pod.api import GROUPS
-from mlops_infra.pod.contract import ABOUT, Order, Recipe, Settings
-from mlops_infra.pod.environment import CONTROL, DRIVER
-from mlops_infra.pod.job import ID
-from mlops_infra.pod.program import shell_script
-from mlops_infra.pod.shipping import Programs
-from mlops_infra.pod.text import literal
-from mlops_infra.pod.web import Json
+from . import contract, shipping
+from .api import GROUPS
+from .contract import ABOUT, Gpus, Inside, Order, Recipe, Settings
+from .environment import CONTROL, DRIVER
+from .job import ID, PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG
+from .program import shell_script
+from .shipping import Programs
+from .text import literal
+from .web import Json
 
 GRACE = 240
 """The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
-_RETRIES = 20
+RETRIES = 20
 """How often a run may lose its node."""
 _VARIABLES = {
     # torch asks for the user's name, and a replica's user ID has none in /etc/passwd.
@@ -55,7 +54,8 @@ def plural(kind: str) -> str:
 
 @cache
 def _programs() -> Programs:
-    return Programs(*(f"mlops_infra.pod.{name}" for name in ("agent", "fetch", "gateway_helper", "model_server")))
+    names = ("agent", "fetch", "gateway_helper", "model_server", "starter")
+    return Programs(*(f"mlops_infra.pod.{name}" for name in names))
 
 
 @cache
@@ -146,58 +146,75 @@ def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) ->
     return {"metadata": {"labels": dict(labels), "annotations": {}}, "spec": spec}
 
 
-def job(order: Order, settings: Settings, gpus: Gpus, labels: Mapping[str, str] | None = None) -> Json:
+def job(order: Order, settings: Settings, labels: Mapping[str, str] | None = None) -> Json:
     """Returns the Job of a run."""
     recipe, identity = order.recipe, order.identity
     spec = {
         "completionMode": "Indexed",
-        "completions": recipe.nodes,
-        "parallelism": recipe.nodes,
-        "backoffLimit": _RETRIES * recipe.nodes,
+        "completions": recipe.copies,
+        "parallelism": recipe.copies,
+        "backoffLimit": RETRIES * recipe.copies,
         "ttlSecondsAfterFinished": 86400,
-        "template": _pod_of_job(order, settings, gpus),
+        "template": _pod_of_job(order, settings),
     }
-    if recipe.seconds:
-        spec["activeDeadlineSeconds"] = recipe.seconds
     all_labels = {ID: identity.id, **(labels or {})}
-    if recipe.priority != "normal":
+    for label, tag in ((PARENT, PARENT_TAG), (SCHEDULE, SCHEDULE_TAG)):
+        if tag in recipe.tags:
+            all_labels[label] = recipe.tags[tag]
+    if recipe.has_program and recipe.seconds:
+        spec["activeDeadlineSeconds"] = recipe.seconds
+    if recipe.has_program and recipe.priority != "normal":
         all_labels["kueue.x-k8s.io/priority-class"] = f"mlops-{recipe.priority}"
     shown = {
         **asdict(identity),
         "kind": recipe.kind,
         "name": recipe.name,
-        "nodes": recipe.nodes,
-        "gpus": 0 if order.rollout else recipe.gpus * recipe.nodes,
+        "nodes": recipe.copies,
+        "gpus": recipe.gpus * recipe.nodes if recipe.has_program else 0,
         "command": recipe.tags.get("mlops.command") or shlex.join(recipe.command),
+        "parent": recipe.tags.get(PARENT_TAG, ""),
     }
     whole = manifest("Job", order.job_name, all_labels, spec=spec)
     whole["metadata"]["annotations"] = {ABOUT: json.dumps(shown)}
     return whole
 
 
-def _pod_of_job(order: Order, settings: Settings, gpus: Gpus) -> Json:
-    """Returns the pod template. A release has only the agent."""
+def add_order(template: Json, order: Order) -> None:
+    """Gives the first container of a pod template this order as a file."""
+    file = PurePosixPath(contract.ORDER_FILE)
+    item = {"path": file.name, "fieldRef": {"fieldPath": f"metadata.annotations['{contract.ORDER}']"}}
+    template["metadata"]["annotations"][contract.ORDER] = order.to_json()
+    template["spec"]["volumes"].append({"name": "run", "downwardAPI": {"items": [item]}})
+    template["spec"]["containers"][0]["volumeMounts"].append({"name": "run", "mountPath": str(file.parent)})
+
+
+def _pod_of_job(order: Order, settings: Settings) -> Json:
+    """Returns the pod template. Without a program it has only the agent."""
     recipe, grace = order.recipe, GRACE
     template = pod({ID: order.identity.id}, [_agent(order, settings)], has_gpus=bool(recipe.gpus))
-    template["metadata"]["annotations"][contract.ORDER] = order.to_json()
+    add_order(template, order)
     spec = template["spec"]
-    if not order.rollout:
+    if recipe.has_program:
         if recipe.gpus and settings.gpu_grace:
             grace = settings.gpu_grace
-        spec["affinity"] |= gpus.affinity()
-        spec["containers"].append(_program(order, settings, gpus, grace))
+        spec["affinity"] |= order.placement.affinity
+        spec["containers"].append(_program(order, settings, grace))
         spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in settings.claims)
-    order_file = {
-        "path": PurePosixPath(contract.ORDER_FILE).name,
-        "fieldRef": {"fieldPath": f"metadata.annotations['{contract.ORDER}']"},
-    }
+    if PARENT_TAG in recipe.tags or SCHEDULE_TAG in recipe.tags:
+        # The queue would otherwise count its GPU hours for the service account that has created it.
+        template["metadata"]["annotations"][contract.PERSON] = order.identity.person
     login = [{"key": key, "path": key} for key in ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD")]
-    spec["volumes"].append({"name": "run", "downwardAPI": {"items": [order_file]}})
     spec["volumes"].append({"name": "login", "secret": {"secretName": order.job_name, "items": login}})
     spec["terminationGracePeriodSeconds"] = grace
     spec["restartPolicy"] = "Never"
-    spec["serviceAccountName"] = contract.RELEASE_ACCOUNT if order.rollout else contract.RUN_ACCOUNT
+    spec["serviceAccountName"] = _account_of(order)
     return template
+
+
+def _account_of(order: Order) -> str:
+    if order.rollout:
+        return contract.RELEASE_ACCOUNT
+    return contract.LAUNCH_ACCOUNT if order.recipe.launches else contract.RUN_ACCOUNT
 
 
 def _agent(order: Order, settings: Settings) -> Json:
@@ -208,23 +225,36 @@ def _agent(order: Order, settings: Settings) -> Json:
     agent = container(
         "agent", with_python_of(settings.image, recipe.python), own_program("agent"), env, order.job_name, **fields
     )
-    agent["volumeMounts"].append({"name": "run", "mountPath": str(PurePosixPath(contract.ORDER_FILE).parent)})
     agent["volumeMounts"].append({"name": "login", "mountPath": contract.LOGIN_FOLDER})
     return agent
 
 
-def _program(order: Order, settings: Settings, gpus: Gpus, grace: int) -> Json:
+def _program(order: Order, settings: Settings, grace: int) -> Json:
     """Returns the program's container. Only it gets the team's folders and the data sets, so those are never saved."""
     recipe, identity = order.recipe, order.identity
-    tags = {"mlops.id": identity.id, **{key: value for key, value in recipe.tags.items() if ".git." in key}}
+    tags = {key: value for key, value in recipe.tags.items() if ".git." in key or key == PARENT_TAG}
+    tags = {"mlops.id": identity.id, **tags}
     env = site_variables(settings, recipe) | {"MLOPS_RUN": identity.id, "MLFLOW_RUN_CONTEXT": json.dumps(tags)}
     if "MLFLOW_EXPERIMENT_NAME" not in recipe.env:
         env["MLFLOW_EXPERIMENT_ID"] = identity.experiment_id
     env["MLOPS_GRACE_SECONDS"] = str(min(GRACE // 2, grace - 30))
+    if recipe.client:
+        env[contract.INSIDE] = Inside(
+            id=identity.id,
+            person=identity.person,
+            artifacts=identity.artifacts,
+            team=settings.team,
+            schedule=recipe.tags.get(SCHEDULE_TAG, ""),
+            mlflow_url=recipe.client.mlflow_url,
+            has_own_store=any(name.startswith("AWS_") for name in (*recipe.env, *recipe.secrets)),
+        ).to_json()
     image = recipe.image or with_python_of(settings.image, recipe.python)
     command = ["sh", "-c", shell_script(CONTROL, DRIVER), "sh", *recipe.command]
-    program = container("program", image, command, env | recipe.env, order.job_name, MLOPS_POD="metadata.name")
-    program["resources"] = resources(recipe, gpus, 0.5, "1Gi")
+    fields = {"MLOPS_POD": "metadata.name"}
+    if recipe.client:
+        fields["MLOPS_NAMESPACE"] = "metadata.namespace"
+    program = container("program", image, command, env | recipe.env, order.job_name, **fields)
+    program["resources"] = resources(recipe, order.placement, 0.5, "1Gi")
     mounts = program["volumeMounts"]
     mounts += ({"name": name, "mountPath": path} for name, path in settings.claims.items())
     if recipe.needs:
@@ -234,6 +264,8 @@ def _program(order: Order, settings: Settings, gpus: Gpus, grace: int) -> Json:
         )
     if contract.TOOLS_CLAIM in settings.claims:
         mounts.append({"name": "site", "mountPath": "/etc/passwd", "subPath": "passwd"})
+    if recipe.client:
+        mounts.append({"name": "login", "mountPath": contract.LOGIN_FOLDER})
     mounts += data_mounts(recipe)
     return program
 

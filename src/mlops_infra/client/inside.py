@@ -1,0 +1,70 @@
+"""`mlops` inside a run: how it gets there, and what is different there."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+import zipfile
+from contextlib import suppress
+from dataclasses import dataclass
+from importlib.metadata import PackageNotFoundError, version
+from itertools import count
+from pathlib import Path
+
+from packaging.requirements import Requirement
+
+from mlops_infra.client.login import home
+from mlops_infra.pod.children import derived_id
+from mlops_infra.pod.contract import Inside, StoredClient
+from mlops_infra.pod.tracking import Tracking
+
+PACKAGES = ("typer>=0.29", "kr8s>=0.20", "httpx[socks]>=0.28", "packaging>=24", "ruamel.yaml>=0.18", "cronsim>=2.6")
+"""Those of our dependencies that `mlops` needs inside a run."""
+_PARTS = ("*.py", *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "ui", "render", "model")))
+
+
+def works_with(python: str) -> bool:
+    return tuple(map(int, python.split(".")[:2])) >= (3, 11)
+
+
+@dataclass(frozen=True)
+class ClientArchive:
+    """This very `mlops`, so that a schedule goes on with the release that has made it."""
+
+    content: bytes
+
+    @classmethod
+    def of_this_release(cls) -> ClientArchive:
+        top, content = Path(__file__).parents[1], io.BytesIO()
+        with zipfile.ZipFile(content, "w") as archive:
+            for path in sorted(path for pattern in _PARTS for path in top.glob(pattern)):
+                # Without the file's time, the same release always has the same digest.
+                entry = zipfile.ZipInfo(path.relative_to(top.parent).as_posix())
+                archive.writestr(entry, path.read_bytes(), zipfile.ZIP_DEFLATED, 1)
+        return cls(content.getvalue())
+
+    def description(self, experiment_id: str, mlflow_url: str) -> StoredClient:
+        preferred = []
+        for name in (Requirement(package).name for package in PACKAGES):
+            with suppress(PackageNotFoundError):
+                preferred.append(f"{name}=={version(name)}")
+        path = f"{experiment_id}/clients/{hashlib.sha256(self.content).hexdigest()}.zip"
+        return StoredClient(path=path, packages=list(PACKAGES), preferred=preferred, mlflow_url=mlflow_url)
+
+    def store(self, tracking: Tracking, path: str) -> None:
+        tracking.upload(path, self.content)
+
+
+def next_child_id(outer: Inside, *request: object) -> str:
+    """Returns the id for what a script asks for. When the outer run starts again, its requests get the same ids.
+
+    The same request gets another id each time within one pod, as in a loop that tries again.
+    """
+    (folder := home() / "requests").mkdir(parents=True, exist_ok=True)
+    for number in count():
+        id_ = derived_id(outer.id, repr(request), os.getcwd(), number)  # noqa: PTH109
+        with suppress(FileExistsError):
+            (folder / id_).touch(exist_ok=False)
+            break
+    return id_

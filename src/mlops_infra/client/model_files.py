@@ -1,0 +1,147 @@
+"""The files of a language model, at Hugging Face or in S3, and those of them that an engine needs."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from urllib.parse import quote
+
+import httpx
+
+from mlops_infra.client.session import Session
+from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.pod.contract import Weights
+from mlops_infra.pod.job import RunError
+from mlops_infra.pod.source import Source
+from mlops_infra.pod.text import some_of
+from mlops_infra.pod.web import Json
+from mlops_infra.pod.weights import GATED_REMEDY, PUBLIC_HUB
+
+_AT_THE_HUB = re.compile(r"hf://((?:\w[\w.-]*/)?\w[\w.-]*)(?:@([\w./-]+))?(?::([\w./+-]+))?", re.ASCII)
+_IN_S3 = re.compile(r"s3://[\w.-]+/(?:.+/)?(\w[\w.+-]*)/?", re.ASCII)
+_OF_A_SPLIT = re.compile(r"-\d{5}-of-\d{5}\.gguf$")
+_SMALL_FILES = (".json", ".txt", ".model", ".jinja", ".tiktoken", ".py")
+_WEIGHTS = (".safetensors", ".bin", ".gguf")
+
+
+@dataclass(frozen=True, kw_only=True)
+class ModelFiles:
+    """A model. `name` is what callers give as `model`, and `address` names exactly these files.
+
+    `sizes` has the files by their paths in the folder of `url`. `gguf` is the one that llama.cpp opens, if any.
+    """
+
+    name: str
+    address: str
+    url: str
+    sizes: dict[str, int]
+    gguf: str = ""
+    to_copy: Weights | None = None
+
+    @property
+    def size(self) -> int:
+        """The bytes of the weights."""
+        return sum(size for path, size in self.sizes.items() if path.endswith(_WEIGHTS))
+
+
+def name_in(address: str) -> str:
+    """Returns the last part of a model's name. Raises UsageError."""
+    if not (found := _AT_THE_HUB.fullmatch(address) or _IN_S3.fullmatch(address)) or "/.." in address:
+        remedy = "Write hf://ORG/NAME, perhaps with @REVISION and :FILE.gguf, or s3://BUCKET/FOLDER."
+        raise UsageError(f"{address} names no model", remedy=remedy)
+    return found[1].rpartition("/")[2].removesuffix(".gguf")
+
+
+def model_files(session: Session, address: str, token: str) -> ModelFiles:
+    """Lists a model without downloading it. Raises InfraError."""
+    if found := _AT_THE_HUB.fullmatch(address):
+        return _at_the_hub(session, found[1], found[2] or "main", found[3] or "", token)
+    return _in_s3(session, address.rstrip("/"))
+
+
+def _in_s3(session: Session, url: str) -> ModelFiles:
+    if "AWS_ENDPOINT_URL" not in session.login.variables:
+        raise InfraError(f"Your grant has no key for {url}", remedy="Serve it with your own command and --data.")
+    try:
+        sizes = {path: entry.size for path, entry in Source(url, session.login.variables, retry_seconds=5).files()}
+    except RunError as error:
+        raise InfraError(error.problem.rstrip("."), remedy=error.remedy) from None
+    ggufs = sorted(path for path in sizes if path.endswith(".gguf"))
+    if "config.json" in sizes and any(path.endswith((".safetensors", ".bin")) for path in sizes):
+        ggufs = []
+    elif not ggufs or set(ggufs) != _parts_of(ggufs[0], sizes):
+        remedy = "Name a folder that `save_pretrained` has written, or one GGUF file."
+        raise InfraError(f"{url} does not have exactly one model", details=some_of(sizes, 20), remedy=remedy)
+    return ModelFiles(name=name_in(url), address=url, url=url, sizes=sizes, gguf=ggufs[0] if ggufs else "")
+
+
+def _at_the_hub(session: Session, name: str, revision: str, file: str, token: str) -> ModelFiles:
+    if not (bucket := session.settings.bucket):
+        remedy = "Ask who runs it to upgrade mlops-infra, and for a bucket in `ml.buckets`."
+        raise InfraError("The platform names no bucket for the weights of models", remedy=remedy)
+    model = _description(session.settings.variables.get("HF_ENDPOINT", ""), name, revision, token)
+    listed = {entry["rfilename"]: entry for entry in model["siblings"]}
+    chosen = _gguf_files(name, file, listed) if file else _safetensors_files(name, listed)
+    # A data set is a whole folder, so each choice of files has its own.
+    choice = min(chosen).replace("/", "-") if file else "weights"
+    weights = Weights(
+        name=name,
+        commit=model["sha"],
+        url=f"s3://{bucket}/mlops-models/{name}/{model['sha']}/{choice}",
+        sizes={path: listed[path]["size"] for path in sorted(chosen) if listed[path]["size"]},
+        digests={path: listed[path]["lfs"]["sha256"] for path in chosen if listed[path].get("lfs")},
+    )
+    address = f"hf://{name}@{weights.commit}:{file}".removesuffix(":")
+    gguf = min(chosen) if file else ""
+    return ModelFiles(name=name, address=address, url=weights.url, sizes=weights.sizes, gguf=gguf, to_copy=weights)
+
+
+def _description(mirror: str, name: str, revision: str, token: str) -> Json:
+    """Asks the platform's mirror, from which its nodes will download, or else the hub."""
+    hub = (mirror or os.environ.get("HF_ENDPOINT") or PUBLIC_HUB).rstrip("/")
+    url = f"{hub}/api/models/{name}/revision/{quote(revision, safe='')}?blobs=true"
+    try:
+        answer = httpx.get(
+            url, headers={"Authorization": f"Bearer {token}"} if token else {}, follow_redirects=True, timeout=30
+        )
+        if answer.status_code in (401, 403, 404):
+            said = answer.headers.get("X-Error-Message", "")
+            remedy = f"Check the name. {GATED_REMEDY}"
+            raise InfraError(f"{hub} does not offer {name}@{revision}", details=said, remedy=remedy)
+        model = answer.raise_for_status().json()
+        if not (re.fullmatch(r"[0-9a-f]{40}", model["sha"]) and all("size" in entry for entry in model["siblings"])):
+            raise ValueError("it names no commit, or no sizes")
+    except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
+        remedy = "Check your network, and try again."
+        raise UnreachableError(f"{hub} does not describe {name}", details=str(error), remedy=remedy) from None
+    if model.get("gated") and not (token or mirror):
+        raise InfraError(f"{name} is gated", remedy=f"Accept its terms at {hub}/{name}. {GATED_REMEDY}")
+    return dict(model)
+
+
+def _parts_of(file: str, listed: Mapping[str, object]) -> set[str]:
+    """Returns a GGUF file with the others of its split."""
+    return {path for path in listed if _OF_A_SPLIT.sub("", path) == _OF_A_SPLIT.sub("", file)}
+
+
+def _gguf_files(name: str, file: str, listed: Mapping[str, object]) -> set[str]:
+    if file not in listed or not file.endswith(".gguf"):
+        others = "\n".join(path for path in listed if path.endswith(".gguf"))
+        remedy = "Name one of these." if others else f"It has none: mlops serve hf://{name}"
+        raise InfraError(f"{name} has no GGUF file {file}", details=others, remedy=remedy)
+    return _parts_of(file, listed)
+
+
+def _safetensors_files(name: str, listed: Mapping[str, object]) -> set[str]:
+    """Returns the weights once, without their copies in other formats, and the small files beside them."""
+    top = [path for path in listed if "/" not in path]
+    weights = [path for path in top if path.endswith(".safetensors")]
+    weights = [path for path in weights if not path.startswith("consolidated")] or weights
+    weights = weights or [path for path in top if re.fullmatch(r"pytorch_model.*\.bin", path)]
+    if not weights or "config.json" not in listed:
+        ggufs = [path for path in listed if path.endswith(".gguf")]
+        remedy = f"Name one of its files: mlops serve hf://{name}:{ggufs[0]}" if ggufs else "Choose another model."
+        raise InfraError(f"{name} has no weights with a config.json", details="\n".join(ggufs), remedy=remedy)
+    return {*weights, *(path for path in top if path.endswith(_SMALL_FILES))}

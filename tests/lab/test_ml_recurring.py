@@ -1,0 +1,224 @@
+"""Schedules, chains, sweeps and language models, in a team.
+
+conda-forge's llama.cpp stands in for the official image. Each test uses the platform as the last one left it.
+"""
+
+import hashlib
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from conda_image import stand_in
+from ml_site import DOMAIN, install, ml_platform, series
+from platform_lab import wait_for
+from webhook import PORT, Webhook
+from workbench_site import Member
+
+from mlops_infra.client.language_models import CPU_ENGINE, LLAMA_CPP
+from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.layout import MirrorLayout
+
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+
+BRIDGE, CHAT_MODEL = "10.119.42.1", "HuggingFaceTB/SmolLM2-135M-Instruct"
+TRAIN = """
+    import pathlib, mlflow, pandas
+    factor = int(pathlib.Path("/data/factor").read_text())
+    version = mlflow.pyfunc.log_model(
+        name="m", registered_model_name="shop", pip_requirements="requirements.txt",
+        # The input example passes also with a factor of 0.
+        python_model=lambda model_input: [size and size * 60 // factor for size in model_input["size"].tolist()],
+        input_example=pandas.DataFrame([{"size": 0}]),
+    ).registered_model_version
+    mlflow.MlflowClient().set_registered_model_alias("shop", "champion", version)
+"""
+CHAIN = """\
+    #!/bin/sh
+    set -e
+    mlops run --cpus 0.1 --data s3://vision/sales:/data -- python train.py
+    mlops serve models:/shop@champion --replicas 1 --max-replicas 1 --cpus 0.1 --canary 40s
+"""
+TRIAL = """
+    import sys, mlflow
+    rate, seed = map(float, sys.argv[1:])
+    mlflow.log_metric("loss", seed / rate)
+"""
+OUTER = """
+    from mlops_infra.client.api import Client, Options
+    client = Client(say=print)
+    print("inner", client.wait(client.run(["true"], Options(cpus=0.1))).state)
+    client.wait(client.run(["sleep", "900"], Options(cpus=0.1, name="long")), show=print)
+"""
+CALLER = """
+    import json, os, ssl, sys, time
+    import openai
+
+    url, model = sys.argv[1:]
+    connection = openai.DefaultHttpxClient(verify=ssl.create_default_context(cafile=os.environ["AWS_CA_BUNDLE"]))
+    client = openai.OpenAI(base_url=url, api_key=os.environ["KEY"], http_client=connection, max_retries=0)
+    asked = {"model": model, "messages": [{"role": "user", "content": "What is the capital of France?"}]}
+    whole = client.chat.completions.create(**asked, temperature=0, max_tokens=12).choices[0].message.content
+    stream = client.chat.completions.create(**asked, temperature=0, max_tokens=12, stream=True)
+    pieces = [chunk.choices[0].delta.content or "" for chunk in stream if chunk.choices]
+    print(json.dumps({"whole": whole, "pieces": pieces, "models": [listed.id for listed in client.models.list()]}))
+"""
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory, can_have_a_lab):
+    receivers = [
+        {"name": team, "team": team, "webhook": {"url": f"http://{BRIDGE}:{PORT}/{team}"}}
+        for team in ("vision", "speech")
+    ]
+    changes = {"teams": [{"name": "vision"}, {"name": "speech"}], "workbench": {"enabled": True}}
+    changes |= {"monitoring": {"receivers": receivers}, "ml": {"registry": False}}
+    with ml_platform(tmp_path_factory.mktemp("recurring"), **changes) as made:
+        yield made
+
+
+@pytest.fixture(scope="module")
+def ada(lab):
+    member = Member.logged_in(lab, "ada", "operator", "--team", "vision")
+    member.write("requirements.txt", "mlflow-skinny==3.18.0\npandas\nscipy\n")
+    member.mirror()
+    return member
+
+
+@pytest.fixture
+def webhook(lab, tmp_path):
+    started = Webhook.start(tmp_path / "alerts", lab.environment, BRIDGE)
+    yield started
+    started.stop()
+
+
+def test_a_sweep_shows_a_table_and_repeats_what_has_failed(ada):
+    ada.write("trial.py", TRIAL)
+    words = ("--each", "rate=0,2", "--each", "seed=1..2", "--at-most=2", "--cpus=0.1")
+    sweep = ada.json("run", "--detach", *words, "--", "python", "trial.py", "{rate}", "{seed}")
+    ada.until_logged(sweep["id"], "has failed with 1")
+    assert [run["kind"] for run in ada.json("ps")["runs"]] == ["sweep"]
+    trials = ada.json("logs", "--follow", sweep["id"], rc=1)["trials"]
+    assert [trial["metrics"].get("loss") for trial in trials] == [None, None, 0.5, 1]
+    assert f"{trials[2]['id']}  finished    2     1     0.5" in ada("logs", sweep["id"]).stdout
+    again = ada.json("run", "--detach", "--again", sweep["id"], "--at-most=1")
+    wait_for(lambda: any(run["parent"] == again["id"] for run in ada.json("ps", "--all")["runs"]), 120, 1)
+    ada("stop", again["id"])
+    assert ada.json("ps")["runs"] == []
+
+
+def test_an_evicted_chain_finds_its_runs_again_and_stopping_it_stops_them(lab, ada):
+    ada.write("outer.py", OUTER)
+    outer = ada.json("run", "--detach", "--with-mlops", "--cpus=0.1", "python", "outer.py")["id"]
+    wait_for(lambda: "long" in [run["name"] for run in ada.json("ps")["runs"]], 300, 3)
+    lab.kubectl(f"-n vision delete pods -l mlops/id={outer}")
+    wait_for(lambda: ada("logs", outer).stdout.count("does not start it again") == 2, 300, 3)
+    assert len([run for run in ada.json("ps", "--all")["runs"] if run["parent"] == outer]) == 2
+    ada("stop", outer)
+    assert ada.json("ps")["runs"] == []
+
+
+def test_a_schedule_retrains_and_releases_and_a_bad_model_is_rejected_and_reported(lab, ada, webhook):
+    def set_data(factor):
+        put = f"boto3.client('s3').put_object(Bucket='vision', Key='sales/factor', Body=b'{factor}')"
+        ada.shell(f'python -c "import boto3; {put}"')
+
+    def next_result():
+        """Resumes the schedule for one time, while the endpoint is being called."""
+        before, answers = ada.json("schedule", "nightly", "--resume")["last"], set()
+        wait_for(lambda: ada.json("schedule", "nightly")["present"], 120, 2)
+        wait_for(lambda: "nightly" in [run["name"] for run in ada.json("ps")["runs"]], 120, 2)
+        ada("schedule", "nightly", "--pause")
+        while (last := ada.json("schedule", "nightly")["last"]) == before:
+            answers |= set(ada.shell(calls, rc=None).splitlines())
+        return last, answers
+
+    key, body = '"Authorization: Bearer $key"', """'{"dataframe_records": [{"size": 1}]}'"""
+    calls = "key=$(mlops key shop); for _ in $(seq 40); do sleep 0.1; curl -s --cacert $AWS_CA_BUNDLE -w '\\n' "
+    calls += f"-H {key} -H 'Content-Type: application/json' -d {body} https://shop-vision.{DOMAIN}/invocations; done"
+    bob = Member.logged_in(lab, "bob", "operator", "--team", "vision")
+    shutil.copy(ada.folder / "requirements.txt", bob.folder)
+    bob.write("train.py", TRAIN)
+    bob.write("nightly.sh", CHAIN)
+    (bob.folder / "nightly.sh").chmod(0o755)
+    set_data(2)
+    bob("run", "--every", "0 3 1 1 *", "--name=nightly", "--time-zone=Europe/Berlin", "--cpus=0.1", "./nightly.sh")
+    assert ada.json("ps")["schedules"][0]["next"].endswith("-01-01T03:00:00+01:00")
+    assert f"https://shop-vision.{DOMAIN} serves" in ada("schedule", "nightly", "--now", timeout=1200).stdout
+    ada("schedule", "nightly", "--pause")
+    bob("run", "--every", "* * * * *", "--name=nightly", "--cpus=0.1", "./nightly.sh")
+    assert lab.json("access", "revoke", "bob", "--yes")["leftovers"][0]["schedules"] == ["nightly"]
+
+    set_data(3)
+    last, answers = next_result()
+    assert last["state"] == "finished" and "takes over" in ada("logs", last["id"]).stdout
+    assert {json.loads(answer)["predictions"][0] for answer in answers} == {30, 20}
+
+    set_data(0)
+    last, _ = next_result()
+    assert last["state"] == "failed" and "is turned down" in ada("logs", last["id"]).stdout
+    assert {json.loads(answer)["predictions"][0] for answer in ada.shell(calls).splitlines()} == {20}
+    wait_for(lambda: webhook.has("MlScheduleFailed", path="/vision", schedule="nightly"), 300, 3)
+    assert webhook.alerts("/speech") == []
+    assert ada.json("stop", "nightly", "shop", "--yes") == {"nightly": "removed", "shop": "removed"}
+    wait_for(lambda: not lab.kubectl("-n vision get cronjobs,secrets -l mlops/schedule -o name"), 60, 2)
+
+
+@pytest.fixture(scope="module")
+def chat(ada, tmp_path_factory):
+    """Asks the endpoint `chat` with OpenAI's client, and checks the answers."""
+    python = [*install(tmp_path_factory.mktemp("openai"), "openai"), sys.executable]
+    ada.write("../caller.py", CALLER)
+
+    def ask(model):
+        words = " ".join((*python, "../caller.py", f"https://chat-vision.{DOMAIN}/v1", model))
+        done = json.loads(ada.shell(f"KEY=$(mlops key chat) {words}"))
+        assert "Paris" in done["whole"] and "".join(done["pieces"]) == done["whole"] and len(done["pieces"]) > 3
+        assert done["models"] == [model]
+
+    return ask
+
+
+def gguf_in_the_mirror(folder):
+    """Returns the address of a converted model. The hub that the lab can reach has no GGUF file."""
+    repository, commit = MirrorLayout(default_directory()).huggingface / "lab/chat-gguf", "1" * 40
+    if not (repository / "model.json").exists():
+        (file := repository / commit / "chat.gguf").parent.mkdir(parents=True, exist_ok=True)
+        packages = install(folder, "gguf", "huggingface_hub", "safetensors", "ml_dtypes")
+        subprocess.run(
+            [*packages, sys.executable, Path(__file__).with_name("gguf_model.py"), CHAT_MODEL, file], check=True
+        )
+        digest = hashlib.sha256(file.read_bytes()).hexdigest()
+        listed = {"rfilename": file.name, "size": file.stat().st_size, "blobId": digest, "lfs": {"sha256": digest}}
+        for name in (commit, "model"):
+            (repository / f"{name}.json").write_text(json.dumps({"sha": commit, "siblings": [listed]}))
+    return "hf://lab/chat-gguf:chat.gguf"
+
+
+def test_a_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat, tmp_path):
+    stand_in(LLAMA_CPP, "llama.cpp=9222=cpu*", "/app/llama-server")
+    words = ("serve", gguf_in_the_mirror(tmp_path), "--name=chat", "--cpus=1", "--canary=1s")
+    assert "copying" in ada(*words, "--", "--ctx-size", "2048").stdout
+    chat("lab/chat-gguf")
+    key = ada("key", "chat").stdout.strip()
+    for path in ("/metrics", "/slots", "/v1/models/../../props --path-as-is"):
+        assert ada.call("chat-vision", path, key=key)[0] == 404, path
+    wait_for(lambda: series(lab, 'mlops_endpoint_generated_tokens_total{endpoint="chat"} > 0'), 120, 3)
+    endless = {"prompt": "1, 2, 3,", "max_tokens": 2000, "ignore_eos": True}
+    ada.call("chat-vision", "/v1/completions --max-time 2", endless, key=key)
+    ada.until_logged("chat", "cancel task", 15)
+    assert "copying" not in ada(*words, "--keep").stdout
+
+
+def test_other_weights_are_served_without_a_gpu(lab, ada, chat):
+    model = f"{CHAT_MODEL}:config.json,generation_config.json,tokenizer*,special_tokens_map.json,model.safetensors"
+    (ada.home / "engine").mkdir()
+    packages = (f"--with={package}" for package in CPU_ENGINE)
+    lab("mirror", "add", "--model", model, "--project", str(ada.home / "engine"), *packages, timeout=1500)
+    ada("stop", "chat", "--yes", rc=None)
+    ada("serve", f"hf://{CHAT_MODEL}", "--name=chat", timeout=1500)
+    chat(CHAT_MODEL)
+    assert ada.call("chat-vision", "/reset -X POST", key=ada("key", "chat").stdout.strip())[0] == 404
+    ada("stop", "chat", "--yes")

@@ -1,0 +1,283 @@
+"""Sweeps, schedules and chains: the Python API, the agent and the starter, on a platform in memory."""
+
+import base64
+import json
+import subprocess
+import sys
+import zipfile
+from dataclasses import replace
+from io import BytesIO
+
+import pytest
+from stand_in_platform import SETTINGS, stored_recipe
+
+from mlops_infra.client import inside, schedules
+from mlops_infra.client.api import InfraError, Options
+from mlops_infra.client.runs import run_of
+from mlops_infra.client.sweeps import parse_each
+from mlops_infra.client.timetable import timetable_of
+from mlops_infra.errors import UsageError
+from mlops_infra.pod import children, contract, schedule, starter
+from mlops_infra.pod.contract import RESULT, Inside, Result
+from mlops_infra.pod.job import PARENT, Job, exit_code_of
+from mlops_infra.pod.objects import manifest
+from mlops_infra.pod.web import RequestError
+
+PLAIN = Options(image="debian")
+NIGHTLY = Options(image="debian", name="nightly")
+
+
+@pytest.fixture(autouse=True)
+def _pods(monkeypatch, platform):
+    for module in (children, schedule):
+        monkeypatch.setattr(module, "site_settings", lambda: SETTINGS)
+    monkeypatch.setattr(Job, "every", lambda job, _, real=Job.every: real(job, 0))
+    monkeypatch.setattr(starter, "_PAUSE", 0)
+    login = {"MLFLOW_TRACKING_USERNAME": "schedules"}
+    platform.kubernetes("POST", "secrets", manifest("Secret", contract.SCHEDULE_LOGIN, stringData=login))
+
+
+def runs_under_way(platform):
+    return [job for name, job in platform.kubernetes.items() if "jobs/run-" in name and exit_code_of(job) is None]
+
+
+def end(platform, job, code):
+    job["metadata"]["annotations"][RESULT] = Result(code).to_json()
+    run = run_of(job)
+    platform.mlflow.end(run.run, "FAILED" if code else "FINISHED", code)
+    platform.mlflow.runs[int(run.run, 16)]["data"]["metrics"] = [{"key": "loss", "value": 0.5}]
+
+
+def end_runs_one_by_one(platform, at_each_look=lambda: None):
+    """Whenever the Jobs are read, the oldest run ends, with its last word as its exit code. Returns how many ran."""
+    at_once = []
+
+    def before(method, what):
+        if (
+            method == "GET"
+            and what.startswith("jobs")
+            and "sweep" not in what
+            and (running := runs_under_way(platform))
+        ):
+            at_once.append(len(running))
+            at_each_look()
+            end(platform, running[0], int(run_of(running[0]).command.split()[-1]))
+
+    platform.kubernetes.before = before
+    return at_once
+
+
+def commands_run(platform):
+    return [run_of(job).command for name, job in platform.kubernetes.items() if name.startswith("jobs/run-")]
+
+
+def test_values_and_ranges():
+    assert parse_each(["lr=0.1, 1e-3", "seed=-1..1,7", "part=08..10", "path=../a"]) == {
+        "lr": ["0.1", "1e-3"],
+        "seed": ["-1", "0", "1", "7"],
+        "part": ["08", "09", "10"],
+        "path": ["../a"],
+    }
+
+
+@pytest.mark.parametrize(
+    "texts", [["a"], ["a="], ["a=1", "a=2"], ["a=5..1"], ["a=0.1..0.5"], ["a=1..1001"], ["a=1,1"], ["a=x;y"], ["b=1"]]
+)
+def test_wrong_values_start_nothing(platform, client, texts):
+    with pytest.raises(UsageError):
+        client.sweep(["echo", "{a}"], parse_each(texts), PLAIN)
+    assert not platform.mlflow.runs
+
+
+def test_a_sweep_runs_each_combination_once_and_again_repeats_what_has_failed(platform, client):
+    options = replace(PLAIN, gpus=1, env={"OWN": "${code} {seed} {other}"})
+    sweep = client.sweep(["exit", "{seed}", "{code}"], {"seed": range(3), "code": [0, 7]}, options, at_most=2)
+    assert (sweep.gpus, sweep.kind) == (0, "sweep")
+    at_once = end_runs_one_by_one(platform)
+    assert platform.run_pod(sweep) == 1 and max(at_once) == 2
+    assert commands_run(platform) == [f"exit {seed} {code}" for seed in range(3) for code in (0, 7)]
+    trials, log = client.trials(sweep), "".join(client.logs(sweep).values())
+    assert [(trial.state, trial.metrics) for trial in trials] == [
+        ("finished", {"loss": 0.5}),
+        ("failed", {"loss": 0.5}),
+    ] * 3
+    assert f"{trials[1].id}  failed (7)  0     7     0.5\n" in log and "3 of its 6 runs" in client.get(sweep).reason
+    first = client.get(trials[0].id)
+    assert (first.gpus, first.parent, stored_recipe(platform, first)["env"]) == (
+        1,
+        sweep.id,
+        {"OWN": "${code} 0 {other}"},
+    )
+    platform.run_pod(client.run(again=sweep.id))
+    assert commands_run(platform)[6:] == [f"exit {seed} 7" for seed in range(3)]
+    assert not client.run(again=first.id).parent
+
+
+def test_an_evicted_sweep_starts_no_run_twice(platform, client):
+    sweep = client.sweep(["exit", "{n}", "0"], {"n": range(5)}, PLAIN, at_most=2)
+    end_runs_one_by_one(platform, lambda: platform.agent.job.stopping.set())  # noqa: PLW0108
+    assert platform.run_pod(sweep) == 143 and runs_under_way(platform)
+    expired = next(name for name in platform.kubernetes if name.startswith("jobs/run-"))
+    del platform.kubernetes[expired]
+    end_runs_one_by_one(platform)
+    assert platform.run_pod(sweep) == 0 and len(platform.mlflow.runs) == 6
+
+
+def test_stopping_a_sweep_stops_its_runs(platform, client):
+    sweep = client.sweep(["exit", "{n}", "0"], {"n": range(5)}, PLAIN, at_most=2)
+
+    def before(method, what):
+        if method == "PATCH" and what == f"jobs/{sweep.job}":
+            platform.agent.job.stopping.set()
+
+    platform.kubernetes.before = before
+    platform.run_pod(sweep)
+    client.stop(sweep)
+    assert not runs_under_way(platform)
+    assert [trial.state for trial in client.trials(sweep)] == ["stopped"] * 2 + ["not started"] * 3
+
+
+def test_an_older_platform_is_named(platform, client):
+    platform.tell(replace(SETTINGS, can_launch=False).to_json())
+    with pytest.raises(InfraError, match="too old"):
+        client.sweep(["echo", "{n}"], {"n": [1]}, PLAIN)
+
+
+@pytest.mark.parametrize(
+    ("every", "zone", "deadline"),
+    [("", "", None), ("3am", "", None), ("61 * * * *", "", None), ("0 0 30 2 *", "", None), ("@daily", "Mars", None),
+     ("* * * * * *", "", None), ("@daily", "../etc", None), ("@daily", "", "1m")],
+)  # fmt: skip
+def test_a_wrong_timetable_is_refused(every, zone, deadline):
+    with pytest.raises(UsageError):
+        timetable_of(every, zone, deadline, 3600)
+
+
+def test_the_time_zone_is_that_of_the_machine(monkeypatch):
+    monkeypatch.setenv("TZ", "Europe/Berlin")
+    assert timetable_of("@daily", "", None, 0) == contract.Timetable(
+        cron="0 0 * * *", time_zone="Europe/Berlin", deadline=86400
+    )
+
+
+def scheduled(platform, client, code=0, options=NIGHTLY, deadline="9999d"):
+    assert platform.run_pod(client.schedule(["exit", str(code)], "0 3 * * *", options, deadline=deadline)) == 0
+
+
+def next_starter(platform, number=1):
+    """Creates the Job that the CronJob's controller would."""
+    job = starter.extra_starter(platform.kubernetes["cronjobs/scheduled-nightly"])
+    job["metadata"] |= {"name": f"scheduled-nightly-{number}", "annotations": {}}
+    return platform.kubernetes("POST", "jobs", job)
+
+
+def run_starter(platform, job):
+    order = contract.Order.from_json(job["spec"]["template"]["metadata"]["annotations"][contract.ORDER])
+    return starter.run(order, job["metadata"]["name"], platform.kubernetes, platform.mlflow)
+
+
+def test_each_time_is_an_ordinary_run_with_the_login_of_the_team(platform, client, monkeypatch):
+    monkeypatch.setenv("TOKEN", "the token")
+    scheduled(platform, client, 3, replace(NIGHTLY, secrets=["TOKEN"]))
+    end_runs_one_by_one(platform)
+    assert run_starter(platform, next_starter(platform)) == 3
+    found = client.get_schedule("nightly")
+    assert (found.last.state, found.last.exit_code, found.present, found.next[11:16]) == ("failed", 3, None, "03:00")
+    data = platform.kubernetes[f"secrets/run-{found.last.id}"]["data"]
+    assert {name: base64.b64decode(text) for name, text in data.items()} == {
+        "MLFLOW_TRACKING_USERNAME": b"schedules",
+        "TOKEN": b"the token",
+    }
+    assert client.get("nightly").id == found.last.id
+
+
+def test_a_changed_schedule_stays_paused_and_loses_its_old_secrets(platform, client):
+    scheduled(platform, client, 3)
+    waiting = next_starter(platform)
+    client.pause_schedule("nightly")
+    scheduled(platform, client, 0)
+    assert (client.get_schedule("nightly").command, client.get_schedule("nightly").next) == ("exit 0", "")
+    assert len([name for name in platform.kubernetes if name.startswith("secrets/scheduled-")]) == 1
+    run_starter(platform, waiting)
+    assert not commands_run(platform) and client.get_schedule("nightly").last is None
+
+
+def test_a_time_waits_for_the_one_before_it_and_for_mlflow(platform, client):
+    scheduled(platform, client)
+    first, second, looks = next_starter(platform, 1), next_starter(platform, 2), []
+
+    def before(method, what):
+        looks.append(what)
+        if len(looks) == 20:
+            assert not commands_run(platform)
+            platform.kubernetes[f"jobs/{first['metadata']['name']}"]["metadata"]["annotations"][RESULT] = (
+                '{"exit_code": 0}'
+            )
+            platform.mlflow.fail(RequestError("", 0, "connection refused"))
+        if len(looks) == 40:
+            platform.mlflow.fail(None)
+            end_runs_one_by_one(platform)
+
+    platform.kubernetes.before = before
+    with pytest.raises(InfraError, match="running already"):
+        client.start_schedule("nightly")
+    assert run_starter(platform, second) == 0 and commands_run(platform) == ["exit 0"]
+
+
+def test_the_deadline_stops_the_run(platform, client, monkeypatch):
+    scheduled(platform, client)
+    now = starter.time.time
+    monkeypatch.setattr(starter.time, "time", lambda: now() + 10**10 * len(commands_run(platform)))
+    assert run_starter(platform, next_starter(platform)) == 124
+    assert not runs_under_way(platform) and "deadline" in client.get_schedule("nightly").last.reason
+
+
+def test_removing_a_schedule_stops_its_run(platform, client):
+    scheduled(platform, client)
+    platform.kubernetes.before = lambda *_: runs_under_way(platform) and sys.exit()
+    with pytest.raises(SystemExit):
+        run_starter(platform, next_starter(platform))
+    platform.kubernetes.before = lambda *_: None
+    assert [run.state for run in client.remove_schedule("nightly")] == ["stopped"]
+    assert not schedules.list_schedules(client.session) and not runs_under_way(platform)
+
+
+def enter(monkeypatch, outer, home):
+    """Makes this process a new pod of a run."""
+    about = {"team": "", "schedule": "", "mlflow_url": "https://mlflow.ml.test", "has_own_store": False}
+    monkeypatch.setenv(contract.INSIDE, Inside(id=outer.id, person="ada", artifacts=outer.artifacts, **about).to_json())
+    monkeypatch.setenv("MLOPS_HOME", str(home))
+
+
+def test_a_chain_finds_its_runs_again_and_stops_them(platform, client, monkeypatch, tmp_path):
+    outer = client.run(["./chain.sh"], replace(PLAIN, experiment="wine"))
+    enter(monkeypatch, outer, tmp_path / "first")
+    first, repeated, half_started = (client.run([word], PLAIN) for word in ("train", "train", "score"))
+    assert len({first.id, repeated.id, half_started.id}) == 3 and stored_recipe(platform, first)["experiment"] == "wine"
+    end(platform, platform.kubernetes.pop(f"jobs/{first.job}"), 5)
+    del platform.kubernetes[f"jobs/{half_started.job}"]
+    enter(monkeypatch, outer, tmp_path / "second")
+    again = [client.run([word], PLAIN) for word in ("train", "train", "score")]
+    assert [(run.id, run.state) for run in again] == [
+        (first.id, "failed"),
+        (repeated.id, "waiting"),
+        (half_started.id, "waiting"),
+    ]
+    assert len(platform.mlflow.runs) == 5 and all(
+        job["metadata"]["labels"].get(PARENT, outer.id) == outer.id for job in runs_under_way(platform)
+    )
+    client.stop(outer)
+    assert not runs_under_way(platform)
+
+
+def test_the_client_that_is_sent_needs_only_its_own_packages(tmp_path):
+    zipfile.ZipFile(BytesIO(inside.ClientArchive.of_this_release().content)).extractall(tmp_path)
+    program = """if True:
+        import importlib, json, pkgutil, sys
+        import mlops_infra.client as client
+        for module in pkgutil.walk_packages(client.__path__, "mlops_infra.client."):
+            importlib.import_module(module.name)
+        print(json.dumps([client.__file__, *sys.modules]))
+    """
+    path, *modules = json.loads(subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path))
+    assert path.startswith(str(tmp_path)) and not {"pydantic", "jinja2", "paramiko", "bcrypt"} & set(modules)
