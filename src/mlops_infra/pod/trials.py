@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
@@ -49,7 +50,7 @@ def with_values(recipe: Recipe, values: Mapping[str, str]) -> Recipe:
         command=list(map(filled, recipe.command)),
         env={name: filled(value) for name, value in recipe.env.items()},
         data={folder: filled(url) for folder, url in recipe.data.items()},
-        tags=tags | {"mlops.command": filled(tags["mlops.command"])},
+        tags=tags | {"mlops.command": shlex.join(map(filled, shlex.split(tags["mlops.command"])))},
     )
 
 

@@ -54,9 +54,9 @@ def refused(namespace, was_team, deployments, schedules=()):
     }
     answers = {
         probe: {"data": {"objects": inventories[probe.name]}}
-        for probe in guards.PROBES - {ENDPOINTS, leftovers.SCHEDULES}
+        for probe in guards.PROBES - {ENDPOINTS, guards.SCHEDULES}
     }
-    api = Facts({**answers, ENDPOINTS: deployments, leftovers.SCHEDULES: schedules})
+    api = Facts({**answers, ENDPOINTS: deployments, guards.SCHEDULES: schedules})
     return [found.brief for found in guards.refusals(cluster(teams=VISION), api)]
 
 

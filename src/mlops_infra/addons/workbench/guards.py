@@ -6,8 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from mlops_infra.addons.ml.archives import ENDPOINTS, Served
-from mlops_infra.app.access.leftovers import SCHEDULES
-from mlops_infra.core import Facts, Probe
+from mlops_infra.core import ApiList, Facts, Probe
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import team_role
@@ -20,6 +19,7 @@ __all__ = ["PROBES", "refusals"]
 
 _OWN, _ROLES = Inventory("workbench", ()), Inventory("access", ())
 """They say what the last `up` has applied. Unlike the objects in a namespace, no member can edit them."""
+SCHEDULES = ApiList("cronjobs", SCHEDULE, "batch/v1")
 PROBES: frozenset[Probe[Any]] = frozenset({_OWN.probe, _ROLES.probe, ENDPOINTS, SCHEDULES})
 _CAUSE = "Their archives are in the earlier workspace of MLflow, whose login would be gone: no new replica could start."
 

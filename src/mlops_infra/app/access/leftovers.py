@@ -19,14 +19,14 @@ from mlops_infra.pod.contract import ABOUT, ORDER, SERVING_LOGIN
 from mlops_infra.pod.job import ID, SCHEDULE
 from mlops_infra.pod.switching import ENDPOINT
 
-__all__ = ["SCHEDULES", "Leftovers", "bound_accounts", "leftovers_in", "leftovers_of"]
+__all__ = ["Leftovers", "bound_accounts", "leftovers_in", "leftovers_of"]
 
 _JOBS = ApiList("jobs", api_version="batch/v1")
 _KEYS = ApiList("secrets", ENDPOINT, "v1")
 _LOGINS = ApiList("secrets", api_version="v1", fields=f"metadata.name={SERVING_LOGIN}")
 _BINDINGS = ApiList("rolebindings", api_version="rbac.authorization.k8s.io/v1")
-SCHEDULES = ApiList("cronjobs", SCHEDULE, "batch/v1")
-PROBES = frozenset({SCHEDULES, _JOBS, _KEYS, _LOGINS, _BINDINGS})
+_SCHEDULES = ApiList("cronjobs", SCHEDULE, "batch/v1")
+PROBES = frozenset({_SCHEDULES, _JOBS, _KEYS, _LOGINS, _BINDINGS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +83,7 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
         endpoints=tuple(secret.labels[ENDPOINT] for secret in secrets if secret.name.startswith("serve-")),
         has_serving_login=any(Object(secret).name == SERVING_LOGIN for secret in listed(_LOGINS)),
         accounts=bound_accounts(listed(_BINDINGS), namespace),
-        schedules=tuple(made.labels[SCHEDULE] for made in map(Object, listed(SCHEDULES)) if _author_of(made) in people),
+        schedules=tuple(made.labels[SCHEDULE] for made in map(Object, listed(_SCHEDULES)) if _author_of(made) in people),
     )
 
 
