@@ -62,8 +62,10 @@ CALLER = """
     asked = {"model": model, "messages": [{"role": "user", "content": "What is the capital of France?"}]}
     whole = client.chat.completions.create(**asked, temperature=0, max_tokens=12).choices[0].message.content
     stream = client.chat.completions.create(**asked, temperature=0, max_tokens=12, stream=True)
-    pieces = [chunk.choices[0].delta.content or "" for chunk in stream if chunk.choices]
-    print(json.dumps({"whole": whole, "pieces": pieces, "models": [listed.id for listed in client.models.list()]}))
+    times, pieces = zip(*((time.monotonic(), chunk.choices[0].delta.content or "") for chunk in stream if chunk.choices))
+    # The pieces of a buffered answer follow each other at once.
+    pauses = sum(later - earlier > 0.005 for earlier, later in zip(times, times[1:]))
+    print(json.dumps({"whole": whole, "pieces": pieces, "pauses": pauses, "models": [one.id for one in client.models.list()]}))
 """
 
 
@@ -175,7 +177,7 @@ def chat(ada, tmp_path_factory):
     def ask(model):
         words = " ".join((*python, "../caller.py", f"https://chat-vision.{DOMAIN}/v1", model))
         done = json.loads(ada.shell(f"KEY=$(mlops key chat) {words}"))
-        assert "Paris" in done["whole"] and "".join(done["pieces"]) == done["whole"] and len(done["pieces"]) > 3
+        assert "Paris" in done["whole"] and "".join(done["pieces"]) == done["whole"] and done["pauses"] > 2
         assert done["models"] == [model]
 
     return ask

@@ -211,14 +211,15 @@ class Client:
 
     @explaining()
     def stop(self, run: Run | str) -> Run:
-        """Stops a run, and waits until its last files are saved. Raises InfraError if they are not."""
+        """Stops a run with those that it has started, and waits for their last files. Raises InfraError without them."""
         session = self.session
-        stopped = runs.stop(session, self._find(run))
-        runs.wait_until_saved(session, [stopped], self._say)
-        _, problem = after_stop(session, stopped)
-        if problem:
-            raise problem
-        return stopped
+        stopped = runs.stop_with_children(session, self._find(run))
+        runs.wait_until_saved(session, stopped, self._say)
+        for each in stopped:
+            _, problem = after_stop(session, each)
+            if problem:
+                raise problem
+        return stopped[0]
 
     @explaining()
     def serve(
@@ -324,12 +325,16 @@ class Client:
         if options.name in (endpoint.name for endpoint in endpoints.list_endpoints(self.session)):
             raise UsageError(f"An endpoint has the name {options.name}", remedy="Choose another --name.")
         submission = self._of_project(command, options)
-        if not options.with_mlops:
-            submission.add_client(is_required=False)
+        if not options.with_mlops and submission.calls_mlops:
+            self._say("its scripts name `mlops`, which will work inside it (--with-mlops)")
+            submission.add_client()
         submission.recipe = replace(submission.recipe, kind="schedule", timetable=timetable)
         submission.check_timetable()
         if earlier := schedules.find_schedule(self.session, options.name):
-            self._say(f"this replaces {earlier.person}'s schedule {earlier.name}: {earlier.command} at {earlier.every}")
+            if earlier.person != self.session.login.person:
+                remedy = f"Choose another --name, or remove that one first: mlops stop {earlier.name}"
+                raise InfraError(f"{earlier.person} has a schedule {earlier.name}", remedy=remedy)
+            self._say(f"this replaces your schedule {earlier.name}: {earlier.command} at {earlier.every}")
         return _below_outer_run(submission, list(command), options, timetable)
 
     def _check_new(self, command: Sequence[str], options: Options) -> None:
@@ -341,7 +346,7 @@ class Client:
         recipe = options.recipe("run", command)
         submission = Submission.of_tree(self.session, recipe, options.packages, self._folder, self._say)
         if options.with_mlops:
-            submission.add_client(is_required=True)
+            submission.add_client()
         return submission
 
     def prepare_version(

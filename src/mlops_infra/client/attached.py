@@ -11,7 +11,7 @@ from socket import socket
 
 from mlops_infra.client.follow import Follower
 from mlops_infra.client.notebook import Forward
-from mlops_infra.client.runs import Run, stop, wait_until_saved
+from mlops_infra.client.runs import Run, stop, stop_with_children, wait_until_saved
 from mlops_infra.client.saved import Kept, after_stop, final_state
 from mlops_infra.client.screen import Screen
 from mlops_infra.client.session import Session
@@ -42,14 +42,14 @@ def _offer_to_stop(session: Session, screen: Screen, run: Run) -> None:
     if not (screen.can_ask and screen.agrees(f"Stop {run.id}? If not, it goes on without you.")):
         screen.say(_how_to_return(run))
         return
-    stopped = stop(session, run)
-    if not run.has_program:
+    stopped = stop_with_children(session, run)
+    if not any(each.has_program for each in stopped):
         screen.say(f"{run.id} is stopped")
         return
     screen.say(f"{run.id} is stopped, and saves its last files also if you press Ctrl-C again")
     try:
-        wait_until_saved(session, [stopped], screen.say)
-        report_stopped(session, screen, [stopped])
+        wait_until_saved(session, stopped, screen.say)
+        report_stopped(session, screen, stopped)
     except InfraError as error:
         screen.warn(error)  # The exit code stays that of Ctrl-C.
 

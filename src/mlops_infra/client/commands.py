@@ -316,6 +316,7 @@ def logs(
     from mlops_infra.client.endpoints import list_endpoints
     from mlops_infra.client.follow import Follower
     from mlops_infra.client.runs import find_run
+    from mlops_infra.client.schedules import find_schedule, newest_run
 
     if tail is not None and tail < 0:
         raise UsageError("--tail takes a whole number of at least 0")
@@ -331,6 +332,8 @@ def logs(
         texts = replicas.read()
         screen.answer({"logs": texts}, "\n".join(f"==> {pod} <==\n{text}" for pod, text in texts.items()))
         return 0
+    if schedule := find_schedule(session, name):
+        name = newest_run(session, schedule)
     if seconds or tail is not None:
         raise UsageError(
             f"--since and --tail are for endpoints, and {name} is none", remedy=f"mlops logs {name} | tail"
@@ -405,7 +408,7 @@ def stop(
         if not screen.agrees(f"End {', '.join(serious)}?"):
             raise Declined
     # All get their signal before the first is waited for.
-    stopped = [runs.stop(session, run) for run in found]
+    stopped = [each for run in found for each in runs.stop_with_children(session, run)]
     stopped += (run for name in schedules for run in client.remove_schedule(name))
     states = {run.id: run.state for run in stopped} | dict.fromkeys(schedules, "removed")
     for name in endpoints:

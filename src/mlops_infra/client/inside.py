@@ -5,7 +5,9 @@ from __future__ import annotations
 import hashlib
 import io
 import os
+import re
 import zipfile
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import PackageNotFoundError, version
@@ -15,6 +17,9 @@ from pathlib import Path
 from packaging.requirements import Requirement
 
 from mlops_infra.client.login import home
+from mlops_infra.client.project.files import path_of
+from mlops_infra.client.project.plan import shell_text
+from mlops_infra.client.tree import Tree
 from mlops_infra.pod.children import derived_id
 from mlops_infra.pod.contract import Inside, StoredClient
 from mlops_infra.pod.tracking import Tracking
@@ -22,6 +27,18 @@ from mlops_infra.pod.tracking import Tracking
 PACKAGES = ("typer>=0.29", "kr8s>=0.20", "httpx[socks]>=0.28", "packaging>=24", "ruamel.yaml>=0.18", "cronsim>=2.6")
 """Those of our dependencies that `mlops` needs inside a run."""
 _PARTS = ("*.py", *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "ui", "render", "model")))
+
+
+def calls_mlops(tree: Tree, words: Sequence[str]) -> bool:
+    """Whether a command, its shell scripts or the Python scripts among its words use `mlops`."""
+    text = shell_text(tree, words)
+    scripts = (path_of(tree, word) for word in re.findall(r"[\w./-]+\.py\b", text))
+    text += "".join(tree.files[path].decode(errors="replace") for path in scripts if path in tree.files)
+    return bool(
+        re.search(
+            r"(?m)^[^#\n]*(\bmlops +(--json +)?(run|serve|pull|ps|rollback|stop|logs|key)\b|mlops_infra\.client)", text
+        )
+    )
 
 
 def works_with(python: str) -> bool:

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import base64
 import json
+import shlex
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
 from mlops_infra.client.defaults import merged_with
+from mlops_infra.client.language_models import is_language_model
 from mlops_infra.client.run_options import ENDPOINT_DEFAULTS, EndpointOptions, Options
 from mlops_infra.client.runs import find_run
 from mlops_infra.client.served_model import SERVER_PACKAGES
@@ -64,6 +66,11 @@ class Earlier:
             replace(endpoint, **{name: values[name] for name in omitted}),
             merged_with(options, Options(**earlier), earlier)[0],
         )
+
+    def engine_words(self) -> list[str]:
+        """Returns the words after `--`, if it serves a language model."""
+        serves = self._template["metadata"]["annotations"][SERVES]
+        return shlex.split(serves)[1:] if is_language_model([serves]) else []
 
     def secrets(self) -> dict[str, str]:
         if not self.values.get("secrets"):

@@ -23,7 +23,6 @@ _AT_THE_HUB = re.compile(r"hf://((?:\w[\w.-]*/)?\w[\w.-]*)(?:@([\w./-]+))?(?::([
 _IN_S3 = re.compile(r"s3://[\w.-]+/(?:.+/)?(\w[\w.+-]*)/?", re.ASCII)
 _OF_A_SPLIT = re.compile(r"-\d{5}-of-\d{5}\.gguf$")
 _SMALL_FILES = (".json", ".txt", ".model", ".jinja", ".tiktoken", ".py")
-_WEIGHTS = (".safetensors", ".bin", ".gguf")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,8 +41,10 @@ class ModelFiles:
 
     @property
     def size(self) -> int:
-        """The bytes of the weights."""
-        return sum(size for path, size in self.sizes.items() if path.endswith(_WEIGHTS))
+        """The bytes of the weights that the engine loads. A training's folder has checkpoints and optimizers too."""
+        if self.gguf:
+            return sum(self.sizes[path] for path in _parts_of(self.gguf, self.sizes))
+        return sum(self.sizes[path] for path in _weights_among(self.sizes))
 
 
 def name_in(address: str) -> str:
@@ -69,7 +70,7 @@ def _in_s3(session: Session, url: str) -> ModelFiles:
     except RunError as error:
         raise InfraError(error.problem.rstrip("."), remedy=error.remedy) from None
     ggufs = sorted(path for path in sizes if path.endswith(".gguf"))
-    if "config.json" in sizes and any(path.endswith((".safetensors", ".bin")) for path in sizes):
+    if "config.json" in sizes and _weights_among(sizes):
         ggufs = []
     elif not ggufs or set(ggufs) != _parts_of(ggufs[0], sizes):
         remedy = "Name a folder that `save_pretrained` has written, or one GGUF file."
@@ -81,7 +82,15 @@ def _at_the_hub(session: Session, name: str, revision: str, file: str, token: st
     if not (bucket := session.settings.bucket):
         remedy = "Ask who runs it to upgrade mlops-infra, and for a bucket in `ml.buckets`."
         raise InfraError("The platform names no bucket for the weights of models", remedy=remedy)
-    model = _description(session.settings.variables.get("HF_ENDPOINT", ""), name, revision, token)
+    own_hub = os.environ.get("HF_ENDPOINT") or PUBLIC_HUB
+    hub = session.settings.variables.get("HF_ENDPOINT", own_hub)
+    try:
+        model = _description(hub, name, revision, token)
+    except UnreachableError:
+        if hub == own_hub:
+            raise
+        # Perhaps only the nodes reach their mirror, or trust it.
+        model = _description(own_hub, name, revision, token)
     listed = {entry["rfilename"]: entry for entry in model["siblings"]}
     chosen = _gguf_files(name, file, listed) if file else _safetensors_files(name, listed)
     # A data set is a whole folder, so each choice of files has its own.
@@ -98,14 +107,12 @@ def _at_the_hub(session: Session, name: str, revision: str, file: str, token: st
     return ModelFiles(name=name, address=address, url=weights.url, sizes=weights.sizes, gguf=gguf, to_copy=weights)
 
 
-def _description(mirror: str, name: str, revision: str, token: str) -> Json:
-    """Asks the platform's mirror, from which its nodes will download, or else the hub."""
-    hub = (mirror or os.environ.get("HF_ENDPOINT") or PUBLIC_HUB).rstrip("/")
+def _description(hub: str, name: str, revision: str, token: str) -> Json:
+    hub = hub.rstrip("/")
+    headers = {"Authorization": f"Bearer {token}"} if token and hub.startswith("https:") else {}
     url = f"{hub}/api/models/{name}/revision/{quote(revision, safe='')}?blobs=true"
     try:
-        answer = httpx.get(
-            url, headers={"Authorization": f"Bearer {token}"} if token else {}, follow_redirects=True, timeout=30
-        )
+        answer = httpx.get(url, headers=headers, follow_redirects=True, timeout=30)
         if answer.status_code in (401, 403, 404):
             said = answer.headers.get("X-Error-Message", "")
             remedy = f"Check the name. {GATED_REMEDY}"
@@ -116,7 +123,7 @@ def _description(mirror: str, name: str, revision: str, token: str) -> Json:
     except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
         remedy = "Check your network, and try again."
         raise UnreachableError(f"{hub} does not describe {name}", details=str(error), remedy=remedy) from None
-    if model.get("gated") and not (token or mirror):
+    if model.get("gated") and hub == PUBLIC_HUB and not token:
         raise InfraError(f"{name} is gated", remedy=f"Accept its terms at {hub}/{name}. {GATED_REMEDY}")
     return dict(model)
 
@@ -134,14 +141,20 @@ def _gguf_files(name: str, file: str, listed: Mapping[str, object]) -> set[str]:
     return _parts_of(file, listed)
 
 
-def _safetensors_files(name: str, listed: Mapping[str, object]) -> set[str]:
-    """Returns the weights once, without their copies in other formats, and the small files beside them."""
+def _weights_among(listed: Mapping[str, object]) -> list[str]:
+    """Returns the files with the weights, without their copies in other formats."""
     top = [path for path in listed if "/" not in path]
     weights = [path for path in top if path.endswith(".safetensors")]
     weights = [path for path in weights if not path.startswith("consolidated")] or weights
-    weights = weights or [path for path in top if re.fullmatch(r"pytorch_model.*\.bin", path)]
+    return weights or [path for path in top if re.fullmatch(r"pytorch_model.*\.bin", path)]
+
+
+def _safetensors_files(name: str, listed: Mapping[str, object]) -> set[str]:
+    """Returns the weights with the small files beside them, and the settings of an embedding model's pooling."""
+    weights = _weights_among(listed)
     if not weights or "config.json" not in listed:
         ggufs = [path for path in listed if path.endswith(".gguf")]
         remedy = f"Name one of its files: mlops serve hf://{name}:{ggufs[0]}" if ggufs else "Choose another model."
         raise InfraError(f"{name} has no weights with a config.json", details="\n".join(ggufs), remedy=remedy)
-    return {*weights, *(path for path in top if path.endswith(_SMALL_FILES))}
+    small = [path for path in listed if "/" not in path and path.endswith(_SMALL_FILES)]
+    return {*weights, *small, *(path for path in listed if re.fullmatch(r"\d+_\w+/[\w.]+", path))}

@@ -20,6 +20,7 @@ from mlops_infra.client.login import ca_copy
 from mlops_infra.client.model_files import model_files, name_in
 from mlops_infra.client.run_options import EndpointOptions, Options, seconds_of
 from mlops_infra.client.runs import Run, run_of
+from mlops_infra.client.schedules import find_schedule
 from mlops_infra.client.served_model import MODEL_PORT, model_recipe
 from mlops_infra.client.serving_objects import Serving, Version, gateway_image, rollout_of
 from mlops_infra.client.session import Session
@@ -88,6 +89,9 @@ class NewVersion:
             if endpoint.keep:
                 kept_secrets = {key: text for key, text in earlier.secrets().items() if key not in options.secrets}
                 endpoint, options = earlier.kept(endpoint, options, is_model=not is_own)
+            if is_language_model(words) and len(words) == 1 and (for_engine := earlier.engine_words()):
+                say(f"the engine {'keeps' if endpoint.keep else 'no longer gets'} {shlex.join(for_engine)}")
+                words = [*words, *for_engine] if endpoint.keep else words
             earlier.show_changes(lasting(endpoint, options), say)
         endpoint = replace(endpoint, keep=False)
         check_version(words, endpoint, "")
@@ -121,6 +125,8 @@ class NewVersion:
         session, name = self.submission.session, self.serving.name
         rollout, running = self._rollout(stored=""), _running(session, name)
         self._refuse_taken_host(rollout.serving["ingresses"]["spec"]["rules"][0]["host"])
+        if find_schedule(session, name):
+            raise InfraError(f"A schedule has the name {name}", remedy="Choose another --name.")
         if others := releases_under_way(session, name):
             remedy = f"Wait for it: mlops logs -f {others[0].id}"
             raise InfraError(f"{others[0].person} is releasing {name}", remedy=remedy)

@@ -269,15 +269,23 @@ def _named(session: Session, name: str) -> Run | None:
 
 
 def stop(session: Session, run: Run) -> Run:
-    """Stops a run with those that it has started. Its program gets SIGTERM, and what it writes then is still saved."""
+    """Stops a run. Its program gets SIGTERM, and what it writes before it ends is still saved."""
     if run.state not in ("waiting", "running"):
         return run
     session.api("DELETE", f"jobs/{run.job}", propagationPolicy="Background")
     # A run must be stoppable while MLflow is away. If it has a pod, that or the node's keeper tells MLflow later.
     with suppress(RequestError):
         session.tracking.end(run.run, "KILLED")
-    stop_children(session.api, session.tracking, run.id)
     return replace(run, state="stopped", reason="")
+
+
+def stop_with_children(session: Session, run: Run) -> list[Run]:
+    """Stops a run, and then those that it has started, also if it has ended itself. It is the first in the result."""
+    return [stop(session, run), *map(as_stopped, stop_children(session.api, session.tracking, run.id))]
+
+
+def as_stopped(job: Json) -> Run:
+    return replace(run_of(job), state="stopped", reason="")
 
 
 def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str], None]) -> None:

@@ -12,14 +12,14 @@ from zoneinfo import ZoneInfoNotFoundError
 
 from cronsim import CronSimError
 
-from mlops_infra.client.runs import Run, run_of, stop
+from mlops_infra.client.runs import Run, as_stopped, find_run, run_of
 from mlops_infra.client.session import Session
 from mlops_infra.client.timetable import next_time
-from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.pod.children import stop_jobs
 from mlops_infra.pod.contract import ORDER, Result
 from mlops_infra.pod.job import SCHEDULE, exit_code_of
-from mlops_infra.pod.schedule import STARTS, cron_job_name
-from mlops_infra.pod.starter import age_order, extra_starter, run_id_of
+from mlops_infra.pod.schedule import BY_HAND, STARTS, age_order, cron_job_name, drop_waiting_starters, run_id_of
 from mlops_infra.pod.web import Json
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,40}[a-z0-9])?")
@@ -75,10 +75,24 @@ def schedule_named(session: Session, name: str) -> Schedule:
     return found
 
 
+def newest_run(session: Session, schedule: Schedule) -> str:
+    """Returns the id of the run of its present or last time. Raises InfraError if that has had none."""
+    if not (newest := schedule.present or schedule.last):
+        raise InfraError(f"{schedule.name} has not run yet", remedy=f"mlops schedule {schedule.name} --now")
+    try:
+        return find_run(session, newest.id).id
+    except UnreachableError:
+        raise
+    except InfraError:
+        raise InfraError(f"{schedule.name} has started no run for {newest.began}", details=newest.reason) from None
+
+
 def set_paused(session: Session, name: str, *, is_paused: bool) -> Schedule:
     """A run under way goes on."""
     schedule_named(session, name)
     session.api("PATCH", f"cronjobs/{cron_job_name(name)}", {"spec": {"suspend": is_paused}})
+    if is_paused:
+        drop_waiting_starters(session.api, name)
     return schedule_named(session, name)
 
 
@@ -100,12 +114,32 @@ def start_now(session: Session, name: str, say: Callable[[str], None]) -> Run:
     raise InfraError(f"{id_} has not started yet, and will when the platform lets it", remedy="mlops ps")
 
 
+def extra_starter(cron_job: Json) -> Json:
+    """Returns the Job of a starter outside the timetable."""
+    template, about = cron_job["spec"]["jobTemplate"], cron_job["metadata"]
+    owner = {
+        "apiVersion": "batch/v1",
+        "kind": "CronJob",
+        "name": about["name"],
+        "uid": about["uid"],
+        "controller": True,
+    }
+    metadata = {
+        "name": f"{about['name']}-{int(time.time())}",
+        "labels": template["metadata"]["labels"],
+        "annotations": {BY_HAND: "manual"},
+        "ownerReferences": [owner],
+    }
+    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": template["spec"]}
+
+
 def remove_schedule(session: Session, name: str) -> list[Run]:
     """Removes a schedule with its secrets. Returns the runs that this has stopped."""
     set_paused(session, name, is_paused=True)
     session.api("DELETE", "jobs", labelSelector=f"{STARTS}={name}", propagationPolicy="Background")
-    runs = [run for run in map(run_of, session.items("jobs", f"{SCHEDULE}={name}")) if not run.has_ended]
-    stopped = [stop(session, run) for run in runs]
+    stopped = list(
+        map(as_stopped, stop_jobs(session.api, session.tracking, session.items("jobs", f"{SCHEDULE}={name}")))
+    )
     # Last, so that an interrupted removal can be repeated.
     session.api("DELETE", f"cronjobs/{cron_job_name(name)}", propagationPolicy="Background")
     return stopped

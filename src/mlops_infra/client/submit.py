@@ -19,7 +19,7 @@ from pathlib import Path
 from mlops_infra.client.code import Code
 from mlops_infra.client.gpu_types import choose_gpus, gpu_types
 from mlops_infra.client.gpus import refuse_without_queue, used_on_nodes
-from mlops_infra.client.inside import ClientArchive, works_with
+from mlops_infra.client.inside import ClientArchive, calls_mlops, works_with
 from mlops_infra.client.login import home, outer_run
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
@@ -39,6 +39,7 @@ from mlops_infra.pod import objects
 from mlops_infra.pod.children import locks_of, record, recorded, without_origin
 from mlops_infra.pod.contract import (
     ORDER,
+    PYTHON_LOCK,
     Earlier,
     Gpus,
     Identity,
@@ -49,7 +50,7 @@ from mlops_infra.pod.contract import (
     Recipe,
     Rollout,
 )
-from mlops_infra.pod.job import PARENT_TAG, SCHEDULE, SCHEDULE_TAG, RunError
+from mlops_infra.pod.job import PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG, RunError
 from mlops_infra.pod.objects import manifest
 from mlops_infra.pod.schedule import cron_job
 from mlops_infra.pod.source import Source
@@ -159,6 +160,8 @@ class Submission:
     """The values of those secrets that do not come from the shell."""
     client: ClientArchive | None = field(default=None, repr=False)
     """The `mlops` that goes with new code."""
+    calls_mlops: bool = False
+    """Whether the command, or a script that it names, shows that it does."""
     # It begins with a letter, so that nothing reads it as a number.
     id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
 
@@ -186,8 +189,12 @@ class Submission:
             around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
             usual_experiment = around.experiment
             origin = origin or {key: value for key, value in around.tags.items() if ".git." in key}
-            if _resolve_alike(recipe, around):
+            if recipe.needs:
                 locks = locks_of(session.tracking, outer.artifacts)
+                if not _resolve_alike(recipe, around):
+                    say("it has other packages than the outer run, and keeps that one's versions only where they fit")
+                    pins = re.findall(r"(?m)^\S+==\S+", locks.get(PYTHON_LOCK, b"").decode())
+                    recipe, locks = replace(recipe, needs=replace(recipe.needs, preferred=pins)), {}
         recipe = replace(
             _with_experiment(recipe, tree, command.words, usual_experiment),
             folder=tree.folder,
@@ -195,7 +202,7 @@ class Submission:
             ignored=tree.ignore_files(),
             tags={"mlops.command": shlex.join(typed), **origin, **recipe.tags},
         )
-        return cls(session, recipe, Code(tree), locks, say)
+        return cls(session, recipe, Code(tree), locks, say, calls_mlops=calls_mlops(tree, command.words))
 
     @classmethod
     def again(cls, session: Session, run: Run, options: Options, say: Callable[[str], None]) -> Submission:
@@ -207,8 +214,8 @@ class Submission:
         if recipe.kind not in ("run", "sweep"):
             raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
         if recipe.sweep:
-            if not run.has_ended:
-                raise InfraError(f"{run.id} has not ended", remedy=f"Wait for it: mlops logs -f {run.id}")
+            if not all(each.has_ended for each in (run, *map(run_of, session.items("jobs", f"{PARENT}={run.id}")))):
+                raise InfraError(f"{run.id} has not ended", remedy=f"Wait for it, or end it: mlops stop {run.id}")
             trials = read_trials(session.tracking, run.id, recipe.sweep.values)
             if not (left := [trial.values for trial in trials if trial.state != "finished"]):
                 raise InfraError(
@@ -220,17 +227,17 @@ class Submission:
         locks = locks_of(session.tracking, run.artifacts)
         return cls(session, replace(repeated, name=options.name or recipe.name), locks=locks, say=say)
 
-    def add_client(self, *, is_required: bool) -> None:
-        """Lets `mlops` work inside the run. Where it cannot, this raises UsageError only if it `is_required`."""
-        recipe, obstacle = self.recipe, ""
+    def add_client(self) -> None:
+        """Lets `mlops` work inside the run. Raises UsageError where it cannot."""
+        recipe, remedy = self.recipe, "Give that to the inner runs."
         if recipe.image or recipe.nodes > 1:
-            obstacle = "with --image or --nodes"
-        elif recipe.python and not works_with(recipe.python):
-            obstacle = f"with Python {recipe.python}"
-        if not obstacle:
-            self.client = ClientArchive.of_this_release()
-        elif is_required:
-            raise UsageError(f"`mlops` does not work inside a run {obstacle}", remedy="Give that to the inner runs.")
+            raise UsageError("`mlops` does not work inside a run with --image or --nodes", remedy=remedy)
+        if recipe.python and not works_with(recipe.python):
+            remedy = "Add --python 3.11, and give the inner runs the project's."
+            raise UsageError(f"`mlops` does not work inside a run with Python {recipe.python}", remedy=remedy)
+        if recipe.gpus:
+            self.say("this run holds its GPUs also while it waits for inner runs. If it needs none itself: --gpus 0")
+        self.client = ClientArchive.of_this_release()
 
     def put_below(self, outer: Inside, id_: str) -> None:
         """Makes this a run that another has started, and that ends with it."""

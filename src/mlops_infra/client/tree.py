@@ -18,6 +18,7 @@ from mlops_infra.client.login import outer_run
 from mlops_infra.client.tree_files import Files, Part
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.environment import CODE
+from mlops_infra.pod.inner_client import SENT_FILES
 from mlops_infra.ui.console import size_text
 
 LARGEST = 2 * 2**30
@@ -160,6 +161,8 @@ def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
                 added = git(root, *words, "--ignored", *exceptions).split("\0")
                 names.update(name for name in added if not any(f"/{folder}" in f"/{name}" for folder in _GENERATED))
             names -= set(git(root, *words, "--ignored", "--exclude-per-directory=.mlopsignore").split("\0"))
+    if outer_run() and root == CODE:
+        names.update(os.fsdecode(SENT_FILES.read_bytes()).split("\0"))
     # git still lists the files of a folder that a link has replaced.
     folders = {name.rpartition("/")[0] for name in names}
     folders = {folder for folder in folders if Path(os.path.realpath(root / folder)) == root / folder}

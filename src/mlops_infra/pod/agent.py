@@ -27,7 +27,7 @@ from .data import DataSets
 from .disk import Home, watch_disk
 from .environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
 from .idle import IdleWatch
-from .inner_client import ACTIVATION, install_client
+from .inner_client import ACTIVATION, install_client, note_sent_files
 from .installation import Installation, Installed
 from .job import (
     DISK_REMEDY,
@@ -125,14 +125,15 @@ class Agent:
         if rollout := self.order.rollout:
             self.release(rollout, keeping)
             return 0
+        # Also for a schedule, so that what would fail at night fails now.
+        if client := recipe.client:
+            when_possible(lambda: install_client(client, self.tracking, self.log.say))
         if recipe.sweep:
             RunningSweep(self.order, self.job, self.tracking, self.waiting, self.log).run(keeping.save_log)
             return 0
         if recipe.timetable:
             set_up_schedule(self.order, self.job.api)
             return 0
-        if client := recipe.client:
-            when_possible(lambda: install_client(client, self.tracking, self.log.say))
         first_address = self.job.meet_peers()
         (CODE / recipe.saved).mkdir(parents=True, exist_ok=True)
         keeping.note_code()
@@ -174,6 +175,8 @@ class Agent:
                 remedy = "Start it anew from the project's folder, which sends all of the code again."
                 raise RunError(f"The stored code is not the one that was sent: {error}.", remedy) from None
         (CODE / self.recipe.folder).mkdir(parents=True, exist_ok=True)
+        if self.recipe.client:
+            note_sent_files()
 
     def install(self, needs: Needs, stored: Container[str]) -> Installed:
         return Installation(
@@ -285,9 +288,9 @@ class Agent:
         is_from_a_signal = 128 < code <= 128 + signal.SIGRTMAX and not is_from_our_signal
         return Ending.KILLED if is_from_a_signal or _DISK_IS_FULL in self.log.tail else Ending.INTERRUPTED
 
-    def stop_what_it_has_started(self, job: Json | None) -> None:
-        """Does so if this run was stopped, or its time is up. After an eviction the next pod finds them again."""
-        if self.recipe.launches and (job is None or "FailureTarget" in conditions(job)):
+    def stop_what_it_has_started(self, status: str) -> None:
+        """Does so if this run was stopped, or has failed. After an eviction the next pod finds them again."""
+        if self.recipe.launches and status in ("KILLED", "FAILED"):
             stop_children(self.job.api, self.tracking, self.job.id)
 
     def finish(self, result: Result) -> int:
@@ -316,7 +319,7 @@ class Agent:
             status = "FINISHED"
         else:
             status = ""
-        self.stop_what_it_has_started(present_job)
+        self.stop_what_it_has_started(status)
         if keeping:
             keeping.leave(status, result.exit_code if reports else None)
         if is_stopped:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import json
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property
@@ -14,8 +14,19 @@ from typing import Any
 
 from . import objects
 from .api import Api
-from .contract import ABOUT, CONDA_LOCK, PYTHON_LOCK, SETTINGS_FILE, SITE_FOLDER, Identity, Order, Recipe, Settings
-from .job import PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
+from .contract import (
+    ABOUT,
+    CONDA_LOCK,
+    LAUNCH_ACCOUNT,
+    PYTHON_LOCK,
+    SETTINGS_FILE,
+    SITE_FOLDER,
+    Identity,
+    Order,
+    Recipe,
+    Settings,
+)
+from .job import ID, PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
 from .tracking import Tracking, artifact_path
 from .web import Json, RequestError
 
@@ -67,20 +78,22 @@ def locks_of(tracking: Tracking, artifacts: str) -> dict[str, bytes]:
     return {name: tracking.download(f"{artifacts}/{name}") for name in stored}
 
 
-def stop_job(api: Callable[..., Any], tracking: Tracking, job: Json) -> None:
-    """Stops the run of a Job, and all that it has started."""
-    about = json.loads(job["metadata"]["annotations"][ABOUT])
-    if exit_code_of(job) is None:
+def stop_jobs(api: Callable[..., Any], tracking: Tracking, jobs: Sequence[Json]) -> list[Json]:
+    """Stops the runs of these Jobs, and all that they have started. Returns the Jobs that had not ended."""
+    stopped = [job for job in jobs if exit_code_of(job) is None]
+    for job in stopped:
         api("DELETE", f"jobs/{job['metadata']['name']}", propagationPolicy="Background")
         with suppress(RequestError):
-            tracking.end(about["run"], "KILLED")
-    stop_children(api, tracking, about["id"])
+            tracking.end(json.loads(job["metadata"]["annotations"][ABOUT])["run"], "KILLED")
+    for job in jobs:
+        if job["spec"]["template"]["spec"]["serviceAccountName"] == LAUNCH_ACCOUNT:
+            stopped += stop_children(api, tracking, job["metadata"]["labels"][ID])
+    return stopped
 
 
-def stop_children(api: Callable[..., Any], tracking: Tracking, id_: str) -> None:
+def stop_children(api: Callable[..., Any], tracking: Tracking, id_: str) -> list[Json]:
     """They have no owner in Kubernetes: Kueue would not queue them, and they would go with their parent's Job."""
-    for job in api("GET", "jobs", labelSelector=f"{PARENT}={id_}")["items"]:
-        stop_job(api, tracking, job)
+    return stop_jobs(api, tracking, api("GET", "jobs", labelSelector=f"{PARENT}={id_}")["items"])
 
 
 def create(api: Api, resource: Json) -> Json:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import compileall
 import hashlib
 import io
+import os
 import shlex
 import sys
 import zipfile
@@ -16,16 +17,22 @@ from pathlib import Path
 
 from . import cache, environment
 from .contract import Needs, StoredClient
-from .environment import CONTROL, ENVIRONMENT, WORK
+from .environment import CODE, CONTROL, ENVIRONMENT, WORK
 from .job import RunError
 from .tracking import Tracking
 
+SENT_FILES = CONTROL / "sent"
 ACTIVATION = (
     f'export PATH="{CONTROL}/bin:$PATH" MLOPS_HOME={CONTROL}/client',
     # Its HTTP client knows no ranges of addresses in these variables.
     'export NO_PROXY="$NO_PROXY,$KUBERNETES_SERVICE_HOST" no_proxy="$no_proxy,$KUBERNETES_SERVICE_HOST"',
 )
 """Lines for the script that the program's container reads first."""
+
+
+def note_sent_files() -> None:
+    """Lists the code for the inner runs. Without its history, git would ignore some files that it had tracked."""
+    SENT_FILES.write_bytes(b"\0".join(os.fsencode(path.relative_to(CODE)) for path in CODE.rglob("*")))
 
 
 def install_client(client: StoredClient, tracking: Tracking, say: Callable[[str], None]) -> None:
@@ -47,6 +54,9 @@ def install_client(client: StoredClient, tracking: Tracking, say: Callable[[str]
     (command := CONTROL / "bin/mlops").parent.mkdir(exist_ok=True)
     command.write_text(f'#!/bin/sh\nexec {shlex.quote(f"{own}/bin/python")} -I -m mlops_infra.client "$@"\n', "utf-8")
     command.chmod(0o755)
-    # Python reads these files in the order of their names.
-    path_file = environment.library_of(ENVIRONMENT) / "zz-mlops-client.pth"
-    path_file.write_text(f"{environment.library_of(own)}\n", "utf-8")
+    of_project, of_client = environment.library_of(ENVIRONMENT), environment.library_of(own)
+    if of_project.parent.name == of_client.parent.name:
+        # Python reads these files in the order of their names.
+        (of_project / "zz-mlops-client.pth").write_text(f"{of_client}\n", "utf-8")
+    else:
+        say(f"only the command `mlops` works here: its Python API would need {of_client.parent.name}")

@@ -203,6 +203,8 @@ def _pod_of_job(order: Order, settings: Settings) -> Json:
     if PARENT_TAG in recipe.tags or SCHEDULE_TAG in recipe.tags:
         # The queue would otherwise count its GPU hours for the service account that has created it.
         template["metadata"]["annotations"][contract.PERSON] = order.identity.person
+    if SCHEDULE_TAG in recipe.tags:
+        template["metadata"]["labels"][SCHEDULE] = recipe.tags[SCHEDULE_TAG]
     login = [{"key": key, "path": key} for key in ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD")]
     spec["volumes"].append({"name": "login", "secret": {"secretName": order.job_name, "items": login}})
     spec["terminationGracePeriodSeconds"] = grace

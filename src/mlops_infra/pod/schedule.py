@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 from . import objects
 from .api import Api
-from .children import create, hand_over, site_settings
+from .children import create, derived_id, hand_over, site_settings
 from .contract import LAUNCH_ACCOUNT, ORDER, SCHEDULE_LOGIN, Order, Settings
-from .job import SCHEDULE
+from .job import SCHEDULE, exit_code_of
 from .web import Json
 
 STARTS = "mlops/starts"
 """The label of a starter's Job and pod, with the name of its schedule."""
 BY_HAND = "cronjob.kubernetes.io/instantiate"
 """The annotation of a Job that somebody has started outside the timetable, as kubectl writes it."""
+HAS_STARTED = "mlops/has-started"
+"""The annotation of a starter's Job whose run has had a Job."""
 _SPARE_SECONDS = 600
 """By so much a starter may outlast the deadline, at which it stops its run."""
 
@@ -29,6 +34,22 @@ def secret_name(order: Order) -> str:
 def order_in(cron_job: Json) -> Order:
     """Raises NewerFormatError."""
     return Order.from_json(cron_job["spec"]["jobTemplate"]["spec"]["template"]["metadata"]["annotations"][ORDER])
+
+
+def run_id_of(starter: Json) -> str:
+    """Returns the id of the run that the Job of a starter has started, or will start."""
+    return derived_id(starter["metadata"]["uid"])
+
+
+def age_order(job: Json) -> tuple[str, str]:
+    return job["metadata"]["creationTimestamp"], job["metadata"]["name"]
+
+
+def drop_waiting_starters(api: Callable[..., Any], name: str) -> None:
+    """Deletes those that have no run yet. One that the queue has given up would block all later times."""
+    for job in api("GET", "jobs", labelSelector=f"{STARTS}={name}")["items"]:
+        if exit_code_of(job) is None and HAS_STARTED not in job["metadata"].get("annotations", {}):
+            api("DELETE", f"jobs/{job['metadata']['name']}", propagationPolicy="Background")
 
 
 def cron_job(order: Order, settings: Settings) -> Json:
@@ -66,4 +87,5 @@ def set_up_schedule(order: Order, api: Api) -> None:
         "labelSelector": f"{SCHEDULE}={order.recipe.name}",
         "fieldSelector": f"metadata.name!={secret_name(order)}",
     }
+    drop_waiting_starters(api, order.recipe.name)
     api("DELETE", "secrets", **others)

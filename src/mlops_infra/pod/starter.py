@@ -11,24 +11,15 @@ from datetime import datetime
 from pathlib import Path
 
 from .api import Api
-from .children import Launcher, derived_id, recorded, stop_job, without_origin
+from .children import Launcher, recorded, stop_jobs, without_origin
 from .contract import ORDER_FILE, RESULT, SCHEDULE_LOGIN, Order, Result
-from .job import SCHEDULE, SCHEDULE_TAG, TIMED_OUT, exit_code_of
-from .schedule import BY_HAND, STARTS, cron_job_name, order_in, secret_name
+from .job import SCHEDULE, SCHEDULE_TAG, TIMED_OUT, exit_code_of, has_ended
+from .schedule import BY_HAND, HAS_STARTED, STARTS, age_order, cron_job_name, order_in, run_id_of, secret_name
 from .text import say
 from .tracking import EXIT_CODE, Tracking, tags_of
 from .web import Json, RequestError
 
 _PAUSE = 3
-
-
-def run_id_of(starter: Json) -> str:
-    """Returns the id of the run that the Job of a starter has started, or will start."""
-    return derived_id(starter["metadata"]["uid"])
-
-
-def age_order(job: Json) -> tuple[str, str]:
-    return job["metadata"]["creationTimestamp"], job["metadata"]["name"]
 
 
 class Starter:
@@ -38,74 +29,82 @@ class Starter:
         assert order.recipe.timetable
         self._order, self._own, self._api, self._tracking = order, own, api, tracking
         self._name, self._id = order.recipe.name, run_id_of(own)
-        created = datetime.strptime(own["metadata"]["creationTimestamp"], "%Y-%m-%dT%H:%M:%S%z")
-        self._deadline = created.timestamp() + order.recipe.timetable.deadline
-        self._obstacle = ""
+        self._deadline = _creation_of(own) + order.recipe.timetable.deadline
+        self._has_started, self._obstacle = HAS_STARTED in own["metadata"].get("annotations", {}), ""
 
     def result(self) -> Result | None:
-        """Waits for the end of the run. Returns None if the schedule was paused or removed before that began."""
-        while True:
-            job = self._api("GET", f"jobs/run-{self._id}")
-            if job and (code := exit_code_of(job)) is not None:
-                return Result.of_job(job) or Result(code)
-            if time.time() > self._deadline:
-                if job:
-                    stop_job(self._api, self._tracking, job)
-                return Result(TIMED_OUT, f"It has not ended within its deadline. {self._obstacle}".strip())
-            if not job:
-                try:
-                    if result := self._recorded_result():
-                        return result
-                    if not self._start_if_wanted():
-                        return None
-                except RequestError as error:
-                    if 400 <= error.status < 500 and error.status not in (401, 429):
-                        return Result(1, f"It could not be started: {error}")
-                    self._wait_for(f"It could not be started: {error}")
+        """Waits for the end of the run, and of all that it has started. Returns None if this time is not wanted."""
+        while time.time() < self._deadline:
+            try:
+                if not self._has_started and not self._start_if_wanted():
+                    return None
+                if self._has_started and (result := self._result_of_run()) and not self._unfinished():
+                    return result
+            except RequestError as error:
+                if 400 <= error.status < 500 and error.status not in (401, 429):
+                    return Result(1, f"A request has failed: {error}")
+                self._wait_for(f"A request has failed: {error}")
             time.sleep(_PAUSE)
+        if self._has_started:
+            stop_jobs(self._api, self._tracking, self._labelled("jobs", SCHEDULE))
+        return Result(TIMED_OUT, f"It has not ended within its deadline. {self._obstacle}".strip())
 
-    def _recorded_result(self) -> Result | None:
-        """Returns the result of a run without a Job, if it has had one."""
+    def _result_of_run(self) -> Result | None:
+        if job := self._api("GET", f"jobs/run-{self._id}"):
+            code = exit_code_of(job)
+            return None if code is None else Result.of_job(job) or Result(code)
         run = recorded(self._tracking, self._order.identity.experiment_id, self._id)
-        if run is None or run["info"]["status"] == "RUNNING":
-            return None
-        if EXIT_CODE in (tags := tags_of(run)):
-            return Result(int(tags[EXIT_CODE]))
-        return Result(0) if run["info"]["status"] == "FINISHED" else Result(1, "It was stopped.")
+        if run and run["info"]["status"] in ("FINISHED", "FAILED"):
+            # Its Job has expired.
+            return Result(int(tags_of(run).get(EXIT_CODE, run["info"]["status"] == "FAILED")))
+        return Result(1, "It was stopped.")
 
     def _start_if_wanted(self) -> bool:
-        """Starts the run when it is its turn, as the schedule is now. Returns False if it is no longer wanted."""
-        cron_job = self._api("GET", f"cronjobs/{cron_job_name(self._name)}")
-        is_by_hand = BY_HAND in self._own["metadata"].get("annotations", {})
-        if cron_job is None or (cron_job["spec"].get("suspend") and not is_by_hand):
-            return False
-        if other := self._predecessor():
-            self._wait_for(f"It has waited for {other}.")
-            return True
-        order = order_in(cron_job)
-        if order.identity.id != self._order.identity.id:
-            # The schedule was changed meanwhile, perhaps by another release. Its own starter has to do this.
-            self._api("POST", "jobs", extra_starter(cron_job))
-            return False
-        secret = {}
-        for name in (SCHEDULE_LOGIN, secret_name(order)):
-            if (found := self._api("GET", f"secrets/{name}")) is None:
-                raise RequestError("", 404, f"the Secret {name} is missing")
-            secret |= found.get("data", {})
-        tags = without_origin(order.recipe.tags) | {SCHEDULE_TAG: self._name}
-        recipe = replace(order.recipe, kind="run", timetable=None, tags=tags)
-        Launcher(order, self._api, self._tracking).start(self._id, recipe, secret)
-        say(f"started {self._id}")
-        self._obstacle = ""
+        """Starts the run when it is its turn. Returns False if the schedule was paused, changed or removed."""
+        if not self._api("GET", f"jobs/run-{self._id}"):
+            own_secret = self._api("GET", f"secrets/{secret_name(self._order)}")
+            if not own_secret or not self._is_wanted(since=_creation_of(own_secret)):
+                return False
+            if other := self._predecessor():
+                self._wait_for(f"It has waited for {other}.")
+                return True
+            if (login := self._api("GET", f"secrets/{SCHEDULE_LOGIN}")) is None:
+                raise RequestError("", 404, f"the Secret {SCHEDULE_LOGIN} is missing")
+            tags = without_origin(self._order.recipe.tags) | {SCHEDULE_TAG: self._name}
+            recipe = replace(self._order.recipe, kind="run", timetable=None, tags=tags)
+            secret = login["data"] | own_secret.get("data", {})
+            Launcher(self._order, self._api, self._tracking).start(self._id, recipe, secret)
+            say(f"started {self._id}")
+        self._api(
+            "PATCH", f"jobs/{self._own['metadata']['name']}", {"metadata": {"annotations": {HAS_STARTED: "true"}}}
+        )
+        self._has_started, self._obstacle = True, ""
         return True
 
+    def _is_wanted(self, *, since: float) -> bool:
+        """`since` is the time of the schedule's last change."""
+        cron_job = self._api("GET", f"cronjobs/{cron_job_name(self._name)}")
+        if cron_job is None or order_in(cron_job).identity.id != self._order.identity.id:
+            return False
+        if BY_HAND in self._own["metadata"].get("annotations", {}):
+            return True
+        # Kubernetes ends the name with the time in minutes. With new times it makes up for one from before the change.
+        planned = 60 * int(self._own["metadata"]["name"].rpartition("-")[2])
+        return planned >= since and not cron_job["spec"].get("suspend")
+
     def _predecessor(self) -> str:
-        """Returns the name of a Job of this schedule that has to end first. A CronJob knows only those it has made."""
-        starters, runs = (
-            self._api("GET", "jobs", labelSelector=f"{label}={self._name}")["items"] for label in (STARTS, SCHEDULE)
-        )
-        earlier = [job for job in starters if age_order(job) < age_order(self._own)]
-        return next((job["metadata"]["name"] for job in (*runs, *earlier) if exit_code_of(job) is None), "")
+        """Returns the name of what has to end first. A CronJob knows only the Jobs that it has made itself."""
+        starters = [job for job in self._labelled("jobs", STARTS) if age_order(job) < age_order(self._own)]
+        earlier = [job for job in starters if exit_code_of(job) is None]
+        # The pod of a stopped run outlasts its Job.
+        pods = [pod for pod in self._labelled("pods", SCHEDULE) if not has_ended(pod)]
+        return next((other["metadata"]["name"] for other in (*self._unfinished(), *pods, *earlier)), "")
+
+    def _unfinished(self) -> list[Json]:
+        return [job for job in self._labelled("jobs", SCHEDULE) if exit_code_of(job) is None]
+
+    def _labelled(self, kind: str, label: str) -> list[Json]:
+        return list(self._api("GET", kind, labelSelector=f"{label}={self._name}")["items"])
 
     def _wait_for(self, obstacle: str) -> None:
         if obstacle != self._obstacle:
@@ -113,23 +112,8 @@ class Starter:
         self._obstacle = obstacle
 
 
-def extra_starter(cron_job: Json) -> Json:
-    """Returns the Job of a starter outside the timetable."""
-    template, about = cron_job["spec"]["jobTemplate"], cron_job["metadata"]
-    owner = {
-        "apiVersion": "batch/v1",
-        "kind": "CronJob",
-        "name": about["name"],
-        "uid": about["uid"],
-        "controller": True,
-    }
-    metadata = {
-        "name": f"{about['name']}-{int(time.time())}",
-        "labels": template["metadata"]["labels"],
-        "annotations": {BY_HAND: "manual"},
-        "ownerReferences": [owner],
-    }
-    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": template["spec"]}
+def _creation_of(resource: Json) -> float:
+    return datetime.strptime(resource["metadata"]["creationTimestamp"], "%Y-%m-%dT%H:%M:%S%z").timestamp()
 
 
 def run(order: Order, job_name: str, api: Api, tracking: Tracking) -> int:

@@ -54,7 +54,10 @@ class RunningSweep:
 
     def _note_ends(self) -> bool:
         """Returns whether a run has ended since the last call."""
-        listed = self._job.api("GET", "jobs", labelSelector=f"{PARENT}={self._job.id}")["items"]
+        # The Jobs of ended runs stay for a day, and may be many.
+        under_way = ",".join(sorted(self._started - self._codes.keys()))
+        selector = f"{ID} in ({under_way})" if under_way else f"{PARENT}={self._job.id}"
+        listed = self._job.api("GET", "jobs", labelSelector=selector)["items"]
         codes = {job["metadata"]["labels"][ID]: exit_code_of(job) for job in listed}
         self._started |= codes.keys() & self._values.keys()
         known = len(self._codes)

@@ -84,7 +84,7 @@ def _parts(url: str, size: int) -> Iterator[bytes]:
 
 def _open(url: str, start: int) -> HTTPResponse:
     headers = {"Range": f"bytes={start}-"} if start else {}
-    if token := os.environ.get("HF_TOKEN", "").strip():
+    if (token := os.environ.get("HF_TOKEN", "").strip()) and url.startswith("https:"):
         headers["Authorization"] = f"Bearer {token}"
     answer: HTTPResponse = build_opener(_Redirects).open(Request(url, headers=headers), timeout=60)  # noqa: S310
     # A mirror may not know ranges.

@@ -35,6 +35,7 @@ from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
+from mlops_infra.pod.s3 import Bucket
 from mlops_infra.pod.snapshot import Snapshot, list_name, packs_name
 from mlops_infra.pod.web import RequestError
 from mlops_infra.render import render
@@ -384,6 +385,21 @@ class Dump:
         steps = dump.steps_for(state, is_restoring=is_restoring)
         assert [self(step).stderr for step in steps] == [""] * len(steps)
         return steps
+
+
+def test_a_pod_writes_an_object_whole_or_not_at_all(store):
+    def broken():
+        yield b"a" * 2**23
+        raise EOFError
+
+    key, s3 = KEYS["platform"], store.client(KEYS["platform"])
+    login = {"AWS_ACCESS_KEY_ID": key["id"], "AWS_SECRET_ACCESS_KEY": key["secret"]}
+    bucket = Bucket("datasets", login | {"AWS_ENDPOINT_URL": s3.meta.endpoint_url}, retry_seconds=0)
+    bucket.write("a b/c+d", [b"a" * 2**23, b"end"])
+    with pytest.raises(EOFError):
+        bucket.write("broken", broken())
+    assert [(entry.key, entry.size) for entry in bucket.entries("", 10)] == [("a b/c+d", 2**23 + 3)]
+    assert not s3.list_multipart_uploads(Bucket="datasets").get("Uploads")
 
 
 @pytest.mark.parametrize("is_of_an_earlier_release", [False, True])

@@ -124,6 +124,14 @@ def test_only_a_key_opens_it_and_the_program_never_sees_that(site):
     assert site.program.seen == [("/a?b=%20", None, 4)] * 3
 
 
+def test_only_the_public_paths_of_an_engine_are_reached():
+    with started(program="engine") as site:
+        for path in ("/pause", "/v1/models/../../pause", "/v1/models/x", "/v1/load_lora_adapter", "//v1/models"):
+            assert call(site, path)[0] == 404, path
+        assert (call(site, "/v1/models?a=b")[0], call(site, "/v1/models", headers={})[0]) == (200, 401)
+        assert [path for path, *_ in site.program.seen] == ["/v1/models?a=b"]
+
+
 def test_a_page_of_another_site_cannot_use_the_browsers_password(site):
     own, other = {"Origin": f"https://127.0.0.1:{site.gateway.port}"}, {"Origin": "https://other.test"}
     asked = [PASSWORD | own, PASSWORD | other, PASSWORD | {"Origin": "null"}, KEY | other]

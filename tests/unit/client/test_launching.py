@@ -16,6 +16,7 @@ from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.runs import run_of
 from mlops_infra.client.sweeps import parse_each
 from mlops_infra.client.timetable import timetable_of
+from mlops_infra.client.tree import read_tree
 from mlops_infra.errors import UsageError
 from mlops_infra.pod import children, contract, schedule, starter
 from mlops_infra.pod.contract import RESULT, Inside, Result
@@ -166,8 +167,8 @@ def scheduled(platform, client, code=0, options=NIGHTLY, deadline="9999d"):
 
 def next_starter(platform, number=1):
     """Creates the Job that the CronJob's controller would."""
-    job = starter.extra_starter(platform.kubernetes["cronjobs/scheduled-nightly"])
-    job["metadata"] |= {"name": f"scheduled-nightly-{number}", "annotations": {}}
+    job = schedules.extra_starter(platform.kubernetes["cronjobs/scheduled-nightly"])
+    job["metadata"] |= {"name": f"scheduled-nightly-{10**9 + number}", "annotations": {}}
     return platform.kubernetes("POST", "jobs", job)
 
 
@@ -230,6 +231,34 @@ def test_the_deadline_stops_the_run(platform, client, monkeypatch):
     monkeypatch.setattr(starter.time, "time", lambda: now() + 10**10 * len(commands_run(platform)))
     assert run_starter(platform, next_starter(platform)) == 124
     assert not runs_under_way(platform) and "deadline" in client.get_schedule("nightly").last.reason
+
+
+def test_a_run_whose_job_is_deleted_is_not_started_again(platform, client):
+    scheduled(platform, client)
+
+    def before(method, what):
+        if method == "PATCH" and "jobs/scheduled" in what:
+            for job in runs_under_way(platform):
+                del platform.kubernetes[f"jobs/{job['metadata']['name']}"]
+
+    platform.kubernetes.before = before
+    assert run_starter(platform, next_starter(platform)) == 1 and not commands_run(platform)
+    assert client.get_schedule("nightly").last.reason == "It was stopped."
+
+
+def test_a_time_from_before_the_last_change_is_not_made_up(platform, client):
+    scheduled(platform, client)
+    run_starter(platform, next_starter(platform, 1 - 10**9))
+    assert not commands_run(platform) and client.get_schedule("nightly").last is None
+
+
+@pytest.mark.parametrize(
+    ("script", "calls"),
+    [("set -e\nmlops serve x", True), ("python a.py", True), ("# mlops run it\npython b.py", False)],
+)
+def test_a_schedule_gets_mlops_only_if_its_scripts_name_it(write, script, calls):
+    folder = write({"go.sh": script, "a.py": "from mlops_infra.client.api import Client", "b.py": "import mlops"})
+    assert inside.calls_mlops(read_tree(folder), ["./go.sh"]) == calls
 
 
 def test_removing_a_schedule_stops_its_run(platform, client):

@@ -83,7 +83,9 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
         endpoints=tuple(secret.labels[ENDPOINT] for secret in secrets if secret.name.startswith("serve-")),
         has_serving_login=any(Object(secret).name == SERVING_LOGIN for secret in listed(_LOGINS)),
         accounts=bound_accounts(listed(_BINDINGS), namespace),
-        schedules=tuple(made.labels[SCHEDULE] for made in map(Object, listed(_SCHEDULES)) if _author_of(made) in people),
+        schedules=tuple(
+            made.labels[SCHEDULE] for made in map(Object, listed(_SCHEDULES)) if _author_of(made) in people
+        ),
     )
 
 

@@ -91,8 +91,9 @@ class RestorePlan:
     """Those of `mlops` in the bundle, as `NAMESPACE/NAME`."""
 
     @property
-    def is_to_bare_hosts(self) -> bool:
-        return set(self.rebuilt) == set(self.masters)
+    def may_be_to_bare_hosts(self) -> bool:
+        """The masters that an interrupted restore has rebuilt are no longer bare."""
+        return self.resumes or set(self.rebuilt) == set(self.masters)
 
     @property
     def needs_preparing(self) -> bool:

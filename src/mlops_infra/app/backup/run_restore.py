@@ -144,7 +144,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         if run.exit_code is not ExitCode.DONE:
             return Restored(planned, run, self.steps.seconds, time.monotonic() - started)
         # No run of theirs can start before MLflow is back.
-        paused = pause_schedules(platform) if planned.is_to_bare_hosts else ()
+        paused = pause_schedules(platform) if planned.may_be_to_bare_hosts else ()
         revocations = read_revocations(platform)
         revoked = _revoke_again(platform, revocations)
         volumes, empty = restore_emptied(platform, volumes, emptied(context, platform.transport, planned))

@@ -83,7 +83,7 @@ def with_python(needs: Needs, python: str, more: Sequence[str]) -> tuple[Needs, 
     return replace(needs, conda=packages, channels=needs.channels or [FORGE]), ""
 
 
-def _shell_text(tree: Tree, words: Sequence[str]) -> str:
+def shell_text(tree: Tree, words: Sequence[str]) -> str:
     """Returns the command with the text of its shell scripts and Makefile, and of those that they name."""
     texts, seen = [" ".join(words)], set[str]()
     for text in texts:
@@ -103,7 +103,7 @@ def _choices_of_uv_run(words: Sequence[str]) -> list[str]:
 
 def _with_venv(needs: Needs, tree: Tree, words: Sequence[str]) -> Needs:
     """Returns these needs with the paths at which the command looks for its environment, unless it creates one."""
-    text = _shell_text(tree, words)
+    text = shell_text(tree, words)
     creates = re.search(r"(?m)^[^#\n]*(-m +venv|\bvirtualenv|\buv +venv)\b", text)
     looks_first = re.search(r"-[def] +\W*\w*env\b", text)
     if creates and not looks_first:
@@ -119,7 +119,7 @@ def name_missing_imports(tree: Tree, words: Sequence[str], plan: Plan, say: Call
     """
     if plan.is_declared:
         return
-    text = _shell_text(tree, words)
+    text = shell_text(tree, words)
     if re.search(r"pip3? +install|\buv +(add|sync|run .*--with)", text):
         return
     scripts = scripts_among(tree, re.findall(r"[\w./-]+\.py\b", text), ".py")

@@ -31,11 +31,13 @@ groups:
           runbook: "`mlops logs {{ $labels.schedule }}` shows why; `mlops schedule {{ $labels.schedule }} --now` tries again."
       - alert: MlScheduleLate
         # Its time has not been taken up, or the Job for it is still in the queue, where no deadline counts.
+        # A kube-state-metrics without the label `timezone` computes the next time in UTC.
         expr: >-
           max by (namespace, schedule) (
             label_replace(
               time() - kube_cronjob_next_schedule_time{cronjob=~"scheduled-.+"} > 0
-                and on (namespace, cronjob) kube_cronjob_status_active == 0,
+                and on (namespace, cronjob) kube_cronjob_status_active == 0
+                and on (namespace, cronjob) kube_cronjob_info{timezone!=""},
               "schedule", "$1", "cronjob", "scheduled-(.+)")
             or label_replace(
               kube_job_status_active{job_name=~"scheduled-.+"} == 0 unless on (namespace, job_name)

@@ -11,7 +11,7 @@ from mlops_infra.pod.snapshot import SNAPSHOTS
 
 _RECIPE = "mlops.json"
 _ALWAYS = re.compile(
-    r"[0-9]+/(code|versions)(/.*)?"
+    r"[0-9]+/(code|versions|clients)(/.*)?"
     rf"|[0-9]+/[^/]+/artifacts/({re.escape(_RECIPE)}|{SNAPSHOTS}/(\d+-\d+\.json\.gz|packs-\d+/[0-9a-f]{{64}}))(/.*)?",
     re.DOTALL,
 )
