@@ -17,11 +17,11 @@ from statistics import median
 
 from results import publish
 
-TESTS = Path(__file__).parents[1] / "tests"
-sys.path.append(str(TESTS))
+sys.path.append(str(Path(__file__).parents[1] / "tests"))
 from local_replica import environment, free_port, local_gateway, process, until
 
 MODEL, LLAMA_CPP, TOKENS, TIMES = "HuggingFaceTB/SmolLM2-135M-Instruct", "llama.cpp=9222=cpu*", 32, 15
+CONVERSION = Path(__file__).parents[1] / "tests/lab/gguf_model.py"
 REQUEST = {"prompt": "1, 2, 3,", "max_tokens": TOKENS, "ignore_eos": True, "temperature": 0, "stream": True}
 
 
@@ -39,7 +39,7 @@ def stream(port: int) -> tuple[float, float]:
 def main() -> int:
     with tempfile.TemporaryDirectory() as folder:
         converter = environment("gguf", ("gguf", "huggingface_hub", "safetensors", "ml_dtypes"))
-        subprocess.run([converter, TESTS / "lab/gguf_model.py", MODEL, model := f"{folder}/chat.gguf"], check=True)
+        subprocess.run([converter, CONVERSION, MODEL, model := f"{folder}/chat.gguf"], check=True)
         subprocess.run(
             ["micromamba", "create", "-qy", "-p", f"{folder}/engine", "-c", "conda-forge", LLAMA_CPP], check=True
         )

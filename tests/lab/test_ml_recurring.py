@@ -62,10 +62,12 @@ CALLER = """
     asked = {"model": model, "messages": [{"role": "user", "content": "What is the capital of France?"}]}
     whole = client.chat.completions.create(**asked, temperature=0, max_tokens=12).choices[0].message.content
     stream = client.chat.completions.create(**asked, temperature=0, max_tokens=12, stream=True)
-    times, pieces = zip(*((time.monotonic(), chunk.choices[0].delta.content or "") for chunk in stream if chunk.choices))
+    arrivals = [(time.monotonic(), chunk.choices[0].delta.content or "") for chunk in stream if chunk.choices]
+    times, pieces = zip(*arrivals)
     # The pieces of a buffered answer follow each other at once.
     pauses = sum(later - earlier > 0.005 for earlier, later in zip(times, times[1:]))
-    print(json.dumps({"whole": whole, "pieces": pieces, "pauses": pauses, "models": [one.id for one in client.models.list()]}))
+    models = [model.id for model in client.models.list()]
+    print(json.dumps({"whole": whole, "pieces": pieces, "pauses": pauses, "models": models}))
 """
 
 

@@ -211,7 +211,7 @@ class Client:
 
     @explaining()
     def stop(self, run: Run | str) -> Run:
-        """Stops a run with those that it has started, and waits for their last files. Raises InfraError without them."""
+        """Stops a run with the runs that it started, and waits for their last files. Raises InfraError without them."""
         session = self.session
         stopped = runs.stop_with_children(session, self._find(run))
         runs.wait_until_saved(session, stopped, self._say)
