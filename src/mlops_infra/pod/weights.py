@@ -26,7 +26,7 @@ _PART, _ATTEMPTS, _PAUSE = 32 * 2**20, 6, 5
 class _Redirects(HTTPRedirectHandler):
     """Keeps the token from the other hosts to which the hub sends a download."""
 
-    def redirect_request(self, req: Request, *arguments: Any) -> Request | None:  # type: ignore[override]
+    def redirect_request(self, req: Request, *arguments: Any) -> Request | None:
         new = super().redirect_request(req, *arguments)
         if new and urlsplit(new.full_url)[:2] != urlsplit(req.full_url)[:2]:
             new.remove_header("Authorization")

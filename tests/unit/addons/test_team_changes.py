@@ -53,8 +53,7 @@ def refused(namespace, was_team, deployments, schedules=()):
         "mlops-infra-access": f"{ROLE.api_version} ClusterRole /{team_role(namespace)}" if was_team else "",
     }
     answers = {
-        probe: {"data": {"objects": inventories[probe.name]}}
-        for probe in guards.PROBES - {ENDPOINTS, guards.SCHEDULES}
+        probe: {"data": {"objects": inventories[probe.name]}} for probe in guards.PROBES - {ENDPOINTS, guards.SCHEDULES}
     }
     api = Facts({**answers, ENDPOINTS: deployments, guards.SCHEDULES: schedules})
     return [found.brief for found in guards.refusals(cluster(teams=VISION), api)]
