@@ -80,8 +80,9 @@ def _outcome(id_: str, title: str, check: Callable[[], str]) -> SmokeCheck:
         outcome = SmokeCheck(id_, title, Result.SKIPPED, details=str(reason))
     except InfraError as error:
         # The report is for bug reports, and a log may show the address of a package index with its password.
-        details = _URL_LOGIN.sub("", f"{error.brief}\n{error.details}".strip())
-        outcome = failed(id_, title, details, error.cause, error.remedy or "mlops-infra doctor")
+        texts = (f"{error.brief}\n{error.details}".strip(), error.cause, error.remedy or "mlops-infra doctor")
+        details, cause, remedy = (_URL_LOGIN.sub("", text) for text in texts)
+        outcome = failed(id_, title, details, cause, remedy)
     return replace(outcome, seconds=time.monotonic() - began)
 
 

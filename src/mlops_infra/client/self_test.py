@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
-import time
-import urllib.request
 from dataclasses import replace
 from pathlib import Path
 
@@ -13,6 +10,7 @@ from mlops_infra.client.failures import explaining
 from mlops_infra.client.gpu_types import affinity_for_node
 from mlops_infra.client.runs import run_of
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.web import RequestError, repeated, unavailable
 
 NAME = "mlops-infra-smoke"
 """The name of the experiment and of the endpoint."""
@@ -72,7 +70,7 @@ class SelfTest:
         release = self._client.serve(command, endpoint, resume=self._second.id)
         self._has_endpoint = True
         self._finish(release)
-        if (answer := self._call(f"{self._client.endpoint(NAME).url}/count")) != "2":
+        if (answer := self._call("/count")) != "2":
             raise InfraError(f"The endpoint has answered {answer[:200]!r}, and the run has written '2'")
         return "with a key, through the ingress"
 
@@ -132,19 +130,19 @@ class SelfTest:
     def _log(self, run: Run) -> list[str]:
         return "".join(self._client.logs(run).values()).splitlines()
 
-    def _call(self, url: str) -> str:
-        own_ca = self._client.session.login.variables.get("MLFLOW_TRACKING_SERVER_CERT_PATH")
-        context = ssl.create_default_context(cafile=own_ca)
-        key = {"Authorization": f"Bearer {self._client.key(NAME)}"}
-        request = urllib.request.Request(url, headers=key)  # noqa: S310 - the endpoint's own URL
-        # The ingress controller learns of a new endpoint a moment after its release has ended.
-        deadline = time.monotonic() + _SECONDS_FOR_INGRESS
-        while True:
+    def _call(self, path: str) -> str:
+        url, like_mlflow = self._client.endpoint(NAME).url, self._client.session.tracking.server
+        server = replace(like_mlflow, url=url, authorization=f"Bearer {self._client.key(NAME)}")
+
+        def once() -> bytes:
             try:
-                with urllib.request.urlopen(request, timeout=10, context=context) as answer:  # noqa: S310
-                    return str(answer.read().decode(errors="replace"))
-            except OSError as error:
-                if time.monotonic() > deadline:
-                    remedy = "Check that all names below `ingress.domain` lead to the load balancer: mlops-infra smoke"
-                    raise InfraError(f"{url} cannot be called: {error}", remedy=remedy) from None
-            time.sleep(1)
+                return server.get_once(path)
+            except RequestError as error:
+                # The ingress controller answers 404 until it has learned of a new endpoint.
+                raise unavailable(error.message) from None
+
+        try:
+            return repeated(once, _SECONDS_FOR_INGRESS).decode(errors="replace")
+        except RequestError as error:
+            remedy = "Check that all names below `ingress.domain` lead to the load balancer: mlops-infra smoke"
+            raise InfraError(f"{url}{path} cannot be called: {error}", remedy=remedy) from None
