@@ -84,7 +84,8 @@ def client_lines():
     yield from command_lines("mlops", typer.main.get_command(commands.app))
     if importlib.util.find_spec("mlops_infra.client.api"):
         yield from (line for line in python_lines("client.api") if not line.endswith(ONLY_FOR_COMMANDS))
-    for file in Path(commands.__file__).parent.rglob("*.py"):
+    package = Path(mlops_infra.__file__).parent
+    for file in (*package.glob("client/**/*.py"), *package.glob("pod/*.py")):
         yield from (f"variable {name}" for name in re.findall(r'"(MLOPS_\w+)"', file.read_text("utf-8")))
 
 

@@ -17,8 +17,7 @@ from pathlib import Path, PurePosixPath
 from mlops_infra.client.login import outer_run
 from mlops_infra.client.tree_files import Files, Part
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.environment import CODE
-from mlops_infra.pod.inner_client import SENT_FILES
+from mlops_infra.pod.environment import CODE, SENT_FILES
 from mlops_infra.ui.console import size_text
 
 LARGEST = 2 * 2**30

@@ -24,6 +24,8 @@ SCRATCH = (WORK, Path("/tmp"))  # noqa: S108
 """The folders on the node's disk that go with the pod."""
 DRIVER = WORK / ".driver"
 """What nvidia-smi says in the program's container, which alone has the GPUs."""
+SENT_FILES = CONTROL / "sent"
+"""The list of the project's files, for `mlops` inside a run."""
 _LOCAL = re.compile(r"(-e |\.|/|file:|\S+ @ file:|\w[^\s:]*(/|\.whl\b))")
 _FROM_GIT = re.compile(r"(?m)^(\S+) @ git\+(\S+)@([0-9a-f]{40})(?:#(\S*))?")
 _OPENCV = re.compile(r"(?m)^(opencv-(?:contrib-)?python)(?===)")

@@ -17,11 +17,10 @@ from pathlib import Path
 
 from . import cache, environment
 from .contract import Needs, StoredClient
-from .environment import CODE, CONTROL, ENVIRONMENT, WORK
+from .environment import CODE, CONTROL, ENVIRONMENT, SENT_FILES, WORK
 from .job import RunError
 from .tracking import Tracking
 
-SENT_FILES = CONTROL / "sent"
 ACTIVATION = (
     f'export PATH="{CONTROL}/bin:$PATH" MLOPS_HOME={CONTROL}/client',
     # Its HTTP client knows no ranges of addresses in these variables.

@@ -65,6 +65,7 @@ WRITERS = {
     "mlops_infra.app.access.grant.revoke",
     "mlops_infra.app.backup.resources.put_back",
     "mlops_infra.app.backup.restore.apply_restore",
+    "mlops_infra.app.backup.schedules.pause_schedules",
     "mlops_infra.app.volumes.restore.put_volume",
 }
 """Functions that change a platform by scripts of their own."""
