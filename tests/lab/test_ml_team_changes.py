@@ -253,6 +253,7 @@ def test_bare_hosts_get_the_endpoints_and_the_training_back_but_no_revoked_grant
     eve = Member.logged_in(lab, "eve", "operator", "--team", "vision")
     ada.write("train.py", TRAIN)
     run = ada.json("run", "--detach", "--cpus=0.1", "--gpus=1", "python", "train.py")["id"]
+    ada("run", "--every", "0 3 1 1 *", "--name=yearly", "--cpus=0.1", "echo", "a new year")
     steps = ada.folder / "pulled"
 
     def has_saved_a_later_step():
@@ -270,11 +271,13 @@ def test_bare_hosts_get_the_endpoints_and_the_training_back_but_no_revoked_grant
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
     assert (done["endpoints"], done["revoked_again"]) == (["apps/shop", "vision/shop"], [revoked["id"]]), done
     assert eve("ps", rc=None).returncode
+    assert done["paused_schedules"] == ["vision/yearly"] and ada.json("schedule", "yearly")["is_paused"]
     wait_until_healthy(lab)
     wait_for(lambda: version_at(ada, "shop-vision") == (200, "one"), 420, 5)
     wait_for(lambda: version_at(olga, "shop") == (200, "outside"), 420, 5)
     resumed = lambda line: line.startswith("from step") and line != "from step 0"  # noqa: E731
     wait_for(lambda: any(map(resumed, ada("logs", run).stdout.splitlines())), 600, 10)
+    assert ada("schedule", "yearly", "--now").stdout.endswith("a new year\n")
 
 
 def test_garage_gets_only_its_nodes_and_no_disk_that_is_too_small(lab):
