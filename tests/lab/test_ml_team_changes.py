@@ -222,7 +222,7 @@ def test_the_last_release_refuses_the_platform(lab, tmp_path):
 def test_a_platform_with_a_newer_format_is_not_changed(lab):
     lab.on("master-1", "cp /var/lib/mlops-infra/format /root && echo 99 >/var/lib/mlops-infra/format")
     try:
-        for words in ("up", "up --overwrite", "ml apply", "access rotate", "workers remove worker-3"):
+        for words in ("up", "up --overwrite", "ml apply", "access rotate", "workers remove worker-2"):
             refused = lab.run("--lab", *words.split(), "--yes")
             assert refused.returncode and "upgrade mlops-infra" in refused.stdout + refused.stderr, words
     finally:
