@@ -95,7 +95,9 @@ def _logged_in(options: Options, folder: Path, gpu_hosts: int, left_behind: list
     # It outlasts the time limits of all checks, and expires if it cannot be revoked.
     span = timedelta(hours=1 + gpu_hosts)
     with open_platform(request, terminal.ask_secret) as opened:
-        granted = change(opened, terminal, GrantAccess(NAME, "operator", span, file))
+        cluster = opened.cluster
+        team = "" if cluster.access.operator_namespaces else next(iter(cluster.team_names), "")
+        granted = change(opened, terminal, GrantAccess(NAME, "operator", span, file, team))
     environment = dict(os.environ)
     try:
         for logins in granted.logins:
