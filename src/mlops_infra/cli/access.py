@@ -118,14 +118,15 @@ def rotate(
     from mlops_infra.addons.workbench.rotation import Rotate, Rotated, Rotation
     from mlops_infra.addons.workbench.rotation_view import rotated_shape, rotated_text, rotation_text
     from mlops_infra.app.change import change
-    from mlops_infra.app.platform import open_platform
-    from mlops_infra.ui.terminal import as_text
+    from mlops_infra.app.platform import Proposal, open_platform
+    from mlops_infra.ui.terminal import as_text, silent
     from mlops_infra.ui.up import run_views
 
     if team == "":
         raise UsageError("--team is empty", remedy="Give the name of one of `teams` in cluster.yaml.")
     options = options_of(ctx)
-    views = {**run_views(), Rotation: as_text(rotation_text), Rotated: as_text(rotated_text)}
+    # The plans of its two runs of `up` have only the Secrets of the logins, which the question has named.
+    views = {**run_views(), Proposal: silent, Rotation: as_text(rotation_text), Rotated: as_text(rotated_text)}
     terminal = flow.terminal_of(options, views)
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
         done = change(platform, terminal, Rotate(team or "", withdraw_keys))

@@ -58,6 +58,8 @@ class Session:
         found = self.api("GET", f"configmaps/{SETTINGS_MAP}") if self.namespace else None
         if found is None or not self._is_for_login(found):
             spaces = ", ".join(self._namespaces())
+            if found and not spaces:
+                raise InfraError(f"This grant is not for the present team of {self.namespace}", remedy=NEW_GRANT)
             enable = "Ask who runs the platform to set `workbench.enabled: true` in cluster.yaml."
             brief = f"The namespace {self.namespace} is not set up" if spaces else "The platform is not set up"
             raise InfraError(

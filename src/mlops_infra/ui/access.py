@@ -157,7 +157,10 @@ def rotate_command(team: str) -> str:
 def _leftover_lines(left: Leftovers, style: Style) -> list[str]:
     lines = []
     if left.runs:
-        lines.append(f"  their runs go on, and can save nothing. To stop them: mlops stop {' '.join(left.runs)}")
+        ids = " ".join(left.runs)
+        lines.append(
+            f"  their runs go on, and are saved only after their end. A colleague can end them: mlops stop {ids}"
+        )
     if left.schedules:
         names = " ".join(left.schedules)
         lines.append(f"  their schedules go on, with their code and their secrets. To remove them: mlops stop {names}")

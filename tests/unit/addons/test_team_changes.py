@@ -47,16 +47,15 @@ def schedule(namespace, name, person):
     return item(namespace, name, {"mlops/schedule": name}, spec={"jobTemplate": {"spec": {"template": template}}})
 
 
-def refused(namespace, was_team, deployments, schedules=()):
+def refused(namespace, was_team, deployments, schedules=(), runs=(), severity="refuse"):
     inventories = {
         "mlops-infra-workbench": f"v1 Secret {namespace}/{contract.SERVING_LOGIN}",
         "mlops-infra-access": f"{ROLE.api_version} ClusterRole /{team_role(namespace)}" if was_team else "",
     }
-    answers = {
-        probe: {"data": {"objects": inventories[probe.name]}} for probe in guards.PROBES - {ENDPOINTS, guards.SCHEDULES}
-    }
-    api = Facts({**answers, ENDPOINTS: deployments, guards.SCHEDULES: schedules})
-    return [found.brief for found in guards.refusals(cluster(teams=VISION), api)]
+    answers = {ENDPOINTS: deployments, guards.SCHEDULES: schedules, guards.RUNS: runs}
+    answers |= {probe: {"data": {"objects": inventories[probe.name]}} for probe in guards.PROBES - answers.keys()}
+    findings = guards.refusals(cluster(teams=VISION), Facts(answers))
+    return [found.brief for found in findings if found.severity == severity]
 
 
 @pytest.mark.parametrize(
@@ -69,6 +68,12 @@ def test_a_namespace_with_endpoints_keeps_its_team(namespace, was_team, change):
     ]
     assert refused(namespace, was_team, (endpoint("other"),)) == []
     assert "has schedules: nightly" in refused(namespace, was_team, (), (schedule(namespace, "nightly", "ada"),))[0]
+    ended = {"conditions": [{"type": "Complete", "status": "True"}]}
+    runs = [item(namespace, "run", {"mlops/id": id_}, status=status) for id_, status in (("a1", {}), ("b2", ended))]
+    assert refused(namespace, was_team, (), runs=runs) == [
+        f"{namespace} would {change} while it has unfinished runs: a1"
+    ]
+    assert len(refused(namespace, was_team, (), severity="warn")) == (change == "become a team")
     assert "cannot be read" in refused(namespace, was_team, Unknown("timed out"))[0]
 
 

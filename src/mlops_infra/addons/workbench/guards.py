@@ -1,4 +1,4 @@
-"""Refuses to change or remove the team of a namespace that has endpoints or schedules."""
+"""Refuses to change or remove the team of a namespace that has endpoints, schedules or unfinished runs."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import team_role
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod import contract
-from mlops_infra.pod.job import SCHEDULE
+from mlops_infra.pod.job import ID, SCHEDULE, exit_code_of
 from mlops_infra.resources.api_inventory import Inventory
 
 __all__ = ["PROBES", "refusals"]
@@ -20,15 +20,17 @@ __all__ = ["PROBES", "refusals"]
 _OWN, _ROLES = Inventory("workbench", ()), Inventory("access", ())
 """They say what the last `up` has applied. Unlike the objects in a namespace, no member can edit them."""
 SCHEDULES = ApiList("cronjobs", SCHEDULE, "batch/v1")
-PROBES: frozenset[Probe[Any]] = frozenset({_OWN.probe, _ROLES.probe, ENDPOINTS, SCHEDULES})
+RUNS = ApiList("jobs", ID, "batch/v1")
+PROBES: frozenset[Probe[Any]] = frozenset({_OWN.probe, _ROLES.probe, ENDPOINTS, SCHEDULES, RUNS})
+_BECOMES_A_TEAM = "become a team"
 _CAUSE = "Their archives are in the earlier workspace of MLflow, whose login would be gone: no new replica could start."
 
 
 def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
     for namespace, change in _changes(cluster, api):
-        deployments, cron_jobs = api.value(ENDPOINTS), api.value(SCHEDULES)
-        if deployments is None or cron_jobs is None:
-            brief = f"{namespace} would {change}, and its endpoints and schedules cannot be read"
+        deployments, cron_jobs, jobs = api.value(ENDPOINTS), api.value(SCHEDULES), api.value(RUNS)
+        if deployments is None or cron_jobs is None or jobs is None:
+            brief = f"{namespace} would {change}, and its endpoints, schedules and runs cannot be read"
             yield PreflightFinding("", "refuse", brief, "", "mlops-infra doctor")
             continue
         names = sorted({served.name for served in map(Served.of, deployments) if served.namespace == namespace})
@@ -40,6 +42,14 @@ def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
             brief = f"{namespace} would {change} while it has schedules: {', '.join(names)}"
             remedy = f"with a grant for {namespace}, remove them first: mlops stop {' '.join(names)}"
             yield PreflightFinding("", "refuse", brief, "Their code is in the earlier workspace of MLflow.", remedy)
+        unfinished = (Object(job) for job in jobs if exit_code_of(dict(job)) is None)
+        if ids := [job.labels[ID] for job in unfinished if job.namespace == namespace]:
+            brief = f"{namespace} would {change} while it has unfinished runs: {', '.join(ids)}"
+            remedy = f"wait for them, or stop them with a grant for {namespace}: mlops stop {' '.join(ids)}"
+            yield PreflightFinding("", "refuse", brief, "They save to the earlier workspace of MLflow.", remedy)
+        if change == _BECOMES_A_TEAM:
+            brief = f"the earlier operators of {namespace} may know its endpoints' keys and its accounts' tokens"
+            yield PreflightFinding("", "warn", brief, "", f"afterwards: mlops-infra access rotate --team {namespace}")
 
 
 def _changes(cluster: Cluster, api: Facts) -> Iterator[tuple[str, str]]:
@@ -52,4 +62,4 @@ def _changes(cluster: Cluster, api: Facts) -> Iterator[tuple[str, str]]:
         if namespace not in cluster.user_namespaces:
             yield namespace, "leave cluster.yaml"
         elif was_team != (namespace in cluster.team_names):
-            yield namespace, "stop being a team" if was_team else "become a team"
+            yield namespace, "stop being a team" if was_team else _BECOMES_A_TEAM

@@ -61,6 +61,9 @@ class Rotate(PlatformChange[Rotation, Rotated]):
         if self.team and self.team not in cluster.team_names:
             remedy = f"The teams: {', '.join(cluster.team_names) or 'none'}."
             raise UsageError(f"--team {self.team}: cluster.yaml has no such team", remedy=remedy)
+        if not self.team and not cluster.access.operator_namespaces:
+            remedy = f"Add --team. The teams: {', '.join(cluster.team_names) or 'none'}."
+            raise UsageError("The platform has no namespaces outside the teams", remedy=remedy)
         follow_up = plan_follow_up(platform)
         refuse(follow_up.refusals)
         refuse_problems(follow_up.plan.problems)
@@ -76,7 +79,9 @@ class Rotate(PlatformChange[Rotation, Rotated]):
 
     def apply(self, platform: Platform, person: Person, planned: Rotation) -> Rotated:
         remedy = "Run `mlops-infra up`, and then this command again."
-        admin = StoreAdmin(platform, "The rotation is unfinished: the old login may still work", remedy)
+        admin = StoreAdmin(
+            platform, "The rotation is unfinished: the old logins, keys and tokens may still work", remedy
+        )
         with platform.locked(list(platform.record().members)):
             person.note("· adding the new login of served models")
             salts = Salts.parse(admin.state().noted.get(SALTS, "")).with_new(self.team)
@@ -107,7 +112,7 @@ def _apply(admin: StoreAdmin, person: Person, salts: Salts) -> None:
     """Makes these the logins that work."""
     admin.note(SALTS, str(salts))
     if plan_follow_up(admin.platform).apply(admin.platform, person).exit_code is not ExitCode.DONE:
-        raise admin.error("its `up` has failed")
+        raise admin.error("its `up` has failed, or was interrupted")
 
 
 def _restart(admin: StoreAdmin, person: Person, endpoints: Sequence[Endpoint]) -> tuple[str, ...]:

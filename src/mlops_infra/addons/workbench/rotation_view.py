@@ -42,9 +42,10 @@ def rotated_text(done: Rotated, style: Style) -> str:
                 "or release it with today's `mlops`. Then run this again, or use --withdraw-keys."
             )
             continue
-        lines.append(f"Give each caller of {endpoint.full_name} its new key: mlops key {name} --caller CALLER")
-        if not planned.withdraws:
-            lines.append(f"{warning} its old keys still work. Then: mlops key {name} --withdraw-old CALLER")
+        for caller in endpoint.callers:
+            lines.append(f"Give {caller} its new key for {endpoint.full_name}: mlops key {name} --caller {caller}")
+            if not planned.withdraws:
+                lines.append(f"{warning} its old key works until you run: mlops key {name} --withdraw-old {caller}")
     lines += [
         f"{warning} {name} has no room for another replica, so it was not restarted. If its program reads MLflow or "
         "S3, release it again: mlops serve --keep --replace"

@@ -23,7 +23,11 @@ def check_teams(cluster: Cluster) -> Iterator[ConfigFinding]:
         yield ConfigFinding(("teams",), "teams need a domain for their host names", "set `ingress.domain`")
     for index, team in enumerate(cluster.teams):
         if fault := _fault(cluster, team.name, cluster.team_names[:index]):
-            yield ConfigFinding(("teams", index, "name"), f"`{team.name}` {fault}", "choose another name")
+            hint = "choose another name"
+            if team.name in cluster.access.operator_namespaces:
+                others = ", ".join(name for name in cluster.access.operator_namespaces if name != team.name)
+                hint += f", or turn that namespace into a team: `access: {{operator_namespaces: [{others}]}}`"
+            yield ConfigFinding(("teams", index, "name"), f"`{team.name}` {fault}", hint)
         if team.gpus and not cluster.ml.queue:
             yield ConfigFinding(("teams", index, "gpus"), "only the queue can guarantee GPUs", "set `ml.queue: true`")
         if team.storage and not cluster.ml.has_object_store:
