@@ -140,7 +140,7 @@ def test_a_schedule_retrains_and_releases_and_a_bad_model_is_rejected_and_report
         return last, answers
 
     key, body = '"Authorization: Bearer $key"', """'{"dataframe_records": [{"size": 1}]}'"""
-    calls = "key=$(mlops key shop); for _ in $(seq 40); do sleep 0.1; curl -s --cacert $AWS_CA_BUNDLE -w '\\n' "
+    calls = "key=$(mlops key shop); for _ in $(seq 120); do sleep 0.1; curl -s --cacert $AWS_CA_BUNDLE -w '\\n' "
     calls += f"-H {key} -H 'Content-Type: application/json' -d {body} https://shop-vision.{DOMAIN}/invocations; done"
     bob = Member.logged_in(lab, "bob", "operator", "--team", "vision")
     shutil.copy(ada.folder / "requirements.txt", bob.folder)
@@ -162,7 +162,7 @@ def test_a_schedule_retrains_and_releases_and_a_bad_model_is_rejected_and_report
 
     set_data(0)
     last, _ = next_result()
-    assert last["state"] == "failed" and "is turned down" in ada("logs", last["id"]).stdout
+    assert last["state"] == "failed" and "is rejected" in ada("logs", last["id"]).stdout
     assert {json.loads(answer)["predictions"][0] for answer in ada.shell(calls).splitlines()} == {20}
     wait_for(lambda: webhook.has("MlScheduleFailed", path="/vision", schedule="nightly"), 300, 3)
     assert webhook.alerts("/speech") == []

@@ -195,7 +195,7 @@ def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada)
     assert (ada.home / "login.json").read_text() == login
 
 
-@pytest.mark.parametrize("page", ["run.md", "queue.md", "serve.md"])
+@pytest.mark.parametrize("page", ["run.md", "queue.md", "serve.md", "schedule.md"])
 def test_a_guide_shows_what_its_commands_print(ada, page):
     guides = Path(__file__).parents[2] / "docs/how-to"
     reader = replace(ada, folder=ada.folder.with_name(f"guide-{page}"))
