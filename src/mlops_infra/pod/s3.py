@@ -15,6 +15,7 @@ import shutil
 import ssl
 import threading
 import time
+import weakref
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
@@ -170,4 +171,5 @@ class Bucket:
         else:
             connection = HTTPConnection(host, timeout=40)
         self._own.connection = connection
+        weakref.finalize(self, connection.close)
         return connection
