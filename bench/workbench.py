@@ -120,8 +120,8 @@ def many_runs(ada: Member) -> Part:
 
 def sweep(ada: Member) -> Part:
     ada.write("requirements.txt", "")
-    loop = seconds(ada, "(seq 50 | xargs -P 4 -n 1 mlops run echo 2>/dev/null)", 1)
-    swept = seconds(ada, "(mlops run --each n=1..50 --at-most 4 echo {n} 2>/dev/null)", 1)
+    loop = seconds(ada, "(seq 50 | xargs -P 4 -n 1 mlops run --cpus 0.1 echo 2>/dev/null)", 1)
+    swept = seconds(ada, "(mlops run --each n=1..50 --at-most 4 --cpus 0.1 echo {n} 2>/dev/null)", 1)
     line = f"- 50 short runs, four at a time: {swept:.0f} s as a sweep, and {loop:.0f} s with `xargs mlops run`"
     return [f"{line}: {swept / loop:.2f}× (target 0.7; once each)"], swept <= 0.7 * loop
 

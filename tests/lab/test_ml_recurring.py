@@ -67,6 +67,12 @@ CALLER = """
     # The pieces of a buffered answer follow each other at once.
     pauses = sum(later - earlier > 0.005 for earlier, later in zip(times, times[1:]))
     models = [model.id for model in client.models.list()]
+    try:
+        client.with_options(api_key="wrong").models.list()
+    except openai.AuthenticationError as error:
+        assert "needs `Authorization: Bearer KEY`" in error.body["message"]
+    else:
+        sys.exit("a wrong key was accepted")
     print(json.dumps({"whole": whole, "pieces": pieces, "pauses": pauses, "models": models}))
 """
 
@@ -122,6 +128,13 @@ def test_an_evicted_chain_finds_its_runs_again_and_stopping_it_stops_them(lab, a
     assert len([run for run in ada.json("ps", "--all")["runs"] if run["parent"] == outer]) == 2
     ada("stop", outer)
     assert ada.json("ps")["runs"] == []
+
+
+def test_a_run_that_misses_the_deadline_of_its_schedule_says_so(ada):
+    ada("run", "--every=@monthly", "--deadline=40s", "--name=late", "--cpus=0.1", "sleep", "900")
+    assert "Its time is up" in ada("schedule", "late", "--now", rc=124).stderr
+    wait_for(lambda: (ada.json("schedule", "late")["last"] or {}).get("exit_code") == 124, 30, 2)
+    ada("stop", "late", "--yes")
 
 
 def test_a_schedule_retrains_and_releases_and_a_bad_model_is_rejected_and_reported(lab, ada, webhook):

@@ -62,18 +62,20 @@ core.register_filter("limit", Limit, function(limit) return limit end)
 
 def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") -> dict[str, str]:
     """Returns the texts of HAProxy's files by their names."""
-    sections = [_process(gateway), _frontend(gateway, program, bind), _backend("program", gateway, program)]
+    sections = [_process(gateway, program), _frontend(gateway, program, bind), _backend("program", gateway, program)]
     if program != "grpc":
         sections.append(f"{_backend('chunked', gateway, program)}  filter lua.limit\n")
     return {CONFIG_FILE: "\n".join(sections), LUA_FILE: _LUA, KEY_MAP: "# The helper fills this map in memory.\n"}
 
 
-def _error(text: str) -> str:
+def _error(text: str, program: Program) -> str:
     """Returns the end of a rule that answers with this error, which a page of any origin may read."""
-    return f"content-type application/json string '{json.dumps({'error': text})}' hdr access-control-allow-origin *"
+    # OpenAI's clients look for the text there.
+    error = {"message": text} if program == "engine" else text
+    return f"content-type application/json string '{json.dumps({'error': error})}' hdr access-control-allow-origin *"
 
 
-def _process(gateway: Gateway) -> str:
+def _process(gateway: Gateway, program: Program) -> str:
     tables = "".join(
         f"\nbackend {name}\n  stick-table type integer size 100k expire 10s store conn_cur\n"
         for name in ("started", "answered", "upgraded")
@@ -105,8 +107,8 @@ defaults
   timeout http-request 1m
   # The ingress controller has to be the one that closes an idle connection.
   timeout http-keep-alive 10m
-  http-error status 502 {_error("The program did not answer.")}
-  http-error status 503 {_error("The program did not answer.")}
+  http-error status 502 {_error("The program did not answer.", program)}
+  http-error status 503 {_error("The program did not answer.", program)}
 
 # The requests under way, those of them whose answer has begun, and the WebSockets, by the second of their start.\
 {tables}"""
@@ -117,13 +119,14 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     if gateway.keys or program in ("model", "engine"):
         rules += _preflight()
     if gateway.keys:
-        rules += _key_check(f"{gateway.files}/{KEY_MAP}")
+        rules += _key_check(f"{gateway.files}/{KEY_MAP}", program)
     if program == "engine":
         rules.append(f"acl is_public path {_PUBLIC_PATHS}")
-        rules.append(f"http-request return status 404 {_error(f'The paths are {_PUBLIC_PATHS}.')} if !is_public")
+        not_found = _error(f"The paths are {_PUBLIC_PATHS}.", program)
+        rules.append(f"http-request return status 404 {not_found} if !is_public")
     rules += [
         f"acl is_too_large req.hdr_val(content-length) gt {MOST_MEBIBYTES * 2**20}",
-        f"http-request return status 413 {_error(_TOO_LARGE)} if is_too_large",
+        f"http-request return status 413 {_error(_TOO_LARGE, program)} if is_too_large",
         "http-request set-var(txn.second) date",
         "http-request track-sc0 var(txn.second) table started",
         "http-response track-sc1 var(txn.second) table answered",
@@ -162,14 +165,14 @@ def _preflight() -> list[str]:
     ]
 
 
-def _key_check(key_map: str) -> list[str]:
-    no_key = _error("This endpoint needs `Authorization: Bearer KEY`, with a key that is valid.")
+def _key_check(key_map: str, program: Program) -> list[str]:
+    no_key = _error("This endpoint needs `Authorization: Bearer KEY`, with a key that is valid.", program)
     challenge = "hdr www-authenticate 'Basic realm=\"Enter the key as the password\"'"
-    elsewhere = _error("A page of another origin has to send `Authorization: Bearer KEY`.")
+    elsewhere = _error("A page of another origin has to send `Authorization: Bearer KEY`.", program)
     known = f"sha2(256),hex,map_str({key_map})"
     return [
         f"acl has_keys str({LOADED}),map_str({key_map}) -m found",
-        f"http-request return status 503 {_error('The gateway is starting.')} if !has_keys",
+        f"http-request return status 503 {_error('The gateway is starting.', program)} if !has_keys",
         "acl is_password req.fhdr(authorization) -i -m beg basic",
         f"http-request set-var(txn.key) http_auth_bearer,{known} if !is_password",
         f"http-request set-var(txn.key) http_auth_pass,{known} if is_password",

@@ -115,7 +115,7 @@ def _description(hub: str, name: str, revision: str, token: str) -> Json:
         answer = httpx.get(url, headers=headers, follow_redirects=True, timeout=30)
         if answer.status_code in (401, 403, 404):
             said = answer.headers.get("X-Error-Message", "")
-            remedy = f"Check the name. {GATED_REMEDY}"
+            remedy = f"Check ORG/NAME and the revision. {GATED_REMEDY}"
             raise InfraError(f"{hub} does not offer {name}@{revision}", details=said, remedy=remedy)
         model = answer.raise_for_status().json()
         if not (re.fullmatch(r"[0-9a-f]{40}", model["sha"]) and all("size" in entry for entry in model["siblings"])):
@@ -136,7 +136,7 @@ def _parts_of(file: str, listed: Mapping[str, object]) -> set[str]:
 def _gguf_files(name: str, file: str, listed: Mapping[str, object]) -> set[str]:
     if file not in listed or not file.endswith(".gguf"):
         others = "\n".join(path for path in listed if path.endswith(".gguf"))
-        remedy = "Name one of these." if others else f"It has none: mlops serve hf://{name}"
+        remedy = "Name one of these." if others else f"Serve its other weights: mlops serve hf://{name}"
         raise InfraError(f"{name} has no GGUF file {file}", details=others, remedy=remedy)
     return _parts_of(file, listed)
 

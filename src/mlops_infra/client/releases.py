@@ -49,7 +49,10 @@ def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) 
         brief = "Give models:/NAME@ALIAS, hf://NAME or s3://…, or else --name, --port and a command"
         raise UsageError(brief, remedy="mlops serve --help")
     elif not (endpoint.port or endpoint.keep):
-        raise UsageError("--port is missing", remedy="Add --port with the port on which your server listens.")
+        remedy = (
+            "Add --port with the port on which your server listens. A model is models:/NAME@ALIAS or hf://ORG/NAME."
+        )
+        raise UsageError("--port is missing", remedy=remedy)
     if is_preset and (resume or endpoint.grpc or endpoint.sticky):
         raise UsageError("--resume, --grpc and --sticky are for your own server", remedy="Leave that out.")
     if not is_model(words) and endpoint.value("batch") > 1:

@@ -221,7 +221,7 @@ class Submission:
                 raise InfraError(
                     f"All runs of {run.id} have finished", remedy="--again also takes the id of one of them."
                 )
-            say(f"repeating {len(left)} of its {len(trials)} runs")
+            say(f"repeating {len(left)} of its {len(trials)} runs, with the code that they had")
             recipe = replace(recipe, sweep=replace(recipe.sweep, values=left))
         repeated = replace(recipe, **options.limits(), tags=without_origin(recipe.tags) | {"mlops.repeats": run.id})
         locks = locks_of(session.tracking, run.artifacts)

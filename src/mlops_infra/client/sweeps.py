@@ -25,9 +25,11 @@ def parse_each(texts: Sequence[str]) -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     for text in texts:
         name, equals, listed = text.partition("=")
-        if not equals or name in found:
-            remedy = "Give each name once, as in: --each lr=0.1,0.01 --each seed=1..5"
-            raise UsageError(f"--each {text} does not give a new name its values", remedy=remedy)
+        remedy = "Write it as in: --each lr=0.1,0.01 --each seed=1..5"
+        if not equals:
+            raise UsageError(f"--each {text} has no values", remedy=remedy)
+        if name in found:
+            raise UsageError(f"--each has {name} twice", remedy=remedy)
         found[name] = [value for part in listed.split(",") for value in _expanded(part.strip())]
     return found
 
@@ -38,7 +40,7 @@ def _expanded(text: str) -> list[str]:
     ends = re.fullmatch(r"(-?[0-9]{1,12})\.\.(-?[0-9]{1,12})", text)
     if not ends or not 0 <= int(ends[2]) - int(ends[1]) < MOST_RUNS:
         remedy = f"Write it as 1..5, with up to {MOST_RUNS} whole numbers, or list the values: 0.1,0.2,0.3"
-        raise UsageError(f"{text} in --each is no range", remedy=remedy)
+        raise UsageError(f"{text} in --each is no range that a sweep can have", remedy=remedy)
     width = len(ends[1]) if ends[1].startswith("0") else 0
     return [f"{number:0{width}}" for number in range(int(ends[1]), int(ends[2]) + 1)]
 

@@ -46,8 +46,19 @@ class Starter:
                 self._wait_for(f"A request has failed: {error}")
             time.sleep(_PAUSE)
         if self._has_started:
-            stop_jobs(self._api, self._tracking, self._labelled("jobs", SCHEDULE))
+            self._end_runs()
         return Result(TIMED_OUT, f"It has not ended within its deadline. {self._obstacle}".strip())
+
+    def _end_runs(self) -> None:
+        """The run ends as after --time, so it says why. That limit does not count while a Job waits in the queue."""
+        others = []
+        for job in self._unfinished():
+            name = job["metadata"]["name"]
+            if name == f"run-{self._id}" and not job["spec"].get("suspend"):
+                self._api("PATCH", f"jobs/{name}", {"spec": {"activeDeadlineSeconds": 1}})
+            else:
+                others.append(job)
+        stop_jobs(self._api, self._tracking, others)
 
     def _result_of_run(self) -> Result | None:
         if job := self._api("GET", f"jobs/run-{self._id}"):

@@ -48,9 +48,9 @@ class RunningSweep:
             self._job.sleep(min(seconds / 600, 5))
         trials = self._waiting.when_possible(lambda: read_trials(self._tracking, self._job.id, self._sweep.values))
         self._log.add(table_of(trials).encode())
-        if failed := sum(code != 0 for code in self._codes.values()):
-            remedy = f"`mlops logs ID` shows why. To repeat those: mlops run --again {self._job.id}"
-            raise RunError(f"{failed} of its {len(self._codes)} runs have failed or were stopped.", remedy)
+        if failed := [id_ for id_, code in self._codes.items() if code]:
+            remedy = f"`mlops logs {failed[0]}` shows why. To repeat those: mlops run --again {self._job.id}"
+            raise RunError(f"Runs that have failed or were stopped: {len(failed)} of {len(self._codes)}.", remedy)
 
     def _note_ends(self) -> bool:
         """Returns whether a run has ended since the last call."""

@@ -102,7 +102,7 @@ def test_a_sweep_runs_each_combination_once_and_again_repeats_what_has_failed(pl
         ("finished", {"loss": 0.5}),
         ("failed", {"loss": 0.5}),
     ] * 3
-    assert f"{trials[1].id}  failed (7)  0     7     0.5\n" in log and "3 of its 6 runs" in client.get(sweep).reason
+    assert f"{trials[1].id}  failed (7)  0     7     0.5\n" in log and "stopped: 3 of 6" in client.get(sweep).reason
     first = client.get(trials[0].id)
     assert (first.gpus, first.parent, stored_recipe(platform, first)["env"]) == (
         1,
@@ -230,7 +230,8 @@ def test_the_deadline_stops_the_run(platform, client, monkeypatch):
     now = starter.time.time
     monkeypatch.setattr(starter.time, "time", lambda: now() + 10**10 * len(commands_run(platform)))
     assert run_starter(platform, next_starter(platform)) == 124
-    assert not runs_under_way(platform) and "deadline" in client.get_schedule("nightly").last.reason
+    assert [job["spec"]["activeDeadlineSeconds"] for job in runs_under_way(platform)] == [1]
+    assert "deadline" in client.get_schedule("nightly").last.reason
 
 
 def test_a_run_whose_job_is_deleted_is_not_started_again(platform, client):
