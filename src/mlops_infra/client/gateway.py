@@ -116,6 +116,9 @@ defaults
 
 def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     rules = [f"bind {bind}", "log ring@requests local0", f"log-format '{FORMAT}'", "option http-ignore-probes"]
+    if program != "model":
+        # Otherwise the kernel holds each piece of a streamed answer back for 200 ms, to fill its packet.
+        rules.append("option http-no-delay")
     if gateway.keys or program in ("model", "engine"):
         rules += _preflight()
     if gateway.keys:
