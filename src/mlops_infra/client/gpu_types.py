@@ -42,6 +42,10 @@ class GpuType:
         return f"{self.total} x {self.name or 'unknown type'}" + (f" ({', '.join(facts)})" if facts else "")
 
 
+def _required(terms: list[Json]) -> Json:
+    return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
+
+
 def _affinity_for(types: Sequence[GpuType]) -> Json:
     """Returns the part of a pod's affinity that keeps it on the nodes with these types."""
     terms = []
@@ -49,13 +53,13 @@ def _affinity_for(types: Sequence[GpuType]) -> Json:
         labels = {_PRODUCT: kind.name, _MEMORY: kind.memory}
         equal = [{"key": key, "operator": "In", "values": [str(value)]} for key, value in labels.items() if value]
         terms.append({"matchExpressions": equal})
-    return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
+    return _required(terms)
 
 
 def affinity_for_node(node: str) -> Json:
     """Returns the part of a pod's affinity that keeps it on one node. The smoke test uses it."""
     terms = [{"matchExpressions": [{"key": _HOST_NAME, "operator": "In", "values": [node]}]}]
-    return {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
+    return _required(terms)
 
 
 def gpu_types(nodes: Sequence[Node], used: Used | None) -> list[GpuType]:

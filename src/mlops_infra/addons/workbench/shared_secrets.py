@@ -11,7 +11,7 @@ from shlex import join, quote
 from typing import Any
 
 from mlops_infra.addons.ml.stores import StoreAdmin
-from mlops_infra.app.access.leftovers import bound_accounts
+from mlops_infra.app.access.leftovers import bound_accounts, is_unfinished
 from mlops_infra.app.wait import attempts
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import holds
@@ -74,14 +74,14 @@ class Namespace:
     def endpoints(self) -> list[Endpoint]:
         """Raises InfraError also while one of them is being released, or while a scheduled run has the old login."""
         for job in map(Object, self._items("jobs", "-l", STARTS)):
-            if not (holds(job, "Complete") or holds(job, "Failed")):
+            if is_unfinished(job):
                 name = job.labels[STARTS]
                 brief = f"Nothing was replaced: the schedule {self.name}/{name} is running"
                 raise InfraError(
                     brief, remedy=f"Wait for its end. To keep it from starting again: mlops schedule {name} --pause"
                 )
         for job in map(Object, self._items("jobs", "-l", ENDPOINT)):
-            if not (holds(job, "Complete") or holds(job, "Failed")):
+            if is_unfinished(job):
                 brief = f"Nothing was replaced: a release of {self.name}/{job.labels[ENDPOINT]} is under way"
                 raise InfraError(brief, remedy="Run this again when `mlops ps` no longer shows it.")
         templates = {

@@ -19,7 +19,7 @@ from mlops_infra.pod.contract import ABOUT, ORDER, SERVING_LOGIN
 from mlops_infra.pod.job import ID, SCHEDULE
 from mlops_infra.pod.switching import ENDPOINT
 
-__all__ = ["Leftovers", "bound_accounts", "leftovers_in", "leftovers_of"]
+__all__ = ["Leftovers", "bound_accounts", "is_unfinished", "leftovers_in", "leftovers_of"]
 
 _JOBS = ApiList("jobs", api_version="batch/v1")
 _KEYS = ApiList("secrets", ENDPOINT, "v1")
@@ -72,7 +72,7 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
     def listed(probe: ApiList) -> list[Mapping[str, Any]]:
         return [item for item in api.value(probe) or () if Object(item).namespace == namespace]
 
-    unfinished = [job for job in map(Object, listed(_JOBS)) if not (holds(job, "Complete") or holds(job, "Failed"))]
+    unfinished = [job for job in map(Object, listed(_JOBS)) if is_unfinished(job)]
     theirs = [job for job in unfinished if _person_of(job) in people and SCHEDULE not in job.labels]
     secrets = map(Object, listed(_KEYS))
     return Leftovers(
@@ -87,6 +87,10 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
             made.labels[SCHEDULE] for made in map(Object, listed(_SCHEDULES)) if _author_of(made) in people
         ),
     )
+
+
+def is_unfinished(job: Object) -> bool:
+    return not (holds(job, "Complete") or holds(job, "Failed"))
 
 
 def bound_accounts(bindings: Iterable[Mapping[str, Any]], namespace: str) -> tuple[str, ...]:
