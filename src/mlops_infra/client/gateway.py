@@ -22,42 +22,6 @@ _CONNECTIONS = {
     "engine": "option http-server-close",
     "grpc": "default-server proto h2",
 }
-_LUA = f"""\
--- HAProxy has no setting that limits a body without a length while it streams.
-local MOST_BYTES = {MOST_MEBIBYTES * 2**20}
-local Limit = {{id = "limit", flags = filter.FLT_CFG_FL_HTX}}
-Limit.__index = Limit
-
-function Limit:new()
-  return setmetatable({{size = 0}}, Limit)
-end
-
-function Limit:start_analyze(txn, channel)
-  if not channel:is_resp() then
-    filter.register_data_filter(self, channel)
-  end
-end
-
--- An answer in the middle of a body loses its text and closes the connection, and an ingress controller that is cut
--- off while it sends answers 502. So the rest of the body is dropped first, up to twice the limit.
-function Limit:http_payload(txn, message)
-  self.size = self.size + message:input()
-  if self.size > 2 * MOST_BYTES then
-    txn:done({{status = 413}})
-  elseif self.size > MOST_BYTES then
-    message:remove()
-  end
-end
-
-function Limit:http_end(txn, message)
-  if self.size > MOST_BYTES then
-    local headers = {{["content-type"] = {{"application/json"}}, ["access-control-allow-origin"] = {{"*"}}}}
-    txn:done({{status = 413, headers = headers, body = [[{json.dumps({"error": _TOO_LARGE})}]]}})
-  end
-end
-
-core.register_filter("limit", Limit, function(limit) return limit end)
-"""
 
 
 def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") -> dict[str, str]:
@@ -65,14 +29,22 @@ def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") ->
     sections = [_process(gateway, program), _frontend(gateway, program, bind), _backend("program", gateway, program)]
     if program != "grpc":
         sections.append(f"{_backend('chunked', gateway, program)}  filter lua.limit\n")
-    return {CONFIG_FILE: "\n".join(sections), LUA_FILE: _LUA, KEY_MAP: "# The helper fills this map in memory.\n"}
+    return {
+        CONFIG_FILE: "\n".join(sections),
+        LUA_FILE: _limit_filter(program),
+        KEY_MAP: "# The helper fills this map in memory.\n",
+    }
+
+
+def _error_body(text: str, program: Program) -> str:
+    # OpenAI's clients look for the text there.
+    error = {"message": text} if program == "engine" else text
+    return json.dumps({"error": error})
 
 
 def _error(text: str, program: Program) -> str:
     """Returns the end of a rule that answers with this error, which a page of any origin may read."""
-    # OpenAI's clients look for the text there.
-    error = {"message": text} if program == "engine" else text
-    return f"content-type application/json string '{json.dumps({'error': error})}' hdr access-control-allow-origin *"
+    return f"content-type application/json string '{_error_body(text, program)}' hdr access-control-allow-origin *"
 
 
 def _process(gateway: Gateway, program: Program) -> str:
@@ -86,6 +58,9 @@ global
   nbthread 1
   maxconn 4000
   tune.bufsize 32768
+  # With fast forwarding, a program that sends data and breaks off at once is logged as a caller who has left.
+  expose-experimental-directives
+  tune.disable-fast-forward
   hard-stop-after 30s
   stats socket {gateway.sockets}/{ADMIN_SOCKET} mode 600 level admin
   lua-load {gateway.files}/{LUA_FILE}
@@ -199,4 +174,43 @@ backend {name}
   option redispatch 1
   server ipv4 127.0.0.1:{gateway.port}
   server ipv6 [::1]:{gateway.port}
+"""
+
+
+def _limit_filter(program: Program) -> str:
+    return f"""\
+-- HAProxy has no setting that limits a body without a length while it streams.
+local MOST_BYTES = {MOST_MEBIBYTES * 2**20}
+local Limit = {{id = "limit", flags = filter.FLT_CFG_FL_HTX}}
+Limit.__index = Limit
+
+function Limit:new()
+  return setmetatable({{size = 0}}, Limit)
+end
+
+function Limit:start_analyze(txn, channel)
+  if not channel:is_resp() then
+    filter.register_data_filter(self, channel)
+  end
+end
+
+-- An answer in the middle of a body loses its text and closes the connection, and an ingress controller that is cut
+-- off while it sends answers 502. So the rest of the body is dropped first, up to twice the limit.
+function Limit:http_payload(txn, message)
+  self.size = self.size + message:input()
+  if self.size > 2 * MOST_BYTES then
+    txn:done({{status = 413}})
+  elseif self.size > MOST_BYTES then
+    message:remove()
+  end
+end
+
+function Limit:http_end(txn, message)
+  if self.size > MOST_BYTES then
+    local headers = {{["content-type"] = {{"application/json"}}, ["access-control-allow-origin"] = {{"*"}}}}
+    txn:done({{status = 413, headers = headers, body = [[{_error_body(_TOO_LARGE, program)}]]}})
+  end
+end
+
+core.register_filter("limit", Limit, function(limit) return limit end)
 """

@@ -46,19 +46,27 @@ class StandInProgram(BaseHTTPRequestHandler):
             self.wfile.write(b"Sec-WebSocket-Accept: ICX+Yqv66kxgM0FcWaLWlFLwTAI=\r\n\r\n")
             self.wfile.write(self.rfile.read(4).upper())
             self.rfile.read(1)
-        elif self.path in ("/events", "/download", "/cut"):
-            kind = b"text/event-stream" if self.path == "/events" else b"text/plain"
+        elif self.path.startswith(("/events", "/download")):
+            kind = b"text/event-stream" if self.path.startswith("/events") else b"text/plain"
             self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: %s\r\nTransfer-Encoding: chunked\r\n\r\n" % kind)
             self.wfile.write(b"3\r\none\r\n")
-            if self.path != "/cut" and server.go_on.wait(60):
-                with suppress(OSError):
-                    self.wfile.write(b"3\r\ntwo\r\n0\r\n\r\n")
+            server.go_on.wait(60)
+            with suppress(OSError):
+                self.end_answer()
         elif self.path != "/slow" or server.go_on.wait(60):
             self.answer({"/bad": 500, "/busy": 503}.get(self.path, 200), b"%d" % size)
         self.close_connection = True
         return None
 
     do_POST = do_OPTIONS = do_GET  # noqa: N815 - http.server's names
+
+    def end_answer(self):
+        if self.path.endswith("/cut-after-more"):
+            # These bytes and the end of the connection arrive in one packet.
+            self.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+            self.wfile.write(b"3\r\ntwo\r\n")
+        elif not self.path.endswith("/cut"):
+            self.wfile.write(b"3\r\ntwo\r\n0\r\n\r\n")
 
     def read_body(self):
         if "Transfer-Encoding" not in self.headers:
@@ -195,6 +203,12 @@ def test_a_body_streams_and_one_above_the_limit_is_refused_without_memory(site):
     assert [size for _, _, size in site.program.seen[1:]] == [CUT_OFF, CUT_OFF]
 
 
+def test_an_engine_refuses_a_large_body_without_a_length_in_the_form_of_openai():
+    with started(program="engine") as site:
+        status, body, _ = call(site, "/v1/completions", iter([b"a" * 2**20] * 101), method="POST")
+    assert (status, json.loads(body)) == (413, {"error": {"message": "The request is larger than 100 MiB."}})
+
+
 def test_an_early_answer_of_the_program_arrives(site):
     assert call(site, "/early", b"a" * 1000, KEY | {"Content-Length": "5000000"}, "POST")[:2] == (413, b"too much")
 
@@ -236,9 +250,13 @@ def test_only_a_stream_of_events_may_be_left_before_its_end(site, path, status, 
     assert statuses(site, 1) == {status: 1} and site.gateway.counts().left_streams == left_streams
 
 
-def test_half_an_answer_is_a_failure(site):
-    with pytest.raises(IncompleteRead):
-        call(site, "/cut")
+@pytest.mark.parametrize("path", ["/download/cut", "/download/cut-after-more", "/events/cut-after-more"])
+def test_half_an_answer_is_a_failure_of_the_program(site, path):
+    with asking(site, path) as connection, connection.getresponse() as answer:
+        assert answer.read(3) == b"one"
+        site.program.go_on.set()
+        with pytest.raises(IncompleteRead):
+            answer.read()
     assert statuses(site, 1) == {502: 1}
 
 
