@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import textwrap
 from pathlib import Path
 
 import pytest
@@ -133,11 +134,12 @@ def test_the_cluster_of_the_readme_is_valid(tmp_path: Path, capsys: pytest.Captu
     assert "CloudNativePG" not in capsys.readouterr().err
 
 
-def complete_files() -> list[object]:
+def complete_files():
     """Returns the blocks of the docs that a reader may take for a whole cluster.yaml."""
     found = []
     for page in PAGES:
-        for block in yaml_of(str(page)):
+        indented = re.findall(r"(?m)(?:^    .*\n)+", (ROOT / page).read_text())
+        for block in (*yaml_of(str(page)), *map(textwrap.dedent, indented)):
             keys = set(re.findall(r"^(\w+):", block, re.MULTILINE))
             if {"name", "hosts"} <= keys and "# …" not in block:
                 found.append(pytest.param(block, id=page.name))
@@ -148,6 +150,10 @@ def complete_files() -> list[object]:
 def test_a_cluster_file_that_looks_complete_is_valid(text: str, tmp_path: Path) -> None:
     (config := tmp_path / "cluster.yaml").write_text(text)
     assert run(["--config", str(config), "validate", "--no-secrets"]) == 0
+
+
+def test_no_page_offers_a_complete_file_with_the_old_default_versions() -> None:
+    assert [file.id for file in complete_files() if not re.search(r"(?m)^versions:", file.values[0])] == []
 
 
 def test_the_checklist_ends_the_warnings_about_alerts_and_backups(

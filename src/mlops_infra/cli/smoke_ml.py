@@ -6,7 +6,7 @@ import os
 import platform
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import timedelta
@@ -21,14 +21,12 @@ from mlops_infra.app.access.kubeconfig import GrantAccess
 from mlops_infra.app.access.revoke import Revocation, Revoke
 from mlops_infra.app.change import change
 from mlops_infra.app.platform import Request, check_names, open_platform
+from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.smoke.basic import SmokeResult
-from mlops_infra.app.smoke.result import Result, SmokeCheck, failed
+from mlops_infra.app.smoke.result import Result, SmokeCheck
 from mlops_infra.cli import flow
 from mlops_infra.cli.options import Options
-from mlops_infra.client.failures import explaining
-from mlops_infra.client.login import log_in
 from mlops_infra.client.self_test import NAME, SelfTest, SkippedError
-from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.ui.terminal import silent
@@ -41,35 +39,59 @@ def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], N
     if not cluster.workbench.enabled:
         remedy = "Set `workbench: {enabled: true}` in cluster.yaml, and run: mlops-infra up"
         raise UsageError("--ml tests the command mlops, which this platform does not offer", remedy=remedy)
-    check_names(cluster, options.limit, "--limit")
-    gpu_hosts = [host.name for host in cluster.nodes if host.gpu]
-    if options.limit:
-        gpu_hosts = [name for name in gpu_hosts if name in options.limit]
-    began, left_behind = time.monotonic(), list[str]()
-    with TemporaryDirectory() as temporary, _logged_in(options, Path(temporary), len(gpu_hosts), left_behind):
-        test = SelfTest(Path(temporary) / NAME)
-        planned = [
-            ("ml.run", "a run installs a package, and keeps its file", test.run),
-            ("ml.resume", "a second run resumes from that file", test.resume),
-            ("ml.serve", "an endpoint serves the result", test.serve),
-        ]
-        for name in gpu_hosts:
-            planned.append((f"ml.cuda.{name}", f"PyTorch computes on a GPU of {name}", partial(test.compute_on, name)))
-        checks = []
-        try:
-            for id_, title, check in planned:
-                note(f"· {title}")
-                checks.append(_outcome(id_, title, check))
-        finally:
+    gpu_hosts = _gpu_hosts(cluster, options.limit)
+    began, checks, left_behind = time.monotonic(), list[SmokeCheck](), list[str]()
+    try:
+        with (
+            ended_by_sigterm(),
+            TemporaryDirectory() as temporary,
+            _granted(options, Path(temporary), len(gpu_hosts), left_behind) as grant,
+        ):
+            test = SelfTest(Path(temporary) / NAME, grant, lambda text: note(f"  {_URL_LOGIN.sub('', text)}"))
             try:
-                test.clean_up()
-            except InfraError as error:
-                left_behind.append(f"its runs or its endpoint ({error.brief}): see `mlops ps --all`.")
-    versions = (
-        f"mlops-infra {__version__} with Python {platform.python_version()} on {platform.system()}; "
-        f"Kubernetes {cluster.versions.kubernetes}"
-    )
-    return SmokeResult("", tuple(checks), time.monotonic() - began, (versions,), " ".join(left_behind))
+                for id_, title, check in _planned(test, gpu_hosts):
+                    note(f"· {title}")
+                    checks.append(_outcome(id_, title, check))
+            finally:
+                note("· cleaning up")
+                left_behind += test.clean_up()
+    except BaseException:
+        # No report follows.
+        for done in checks:
+            note(f"{done.result}: {done.title}: {done.details}")
+        for text in left_behind:
+            note(f"left behind: {text}")
+        raise
+    tool = f"mlops-infra {__version__} with Python {platform.python_version()} on {platform.system()}"
+    return SmokeResult("", tuple(checks), time.monotonic() - began, (tool, *test.facts), " ".join(left_behind))
+
+
+def _gpu_hosts(cluster: Cluster, limit: Sequence[str]) -> list[str]:
+    check_names(cluster, limit, "--limit")
+    names = [host.name for host in cluster.nodes if host.gpu]
+    if without := [name for name in limit if name not in names]:
+        remedy = f"Choose among {', '.join(names)}." if names else "Leave out --limit."
+        raise UsageError(f"--limit chooses GPU hosts, and {without[0]} has no `gpu` in cluster.yaml", remedy=remedy)
+    return [name for name in names if not limit or name in limit]
+
+
+def _planned(test: SelfTest, gpu_hosts: Sequence[str]) -> list[tuple[str, str, Callable[[], str]]]:
+    """Returns the id, the title and the function of each check."""
+    planned: list[tuple[str, str, Callable[[], str]]] = [
+        ("ml.login", "a user logs in", test.log_in),
+        ("ml.run", "a run installs a package, and keeps its file", test.run),
+        ("ml.resume", "a second run resumes from that file", test.resume),
+        ("ml.serve", "an endpoint serves the result", test.serve),
+    ]
+    for name in gpu_hosts:
+        planned.append((f"ml.cuda.{name}", f"PyTorch computes on a GPU of {name}", partial(test.compute_on, name)))
+    if not gpu_hosts:
+        planned.append(("ml.cuda", "PyTorch computes on a GPU", _no_gpu_host))
+    return planned
+
+
+def _no_gpu_host() -> str:
+    raise SkippedError("no host has `gpu` in cluster.yaml")
 
 
 def _outcome(id_: str, title: str, check: Callable[[], str]) -> SmokeCheck:
@@ -80,15 +102,16 @@ def _outcome(id_: str, title: str, check: Callable[[], str]) -> SmokeCheck:
         outcome = SmokeCheck(id_, title, Result.SKIPPED, details=str(reason))
     except InfraError as error:
         # The report is for bug reports, and a log may show the address of a package index with its password.
-        texts = (f"{error.brief}\n{error.details}".strip(), error.cause, error.remedy or "mlops-infra doctor")
-        details, cause, remedy = (_URL_LOGIN.sub("", text) for text in texts)
-        outcome = failed(id_, title, details, cause, remedy)
+        texts = (error.brief, error.details, error.cause, error.remedy or "mlops-infra doctor")
+        brief, details, cause, remedy = (_URL_LOGIN.sub("", text) for text in texts)
+        # A program's error is at the end of its log.
+        outcome = SmokeCheck(id_, title, Result.FAILED, "", f"{brief}\n{details[-3000:]}".strip(), cause, remedy)
     return replace(outcome, seconds=time.monotonic() - began)
 
 
 @contextmanager
-def _logged_in(options: Options, folder: Path, gpu_hosts: int, left_behind: list[str]) -> Iterator[None]:
-    """Gives this process a login of its own. The one that `mlops login` has stored is not touched."""
+def _granted(options: Options, folder: Path, gpu_hosts: int, left_behind: list[str]) -> Iterator[Path]:
+    """Yields the file of a new grant. Meanwhile this process stores its login apart from that of `mlops login`."""
     views = dict.fromkeys((Grant, Granted, Revocation, Revoked), silent)
     terminal = flow.terminal_of(replace(options, yes=True), views)
     request, file = Request(options.config, options.lab), folder / "grant"
@@ -105,8 +128,7 @@ def _logged_in(options: Options, folder: Path, gpu_hosts: int, left_behind: list
                 raise logins.problem
         os.environ["MLOPS_HOME"] = str(folder / "home")
         os.environ.pop("MLOPS_NAMESPACE", None)
-        _log_in(file)
-        yield
+        yield file
     finally:
         os.environ.clear()
         os.environ.update(environment)
@@ -117,8 +139,3 @@ def _logged_in(options: Options, folder: Path, gpu_hosts: int, left_behind: list
             problem = error
         if problem:
             left_behind.append(f"its grant ({problem.brief}): run `mlops-infra access revoke {granted.grant.id}`.")
-
-
-@explaining()
-def _log_in(file: Path) -> None:
-    log_in(file, "", None, lambda new: Session(new).verified())

@@ -2,28 +2,35 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
 from mlops_infra.client.api import Client, EndpointOptions, Options, Run
+from mlops_infra.client.endpoints import releases_under_way
 from mlops_infra.client.failures import explaining
-from mlops_infra.client.gpu_types import affinity_for_node
-from mlops_infra.client.runs import run_of
+from mlops_infra.client.gpu_types import SHARED, WHOLE, affinity_for_node
+from mlops_infra.client.login import log_in
+from mlops_infra.client.runs import run_of, stop
+from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
+from mlops_infra.kube.node import Node
+from mlops_infra.pod.job import ID
 from mlops_infra.pod.web import RequestError, repeated, unavailable
 
 NAME = "mlops-infra-smoke"
-"""The name of the experiment and of the endpoint."""
+"""The name of the grant, the experiment and the endpoint."""
 _STAND_IN = "Stand-in GPU"
 _SECONDS, _SECONDS_WITH_TORCH, _SECONDS_FOR_INGRESS = 600, 1800, 30
-_PROGRAMS = {
+PROGRAMS = {
     "count.py": """\
 from pathlib import Path
 
 count = Path("count")
 count.write_text(str(int(count.read_text()) + 1 if count.exists() else 1))
 """,
-    "cuda.py": """\
+    # PyTorch imports a module named `cuda`, so this file must not have that name.
+    "gpu_check.py": """\
 import torch
 
 ones = torch.ones(1024, 1024, device="cuda")
@@ -39,20 +46,63 @@ class SkippedError(Exception):
     """A check cannot be made. The text says why."""
 
 
-class SelfTest:
-    """Each check returns what it has seen, or raises InfraError or SkippedError."""
+def gpu_option_for(node: Node) -> str:
+    """Returns the value of --gpus that asks for one GPU of this node. Raises SkippedError or InfraError."""
+    if node.is_cordoned:
+        raise SkippedError(f"{node.name} is out of service")
+    if node.conditions.get("Ready", {}).get("status") != "True":
+        raise InfraError(f"{node.name} is not Ready")
+    for taint in node.spec.get("taints") or ():
+        is_the_sites = taint["key"] != WHOLE and not taint["key"].startswith("node.kubernetes.io/")
+        if is_the_sites and taint["effect"] != "PreferNoSchedule":
+            raise SkippedError(f"the taint {taint['key']} keeps all runs of mlops off {node.name}")
+    if int(node.allocatable.get(WHOLE, 0)):
+        return "1"
+    if int(node.allocatable.get(SHARED, 0)):
+        return "shared:1"
+    raise InfraError(f"{node.name} offers no GPU to Kubernetes")
 
-    def __init__(self, folder: Path) -> None:
+
+def _login_failure(error: InfraError) -> InfraError:
+    """Returns the error with a remedy for the administrator. Those of `mlops` send a user to that person."""
+    remedy = "Check that this machine reaches the API and the names below `ingress.domain`: mlops-infra ml status"
+    if "CERTIFICATE_VERIFY_FAILED" in error.details:
+        remedy = "If your site has its own CA: SSL_CERT_FILE=CA-FILE mlops-infra smoke --ml"
+    return InfraError(error.brief, details=error.details, remedy=remedy)
+
+
+class SelfTest:
+    """Each check returns what it has seen, or raises InfraError or SkippedError. `say` gets the reasons for waits."""
+
+    def __init__(self, folder: Path, grant: Path, say: Callable[[str], None]) -> None:
         folder.mkdir()
-        for name, text in _PROGRAMS.items():
+        for name, text in PROGRAMS.items():
             (folder / name).write_text(text, "utf-8")
-        self._client = Client(folder)
-        self._started: list[Run] = []
+        self._client, self._grant = Client(folder, say=say), grant
+        self._is_logged_in = False
         self._first: Run | None = None
         self._second: Run | None = None
-        self._has_endpoint = False
+        self.facts: list[str] = []
+        """What the hosts and the runs are made of, for a bug report."""
+
+    def log_in(self) -> str:
+        try:
+            with explaining():
+                log_in(self._grant, "", None, lambda new: Session(new).verified())
+        except InfraError as error:
+            raise _login_failure(error) from None
+        self._is_logged_in = True
+        session, hosts = self._client.session, dict[str, list[str]]()
+        for node in map(Node, session.items("nodes", namespace="")):
+            parts = ("osImage", "architecture", "kernelVersion", "containerRuntimeVersion", "kubeletVersion")
+            hosts.setdefault(", ".join(node.info.get(part, "unknown") for part in parts), []).append(node.name)
+        self.facts = [f"{' '.join(names)}: {software}" for software, names in hosts.items()]
+        self.facts.append(f"images: {session.settings.image}, {session.settings.gateway_image}")
+        return f"in the namespace {session.namespace}"
 
     def run(self) -> str:
+        if not self._is_logged_in:
+            raise SkippedError("it needs the login")
         self._first = self._count(expected="1")
         return f"run {self._first.id}"
 
@@ -67,34 +117,48 @@ class SelfTest:
             raise SkippedError("it needs the resumed run")
         command = ["python", "-m", "http.server", "--bind", "127.0.0.1", "8000"]
         endpoint = EndpointOptions(name=NAME, port=8000, replicas=1)
-        release = self._client.serve(command, endpoint, resume=self._second.id)
-        self._has_endpoint = True
-        self._finish(release)
+        self._finish(self._client.serve(command, endpoint, resume=self._second.id))
         if (answer := self._call("/count")) != "2":
             raise InfraError(f"The endpoint has answered {answer[:200]!r}, and the run has written '2'")
         return "with a key, through the ingress"
 
     def compute_on(self, node: str) -> str:
+        if not self._first:
+            raise SkippedError("it needs the first run")
+        found = self._client.session.api("GET", f"nodes/{node}", namespace="")
+        if found is None:
+            raise InfraError(f"{node} is not in the cluster", remedy="mlops-infra up")
+        options = Options(gpus=gpu_option_for(Node(found)), experiment=NAME)
         query = ["nvidia-smi", "--query-gpu=name,driver_version", "--format=csv,noheader,nounits"]
-        gpu = self._output_on(node, query, Options(gpus=1, experiment=NAME), _SECONDS, marker=", ")
+        gpu, _, driver = self._output_on(node, query, options, _SECONDS, marker=", ").rpartition(", ")
+        self.facts.append(f"{node}: {gpu}, driver {driver}")
         if gpu.startswith(_STAND_IN):
             raise SkippedError("a run gets the lab's stand-in for a GPU, which cannot compute")
-        options = Options(gpus=1, memory="4G", packages=["torch"], experiment=NAME)
-        computed = self._output_on(node, ["python", "cuda.py"], options, _SECONDS_WITH_TORCH, marker=" with CUDA ")
-        return f"{computed}; driver {gpu.rpartition(', ')[2]}"
+        options = replace(options, memory="4G", packages=["torch"])
+        return self._output_on(node, ["python", "gpu_check.py"], options, _SECONDS_WITH_TORCH, marker=" with CUDA ")
 
-    def clean_up(self) -> None:
-        """Stops what still runs, and removes the endpoint. The runs stay in MLflow, with their logs."""
-        for run in self._started:
-            if not self._client.get(run).has_ended:
-                self._client.stop(run)
-        if self._has_endpoint and self._endpoint_exists():
-            self._client.remove(NAME)
+    def clean_up(self) -> list[str]:
+        """Removes the endpoint and stops the runs, also those of a test that was killed. Returns what has stayed.
 
-    @explaining()
-    def _endpoint_exists(self) -> bool:
-        """A first version that was rejected leaves no endpoint."""
-        return self._client.session.api("GET", f"deployments/serve-{NAME}") is not None
+        The runs stay in MLflow, with their logs.
+        """
+        if not self._is_logged_in:
+            return []
+        session, left = self._client.session, []
+        try:
+            # A first version that was rejected leaves no endpoint.
+            if releases_under_way(session, NAME) or session.api("GET", f"deployments/serve-{NAME}"):
+                self._client.remove(NAME)
+        except InfraError as error:
+            left.append(f"its endpoint ({error.brief}): the next test removes it, or `mlops stop {NAME}`.")
+        try:
+            for run in map(run_of, session.items("jobs", ID)):
+                if run.person == NAME and not run.has_ended:
+                    # Nobody needs its last files.
+                    stop(session, run)
+        except InfraError as error:
+            left.append(f"its runs ({error.brief}): the next test stops them, and `mlops ps --all` lists them.")
+        return left
 
     def _count(self, expected: str, resume: str = "") -> Run:
         run = self._finish(self._client.run(["python", "count.py"], Options(experiment=NAME), resume=resume))
@@ -115,7 +179,6 @@ class SelfTest:
         return found[-1]
 
     def _finish(self, run: Run, seconds: int = _SECONDS) -> Run:
-        self._started.append(run)
         try:
             run = self._client.wait(run, timeout=seconds)
             problem = "has failed"

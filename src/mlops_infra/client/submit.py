@@ -357,7 +357,8 @@ class Submission:
                     raise
             found = tracking.get("experiments/get-by-name", experiment_name=name)["experiment"]
         if found["lifecycle_stage"] != "active":
-            raise InfraError(f"The experiment {name} was deleted", remedy="Restore it in MLflow, or use --experiment.")
+            remedy = f"mlflow experiments restore --experiment-id {found['experiment_id']}, or use another experiment."
+            raise InfraError(f"The experiment {name} was deleted", remedy=remedy)
         return str(found["experiment_id"])
 
     def start(
