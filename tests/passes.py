@@ -11,6 +11,7 @@ import pytest
 
 ROOT = Path(__file__).resolve().parents[1]
 RECORD = "tests/passes.json"
+_POD = "src/mlops_infra/pod"
 _WRITTEN_BY_TESTS = (RECORD, "tests/init_versions.json")
 
 
@@ -32,6 +33,17 @@ def oldest_first(root=ROOT):
 
 def _git(root, *arguments):
     return subprocess.run(["git", *arguments], cwd=root, capture_output=True, text=True, check=False)
+
+
+def behind_the_pod_programs(root=ROOT):
+    """Returns the ML files that have no pass with the pod programs as they are now."""
+    passes = read_passes(root)
+
+    def is_current(file):
+        return file in passes and _git(root, "diff", "--quiet", passes[file]["commit"], "--", _POD).returncode == 0
+
+    of_ml = [file for file in recorded_files(root) if file.startswith(("tests/lab/test_ml", "tests/lab/test_init"))]
+    return [file for file in of_ml if not is_current(file)]
 
 
 def _why_not_recorded(config):

@@ -9,7 +9,7 @@ import sys
 import pytest
 
 from maintenance.oldest import listing, run_for
-from passes import RECORD, ROOT, read_passes, recorded_files
+from passes import RECORD, ROOT, behind_the_pod_programs, read_passes, recorded_files
 
 FILES = {
     "lab/test_good": "def test_a(): pass\ndef test_b(): pass\n@pytest.mark.xfail(reason='known')\ndef test_c(): 1 / 0",
@@ -85,6 +85,19 @@ def test_the_oldest_run_first_unless_they_would_not_fit(checkout):
     assert listing(checkout).splitlines()[2] == f"  {GOOD}: no recorded pass"
     assert run_for(60, checkout) == ["tests/lab/test_skips.py"]
     assert read_passes(checkout).keys() == {GOOD, *slow}
+
+
+def test_a_change_of_the_pod_programs_outdates_the_passes_of_the_ml_files(checkout):
+    (checkout / (ml := "tests/lab/test_ml_run.py")).write_text("def test_a(): pass")
+    (agent := checkout / "src/mlops_infra/pod/agent.py").parent.mkdir(parents=True)
+    agent.touch()
+    git(checkout, "add", ".")
+    git(checkout, "commit", "-qm", "second")
+    assert behind_the_pod_programs(checkout) == [ml]
+    pytest_in(checkout, ml, GOOD)
+    assert behind_the_pod_programs(checkout) == []
+    agent.write_text("changed = True")
+    assert behind_the_pod_programs(checkout) == [ml] and ml in listing(checkout).splitlines()[-1]
 
 
 def test_the_record_names_only_present_files():

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import subprocess
 import time
 from dataclasses import replace
@@ -188,11 +189,31 @@ def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada)
     login = (ada.home / "login.json").read_text()
     report = json.loads(ada.run("mlops-infra", "--lab", "smoke", "--ml", "--json", timeout=1200).stdout)
     assert {check["id"]: check["result"] for check in report["checks"]} == {
-        **dict.fromkeys(("ml.run", "ml.resume", "ml.serve"), "ok"),
+        **dict.fromkeys(("ml.login", "ml.run", "ml.resume", "ml.serve"), "ok"),
         **dict.fromkeys(("ml.cuda.worker-1", "ml.cuda.worker-2"), "skipped"),
     }
-    assert "mlops-infra-smoke" not in lab("--lab", "access", "list") + lab.kubectl("get deployments,ingresses -A")
-    assert (ada.home / "login.json").read_text() == login
+    assert any("worker-3" in note and "containerd://" in note for note in report["notes"])
+    assert not left_by_smoke(lab) and (ada.home / "login.json").read_text() == login
+
+
+def left_by_smoke(lab):
+    return "mlops-infra-smoke" in lab("--lab", "access", "list") + lab.kubectl("get deployments,ingresses -A")
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_an_interrupted_smoke_test_leaves_nothing(lab, ada, number):
+    lab("mirror", "add", "--package", "six", timeout=600)
+    with ada.start("sh", "-c", "echo $$; exec mlops-infra --lab smoke --ml") as test:
+        process = int(test.stdout.readline())
+        if number == signal.SIGINT:
+            wait_for(lambda: "serve-mlops-infra-smoke" in lab.kubectl("get deployments -A"), 300, 0.5)
+        else:
+            wait_for(lambda: lab.kubectl("-n apps get pods -l mlops/id --field-selector status.phase=Running -o name"))
+        os.kill(process, number)
+        said = test.communicate(timeout=300)[1]
+    assert test.returncode == 130 and "ok: a user logs in" in said and "left behind" not in said, said
+    assert not left_by_smoke(lab)
+    assert all(job["status"].get("conditions") for job in json.loads(lab.kubectl("-n apps get jobs -o json"))["items"])
 
 
 @pytest.mark.parametrize("page", ["run.md", "queue.md", "serve.md", "schedule.md"])

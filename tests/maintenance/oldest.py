@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 
-from passes import ROOT, oldest_first, read_passes
+from passes import ROOT, behind_the_pod_programs, oldest_first, read_passes
 
 _LISTED = 10
 
@@ -20,6 +20,8 @@ def listing(root=ROOT):
     for file in files[:_LISTED]:
         last = "{date} at {commit}, in {seconds} s".format(**passes[file]) if file in passes else "no recorded pass"
         lines.append(f"  {file}: {last}")
+    if behind := behind_the_pod_programs(root):
+        lines.append(f"Before a release, these need a pass with today's pod programs: {' '.join(behind)}")
     return "".join(f"{line}\n" for line in lines)
 
 
