@@ -50,7 +50,6 @@ def kubernetes(version: str) -> GoProgram:
             f"{stamp}.gitTreeState": "clean",
             f"{stamp}.gitCommit": "0" * 40,
         },
-        packages=2650,
     )
 
 
@@ -62,7 +61,6 @@ def crictl() -> GoProgram:
         module=module,
         version=version,
         commands={"crictl": f"{module}/cmd/crictl"},
-        packages=420,
         own=("",),  # all: its libraries are of a later Kubernetes
         stamps={f"{module}/pkg/version.Version": version},
     )
@@ -75,7 +73,6 @@ def containerd(version: str) -> GoProgram:
         module=module,
         version=f"v{version}",
         commands={name: f"{module}/cmd/{name}" for name in ("containerd", "containerd-shim-runc-v2", "ctr")},
-        packages=800,
         tags="no_btrfs no_zfs no_devmapper",
         own=("github.com/containerd/", "k8s.io/cri-api"),
         stamps={f"{module}/version.Version": f"v{version}"},
@@ -89,14 +86,13 @@ def etcd(version: str) -> tuple[GoProgram, ...]:
     tools = ("etcdctl",) if version.startswith("3.5.") else ("etcdctl", "etcdutl")
     server, utl = "go.etcd.io/etcd/server/v3", "go.etcd.io/etcd/etcdutl/v3"
     return (
-        GoProgram(name="etcd", module=server, version=f"v{version}", commands={"etcd": server}, packages=95, own=own),
+        GoProgram(name="etcd", module=server, version=f"v{version}", commands={"etcd": server}, own=own),
         *(
             GoProgram(
                 name=tool,
                 module=f"go.etcd.io/etcd/{tool}/v3",
                 version=f"v{version}",
                 commands={tool: f"go.etcd.io/etcd/{tool}/v3"},
-                packages=20,
                 own=own,
                 alike=(utl,) if tool == "etcdctl" else (),
             )
@@ -113,7 +109,6 @@ def coredns(version: str) -> GoProgram:
         module=module,
         version=f"v{version}",
         commands={"coredns": module},
-        packages=110,
         left_out=("plugin/azure", "plugin/clouddns", "plugin/route53", "plugin/trace"),
     )
 
@@ -127,7 +122,6 @@ def flannel(version: str) -> GoProgram:
         module=module,
         version=f"v{version}",
         commands={"flanneld": module, **installer},
-        packages=450,
         # These releases exit if klog lacks a flag that came with the libraries of Kubernetes 1.36.
         own=("k8s.io/klog",) if installer else (),
         left_out=("pkg/backend/udp", "pkg/backend/tencentvpc"),
@@ -140,7 +134,6 @@ def cni_plugins(version: str) -> GoProgram:
         name="cni",
         module=module,
         version=f"v{version}",
-        packages=80,
         own=("github.com/vishvananda/",),
         commands={path.split("/")[1]: f"{module}/plugins/{path}" for path in CNI_PLUGINS},
         stamps={f"{module}/pkg/utils/buildversion.BuildVersion": f"v{version}"},
@@ -153,7 +146,6 @@ def metallb(version: str) -> GoProgram:
         name="metallb",
         module=module,
         version=f"v{version}",
-        packages=100,
         commands={"metallb-controller": f"{module}/controller", "metallb-speaker": f"{module}/speaker"},
     )
 
@@ -164,7 +156,6 @@ def kube_state_metrics(version: str) -> GoProgram:
         name="kube-state-metrics",
         module=module,
         version=f"v{version}",
-        packages=80,
         commands={"kube-state-metrics": module},
         stamps={"github.com/prometheus/common/version.Version": f"v{version}"},
     )
@@ -181,7 +172,6 @@ def ingress(version: str) -> GoProgram:
         name="ingress",
         module=module,
         version=number,
-        packages=95,
         own=("github.com/prometheus/procfs",),
         commands={
             "nginx-ingress-controller": f"{module}/cmd/nginx",

@@ -79,8 +79,6 @@ class GoProgram:
     module: str
     version: str
     commands: dict[str, str]
-    packages: int
-    """About how many packages are compiled for it, after those of the programs before it. For the progress."""
     tags: str = ""
     stamps: dict[str, str] = field(default_factory=dict)
     own: tuple[str, ...] = ()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from mlops_infra.builds import components as programs
@@ -13,7 +14,7 @@ from mlops_infra.builds.golang import GoProgram, Toolchain, build, find_go, libr
 from mlops_infra.builds.images import ImageMaker
 from mlops_infra.builds.packages import PackageVersions, containerd_package, kubernetes_packages
 from mlops_infra.builds.recipes import recipes
-from mlops_infra.builds.traefik import build_traefik
+from mlops_infra.builds.traefik import build_traefik, traefik_recipe
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.deb import Deb
 from mlops_infra.mirror.debian import BASE_CODENAME, closure, ingredients
@@ -103,25 +104,27 @@ class _Source:
         if has_kubernetes and (found := kubernetes_from_conda(plan.versions.kubernetes, self.cache, self.say)):
             built["kubernetes"] = found
             plan = with_images_of(found / "kubeadm", plan)
-        missing = [
-            one
+        missing = sum(
+            one.name not in built and not self.cache.has(one.name, one.recipe(self.toolchain))
             for one in replace(self, plan=plan)._programs()
-            if one.name not in built and not self.cache.has(one.name, one.recipe(self.toolchain))
-        ]
-        compiling = Compiling(self.say, sum(one.packages for one in missing))
+        )
+        has_traefik = "traefik" in plan.components
+        if has_traefik and not self.cache.has("traefik", traefik_recipe(plan.versions.traefik, self.toolchain)):
+            missing += 1
+        compiling = Compiling(self.say, missing)
 
         def made(program: GoProgram) -> Path:
-            return build(
-                program, self.cache, self.toolchain, self.say, libraries=libraries, compiled=compiling.one_more
-            )
+            compiled = partial(compiling.one_more, program.name)
+            return build(program, self.cache, self.toolchain, self.say, libraries=libraries, compiled=compiled)
 
         if has_kubernetes and "kubernetes" not in built:
             built["kubernetes"] = made(programs.kubernetes(plan.versions.kubernetes))
             plan = with_images_of(built["kubernetes"] / "kubeadm", plan)
         others = [one for one in replace(self, plan=plan)._programs() if one.name not in built]
         built |= {one.name: made(one) for one in others}
-        if "traefik" in plan.components:
-            built["traefik"] = build_traefik(plan.versions.traefik, self.cache, self.toolchain, self.say)
+        if has_traefik:
+            compiled = partial(compiling.one_more, "traefik")
+            built["traefik"] = build_traefik(plan.versions.traefik, self.cache, self.toolchain, self.say, compiled)
         return built
 
     def _programs(self) -> tuple[GoProgram, ...]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 import shutil
+from collections.abc import Callable
 from importlib.resources import files
 from pathlib import Path
 
@@ -15,7 +16,7 @@ from mlops_infra.builds.golang import Toolchain
 from mlops_infra.mirror.cache import Cache, Recipe
 from mlops_infra.mirror.progress import MirrorError, Say
 
-__all__ = ["build_traefik"]
+__all__ = ["build_traefik", "traefik_recipe"]
 
 MODULE = "github.com/traefik/traefik/v3"
 _LEGO = "github.com/go-acme/lego/v5"
@@ -28,15 +29,23 @@ _FORKS = {
 """The replacements in Traefik's go.mod, which Go ignores because Traefik is not the main module here."""
 
 
-def build_traefik(version: str, cache: Cache, toolchain: Toolchain, say: Say) -> Path:
+def _sources() -> dict[str, str]:
+    return {name: files("mlops_infra.builds.stand_ins").joinpath(name).read_text() for name in _STAND_INS}
+
+
+def traefik_recipe(version: str, toolchain: Toolchain) -> Recipe:
+    return {"kind": "traefik", "version": version, "forks": _FORKS, "stand-ins": _sources(), "go": toolchain.version}
+
+
+def build_traefik(
+    version: str, cache: Cache, toolchain: Toolchain, say: Say, compiled: Callable[[], None] = lambda: None
+) -> Path:
     """The directory with `traefik` of a release such as 3.7.13; 3.6 and older have other modules.
 
-    Raises MirrorError if the release is not available, or has other modules.
+    `compiled` is called for every compiled package. Raises MirrorError if the release is not available, or has other
+    modules.
     """
-    sources = {name: files("mlops_infra.builds.stand_ins").joinpath(name).read_text() for name in _STAND_INS}
-    recipe: Recipe = {
-        "kind": "traefik", "version": version, "forks": _FORKS, "stand-ins": sources, "go": toolchain.version
-    }  # fmt: skip
+    sources, recipe = _sources(), traefik_recipe(version, toolchain)
     if cache.has("traefik", recipe):
         return cache.path("traefik", recipe)
 
@@ -53,7 +62,7 @@ def build_traefik(version: str, cache: Cache, toolchain: Toolchain, say: Say) ->
         flags = f"-s -w -X {MODULE}/pkg/version.Version=v{version}"
         toolchain.compile(
             "-ldflags", flags, "-o", str(into / "traefik"), package,
-            cwd=work, what="build traefik",
+            cwd=work, what="build traefik", compiled=compiled,
         )  # fmt: skip
         shutil.rmtree(work)
 

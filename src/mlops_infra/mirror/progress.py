@@ -13,7 +13,6 @@ __all__ = ["Compiling", "MirrorError", "Say", "say_through", "silent"]
 
 _SAY_EVERY = 30.0
 """Seconds."""
-_FOLLOWS = "the add-ons and images come next, and can take longer"
 
 
 class MirrorError(InfraError):
@@ -31,29 +30,26 @@ class Say:
 
 
 class Compiling:
-    """Says twice a minute how many packages are compiled, and how long the others will take.
+    """Says twice a minute which of the programs is being compiled.
 
-    `total` is an estimate, like the result: packages differ in size. It covers only the programs of the first step
-    of a build, so the message must not sound like the end.
+    It tells no time: a program that needs its own libraries takes ten times as long, and that shows only then.
     """
 
-    def __init__(self, say: Say, total: int, *, clock: Callable[[], float] = time.monotonic) -> None:
-        self._say, self._total, self._clock = say, total, clock
-        self._done, self._began, self._said = 0, clock(), clock()
+    def __init__(self, say: Say, programs: int, *, clock: Callable[[], float] = time.monotonic) -> None:
+        self._say, self._programs, self._clock = say, programs, clock
+        self._begun: list[str] = []
+        self._packages, self._said = 0, clock()
 
-    def one_more(self) -> None:
-        self._done += 1
-        now = self._clock()
-        if now - self._said < _SAY_EVERY:
+    def one_more(self, program: str) -> None:
+        """Counts a compiled package of this program."""
+        if program not in self._begun:
+            self._begun.append(program)
+        self._packages += 1
+        if self._clock() - self._said < _SAY_EVERY:
             return
-        self._said = now
-        done, total = self._done, self._total
-        left = (now - self._began) / done * (total - done)
-        much = f"{left / 60:.0f} min" if left > 90 else "a minute"
-        if done > total:
-            self._say(f"{done:,} packages are compiled, more than expected: the time left is unknown")
-        else:
-            self._say(f"{done:,} of about {total:,} packages are compiled, about {much} left for them; {_FOLLOWS}")
+        self._said = self._clock()
+        place = f"program {len(self._begun)} of {max(self._programs, len(self._begun))}"
+        self._say(f"compiling {program}, {place} ({self._packages:,} packages so far); the images come after these")
 
 
 def silent(_event: Event) -> None:

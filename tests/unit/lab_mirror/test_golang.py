@@ -153,17 +153,16 @@ def test_an_unavailable_staging_module_is_an_error(go: Path, tmp_path: Path) -> 
         libraries_of("1.31.4", Cache(tmp_path / "products"), Toolchain(go, "go1.26.8"))
 
 
-def test_the_progress_tells_what_is_left() -> None:
+def test_the_progress_tells_which_program_is_compiled() -> None:
     now, said = [0.0], list[str]()
-    compiling = Compiling(say_through(lambda event: said.append(event.text)), 400, clock=lambda: now[0])
-    for second in range(1, 421):
+    compiling = Compiling(say_through(lambda event: said.append(event.text)), 3, clock=lambda: now[0])
+    for second in range(1, 70):
         now[0] = float(second)
-        compiling.one_more()
-    assert said[0] == (
-        "30 of about 400 packages are compiled, about 6 min left for them; "
-        "the add-ons and images come next, and can take longer"
-    )
-    assert said[13:] == ["420 packages are compiled, more than expected: the time left is unknown"]
+        compiling.one_more("etcd" if second < 40 else "kueue")
+    assert said == [
+        "compiling etcd, program 1 of 3 (30 packages so far); the images come after these",
+        "compiling kueue, program 2 of 3 (60 packages so far); the images come after these",
+    ]
 
 
 def test_the_recipe_contains_the_versions(go: Path) -> None:

@@ -34,13 +34,13 @@ _SET_UP = "#!/bin/sh\nset -e\nldconfig\nsystemd-tmpfiles --create nvidia-stand-i
 
 
 def _programs(versions: Versions, _: str) -> tuple[GoProgram, ...]:
-    def program(name: str, module: str, version: str, packages: int, *commands: str) -> GoProgram:
+    def program(name: str, module: str, version: str, *commands: str) -> GoProgram:
         built = {one: f"{module}/cmd/{one}" for one in commands}
-        return GoProgram(name, module, f"v{version}", built, packages, own=("",), cgo=True)
+        return GoProgram(name, module, f"v{version}", built, own=("",), cgo=True)
 
     return (
-        program("nvidia-toolkit", _TOOLKIT_MODULE, versions.nvidia_toolkit, 250, "nvidia-ctk", "nvidia-cdi-hook"),
-        program("nvidia-plugin", _PLUGIN_MODULE, versions.nvidia_device_plugin, 400, "nvidia-device-plugin"),
+        program("nvidia-toolkit", _TOOLKIT_MODULE, versions.nvidia_toolkit, "nvidia-ctk", "nvidia-cdi-hook"),
+        program("nvidia-plugin", _PLUGIN_MODULE, versions.nvidia_device_plugin, "nvidia-device-plugin"),
     )
 
 

@@ -26,7 +26,6 @@ def victorialogs(version: str) -> GoProgram:
         module=module,
         # The proxy of Go modules lacks the release. This tag has the same changelog, and no public images that we know.
         version="v1.52.2" if version == "1.52.0" else f"v{version}",
-        packages=120,
         own=("",),  # all: it is tested with them, and shares few with Kubernetes
         commands={name: f"{module}/app/{name}" for name in ("victoria-logs", "vlagent")},
         stamps={"github.com/VictoriaMetrics/VictoriaMetrics/lib/buildinfo.Version": f"v{version}"},
@@ -40,7 +39,6 @@ def vmauth(version: str) -> GoProgram:
         name="vmauth",
         module=module,
         version=f"v{version}",
-        packages=30,
         own=("",),  # as above
         commands={"vmauth": f"{module}/app/vmauth"},
         stamps={f"{module}/lib/buildinfo.Version": f"v{version}"},

@@ -20,7 +20,6 @@ def _program(version: str) -> GoProgram:
         name="metrics-server",
         module=module,
         version=f"v{version}",
-        packages=330,
         own=("github.com/google/cel-go", "golang.org/x/exp") if shares else ("",),
         replaced={"k8s.io/apiserver": "v0.30.14"} if shares else {},
         kubernetes="1.31.4" if shares else "",

@@ -43,10 +43,10 @@ def _programs(versions: Versions, part: str) -> Iterator[GoProgram]:
     if part == "postgres":
         version, commands = versions.cloudnative_pg, {"manager": f"{_OPERATOR}/cmd/manager"}
         stamps = {f"{_OPERATOR}/pkg/versions.buildVersion": version}
-        yield GoProgram("cloudnative-pg", _OPERATOR, f"v{version}", commands, 900, stamps=stamps, own=("",))
+        yield GoProgram("cloudnative-pg", _OPERATOR, f"v{version}", commands, stamps=stamps, own=("",))
     if part == "registry":
         commands = {"registry": f"{_REGISTRY}/cmd/registry"}
-        yield GoProgram("distribution", _REGISTRY, f"v{versions.distribution}", commands, 700, own=("",))
+        yield GoProgram("distribution", _REGISTRY, f"v{versions.distribution}", commands, own=("",))
 
 
 def _images(maker: AddonImages, part: str) -> Iterator[Image]:

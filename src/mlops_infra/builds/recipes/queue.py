@@ -13,7 +13,7 @@ _MODULE = "sigs.k8s.io/kueue"
 
 
 def _programs(versions: Versions, _: str) -> tuple[GoProgram, ...]:
-    return (GoProgram("kueue", _MODULE, f"v{versions.kueue}", {"kueue": f"{_MODULE}/cmd/kueue"}, 1100, own=("",)),)
+    return (GoProgram("kueue", _MODULE, f"v{versions.kueue}", {"kueue": f"{_MODULE}/cmd/kueue"}, own=("",)),)
 
 
 RECIPE = AddonRecipe(

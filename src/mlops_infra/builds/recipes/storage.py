@@ -19,7 +19,6 @@ def _program(version: str) -> GoProgram:
         name="local-path",
         module=module,
         version=f"v{version}",
-        packages=12,
         commands={"local-path-provisioner": module},
         stamps={"main.VERSION": f"v{version}"},
     )
