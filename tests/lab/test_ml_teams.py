@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 from failure_site import configure, vault
-from ml_site import LB, WORKERS, ml_platform, series, up, wait_until_healthy
+from ml_site import EXAMPLES, LB, WORKERS, ml_platform, series, up, wait_until_healthy
 from platform_lab import wait_for
 from workbench_site import WITH_GPUS, Member
 
@@ -216,6 +216,21 @@ def test_an_interrupted_smoke_test_leaves_nothing(lab, ada, number):
     assert all(job["status"].get("conditions") for job in json.loads(lab.kubectl("-n apps get jobs -o json"))["items"])
 
 
+@pytest.fixture
+def what_the_guide_assumes(ada, page):
+    if page == "run.md":
+        ada.write("fill.py", FILL)
+        ada.shell("""python fill.py '{"images/cat.jpg": "", "images/dog.jpg": ""}'""")
+    if page == "serve.md":
+        tutorial = replace(ada, folder=EXAMPLES / "train-and-serve")
+        tutorial.mirror()
+        tutorial("run", "python", "train.py")
+    yield
+    if page == "serve.md":
+        ada("stop", "wine", "--yes")
+
+
+@pytest.mark.usefixtures("what_the_guide_assumes")
 @pytest.mark.parametrize("page", ["run.md", "queue.md", "serve.md", "schedule.md"])
 def test_a_guide_shows_what_its_commands_print(ada, page):
     guides = Path(__file__).parents[2] / "docs/how-to"
@@ -227,6 +242,22 @@ def test_a_guide_shows_what_its_commands_print(ada, page):
         if done.returncode or not matches(example.output, done.stdout):
             wrong.append(f"$ {example.command}\n{done.stdout}")
     assert not wrong, "\n".join(wrong)
+
+
+def test_the_guides_schedule_releases_the_files_of_its_own_training(ada):
+    guide = (Path(__file__).parents[2] / "docs/how-to/schedule.md").read_text()
+    reader = replace(ada, folder=ada.folder.with_name("chain"))
+    reader.write("retrain.sh", re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)[1])
+    reader.write("train.py", "open('model.txt', 'w').write('of the night')")
+    reader.mirror()
+    start(reader, "--name=training", "sh", "-c", "echo by hand >model.txt; sleep 900")
+    reader("run", "--every=@daily", "--name=chain", "--cpus=0.1", "--", "sh", "retrain.sh")
+    try:
+        reader("schedule", "chain", "--now", timeout=900)
+        key = reader("key", "shop").stdout.strip()
+        assert reader.call("shop-vision", "/model.txt", key=key) == (200, "of the night")
+    finally:
+        reader("stop", "chain", "shop", "--yes")
 
 
 def test_shared_is_one_folder_for_each_team(lab, ada, sam):

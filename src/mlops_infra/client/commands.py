@@ -330,7 +330,8 @@ def logs(
         if follows:
             replicas.follow(lambda pod, line: screen.log(pod, f"[{pod}] {line}\n".encode()), screen.say)
         texts = replicas.read()
-        screen.answer({"logs": texts}, "\n".join(f"==> {pod} <==\n{text}" for pod, text in texts.items()))
+        parts = (f"==> {pod} (version {replicas.versions[pod]}) <==\n{text}" for pod, text in texts.items())
+        screen.answer({"logs": texts}, "\n".join(parts))
         return 0
     if schedule := find_schedule(session, name):
         name = newest_run(session, schedule)
@@ -412,6 +413,7 @@ def stop(
     stopped += (run for name in schedules for run in client.remove_schedule(name))
     states = {run.id: run.state for run in stopped} | dict.fromkeys(schedules, "removed")
     for name in endpoints:
+        screen.say(f"removing {name}")
         client.remove(name, keep_keys=keep_keys)
         states[name] = "removed"
     runs.wait_until_saved(session, stopped, screen.say)

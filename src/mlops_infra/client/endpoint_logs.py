@@ -10,7 +10,7 @@ from typing import NoReturn
 from mlops_infra.client.endpoints import endpoint_named
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.pod.switching import ENDPOINT
+from mlops_infra.pod.switching import ENDPOINT, VERSION
 from mlops_infra.pod.web import Json
 
 _USUAL_TAIL = 200
@@ -26,6 +26,8 @@ class ReplicaLogs:
             self._limits["tailLines"] = tail
         self._last_times: dict[tuple[str, str], str] = {}
         """The time of the last line that was read, by pod and container."""
+        self.versions: dict[str, str] = {}
+        """The version of each pod that was read."""
 
     def read(self) -> dict[str, str]:
         """Returns the text of each replica's program, or of its init container while that has not ended."""
@@ -57,6 +59,7 @@ class ReplicaLogs:
 
     def _sources(self) -> list[tuple[str, str]]:
         pods = self._session.items("pods", f"{ENDPOINT}={self._name}")
+        self.versions |= {pod["metadata"]["name"]: pod["metadata"]["labels"].get(VERSION, "unknown") for pod in pods}
         return [
             (pod["metadata"]["name"], "fetch" if pod["status"]["phase"] == "Pending" else "program") for pod in pods
         ]

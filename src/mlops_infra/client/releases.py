@@ -179,7 +179,7 @@ class NewVersion:
             }
             path = "/v1/chat/completions"
             body = f" -H 'Content-Type: application/json' -d {shlex.quote(json.dumps(chat))}"
-        curl = "curl" if self.serving.is_public else f"mlops key --header {name} | curl -H @-"
+        curl = "curl -sS" if self.serving.is_public else f"mlops key --header {name} | curl -sS -H @-"
         if session.tracking.server.ca_file:
             curl += f" --cacert {shlex.quote(str(ca_copy()))}"
         return f"{curl} {shlex.quote(url_of(session, name) + path)}{body}"

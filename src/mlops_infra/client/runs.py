@@ -11,6 +11,7 @@ from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from decimal import Decimal
 
+from mlops_infra.client.login import outer_run
 from mlops_infra.client.run_options import is_run_name
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError, UsageError
@@ -250,7 +251,14 @@ def _search(session: Session, condition: str) -> list[Run]:
 
 
 def _named(session: Session, name: str) -> Run | None:
-    """Returns the run with this name that has not ended, or else the newest. This person's go before others."""
+    """Returns the run with this name that has not ended, or else the newest. This person's go before others.
+
+    Inside a run, one that this has started goes first: a chain must not release the files of another training.
+    """
+    if outer := outer_run():
+        started = [run for run in map(run_of, own_jobs(session)) if run.name == name and run.parent == outer.id]
+        if started:
+            return started[-1]
 
     def preferably_own(runs: list[Run]) -> list[Run]:
         return [run for run in runs if run.person == session.login.person] or runs

@@ -169,6 +169,8 @@ class Session:
 
     def _unreachable(self, details: str) -> UnreachableError:
         brief = f"The Kubernetes API of {self.login.platform} does not answer"
+        if "CERTIFICATE_VERIFY_FAILED" in details:
+            brief = f"The server at the API's address does not have a valid certificate of {self.login.platform}"
         remedy = "Check your network or VPN, and try again."
         if getproxies().keys() & {"https", "all"}:
             remedy += " To go past your proxy, put the API's name or address into NO_PROXY; a range has no effect."

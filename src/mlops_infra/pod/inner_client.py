@@ -38,7 +38,7 @@ def install_client(client: StoredClient, tracking: Tracking, say: Callable[[str]
     """Provides the command, and the Python API behind the project's own packages. Raises RunError."""
 
     def install(prefix: Path) -> None:
-        say("installing `mlops` for this run")
+        say("installing `mlops` beside the project's packages")
         archive = tracking.download(client.path)
         if hashlib.sha256(archive).hexdigest() != Path(client.path).stem:
             raise RunError("The stored `mlops` is not the one that was sent.", "Start the run anew.")

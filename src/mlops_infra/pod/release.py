@@ -14,7 +14,7 @@ from .counts import LONGEST_WAIT, Counts
 from .environment import CODE, CONTROL, ENVIRONMENT
 from .job import Job, RunError, StoppedError, conditions
 from .log import Log
-from .replicas import Replicas, ready_among, why_broken, why_unscheduled
+from .replicas import Replicas, progress_of, ready_among, why_broken, why_unscheduled
 from .restore import digest_of_file
 from .switching import (
     INGRESS_DELAY,
@@ -34,9 +34,10 @@ from .waiting import Waiting
 from .web import Json, RequestError
 
 _GRACE_WHEN_REJECTED = 60
+_SAY_EVERY = 45
 _WARM_UP = 10
 """The seconds in which a new version may be slow."""
-_UNTESTED = "Call it now; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
+_UNTESTED = "Call it afterwards; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
 _CORRECT_IT = "Correct it, and run `mlops serve` again."
 
 
@@ -109,7 +110,7 @@ class Release:
         return version_of(deployment["spec"]["template"]) == self.job.id
 
     def _store(self) -> None:
-        self.log.say("storing the code with its environment")
+        self.log.say("storing the code with its environment, which takes minutes with large packages")
         archive = CONTROL / "version.tar.gz"
         with tarfile.open(archive, "w:gz", compresslevel=1) as files:
             for folder in (CODE, ENVIRONMENT):
@@ -236,7 +237,7 @@ class Release:
 
     def _wait(self, replicas: Replicas) -> Json:
         """Returns the Deployment when all its replicas are ready. Each of them has the whole time to start."""
-        last_obstacle, most_ready, began = "", 0, 0.0
+        last_obstacle, most_ready, began, said = "", 0, 0.0, 0.0
         for seconds in self.job.every(1):
             deployment = self.job.api("GET", f"deployments/{replicas.name}")
             self._refuse_if(replicas, "" if deployment else "its Deployment was deleted")
@@ -248,6 +249,9 @@ class Release:
             if obstacle and obstacle != last_obstacle:
                 self.log.say(f"a replica waits: {obstacle}")
                 last_obstacle = obstacle
+            if not obstacle and seconds - said > _SAY_EVERY:
+                self.log.say(f"after {seconds:.0f} s, {progress_of(pods, deployment['spec']['replicas'])}")
+                said = seconds
             are_old_ones_ending = self.rollout.replaces and not pods and seconds < LONGEST_WAIT
             if ready_among(pods) > most_ready or are_old_ones_ending:
                 most_ready, began = ready_among(pods), seconds

@@ -69,6 +69,20 @@ def ready_among(pods: list[Json]) -> int:
     return sum("Ready" in conditions(pod) for pod in pods)
 
 
+def progress_of(pods: list[Json], wanted: int) -> str:
+    """Returns how far the new replicas are."""
+    ready = f"{ready_among(pods)} of {wanted} new replicas are ready"
+    for pod in pods:
+        if "Ready" in conditions(pod):
+            continue
+        if "Initialized" not in conditions(pod):
+            return f"{ready}, and one is fetching its files"
+        if pod["status"].get("phase") != "Running":
+            return f"{ready}, and one is pulling its images"
+        return f"{ready}, and the program of one does not answer yet"
+    return f"{ready}, and old ones are ending"
+
+
 def why_broken(pods: list[Json]) -> str:
     """Returns why one of these pods will not work; nothing if there is no sign of that."""
     for pod in pods:

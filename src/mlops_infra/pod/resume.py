@@ -85,7 +85,7 @@ def tell_about(
         say(f"starting with {count} of {earlier.id}{as_of}")
         deleted = {path for snapshot in restored.snapshots for path in snapshot.deleted}
         if replaced := sorted(path for path in restored.files | deleted if path in code):
-            say(f"that run has changed these files of the project, and its versions count: {some_of(replaced, 10)}")
+            say(f"these files of the project are replaced by those of that run: {some_of(replaced, 10)}")
     elif restored.files:
         say(f"started again on {node}, with the saved files ({count}{as_of})")
     if lacking := sorted({path for snapshot in restored.snapshots for path in (*snapshot.left_out, *snapshot.lost)}):
