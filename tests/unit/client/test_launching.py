@@ -300,6 +300,16 @@ def test_a_chain_finds_its_runs_again_and_stops_them(platform, client, monkeypat
     assert not runs_under_way(platform)
 
 
+def test_in_a_chain_a_name_stands_for_its_own_run(platform, client, monkeypatch, tmp_path):
+    training = replace(PLAIN, name="training")
+    by_hand, outer = client.run(["train"], training), client.run(["./chain.sh"], PLAIN)
+    enter(monkeypatch, outer, tmp_path / "pod")
+    assert client.get("training").id == by_hand.id
+    own = client.run(["train"], training)
+    end(platform, platform.kubernetes[f"jobs/{own.job}"], 0)
+    assert client.get("training").id == own.id
+
+
 def test_the_client_that_is_sent_needs_only_its_own_packages(tmp_path):
     zipfile.ZipFile(BytesIO(inside.ClientArchive.of_this_release().content)).extractall(tmp_path)
     program = """if True:

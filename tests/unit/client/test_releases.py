@@ -308,3 +308,19 @@ def test_a_canary_that_is_not_ready_any_more_does_not_take_over(platform, client
     released(platform, client)
     platform.kubernetes.before = lose_readiness
     assert "is not ready any more" in released(platform, client).reason
+
+
+@pytest.mark.parametrize(
+    ("phase", "holding", "said"),
+    [
+        ("Pending", [], "1 of 2 new replicas are ready, and one is fetching its files"),
+        ("Pending", ["Initialized"], "1 of 2 new replicas are ready, and one is pulling its images"),
+        ("Running", ["Initialized"], "1 of 2 new replicas are ready, and the program of one does not answer yet"),
+        ("Running", ["Initialized", "Ready"], "2 of 2 new replicas are ready, and old ones are ending"),
+    ],
+)
+def test_a_slow_release_says_what_it_waits_for(phase, holding, said):
+    def pod(phase, holding):
+        return {"status": {"phase": phase, "conditions": [{"type": kind, "status": "True"} for kind in holding]}}
+
+    assert replicas.progress_of([pod("Running", ["Initialized", "Ready"]), pod(phase, holding)], 2) == said
