@@ -11,18 +11,17 @@ from mlops_infra.client.endpoints import releases_under_way
 from mlops_infra.client.failures import explaining
 from mlops_infra.client.gpu_types import SHARED, WHOLE, affinity_for_node
 from mlops_infra.client.login import log_in
-from mlops_infra.client.runs import run_of, stop
+from mlops_infra.client.runs import own_jobs, run_of, stop
 from mlops_infra.client.session import Session
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
-from mlops_infra.pod.job import ID
 from mlops_infra.pod.web import RequestError, repeated, unavailable
 
 NAME = "mlops-infra-smoke"
 """The name of the grant, the experiment and the endpoint."""
 _STAND_IN = "Stand-in GPU"
 _SECONDS, _SECONDS_WITH_TORCH, _SECONDS_FOR_INGRESS = 600, 1800, 30
-PROGRAMS = {
+_PROGRAMS = {
     "count.py": """\
 from pathlib import Path
 
@@ -76,7 +75,7 @@ class SelfTest:
 
     def __init__(self, folder: Path, grant: Path, say: Callable[[str], None]) -> None:
         folder.mkdir()
-        for name, text in PROGRAMS.items():
+        for name, text in _PROGRAMS.items():
             (folder / name).write_text(text, "utf-8")
         self._client, self._grant = Client(folder, say=say), grant
         self._is_logged_in = False
@@ -152,7 +151,7 @@ class SelfTest:
         except InfraError as error:
             left.append(f"its endpoint ({error.brief}): the next test removes it, or `mlops stop {NAME}`.")
         try:
-            for run in map(run_of, session.items("jobs", ID)):
+            for run in map(run_of, own_jobs(session)):
                 if run.person == NAME and not run.has_ended:
                     # Nobody needs its last files.
                     stop(session, run)
