@@ -264,7 +264,8 @@ def test_shared_is_one_folder_for_each_team(lab, ada, sam):
     ada("run", "--nodes=2", "--gpus=2", "sh", "-ec", "mkdir -p /shared/ranks; echo ada >/shared/ranks/$RANK")
     bob = Member.logged_in(lab, "bob", "operator", "--team", "vision")
     changed = bob("run", "sh", "-ec", "ln -s /shared outputs/; cd /shared/ranks; echo bob >>0; cat 0 1")
-    assert changed.stdout.split() == ["ada", "bob", "ada"] and "mlops pull" not in changed.stderr
+    assert changed.stdout.split() == ["ada", "bob", "ada"]
+    assert "kept 1 file (0 B): shared." in changed.stderr, "only the link is saved"
     assert "ranks" not in sam("run", "ls", "/shared").stdout
 
 
