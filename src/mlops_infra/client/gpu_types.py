@@ -67,7 +67,7 @@ def gpu_types(nodes: Sequence[Node], used: Used | None) -> list[GpuType]:
     counts: dict[tuple[str, int | None, bool], list[tuple[int, int]]] = {}
     for node in nodes:
         memory = node.labels.get(_MEMORY, "")
-        is_in_service = node.conditions.get("Ready", {}).get("status") == "True" and not node.spec.get("unschedulable")
+        is_in_service = node.is_ready and not node.is_cordoned
         for resource in (WHOLE, SHARED):
             if total := int(node.allocatable.get(resource, 0)):
                 held = int(Decimal((used or {}).get(node.name, {}).get(resource, 0)))

@@ -49,7 +49,7 @@ def gpu_option_for(node: Node) -> str:
     """Returns the value of --gpus that asks for one GPU of this node. Raises SkippedError or InfraError."""
     if node.is_cordoned:
         raise SkippedError(f"{node.name} is out of service")
-    if node.conditions.get("Ready", {}).get("status") != "True":
+    if not node.is_ready:
         raise InfraError(f"{node.name} is not Ready")
     for taint in node.spec.get("taints") or ():
         is_the_sites = taint["key"] != WHOLE and not taint["key"].startswith("node.kubernetes.io/")
