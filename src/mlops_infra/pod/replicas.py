@@ -80,6 +80,8 @@ def progress_of(pods: list[Json], wanted: int) -> str:
         if pod["status"].get("phase") != "Running":
             return f"{ready}, and one is pulling its images"
         return f"{ready}, and the program of one does not answer yet"
+    if len(pods) < wanted:
+        return f"{ready}, and Kubernetes has not created the next one yet"
     return f"{ready}, and old ones are ending"
 
 

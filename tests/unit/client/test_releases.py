@@ -324,3 +324,8 @@ def test_a_slow_release_says_what_it_waits_for(phase, holding, said):
         return {"status": {"phase": phase, "conditions": [{"type": kind, "status": "True"} for kind in holding]}}
 
     assert replicas.progress_of([pod("Running", ["Initialized", "Ready"]), pod(phase, holding)], 2) == said
+
+
+def test_a_slow_release_without_a_new_pod_does_not_blame_the_old_ones():
+    said = replicas.progress_of([], 2)
+    assert said == "0 of 2 new replicas are ready, and Kubernetes has not created the next one yet"
