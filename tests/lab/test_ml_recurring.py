@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 from conda_image import stand_in
+from gated_hub import PORT as HUB_PORT
+from gated_hub import TOKEN, gated_hub, write_certificate
 from ml_site import DOMAIN, install, ml_platform, series
 from platform_lab import wait_for
 from webhook import PORT, Webhook
@@ -24,6 +26,7 @@ from mlops_infra.mirror.layout import MirrorLayout
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
 BRIDGE, CHAT_MODEL = "10.119.42.1", "HuggingFaceTB/SmolLM2-135M-Instruct"
+GGUF_COMMIT = "1" * 40
 TRAIN = """
     import pathlib, mlflow, pandas
     factor = int(pathlib.Path("/data/factor").read_text())
@@ -83,9 +86,10 @@ def lab(tmp_path_factory, can_have_a_lab):
         {"name": team, "team": team, "webhook": {"url": f"http://{BRIDGE}:{PORT}/{team}"}}
         for team in ("vision", "speech")
     ]
-    changes = {"teams": [{"name": "vision"}, {"name": "speech"}], "workbench": {"enabled": True}}
+    write_certificate(folder := tmp_path_factory.mktemp("recurring"), BRIDGE)
+    changes = {"teams": [{"name": "vision"}, {"name": "speech"}], "workbench": {"enabled": True, "ca_file": "hub.crt"}}
     changes |= {"monitoring": {"receivers": receivers}, "ml": {"registry": False}}
-    with ml_platform(tmp_path_factory.mktemp("recurring"), **changes) as made:
+    with ml_platform(folder, **changes) as made:
         yield made
 
 
@@ -135,6 +139,32 @@ def test_a_run_that_misses_the_deadline_of_its_schedule_says_so(ada):
     assert "Its time is up" in ada("schedule", "late", "--now", rc=124).stderr
     wait_for(lambda: (ada.json("schedule", "late")["last"] or {}).get("exit_code") == 124, 30, 2)
     ada("stop", "late", "--yes")
+
+
+def test_a_schedule_outlives_the_deletion_of_its_first_run_and_is_late_if_it_cannot_start(lab, ada):
+    def delete_first_run():
+        (first,) = (
+            run for run in ada.json("ps", "--all")["runs"] if run["kind"] == "schedule" and run["name"] == "kept"
+        )
+        login = '--cacert "$AWS_CA_BUNDLE" -u "$MLFLOW_TRACKING_USERNAME:$MLFLOW_TRACKING_PASSWORD"'
+        asked = f"""-H 'X-MLFLOW-WORKSPACE: vision' --json '{{"run_id": "{first["run"]}"}}'"""
+        ada.shell(f'curl -fsS {login} {asked} "$MLFLOW_TRACKING_URI/api/2.0/mlflow/runs/delete"')
+        return first["run"]
+
+    ada("run", "--every=@monthly", "--name=kept", "--cpus=0.1", "echo", "still here")
+    run = delete_first_run()
+    done = lab.json("ml", "collect", "--yes")
+    assert (done["restored"], done["deleted"]["runs"]["count"]) == ([run], 0)
+    assert ada("schedule", "kept", "--now").stdout.endswith("still here\n")
+
+    lab.kubectl("-n vision create quota no-pods --hard=pods=0")
+    try:
+        lab.kubectl("-n vision create job scheduled-kept-1 --from=cronjob/scheduled-kept")
+        # It would fire after 15 minutes.
+        wait_for(lambda: series(lab, 'ALERTS{alertname="MlScheduleLate",namespace="vision",schedule="kept"}'), 180, 3)
+    finally:
+        ada("stop", "kept", "--yes")
+        lab.kubectl("-n vision delete quota no-pods")
 
 
 def test_a_schedule_retrains_and_releases_and_a_bad_model_is_rejected_and_reported(lab, ada, webhook):
@@ -200,7 +230,7 @@ def chat(ada, tmp_path_factory):
 
 def gguf_in_the_mirror(folder):
     """Returns the address of a converted model. The hub that the lab can reach has no GGUF file."""
-    repository, commit = MirrorLayout(default_directory()).huggingface / "lab/chat-gguf", "1" * 40
+    repository, commit = MirrorLayout(default_directory()).huggingface / "lab/chat-gguf", GGUF_COMMIT
     if not (repository / "model.json").exists():
         (file := repository / commit / "chat.gguf").parent.mkdir(parents=True, exist_ok=True)
         packages = install(folder, "gguf", "huggingface_hub", "safetensors", "ml_dtypes")
@@ -214,19 +244,33 @@ def gguf_in_the_mirror(folder):
     return "hf://lab/chat-gguf:chat.gguf"
 
 
-def test_a_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat, tmp_path):
+def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat, tmp_path):
     stand_in(LLAMA_CPP, "llama.cpp=9222=cpu*", "/app/llama-server")
     words = ("serve", gguf_in_the_mirror(tmp_path), "--name=chat", "--cpus=1", "--canary=1s")
-    assert "copying" in ada(*words, "--", "--ctx-size", "2048").stdout
+    words += (f"--env=HF_ENDPOINT=https://{BRIDGE}:{HUB_PORT}",)
+    with gated_hub(lab, BRIDGE):
+        refused = ada(*words, rc=1)
+        assert "add --secret HF_TOKEN" in refused.stderr
+        done = ada.run("env", f"HF_TOKEN={TOKEN}", "mlops", *words, "--secret=HF_TOKEN", "--", "--ctx-size", "2048")
+    assert "copying" in done.stdout and TOKEN not in done.stdout + done.stderr
     chat("lab/chat-gguf")
     key = ada("key", "chat").stdout.strip()
     for path in ("/metrics", "/slots", "/v1/models/../../props --path-as-is"):
         assert ada.call("chat-vision", path, key=key)[0] == 404, path
     wait_for(lambda: series(lab, 'mlops_endpoint_generated_tokens_total{endpoint="chat"} > 0'), 120, 3)
+    wait_for(lambda: series(lab, 'mlops_endpoint_requests_total{endpoint="chat",caller="default",code="200"}'), 120, 3)
     endless = {"prompt": "1, 2, 3,", "max_tokens": 2000, "ignore_eos": True}
     ada.call("chat-vision", "/v1/completions --max-time 2", endless, key=key)
     ada.until_logged("chat", "cancel task", 15)
-    assert "copying" not in ada(*words, "--keep").stdout
+    assert "copying" not in ada(*words).stdout, "the hub has gone"
+
+
+def test_weights_in_s3_are_served(ada, chat):
+    source = {"Bucket": "vision", "Key": f"mlops-models/lab/chat-gguf/{GGUF_COMMIT}/chat.gguf/chat.gguf"}
+    ada.write("../copy_file.py", f"import boto3; boto3.client('s3').copy({source}, 'vision', 'own/tuned.gguf')")
+    ada.shell("python ../copy_file.py")
+    ada("serve", "s3://vision/own/tuned.gguf", "--name=chat", "--cpus=1", "--canary=1s", "--", "--ctx-size", "2048")
+    chat("tuned")
 
 
 def test_other_weights_are_served_without_a_gpu(lab, ada, chat):

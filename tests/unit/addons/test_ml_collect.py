@@ -84,10 +84,10 @@ def template(name):
     return {"metadata": {"annotations": {STORED: f"12/versions/{name}.tar.gz"}}}
 
 
-def platform_that(monkeypatch, *, lists, answers):
+def platform_that(monkeypatch, *, lists, answers, schedules='{"items": []}'):
     """A platform, and the commands that its pod of MLflow gets."""
     commands = []
-    monkeypatch.setattr(StoreAdmin, "kubectl", lambda _, *words: lists if ENDPOINT in words else "")
+    monkeypatch.setattr(StoreAdmin, "kubectl", lambda _, *words: lists if ENDPOINT in words else schedules)
     monkeypatch.setattr(StoreAdmin, "tool", lambda _, *words, deadline: commands.append(words[4:]) or answers)
     record = SimpleNamespace(members=())
     return SimpleNamespace(cluster=cluster(), record=lambda: record, locked=nullcontext), commands
@@ -109,11 +109,25 @@ def test_the_pod_learns_every_archive_that_kubernetes_names(monkeypatch):
     assert commands == [("plan-sweep", *served), ("sweep", *served)]
     assert garbage_text(planned, PLAIN).splitlines()[1:] == ["  2 served versions that no endpoint refers to (2.0 KiB)"]
     assert "Freed 2.0 KiB" in collected_text(done, PLAIN) and "experiment 3: away" in collected_text(done, PLAIN)
-    assert collected_shape(done) == {"deleted": deleted, "freed_bytes": 2048, "problems": ["experiment 3: away"]}
+    shape = {"deleted": deleted, "freed_bytes": 2048, "problems": ["experiment 3: away"], "restored": []}
+    assert collected_shape(done) == shape
 
 
-def test_endpoints_that_cannot_be_read_are_not_taken_for_none(monkeypatch):
-    platform, commands = platform_that(monkeypatch, lists="", answers="")
+def test_the_pod_learns_the_runs_of_schedules_and_the_plan_names_those_that_come_back(monkeypatch):
+    run = "d" * 32
+    order = {"metadata": {"annotations": {"mlops/run": json.dumps({"run": run, "code": f"1/code/{A}.json.gz"})}}}
+    schedules = json.dumps({"items": [{"spec": {"jobTemplate": {"spec": {"template": order}}}}]})
+    deleted = {kind: {"count": 0, "bytes": 0} for kind in ("runs", "models", "experiments", "code", "versions")}
+    answer = json.dumps({"deleted": deleted, "problems": [], "restored": [run]})
+    platform, commands = platform_that(monkeypatch, lists='{"items": []}', answers=answer, schedules=schedules)
+    planned = collect.Collect().plan(platform)
+    assert commands == [("plan-sweep", run)] and collect.Collect().is_needed(planned)
+    assert f"restored instead: {run}" in garbage_text(planned, PLAIN)
+
+
+@pytest.mark.parametrize("unread", ["lists", "schedules"])
+def test_endpoints_or_schedules_that_cannot_be_read_are_not_taken_for_none(monkeypatch, unread):
+    platform, commands = platform_that(monkeypatch, **{"lists": '{"items": []}', unread: ""}, answers="")
     with pytest.raises(InfraError, match="Nothing was deleted"):
         collect.Collect().plan(platform)
     assert commands == []

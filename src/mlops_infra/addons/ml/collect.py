@@ -11,11 +11,13 @@ from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
+from mlops_infra.pod.job import SCHEDULE
 from mlops_infra.pod.switching import ENDPOINT
 
 __all__ = ["Amount", "Collect", "Collected", "Garbage"]
 
 _ARCHIVE = re.compile(r"[0-9]+/versions/[^/\"\\]+\.tar\.gz")
+_RUN = re.compile(r"\b[0-9a-f]{32}\b")
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,10 +28,14 @@ class Amount:
 
 @dataclass(frozen=True, slots=True)
 class Garbage:
-    """`amounts`: by kind, what goes. `problems`: why experiments are left as they are."""
+    """`amounts`: by kind, what goes. `problems`: why experiments are left as they are.
+
+    `restored`: the deleted runs that come back instead, because schedules need them.
+    """
 
     amounts: Mapping[str, Amount]
     problems: tuple[str, ...]
+    restored: tuple[str, ...] = ()
 
     @property
     def bytes(self) -> int:
@@ -37,7 +43,7 @@ class Garbage:
 
     @property
     def is_empty(self) -> bool:
-        return not any(amount.count for amount in self.amounts.values())
+        return not self.restored and not any(amount.count for amount in self.amounts.values())
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,14 +74,16 @@ class Collect(PlatformChange[Garbage, Collected]):
 
 
 def _ask(admin: StoreAdmin, command: str) -> Garbage:
-    """Runs a command of programs/server/admin.py with the archives that endpoints need now."""
+    """Runs a command of programs/server/admin.py with the archives and the runs that are in use now."""
     objects = admin.items("deployments,jobs,pods", "--all-namespaces", "-l", ENDPOINT)
     # Annotations name them, some within JSON: the earlier template of a Deployment, and the plan of a release.
     served = sorted(set(_ARCHIVE.findall(json.dumps(objects))))
-    said = admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", command, *served, deadline=LONGEST)
+    schedules = admin.items("cronjobs", "--all-namespaces", "-l", SCHEDULE)
+    in_use = [*served, *sorted(set(_RUN.findall(json.dumps(schedules))))]
+    said = admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", command, *in_use, deadline=LONGEST)
     try:
         report = json.loads(said.splitlines()[-1])
         amounts = {kind: Amount(**amount) for kind, amount in report["deleted"].items()}
-        return Garbage(amounts, tuple(report["problems"]))
+        return Garbage(amounts, tuple(report["problems"]), tuple(report.get("restored", ())))
     except (ValueError, LookupError, TypeError):
         raise admin.error(f"MLflow's pod has answered with no report: {said[-200:]!r}") from None

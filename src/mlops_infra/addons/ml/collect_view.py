@@ -37,7 +37,12 @@ def collected_text(done: Collected, style: Style) -> str:
 
 def collected_shape(done: Collected) -> dict[str, Any]:
     amounts = {kind: asdict(amount) for kind, amount in done.deleted.amounts.items()}
-    return {"deleted": amounts, "freed_bytes": done.deleted.bytes, "problems": list(done.deleted.problems)}
+    return {
+        "deleted": amounts,
+        "freed_bytes": done.deleted.bytes,
+        "problems": list(done.deleted.problems),
+        "restored": list(done.deleted.restored),
+    }
 
 
 def _lines(garbage: Garbage) -> list[str]:
@@ -46,4 +51,6 @@ def _lines(garbage: Garbage) -> list[str]:
         if (amount := garbage.amounts[kind]).count:
             size = f" ({size_text(amount.bytes)})" if amount.bytes else ""
             lines.append(f"  {count_of(amount.count, noun)}{which}{size}")
+    if garbage.restored:
+        lines.append(f"Deleted runs that a schedule needs are restored instead: {', '.join(garbage.restored)}")
     return lines

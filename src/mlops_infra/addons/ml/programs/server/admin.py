@@ -105,29 +105,30 @@ def gc_command() -> list[str]:
 
 
 def collect() -> None:
-    """Removes what was deleted, and the code that no run refers to. Served versions all stay."""
+    """Removes what was deleted, and the code that no run refers to. Served versions and schedules all stay."""
     from mlops_infra.addons.ml.programs.server.collection import Collection
 
     report = Collection(None).apply(gc_command())
     code = report.deleted["code"]
     sys.stdout.write(f"Deleted {code.count} objects of code that no run refers to, with {code.bytes} bytes.\n")
+    sys.stdout.writelines(f"Restored the run {run}, which a schedule may need.\n" for run in report.restored)
     if report.problems:
         remedy = "If a list is damaged, delete the runs whose tag mlops.code names it. Then run this again."
         sys.exit("\n".join([*(f"Not collected: {problem}" for problem in report.problems), remedy]))
 
 
-def sweep(*served: str) -> None:
-    """Collects, and also removes all served versions but these. Its last line is a report for `ml collect`."""
+def sweep(*in_use: str) -> None:
+    """Collects all but these archives and runs of schedules. Its last line is a report for `ml collect`."""
     from mlops_infra.addons.ml.programs.server.collection import Collection
 
-    sys.stdout.write(json.dumps(asdict(Collection(served).apply(gc_command()))) + "\n")
+    sys.stdout.write(json.dumps(asdict(Collection(in_use).apply(gc_command()))) + "\n")
 
 
-def plan_sweep(*served: str) -> None:
+def plan_sweep(*in_use: str) -> None:
     """Prints the report of `sweep`, and changes nothing."""
     from mlops_infra.addons.ml.programs.server.collection import Collection
 
-    sys.stdout.write(json.dumps(asdict(Collection(served).plan())) + "\n")
+    sys.stdout.write(json.dumps(asdict(Collection(in_use).plan())) + "\n")
 
 
 def archives() -> None:

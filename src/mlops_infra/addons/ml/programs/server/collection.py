@@ -20,12 +20,19 @@ from mlops_infra.pod.snapshot import FormatError
 
 _MEMORY = 2**30
 """Users write the lists of code, and the server runs in the same pod."""
+_IS_SPARED = "run_uuid = ANY(CAST(:spared AS text[]))"
 _DELETED = {
-    "runs": "SELECT artifact_uri FROM runs WHERE lifecycle_stage = 'deleted'",
+    "runs": f"SELECT artifact_uri FROM runs WHERE lifecycle_stage = 'deleted' AND NOT {_IS_SPARED}",  # noqa: S608
     "models": "SELECT artifact_location FROM logged_models WHERE lifecycle_stage = 'deleted'",
     "experiments": "SELECT '' FROM experiments WHERE lifecycle_stage = 'deleted'",
 }
 _CODE = "SELECT value FROM tags JOIN runs USING (run_uuid) WHERE key = 'mlops.code' AND value LIKE :path"
+_OF_SCHEDULES = """
+    SELECT run_uuid FROM runs JOIN tags USING (run_uuid) JOIN experiments USING (experiment_id)
+    WHERE key = 'mlops.kind' AND value = 'schedule'
+    AND runs.lifecycle_stage = 'deleted' AND experiments.lifecycle_stage != 'deleted'
+"""
+_RESTORE = f"UPDATE runs SET lifecycle_stage = 'active', deleted_time = NULL WHERE {_IS_SPARED}"  # noqa: S608
 
 
 @dataclass
@@ -42,19 +49,25 @@ class Report:
         default_factory=lambda: {kind: Amount() for kind in (*_DELETED, "code", "versions")}
     )
     problems: list[str] = field(default_factory=list)
+    restored: list[str] = field(default_factory=list)
+    """The deleted runs that have the code and the packages of a schedule. `mlflow gc` can spare only active ones."""
 
 
 class Collection:
-    """One collection of garbage. It keeps the `served` archives, or all of them if that is None."""
+    """One collection of garbage.
 
-    def __init__(self, served: Sequence[str] | None) -> None:
-        self.served, self.report, client = served, Report(), boto3.client("s3")
+    It keeps the archives and the runs of schedules that are `in_use`, by path and by id, or all if that is None.
+    """
+
+    def __init__(self, in_use: Sequence[str] | None) -> None:
+        self.in_use, self.report, client = in_use, Report(), boto3.client("s3")
         self.bucket = Bucket(os.environ["ARTIFACTS"], lambda: client)
         self.database = sqlalchemy.create_engine(os.environ["MLFLOW_BACKEND_STORE_URI"], poolclass=sqlalchemy.NullPool)
 
     def plan(self) -> Report:
         """Returns what `apply` would delete."""
         with _explained():
+            self._find_runs_of_schedules()
             self._count_deleted()
             self._sweep(is_plan=True)
         return self.report
@@ -62,11 +75,17 @@ class Collection:
     def apply(self, gc: Sequence[str]) -> Report:
         """Runs `gc`, which is MLflow's own command, and then deletes our files. Exits if that command fails."""
         with _explained():
+            self._find_runs_of_schedules()
             self._count_deleted()
+            with self.database.begin() as connection:
+                connection.execute(sqlalchemy.text(_RESTORE), {"spared": self.report.restored})
             if failure := subprocess.run(gc, check=False).returncode:
                 sys.exit(failure)
             self._sweep(is_plan=False)
         return self.report
+
+    def _find_runs_of_schedules(self) -> None:
+        self.report.restored = [run for run in self._values(_OF_SCHEDULES) if self.in_use is None or run in self.in_use]
 
     def _count_deleted(self) -> None:
         for kind, query in _DELETED.items():
@@ -79,15 +98,15 @@ class Collection:
     def _sweep(self, *, is_plan: bool) -> None:
         def tags(experiment: str) -> list[str]:
             # The plan is for the time after `mlflow gc`.
-            query = f"{_CODE} AND lifecycle_stage != 'deleted'" if is_plan else _CODE
+            query = f"{_CODE} AND (lifecycle_stage != 'deleted' OR {_IS_SPARED})" if is_plan else _CODE
             return self._values(query, path=f"%{experiment}/code/%")
 
         resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY, _MEMORY))
         for folder in experiment_folders(self.bucket):
             try:
                 found: dict[str, list[Object]] = {"code": unused_code(self.bucket, folder, tags, time.time())}
-                if self.served is not None:
-                    found["versions"] = unused_versions(self.bucket, folder, self.served, time.time())
+                if self.in_use is not None:
+                    found["versions"] = unused_versions(self.bucket, folder, self.in_use, time.time())
                 for kind, objects in found.items():
                     if not is_plan:
                         self.bucket.delete([item.path for item in objects])
@@ -98,7 +117,8 @@ class Collection:
 
     def _values(self, query: str, **parameters: str) -> list[str]:
         with self.database.connect() as connection:
-            return [value or "" for value in connection.scalars(sqlalchemy.text(query), parameters)]
+            found = connection.scalars(sqlalchemy.text(query), {"spared": self.report.restored, **parameters})
+            return [value or "" for value in found]
 
 
 @contextmanager
