@@ -17,7 +17,7 @@ from gated_hub import TOKEN, gated_hub, write_certificate
 from ml_site import DOMAIN, install, ml_platform, series
 from platform_lab import wait_for
 from webhook import PORT, Webhook
-from workbench_site import Member
+from workbench_site import WITH_GPUS, Member
 
 from mlops_infra.client.language_models import CPU_ENGINE, LLAMA_CPP
 from mlops_infra.mirror import default_directory
@@ -41,7 +41,7 @@ TRAIN = """
 CHAIN = """\
     #!/bin/sh
     set -e
-    mlops run --cpus 0.1 --data s3://vision/sales:/data -- python train.py
+    mlops run --cpus 0.1 --gpus 1 --data s3://vision/sales:/data -- python train.py
     mlops serve models:/shop@champion --replicas 1 --max-replicas 1 --cpus 0.1 --canary 40s
 """
 TRIAL = """
@@ -87,8 +87,11 @@ def lab(tmp_path_factory, can_have_a_lab):
         for team in ("vision", "speech")
     ]
     write_certificate(folder := tmp_path_factory.mktemp("recurring"), BRIDGE)
-    changes = {"teams": [{"name": "vision"}, {"name": "speech"}], "workbench": {"enabled": True, "ca_file": "hub.crt"}}
-    changes |= {"monitoring": {"receivers": receivers}, "ml": {"registry": False}}
+    changes = {
+        "teams": [{"name": team, "gpus": 2} for team in ("vision", "speech")],
+        "workbench": {"enabled": True, "ca_file": "hub.crt"},
+    }
+    changes |= {"hosts": {"workers": WITH_GPUS}, "monitoring": {"receivers": receivers}, "ml": {"registry": False}}
     with ml_platform(folder, **changes) as made:
         yield made
 
@@ -108,7 +111,7 @@ def webhook(lab, tmp_path):
     started.stop()
 
 
-def test_a_sweep_shows_a_table_and_repeats_what_has_failed(ada):
+def test_a_sweep_shows_a_table_and_repeats_what_has_failed(lab, ada):
     ada.write("trial.py", TRIAL)
     words = ("--each", "rate=0,2", "--each", "seed=1..2", "--at-most=2", "--cpus=0.1")
     sweep = ada.json("run", "--detach", *words, "--", "python", "trial.py", "{rate}", "{seed}")
@@ -117,9 +120,19 @@ def test_a_sweep_shows_a_table_and_repeats_what_has_failed(ada):
     trials = ada.json("logs", "--follow", sweep["id"], rc=1)["trials"]
     assert [trial["metrics"].get("loss") for trial in trials] == [None, None, 0.5, 1]
     assert f"{trials[2]['id']}  finished    2     1     0.5" in ada("logs", sweep["id"]).stdout
-    again = ada.json("run", "--detach", "--again", sweep["id"], "--at-most=1")
+    low = lab.kubectl("-n vision get jobs -l kueue.x-k8s.io/priority-class=mlops-low -o name")
+    assert all(trial["id"] in low for trial in trials)
+    repeated = ada("--json", "run", "--detach", "--again", sweep["id"], "--at-most=1")
+    assert "repeating 2 of its 4 runs" in repeated.stderr
+    again = json.loads(repeated.stdout)
     wait_for(lambda: any(run["parent"] == again["id"] for run in ada.json("ps", "--all")["runs"]), 120, 1)
     ada("stop", again["id"])
+    assert ada.json("ps")["runs"] == []
+
+
+def test_a_sweep_with_a_wrong_image_ends(ada):
+    failed = ada("run", "--each=n=1..3", "--at-most=2", "--cpus=0.1", "--image=debain", "echo", "{n}", rc=1)
+    assert "debain" in failed.stderr and "cannot be pulled" in failed.stderr
     assert ada.json("ps")["runs"] == []
 
 
@@ -134,11 +147,27 @@ def test_an_evicted_chain_finds_its_runs_again_and_stopping_it_stops_them(lab, a
     assert ada.json("ps")["runs"] == []
 
 
-def test_a_run_that_misses_the_deadline_of_its_schedule_says_so(ada):
-    ada("run", "--every=@monthly", "--deadline=40s", "--name=late", "--cpus=0.1", "sleep", "900")
-    assert "Its time is up" in ada("schedule", "late", "--now", rc=124).stderr
-    wait_for(lambda: (ada.json("schedule", "late")["last"] or {}).get("exit_code") == 124, 30, 2)
+def test_a_schedule_does_not_overlap_itself_and_reports_a_missed_deadline(lab, ada):
+    def last_time():
+        listed = ada.json("ps")
+        assert len([run for run in listed["runs"] if run["kind"] == "run"]) <= 1
+        return listed["schedules"][0]["last"]
+
+    ada("run", "--every=* * * * *", "--deadline=90s", "--name=late", "--cpus=0.1", "sleep", "900")
+    wait_for(last_time, 240, 5)
+    last = ada.json("schedule", "late", "--pause")["last"]
+    assert last["exit_code"] == 124
+    wait_for(lambda: ada.listed(last["id"])["reason"] == "Its time is up.", 30, 2)
+    wait_for(lambda: series(lab, 'ALERTS{alertname="MlScheduleFailed",schedule="late"}'), 120, 3)
     ada("stop", "late", "--yes")
+
+
+def test_a_schedule_fails_with_a_detached_run(ada):
+    ada("run", "--every=@monthly", "--name=loose", "--cpus=0.1", "mlops run --detach --cpus 0.1 false")
+    ada("schedule", "loose", "--now")
+    wait_for(lambda: ada.json("schedule", "loose")["last"], 180, 3)
+    assert "The detached run" in ada.json("schedule", "loose")["last"]["reason"]
+    ada("stop", "loose", "--yes")
 
 
 def test_a_schedule_outlives_the_deletion_of_its_first_run_and_is_late_if_it_cannot_start(lab, ada):
@@ -265,12 +294,27 @@ def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat
     assert "copying" not in ada(*words).stdout, "the hub has gone"
 
 
-def test_weights_in_s3_are_served(ada, chat):
+def test_weights_in_s3_are_served_also_when_they_have_gone(lab, ada, chat):
     source = {"Bucket": "vision", "Key": f"mlops-models/lab/chat-gguf/{GGUF_COMMIT}/chat.gguf/chat.gguf"}
     ada.write("../copy_file.py", f"import boto3; boto3.client('s3').copy({source}, 'vision', 'own/tuned.gguf')")
     ada.shell("python ../copy_file.py")
     ada("serve", "s3://vision/own/tuned.gguf", "--name=chat", "--cpus=1", "--canary=1s", "--", "--ctx-size", "2048")
     chat("tuned")
+    ada.shell("""python -c 'import boto3; boto3.client("s3").delete_object(Bucket="vision", Key="own/tuned.gguf")'""")
+    lab.kubectl("-n vision delete pods -l mlops/endpoint=chat")
+    wait_for(lambda: ada.call("chat-vision", "/health", key=ada("key", "chat").stdout.strip())[0] == 200, 240, 3)
+    chat("tuned")
+
+
+def test_a_model_that_cannot_fit_the_gpus_is_refused(ada):
+    """The mirror only describes it, so a download would fail."""
+    (repository := MirrorLayout(default_directory()).huggingface / "lab/huge").mkdir(parents=True, exist_ok=True)
+    listed = [{"rfilename": name, "size": size} for name, size in (("config.json", 9), ("a.safetensors", 29 * 2**30))]
+    (repository / "model.json").write_text(json.dumps({"sha": GGUF_COMMIT, "siblings": listed}))
+    try:
+        assert "needs about 35.8 GiB" in ada("serve", "hf://lab/huge", "--gpus=1", rc=1).stderr
+    finally:
+        shutil.rmtree(repository)
 
 
 def test_other_weights_are_served_without_a_gpu(lab, ada, chat):

@@ -326,8 +326,12 @@ class Client:
             raise UsageError(f"An endpoint has the name {options.name}", remedy="Choose another --name.")
         submission = self._of_project(command, options)
         if not options.with_mlops and submission.calls_mlops:
-            self._say("its scripts name `mlops`, which will work inside it (--with-mlops)")
-            submission.add_client()
+            try:
+                submission.add_client()
+                self._say("its scripts name `mlops`, which will work inside it (--with-mlops)")
+            except UsageError as error:
+                # Its scripts may only mention it.
+                self._say(f"warning: its scripts name `mlops`, but {error.brief}. {error.remedy}")
         submission.recipe = replace(submission.recipe, kind="schedule", timetable=timetable)
         submission.check_timetable()
         if earlier := schedules.find_schedule(self.session, options.name):

@@ -17,6 +17,7 @@ from mlops_infra.client.screen import Screen
 from mlops_infra.client.session import Session
 from mlops_infra.client.submit import trials_of
 from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.pod.job import IMAGE_REMEDY
 from mlops_infra.pod.web import RequestError
 from mlops_infra.ui.errors import show
 
@@ -29,8 +30,7 @@ def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = l
                 each_step()
                 if run.cannot_get_its_image:
                     stop(follower.session, run)
-                    remedy = "Correct --image, or choose a --python whose image the platform can pull."
-                    raise InfraError(f"{run.id} was stopped: {run.reason}", remedy=remedy)
+                    raise InfraError(f"{run.id} was stopped: {run.reason}", remedy=IMAGE_REMEDY)
     except KeyboardInterrupt:
         if not follower.run.has_ended:
             _offer_to_stop(follower.session, screen, follower.run)

@@ -239,7 +239,7 @@ def ps(
     """List runs, notebooks, schedules and endpoints, and say why a run waits."""
     from mlops_infra.client.endpoints import list_endpoints
     from mlops_infra.client.gpus import gpu_queue
-    from mlops_infra.client.runs import all_runs, own_jobs
+    from mlops_infra.client.runs import all_runs, own_jobs, under_way
     from mlops_infra.client.schedules import list_schedules
 
     screen = Screen(as_json=as_json)
@@ -247,8 +247,7 @@ def ps(
     jobs = own_jobs(session)
     runs = all_runs(session, jobs)
     if not all_:
-        sweeps = {run.id for run in runs if run.kind == "sweep" and not run.has_ended}
-        runs = [run for run in runs if not run.has_ended and run.parent not in sweeps]
+        runs = under_way(runs)
     gpus = gpu_queue(session, jobs) if all_ else None
     screen.listing(runs, list_endpoints(session), gpus, list_schedules(session))
 

@@ -12,12 +12,13 @@ from dataclasses import replace
 from threading import Lock
 from typing import Self
 
+from mlops_infra.client.login import outer_run
 from mlops_infra.client.runs import Run, notes_by_run, run_of, with_notes, with_reasons
 from mlops_infra.client.session import Session
 from mlops_infra.errors import UnreachableError
 from mlops_infra.pod import log
 from mlops_infra.pod.contract import RESULT
-from mlops_infra.pod.job import ID, has_ended
+from mlops_infra.pod.job import ID, IS_SEEN, has_ended
 from mlops_infra.pod.tracking import log_name
 from mlops_infra.pod.web import Json, RequestError
 
@@ -52,6 +53,7 @@ class Follower:
                     if noted.state != "saving":
                         self.show_stored()
                         self.run = noted
+                        self._note_seen_failure()
                         return
                     self._tell(f"the program has ended, and {noted.reason}")
                 elif job and time.monotonic() - explained > 5:
@@ -97,6 +99,11 @@ class Follower:
         for name in names.keys() - self._streams.keys():
             self._streams[name] = self.session.start(self._stream(name, names[name]))
         return job
+
+    def _note_seen_failure(self) -> None:
+        """Leaves it to the script of a schedule what a failure of its inner run means."""
+        if self.run.state == "failed" and (outer := outer_run()) and outer.schedule and outer.id == self.run.parent:
+            self.session.api("PATCH", f"jobs/{self.run.job}", {"metadata": {"annotations": {IS_SEEN: "true"}}})
 
     def _explain(self, job: Json) -> None:
         (self.run,) = with_reasons(self.session, [job])

@@ -27,18 +27,18 @@ from mlops_infra.pod.tracking import Tracking
 PACKAGES = ("typer>=0.29", "kr8s>=0.20", "httpx[socks]>=0.28", "packaging>=24", "ruamel.yaml>=0.18", "cronsim>=2.6")
 """Those of our dependencies that `mlops` needs inside a run."""
 _PARTS = ("*.py", *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "ui", "render", "model")))
+_COMMAND = r"(run|serve|pull|ps|rollback|stop|logs|key)\b"
+_IN_SHELL = re.compile(rf"(?m)^[^#\n]*(\bmlops +(--json +)?{_COMMAND}|mlops_infra\.client)")
+_IN_PYTHON = re.compile(rf"""(?m)^[^#\n]*([(\[]\s*f?["']mlops(["'],| +(--json +)?{_COMMAND})|mlops_infra\.client)""")
+"""An import, or a command as the first argument of a call. A docstring often says how to start its script."""
 
 
 def calls_mlops(tree: Tree, words: Sequence[str]) -> bool:
     """Whether a command, its shell scripts or the Python scripts among its words use `mlops`."""
     text = shell_text(tree, words)
-    scripts = (path_of(tree, word) for word in re.findall(r"[\w./-]+\.py\b", text))
-    text += "".join(tree.files[path].decode(errors="replace") for path in scripts if path in tree.files)
-    return bool(
-        re.search(
-            r"(?m)^[^#\n]*(\bmlops +(--json +)?(run|serve|pull|ps|rollback|stop|logs|key)\b|mlops_infra\.client)", text
-        )
-    )
+    paths = (path_of(tree, word) for word in re.findall(r"[\w./-]+\.py\b", text))
+    scripts = (tree.files[path].decode(errors="replace") for path in paths if path in tree.files)
+    return bool(_IN_SHELL.search(text)) or any(map(_IN_PYTHON.search, scripts))
 
 
 def works_with(python: str) -> bool:

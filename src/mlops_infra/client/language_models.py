@@ -57,7 +57,7 @@ def engine_for(  # noqa: PLR0917
 ) -> Engine:
     """Completes the recipe of an endpoint. `words` go to the engine. Raises InfraError if the model cannot fit."""
     _check_words(words)
-    if (whole := sum(files.sizes.values())) > settings.cache_size:
+    if (whole := sum(files.weights.sizes.values())) > settings.cache_size:
         brief = f"{files.name} has {size_text(whole)}, and a node caches at most {size_text(settings.cache_size)}"
         raise InfraError(brief, remedy="Ask who runs the platform for a larger `workbench.cache_size`.")
     # The engine needs room for the context and its own code besides the weights.
@@ -79,8 +79,8 @@ def engine_for(  # noqa: PLR0917
         recipe,
         command=[*recipe.command, "--host", "127.0.0.1", "--port", str(ENGINE_PORT), *words],
         env={"HF_HUB_OFFLINE": "1", **recipe.env},
-        data=recipe.data | {folder: files.url},
-        weights=files.to_copy,
+        data=recipe.data | {folder: files.weights.url},
+        weights=files.weights,
         tags={"mlops.command": shlex.join([files.address, *words])},
     )
     memory = min(needed + 2 * _GIB, 8 * _GIB) if recipe.gpus else needed

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 from collections.abc import Mapping
@@ -27,24 +28,22 @@ _SMALL_FILES = (".json", ".txt", ".model", ".jinja", ".tiktoken", ".py")
 
 @dataclass(frozen=True, kw_only=True)
 class ModelFiles:
-    """A model. `name` is what callers give as `model`, and `address` names exactly these files.
+    """The files that an engine needs of the model at `address`. `gguf` is the one that llama.cpp opens, if any."""
 
-    `sizes` has the files by their paths in the folder of `url`. `gguf` is the one that llama.cpp opens, if any.
-    """
-
-    name: str
     address: str
-    url: str
-    sizes: dict[str, int]
-    gguf: str = ""
-    to_copy: Weights | None = None
+    gguf: str
+    weights: Weights
+
+    @property
+    def name(self) -> str:
+        """What callers give as `model`."""
+        return self.weights.name
 
     @property
     def size(self) -> int:
-        """The bytes of the weights that the engine loads. A training's folder has checkpoints and optimizers too."""
-        if self.gguf:
-            return sum(self.sizes[path] for path in _parts_of(self.gguf, self.sizes))
-        return sum(self.sizes[path] for path in _weights_among(self.sizes))
+        """The bytes of the weights that the engine loads."""
+        sizes = self.weights.sizes
+        return sum(sizes[path] for path in (sizes if self.gguf else _weights_among(sizes)))
 
 
 def name_in(address: str) -> str:
@@ -66,23 +65,43 @@ def _in_s3(session: Session, url: str) -> ModelFiles:
     if "AWS_ENDPOINT_URL" not in session.login.variables:
         raise InfraError(f"Your grant has no key for {url}", remedy="Serve it with your own command and --data.")
     try:
-        sizes = {path: entry.size for path, entry in Source(url, session.login.variables, retry_seconds=5).files()}
+        listed = dict(Source(url, session.login.variables, retry_seconds=5).files())
     except RunError as error:
         raise InfraError(error.problem.rstrip("."), remedy=error.remedy) from None
-    ggufs = sorted(path for path in sizes if path.endswith(".gguf"))
-    if "config.json" in sizes and _weights_among(sizes):
-        ggufs = []
-    elif not ggufs or set(ggufs) != _parts_of(ggufs[0], sizes):
+    name, gguf = name_in(url), ""
+    ggufs = {path for path in listed if path.endswith(".gguf")}
+    if "config.json" in listed and _weights_among(listed):
+        chosen = _safetensors_files(url, listed)
+    elif ggufs and ggufs == _parts_of(min(ggufs), listed):
+        chosen, gguf = ggufs, min(ggufs)
+    else:
         remedy = "Name a folder that `save_pretrained` has written, or one GGUF file."
-        raise InfraError(f"{url} does not have exactly one model", details=some_of(sizes, 20), remedy=remedy)
-    return ModelFiles(name=name_in(url), address=url, url=url, sizes=sizes, gguf=ggufs[0] if ggufs else "")
+        raise InfraError(f"{url} does not have exactly one model", details=some_of(listed, 20), remedy=remedy)
+    etags = {path: listed[path].etag for path in sorted(chosen) if listed[path].size}
+    digest, is_folder = hashlib.sha256(repr((url, etags)).encode()).hexdigest()[:40], not url.endswith(f"/{gguf}")
+    # The next training may write to the same folder, and a replica reads its files anew whenever it starts.
+    weights = Weights(
+        name=name,
+        commit=digest,
+        url=f"{_copies(session)}/{name}/{digest}",
+        sizes={path: listed[path].size for path in etags},
+        digests={},
+        source=url if is_folder else url.rpartition("/")[0],
+        etags=etags,
+    )
+    return ModelFiles(address=url, gguf=gguf, weights=weights)
 
 
-def _at_the_hub(session: Session, name: str, revision: str, file: str, token: str) -> ModelFiles:
+def _copies(session: Session) -> str:
+    """Returns the address of the folder with the copies of all models."""
     if not (bucket := session.settings.bucket):
         remedy = "Ask who runs it to upgrade mlops-infra, and for a bucket in `ml.buckets`."
         raise InfraError("The platform names no bucket for the weights of models", remedy=remedy)
-    own_hub = os.environ.get("HF_ENDPOINT") or PUBLIC_HUB
+    return f"s3://{bucket}/mlops-models"
+
+
+def _at_the_hub(session: Session, name: str, revision: str, file: str, token: str) -> ModelFiles:
+    copies, own_hub = _copies(session), os.environ.get("HF_ENDPOINT") or PUBLIC_HUB
     hub = session.settings.variables.get("HF_ENDPOINT", own_hub)
     try:
         model = _description(hub, name, revision, token)
@@ -98,13 +117,12 @@ def _at_the_hub(session: Session, name: str, revision: str, file: str, token: st
     weights = Weights(
         name=name,
         commit=model["sha"],
-        url=f"s3://{bucket}/mlops-models/{name}/{model['sha']}/{choice}",
+        url=f"{copies}/{name}/{model['sha']}/{choice}",
         sizes={path: listed[path]["size"] for path in sorted(chosen) if listed[path]["size"]},
         digests={path: listed[path]["lfs"]["sha256"] for path in chosen if listed[path].get("lfs")},
     )
     address = f"hf://{name}@{weights.commit}:{file}".removesuffix(":")
-    gguf = min(chosen) if file else ""
-    return ModelFiles(name=name, address=address, url=weights.url, sizes=weights.sizes, gguf=gguf, to_copy=weights)
+    return ModelFiles(address=address, gguf=min(chosen) if file else "", weights=weights)
 
 
 def _description(hub: str, name: str, revision: str, token: str) -> Json:

@@ -286,6 +286,7 @@ def _host_name(given: str, words: Sequence[str]) -> str:
 
 
 def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Options, *, is_model: bool) -> Serving:
+    endpoint.check_max_replicas()
     replicas, has_gpus = endpoint.value("replicas"), bool(options.limits().get("gpus"))
     own_protocol: Program = "grpc" if endpoint.grpc else "http"
     return Serving(

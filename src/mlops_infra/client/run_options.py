@@ -135,15 +135,19 @@ class EndpointOptions:
         _check_count("--batch", self.batch, least=1, most=1000)
         _check_count("--replicas", self.replicas, least=1)
         _check_count("--max-replicas", self.max_replicas, least=1)
-        is_open = self.keep and self.replicas is None
-        if self.max_replicas is not None and not is_open and self.max_replicas < self.value("replicas"):
-            raise UsageError(f"--max-replicas is below the {self.value('replicas')} of --replicas")
+        if self.replicas is not None:
+            self.check_max_replicas()
         for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower"):
             check_type(name, getattr(self, name), bool | None, "True or False")
         if self.grpc and self.health:
             raise UsageError("--health does not go with --grpc", remedy="Open the port only when the server is ready.")
         seconds_of(self.value("canary"), "--canary")
         seconds_of(self.value("start_timeout"), "--start-timeout")
+
+    def check_max_replicas(self) -> None:
+        """Without `replicas` this has to wait: they depend on the kind of model, and on the earlier version."""
+        if self.max_replicas is not None and self.max_replicas < self.value("replicas"):
+            raise UsageError(f"--max-replicas is below the {self.value('replicas')} of --replicas")
 
     def has(self, name: str) -> bool:
         """Whether this option is given."""

@@ -19,7 +19,7 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
 from mlops_infra.pod.children import stop_children
 from mlops_infra.pod.contract import ABOUT, SHARED_CLAIM, WITH_PROGRAM, Result
-from mlops_infra.pod.job import ID, PARENT_TAG, TIMED_OUT, WAITS, conditions, has_ended
+from mlops_infra.pod.job import ID, PARENT_TAG, TIMED_OUT, WAITS, conditions, has_ended, is_final
 from mlops_infra.pod.notes import Note, read_notes
 from mlops_infra.pod.objects import GRACE
 from mlops_infra.pod.sweep import PROGRESS
@@ -72,8 +72,7 @@ class Run:
     @property
     def cannot_get_its_image(self) -> bool:
         """Whether it waits for an image that does not exist, or that the platform may not pull."""
-        is_final = any(words in self.reason for words in ("not found", "invalid reference", "denied"))
-        return "cannot be pulled" in self.reason and is_final and not self.has_ended
+        return "cannot be pulled" in self.reason and is_final(self.reason) and not self.has_ended
 
 
 def run_of(job: Json) -> Run:
@@ -127,6 +126,20 @@ def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
     runs = {run.id: run for run in with_reasons(session, jobs)}
     runs |= {id_: _noted(found[0]) for id_, found in notes.items() if id_ not in runs}
     return [with_notes(run, notes) for run in runs.values()]
+
+
+def under_way(runs: Sequence[Run]) -> list[Run]:
+    """Returns those that have not ended. A sweep stands for its runs, and says why they wait if all do."""
+    unfinished = [run for run in runs if not run.has_ended]
+    sweeps = {run.id for run in unfinished if run.kind == "sweep"}
+
+    def explained(run: Run) -> Run:
+        own = [child for child in unfinished if child.parent == run.id]
+        if run.id in sweeps and own and all(child.state == "waiting" and child.reason for child in own):
+            return replace(run, reason=f"{run.reason}; {own[0].id} waits: {own[0].reason}")
+        return run
+
+    return [explained(run) for run in unfinished if run.parent not in sweeps]
 
 
 def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:

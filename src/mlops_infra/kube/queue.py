@@ -14,11 +14,11 @@ from mlops_infra.kube.guarantees import PAUSED_UNTIL
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
+from mlops_infra.pod.job import NO_IMAGE
 
 __all__ = ["QueuedJob", "amount_text", "queued_jobs", "why_no_room", "why_not_running"]
 
 _Objects = Iterable[Mapping[str, Any]]
-_NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,7 +89,7 @@ def _why_not_started(pod: Pod) -> str:
     for one in (*first, *(pod.status.get("containerStatuses") or ())):
         waiting = one.get("state", {}).get("waiting", {})
         detail = waiting.get("message") or waiting.get("reason")
-        if waiting.get("reason") in _NO_IMAGE:
+        if waiting.get("reason") in NO_IMAGE:
             # Each layer of the runtime repeats the image's name in quotes before the cause.
             cause = str(detail).rpartition('": ')[2]
             return f"its image {one['image']} cannot be pulled: {cause}"

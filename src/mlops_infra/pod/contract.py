@@ -185,7 +185,10 @@ class Timetable:
 
 @dataclass(frozen=True, kw_only=True)
 class Weights:
-    """The files of a model at Hugging Face, which a release copies to the address `url` in S3."""
+    """The files of a model, which a release copies to the address `url` in S3.
+
+    They are at Hugging Face, or in the folder `source` in S3. Then `commit` is a digest of their `etags`.
+    """
 
     name: str
     commit: str
@@ -193,6 +196,8 @@ class Weights:
     sizes: dict[str, int]
     digests: dict[str, str]
     """The SHA-256 of those files for which the hub names one."""
+    source: str = ""
+    etags: dict[str, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -28,6 +28,10 @@ _PAUSE = "mlops/pause"
 """The annotation of a pod that asks the queue to give its GPUs to others for some minutes."""
 _FILLS_DISK = "mlops/fills-disk"
 _MOST_EVICTIONS = 3
+IS_SEEN = "mlops/is-seen"
+"""The annotation of a failed Job whose result the script of a schedule has got."""
+NO_IMAGE = ("ErrImagePull", "ImagePullBackOff", "InvalidImageName", "ErrImageNeverPull")
+IMAGE_REMEDY = "Correct --image, or choose a --python whose image the platform can pull."
 DISK_REMEDY = "Write less to the pod's disk: keep fewer checkpoints, and put large files into S3."
 MEMORY_REMEDY = "Ask for more with --memory, or use smaller batches and fewer DataLoader workers."
 
@@ -73,6 +77,22 @@ def is_leaving(pod: Json) -> bool:
 def state_of(pod: Json, container: str) -> Json:
     statuses = pod["status"].get("containerStatuses", ())
     return next((status["state"] for status in statuses if status["name"] == container), {})
+
+
+def is_final(pull_failure: str) -> bool:
+    """Whether the kubelet's message says that an image does not exist, or that the platform may not pull it."""
+    return any(words in pull_failure for words in ("not found", "invalid reference", "denied"))
+
+
+def refuse_missing_images(pods: list[Json]) -> None:
+    """Raises RunError if one of these pods would wait for its image for ever."""
+    for pod in pods:
+        for status in pod["status"].get("containerStatuses", ()):
+            waiting = status["state"].get("waiting", {})
+            # Each layer of the runtime repeats the image's name in quotes before the cause.
+            cause = waiting.get("message", "").rpartition('": ')[2]
+            if waiting.get("reason") in NO_IMAGE and is_final(cause):
+                raise RunError(f"The image {status['image']} cannot be pulled: {cause}", IMAGE_REMEDY)
 
 
 def refuse_another_eviction(earlier: list[Json], size: int) -> None:

@@ -99,6 +99,14 @@ class Bucket:
         if into.tell() != entry.size:
             raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
 
+    def read_part(self, entry: Entry, start: int, size: int) -> bytes:
+        """Returns so many bytes of an object. Its errors are those of `read`."""
+        headers = {"If-Match": entry.etag, "Range": f"bytes={start}-{start + size - 1}"}
+        self._send("GET", entry.key, {}, headers=headers, into=(part := io.BytesIO()))
+        if part.tell() != size:
+            raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
+        return part.getvalue()
+
     def write(self, key: str, parts: Iterable[bytes]) -> None:
         """Stores an object from parts of at least 5 MiB, but for the last. If `parts` raises, there is no object."""
         self._send("POST", key, {"uploads": ""}, into=(answer := io.BytesIO()))
@@ -140,7 +148,7 @@ class Bucket:
             login = signed(self._login, self._parts.netloc, path, query, method=method, body=body) if has_key else {}
             try:
                 connection.request(method, f"{path}?{query}".rstrip("?"), body or None, {**(headers or {}), **login})
-                if (answer := connection.getresponse()).status not in (200, 204):
+                if (answer := connection.getresponse()).status not in (200, 204, 206):
                     said = re.search("<Message>([^<]*)", answer.read().decode(errors="replace"))
                     raise RequestError(self.url, answer.status, said[1] if said else f"HTTP {answer.status}")
                 shutil.copyfileobj(answer, target, 2**20)

@@ -13,7 +13,18 @@ from pathlib import Path
 from .api import Api
 from .children import Launcher, recorded, stop_jobs, without_origin
 from .contract import ORDER_FILE, RESULT, SCHEDULE_LOGIN, Order, Result
-from .job import SCHEDULE, SCHEDULE_TAG, TIMED_OUT, exit_code_of, has_ended
+from .job import (
+    ID,
+    IS_SEEN,
+    PARENT,
+    SCHEDULE,
+    SCHEDULE_TAG,
+    TIMED_OUT,
+    RunError,
+    exit_code_of,
+    has_ended,
+    refuse_missing_images,
+)
 from .schedule import BY_HAND, HAS_STARTED, STARTS, age_order, cron_job_name, order_in, run_id_of, secret_name
 from .text import say
 from .tracking import EXIT_CODE, Tracking, tags_of
@@ -31,6 +42,7 @@ class Starter:
         self._name, self._id = order.recipe.name, run_id_of(own)
         self._deadline = _creation_of(own) + order.recipe.timetable.deadline
         self._has_started, self._obstacle = HAS_STARTED in own["metadata"].get("annotations", {}), ""
+        self._has_seen_job = False
 
     def result(self) -> Result | None:
         """Waits for the end of the run, and of all that it has started. Returns None if this time is not wanted."""
@@ -39,7 +51,10 @@ class Starter:
                 if not self._has_started and not self._start_if_wanted():
                     return None
                 if self._has_started and (result := self._result_of_run()) and not self._unfinished():
-                    return result
+                    return result if result.exit_code else self._unnoticed_failure() or result
+            except RunError as error:
+                stop_jobs(self._api, self._tracking, self._unfinished())
+                return Result(1, error.problem, error.remedy)
             except RequestError as error:
                 if 400 <= error.status < 500 and error.status not in (401, 429):
                     return Result(1, f"A request has failed: {error}")
@@ -61,14 +76,27 @@ class Starter:
         stop_jobs(self._api, self._tracking, others)
 
     def _result_of_run(self) -> Result | None:
+        """Raises RunError if the run cannot get its image."""
         if job := self._api("GET", f"jobs/run-{self._id}"):
-            code = exit_code_of(job)
-            return None if code is None else Result.of_job(job) or Result(code)
-        run = recorded(self._tracking, self._order.identity.experiment_id, self._id)
+            self._has_seen_job = True
+            if (code := exit_code_of(job)) is not None:
+                return Result.of_job(job) or Result(code)
+            if not job["spec"].get("suspend") and not job["status"].get("ready"):
+                refuse_missing_images(self._api("GET", "pods", labelSelector=f"{ID}={self._id}")["items"])
+            return None
+        # A stopped program may tell MLflow that it has finished, so only that of an expired Job is believed.
+        run = None if self._has_seen_job else recorded(self._tracking, self._order.identity.experiment_id, self._id)
         if run and run["info"]["status"] in ("FINISHED", "FAILED"):
-            # Its Job has expired.
             return Result(int(tags_of(run).get(EXIT_CODE, run["info"]["status"] == "FAILED")))
         return Result(1, "It was stopped.")
+
+    def _unnoticed_failure(self) -> Result | None:
+        """Returns that of an inner run for which the script has not waited."""
+        for job in self._api("GET", "jobs", labelSelector=f"{PARENT}={self._id}")["items"]:
+            if (code := exit_code_of(job)) and IS_SEEN not in job["metadata"]["annotations"]:
+                id_ = job["metadata"]["labels"][ID]
+                return Result(code, f"The detached run {id_} has failed.", f"mlops logs {id_}")
+        return None
 
     def _start_if_wanted(self) -> bool:
         """Starts the run when it is its turn. Returns False if the schedule was paused, changed or removed."""

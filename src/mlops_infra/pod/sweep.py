@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from .children import Launcher, derived_id
 from .contract import Order
-from .job import ID, PARENT, PARENT_TAG, Job, RunError, StoppedError, exit_code_of
+from .job import ID, PARENT, PARENT_TAG, Job, RunError, StoppedError, exit_code_of, refuse_missing_images
 from .log import Log
 from .tracking import Tracking
 from .trials import read_trials, table_of, title_of, with_values
@@ -17,6 +17,7 @@ PROGRESS = "mlops/progress"
 """The annotation of a sweep's Job that says how far it is."""
 _STOPPED = -1
 """In place of the exit code of a run that somebody has stopped."""
+_IMAGES_CHECKED_EVERY = 15
 
 
 class RunningSweep:
@@ -28,7 +29,9 @@ class RunningSweep:
         self._sweep, self._launcher = order.recipe.sweep, Launcher(order, job.api, tracking)
         self._values = {derived_id(job.id, number): values for number, values in enumerate(self._sweep.values)}
         self._started, self._codes = set[str](), dict[str, int]()
-        self._progress = ""
+        self._seen: set[str] = set()
+        """The runs whose Jobs this pod has seen. An ended Job stays for a day."""
+        self._progress, self._next_check = "", float(_IMAGES_CHECKED_EVERY)
 
     def run(self, save_log: Callable[[], None]) -> None:
         """Returns when all runs have ended. Raises RunError unless all have succeeded."""
@@ -41,6 +44,7 @@ class RunningSweep:
                 save_log()
             if len(self._codes) == len(self._values):
                 break
+            self._check_images(seconds)
             room = self._sweep.at_most - len(self._started - self._codes.keys())
             for id_ in [id_ for id_ in self._values if id_ not in self._started][: max(room, 0)]:
                 self._start(id_)
@@ -55,14 +59,17 @@ class RunningSweep:
     def _note_ends(self) -> bool:
         """Returns whether a run has ended since the last call."""
         # The Jobs of ended runs stay for a day, and may be many.
-        under_way = ",".join(sorted(self._started - self._codes.keys()))
+        under_way = self._under_way()
         selector = f"{ID} in ({under_way})" if under_way else f"{PARENT}={self._job.id}"
         listed = self._job.api("GET", "jobs", labelSelector=selector)["items"]
         codes = {job["metadata"]["labels"][ID]: exit_code_of(job) for job in listed}
         self._started |= codes.keys() & self._values.keys()
         known = len(self._codes)
+        # Their programs may still tell MLflow that they have finished.
+        codes = dict.fromkeys(self._seen - self._codes.keys(), _STOPPED) | codes
+        self._seen |= codes.keys()
         if gone := self._started - codes.keys() - self._codes.keys():
-            # Somebody has stopped them, or their Jobs have expired before this pod started.
+            # Somebody has stopped them at once, or their Jobs have expired before this pod started.
             trials = self._waiting.when_possible(lambda: read_trials(self._tracking, self._job.id, self._sweep.values))
             for trial in trials:
                 if trial.id in gone:
@@ -73,6 +80,16 @@ class RunningSweep:
                 ending = {0: "has finished", _STOPPED: "was stopped"}.get(code, f"has failed with {code}")
                 self._log.say(f"{id_} ({title_of(self._values[id_])}) {ending}")
         return len(self._codes) > known
+
+    def _check_images(self, seconds: float) -> None:
+        """Raises RunError. Nobody else watches these runs, and all have the same image."""
+        if seconds >= self._next_check and (under_way := self._under_way()):
+            self._next_check = seconds + _IMAGES_CHECKED_EVERY
+            refuse_missing_images(self._job.api("GET", "pods", labelSelector=f"{ID} in ({under_way})")["items"])
+
+    def _under_way(self) -> str:
+        """Returns their ids, as a selector lists them."""
+        return ",".join(sorted(self._started - self._codes.keys()))
 
     def _start(self, id_: str) -> None:
         # `mlops login` may have renewed it. It goes with the Job when the sweep is stopped.

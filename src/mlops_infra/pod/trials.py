@@ -80,6 +80,8 @@ def _runs_below(tracking: Tracking, sweep_id: str) -> Iterator[Json]:
     asked = {
         "experiment_ids": [experiment["experiment_id"] for experiment in listed],
         "filter": f"tags.`{PARENT_TAG}` = '{sweep_id}'",
+        # A run that somebody has deleted there must not be repeated.
+        "run_view_type": "ALL",
         "order_by": ["start_time ASC"],
         "max_results": 500,
     }

@@ -1,4 +1,4 @@
-"""Copies a model's files from Hugging Face into the object store, without using the node's disk."""
+"""Copies a model's files from Hugging Face or S3 to a folder that never changes, without using the node's disk."""
 
 from __future__ import annotations
 
@@ -15,8 +15,9 @@ from urllib.request import HTTPRedirectHandler, Request, build_opener
 
 from .contract import Weights
 from .job import RunError, StoppedError
-from .s3 import Bucket
+from .s3 import Bucket, Entry
 from .text import size_text
+from .web import RequestError
 
 PUBLIC_HUB = "https://huggingface.co"
 GATED_REMEDY = "A private or gated model needs a token that may read it: export HF_TOKEN=…, and add --secret HF_TOKEN."
@@ -44,14 +45,33 @@ def copy_weights(weights: Weights, say: Callable[[str], None], stopping: Event) 
     for path in missing:
         if weights.sizes[path] > _PART:
             say(f"copying {path} ({size_text(weights.sizes[path])})")
-        bucket.write(f"{folder}/{path}", _checked_parts(weights, path, stopping))
+        parts = _parts_in_s3(weights, path) if weights.source else _parts_at_the_hub(weights, path)
+        bucket.write(f"{folder}/{path}", _until_stopped(parts, stopping))
 
 
-def _checked_parts(weights: Weights, path: str, stopping: Event) -> Iterator[bytes]:
-    hub, digest = os.environ.get("HF_ENDPOINT", PUBLIC_HUB).rstrip("/"), hashlib.sha256()
-    for part in _parts(f"{hub}/{weights.name}/resolve/{weights.commit}/{quote(path)}", weights.sizes[path]):
+def _until_stopped(parts: Iterator[bytes], stopping: Event) -> Iterator[bytes]:
+    for part in parts:
         if stopping.is_set():
             raise StoppedError
+        yield part
+
+
+def _parts_in_s3(weights: Weights, path: str) -> Iterator[bytes]:
+    name, _, key = f"{weights.source}/{path}".removeprefix("s3://").partition("/")
+    bucket, entry = Bucket(name, os.environ, retry_seconds=60), Entry(key, weights.etags[path], weights.sizes[path])
+    for start in range(0, entry.size, _PART):
+        try:
+            yield bucket.read_part(entry, start, min(_PART, entry.size - start))
+        except RequestError as error:
+            if error.status not in (404, 412):
+                raise
+            remedy = "Wait until its upload has ended, and run `mlops serve` again."
+            raise RunError(f"{weights.source}/{path} has changed since the release began.", remedy) from None
+
+
+def _parts_at_the_hub(weights: Weights, path: str) -> Iterator[bytes]:
+    hub, digest = os.environ.get("HF_ENDPOINT", PUBLIC_HUB).rstrip("/"), hashlib.sha256()
+    for part in _parts(f"{hub}/{weights.name}/resolve/{weights.commit}/{quote(path)}", weights.sizes[path]):
         digest.update(part)
         yield part
     if weights.digests.get(path, digest.hexdigest()) != digest.hexdigest():

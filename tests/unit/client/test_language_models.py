@@ -13,9 +13,11 @@ from stand_in_platform import SETTINGS
 
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
 from mlops_infra.mirror import hub as mirror
-from mlops_infra.pod import weights
+from mlops_infra.pod import source, weights
 from mlops_infra.pod.gateway_helper import engine_samples
 from mlops_infra.pod.job import RunError
+from mlops_infra.pod.s3 import Entry
+from mlops_infra.pod.web import RequestError
 
 COMMIT, GIB = "c" * 40, 2**30
 SAFETENSORS = {"config.json": 9, "model.safetensors": 2 * GIB, "pytorch_model.bin": 2 * GIB, "onnx/model.onnx": GIB}
@@ -133,6 +135,52 @@ def test_a_copy_goes_on_after_a_broken_download_is_made_once_and_is_checked(hub,
     with pytest.raises(RunError, match="digest"):
         weights.copy_weights(wanted, print, threading.Event())
     assert not stored
+
+
+def test_max_replicas_is_compared_with_the_default_of_the_kind_of_model(hub, client):
+    hub.add(SAFETENSORS)
+    one = EndpointOptions(name="chat", max_replicas=1)
+    assert client.prepare_version(["hf://org/Chat-1B"], one, Options(), resume="").plan()
+    with pytest.raises(InfraError, match="below the 2"):
+        client.prepare_version(["true"], replace(one, port=80), Options(image="debian"), resume="")
+
+
+@pytest.mark.parametrize(
+    ("address", "copied"),
+    [("s3://data/tuned", ["config.json", "model.safetensors"]), ("s3://data/tuned/q4/a.gguf", ["a.gguf"])],
+)
+def test_weights_in_s3_are_served_from_a_copy_that_a_later_training_does_not_change(
+    hub, client, monkeypatch, address, copied
+):
+    names = ("config.json", "model.safetensors", "optimizer.pt", "checkpoint-9/model.safetensors", "q4/a.gguf")
+    stored = {f"tuned/{name}": b"first weights" for name in names}
+
+    def read_part(entry, start, size):
+        if entry.etag != stored[entry.key].hex():
+            raise RequestError("", 412, "it has changed")
+        return stored[entry.key][start : start + size]
+
+    bucket = SimpleNamespace(
+        entries=lambda prefix, page: (
+            Entry(key, stored[key].hex(), len(stored[key])) for key in stored if key.startswith(prefix)
+        ),
+        read_part=read_part,
+        write=lambda key, parts: stored.update({key: b"".join(parts)}),
+    )
+    for module in (weights, source):
+        monkeypatch.setattr(module, "Bucket", lambda *_, **__: bucket)
+    monkeypatch.setattr(weights, "_PART", 4)
+    monkeypatch.setitem(client.session.login.variables, "AWS_ENDPOINT_URL", "http://s3.test")
+    recipe = prepared(client, address)[0].submission.recipe
+    weights.copy_weights(recipe.weights, print, threading.Event())
+    (url,) = recipe.data.values()
+    copies = {key: content for key, content in stored.items() if key.startswith("mlops-models/")}
+    assert copies == {f"{url.split('/', 3)[3]}/{name}": b"first weights" for name in copied}
+
+    stored = {f"tuned/{name}": b"later weights" for name in names}
+    assert url not in prepared(client, address)[0].submission.recipe.data.values()
+    with pytest.raises(RunError, match="has changed since"):
+        weights.copy_weights(recipe.weights, print, threading.Event())
 
 
 def test_the_metrics_of_both_engines_get_the_same_names():

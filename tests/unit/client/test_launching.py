@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import subprocess
 import sys
 import zipfile
@@ -13,7 +14,7 @@ from stand_in_platform import SETTINGS, stored_recipe
 
 from mlops_infra.client import inside, schedules
 from mlops_infra.client.api import InfraError, Options
-from mlops_infra.client.runs import run_of
+from mlops_infra.client.runs import run_of, under_way
 from mlops_infra.client.sweeps import parse_each
 from mlops_infra.client.timetable import timetable_of
 from mlops_infra.client.tree import read_tree
@@ -138,6 +139,57 @@ def test_stopping_a_sweep_stops_its_runs(platform, client):
     assert [trial.state for trial in client.trials(sweep)] == ["stopped"] * 2 + ["not started"] * 3
 
 
+def stop_but_let_it_finish_in_mlflow(platform, job):
+    """As a program does that obeys SIGTERM."""
+    del platform.kubernetes[f"jobs/{job['metadata']['name']}"]
+    platform.mlflow.end(run_of(job).run, "FINISHED")
+
+
+def at_its_second_look(platform, action):
+    """Acts on the first run when its parent has seen its Job."""
+    looks = []
+
+    def before(method, what):
+        if method == "GET" and re.fullmatch("jobs(/run-.*)?", what) and (running := runs_under_way(platform)):
+            looks.append(what)
+            if len(looks) == 2:
+                action(platform, running[0])
+
+    platform.kubernetes.before = before
+
+
+def lose_the_image(platform, job):
+    waiting = {"reason": "ImagePullBackOff", "message": 'failed to pull "debain": debain: not found'}
+    status = {"phase": "Pending", "containerStatuses": [{"image": "debain", "state": {"waiting": waiting}}]}
+    platform.kubernetes["pods/run"] = {
+        "metadata": {"name": "run", "labels": job["metadata"]["labels"]},
+        "status": status,
+    }
+
+
+@pytest.mark.parametrize(
+    ("action", "reason"), [(stop_but_let_it_finish_in_mlflow, "stopped"), (lose_the_image, "debain cannot be pulled")]
+)
+def test_a_sweep_and_a_schedule_fail_if_their_run_is_stopped_or_has_no_image(
+    platform, client, monkeypatch, action, reason
+):
+    monkeypatch.setattr("mlops_infra.pod.sweep._IMAGES_CHECKED_EVERY", 0)
+    sweep = client.sweep(["exit", "{n}"], {"n": [0]}, PLAIN)
+    at_its_second_look(platform, action)
+    assert platform.run_pod(sweep) == 1 and reason in client.get(sweep).reason and not runs_under_way(platform)
+    scheduled(platform, client)
+    at_its_second_look(platform, action)
+    assert run_starter(platform, next_starter(platform)) == 1 and not runs_under_way(platform)
+    assert reason in client.get_schedule("nightly").last.reason
+
+
+def test_ps_says_why_all_runs_of_a_sweep_wait(client):
+    sweep = replace(client.sweep(["exit", "{n}"], {"n": [0]}, PLAIN), state="running", reason="0 of 2 have ended")
+    waiting = replace(sweep, id="a1", kind="run", parent=sweep.id, state="waiting", reason="no GPU is free")
+    assert [run.reason for run in under_way([sweep, waiting])] == ["0 of 2 have ended; a1 waits: no GPU is free"]
+    assert under_way([sweep, waiting, replace(waiting, id="b2", state="running")]) == [sweep]
+
+
 def test_an_older_platform_is_named(platform, client):
     platform.tell(replace(SETTINGS, can_launch=False).to_json())
     with pytest.raises(InfraError, match="too old"):
@@ -255,11 +307,34 @@ def test_a_time_from_before_the_last_change_is_not_made_up(platform, client):
 
 @pytest.mark.parametrize(
     ("script", "calls"),
-    [("set -e\nmlops serve x", True), ("python a.py", True), ("# mlops run it\npython b.py", False)],
+    [
+        ("set -e\nmlops serve x", True),
+        ("python imports.py", True),
+        ("python calls.py", True),
+        ("# mlops run it\npython mentions.py", False),
+    ],
 )
 def test_a_schedule_gets_mlops_only_if_its_scripts_name_it(write, script, calls):
-    folder = write({"go.sh": script, "a.py": "from mlops_infra.client.api import Client", "b.py": "import mlops"})
-    assert inside.calls_mlops(read_tree(folder), ["./go.sh"]) == calls
+    programs = {
+        "imports.py": "from mlops_infra.client.api import Client",
+        "calls.py": 'subprocess.run(["mlops", "run", "true"])',
+        "mentions.py": '"""Start it with: mlops run --nodes 2 -- python mentions.py"""\nimport mlops',
+    }
+    assert inside.calls_mlops(read_tree(write({"go.sh": script, **programs})), ["./go.sh"]) == calls
+
+
+def test_a_schedule_that_cannot_have_mlops_is_not_refused_for_naming_it(platform, client):
+    assert platform.run_pod(client.schedule(["echo", "mlops ps"], "@daily", NIGHTLY)) == 0
+
+
+def test_now_replaces_a_start_that_the_queue_has_given_up(platform, client):
+    scheduled(platform, client)
+    stuck = f"jobs/{next_starter(platform)['metadata']['name']}"
+    platform.kubernetes[stuck]["spec"]["suspend"] = True
+    platform.kubernetes.before = lambda method, what: (method, what) == ("POST", "jobs") and sys.exit()
+    with pytest.raises(SystemExit):
+        client.start_schedule("nightly")
+    assert stuck not in platform.kubernetes
 
 
 def test_removing_a_schedule_stops_its_run(platform, client):
@@ -272,9 +347,9 @@ def test_removing_a_schedule_stops_its_run(platform, client):
     assert not schedules.list_schedules(client.session) and not runs_under_way(platform)
 
 
-def enter(monkeypatch, outer, home):
+def enter(monkeypatch, outer, home, schedule=""):
     """Makes this process a new pod of a run."""
-    about = {"team": "", "schedule": "", "mlflow_url": "https://mlflow.ml.test", "has_own_store": False}
+    about = {"team": "", "schedule": schedule, "mlflow_url": "https://mlflow.ml.test", "has_own_store": False}
     monkeypatch.setenv(contract.INSIDE, Inside(id=outer.id, person="ada", artifacts=outer.artifacts, **about).to_json())
     monkeypatch.setenv("MLOPS_HOME", str(home))
 
@@ -298,6 +373,23 @@ def test_a_chain_finds_its_runs_again_and_stops_them(platform, client, monkeypat
     )
     client.stop(outer)
     assert not runs_under_way(platform)
+
+
+@pytest.mark.parametrize(("waits", "code"), [(False, 7), (True, 0)])
+def test_a_time_fails_with_an_inner_run_unless_its_script_has_waited_for_that(
+    platform, client, monkeypatch, tmp_path, waits, code
+):
+    def script(platform, outer):
+        enter(monkeypatch, run_of(outer), tmp_path / "pod", "nightly")
+        inner = client.run(["train"], PLAIN)
+        end(platform, platform.kubernetes[f"jobs/{inner.job}"], 7)
+        if waits:
+            client.wait(inner)
+        end(platform, outer, 0)
+
+    scheduled(platform, client)
+    at_its_second_look(platform, script)
+    assert run_starter(platform, next_starter(platform)) == code
 
 
 def test_in_a_chain_a_name_stands_for_its_own_run(platform, client, monkeypatch, tmp_path):

@@ -45,7 +45,7 @@ def test_a_variable_may_have_any_value():
         ("run --again a1 a", 64, "as it was"),
         ("notebook a1 --gpus 1", 64, "cannot be changed"),
         ("serve a", 64, "--port"),
-        ("serve models:/a/1 --max-replicas 1", 64, "below"),
+        ("serve models:/a/1 --replicas 2 --max-replicas 1", 64, "below"),
         ("login no-such-file", 5, "cannot be read"),
         ("ps", 5, "not logged in"),
         ("run -- a --json", 5, "not logged in"),

@@ -48,4 +48,4 @@ groups:
         annotations:
           summary: "The schedule {{ $labels.schedule }} has not started"
           description: "Its time was more than 15 minutes ago."
-          runbook: "`mlops ps --all` shows what runs; `mlops-infra doctor` checks the queue."
+          runbook: "`mlops ps --all` shows what runs; `mlops-infra doctor` checks the queue; `mlops schedule {{ $labels.schedule }} --now` replaces a start that the queue has given up."
