@@ -186,6 +186,8 @@ def test_a_namespace_with_endpoints_neither_becomes_a_team_nor_leaves(lab, ada, 
 
 def test_a_new_team_has_nothing_of_a_deleted_one_and_every_command_works_there(lab, ada):
     login = serving_login(lab, "speech")
+    put = "import boto3; boto3.client('s3').put_object(Bucket='speech', Key='theirs', Body=b'')"
+    Member.logged_in(lab, "sue", "operator", "--team", "speech").shell(f'python -c "{put}"')
     with settings(lab, teams=TEAMS[:1]):
         up(lab)
         lab.json("ml", "delete-team-data", "speech", "--yes")
@@ -206,6 +208,8 @@ def test_a_new_team_has_nothing_of_a_deleted_one_and_every_command_works_there(l
     ):
         done = sam(*words.split(), rc=None)
         assert done.returncode and "Traceback" not in done.stderr and "KeyError" not in done.stderr, words
+    assert "has no objects" in sam("run", "--cpus=0.1", "--data=s3://speech:/data", "true", rc=1).stderr
+    assert sam("run", "--cpus=0.1", "echo", "the first run").stdout.endswith("the first run\n")
 
 
 def test_the_last_release_refuses_the_platform(lab, tmp_path):
@@ -219,10 +223,17 @@ def test_the_last_release_refuses_the_platform(lab, tmp_path):
     assert lab.json("plan")["empty"]
 
 
-def test_a_platform_with_a_newer_format_is_not_changed(lab):
+def test_a_platform_with_a_newer_format_is_not_changed(lab, olga):
     lab.on("master-1", "cp /var/lib/mlops-infra/format /root && echo 99 >/var/lib/mlops-infra/format")
     try:
-        for words in ("up", "up --overwrite", "ml apply", "access rotate", "workers remove worker-2"):
+        for words in (
+            "up",
+            "up --overwrite",
+            "ml apply",
+            "access rotate",
+            "access revoke olga",
+            "workers remove worker-2",
+        ):
             refused = lab.run("--lab", *words.split(), "--yes")
             assert refused.returncode and "upgrade mlops-infra" in refused.stdout + refused.stderr, words
     finally:
@@ -243,6 +254,7 @@ def test_ml_restore_names_the_endpoint_that_its_dump_lacks(lab, ada, olga):
     assert lab.json("backup", "drill", timeout=900)["ml"]["later_endpoints"] == ["vision/shop"]
     said = lab("--lab", "ml", "restore", "--yes", timeout=1500)
     assert "endpoint vision/shop" in said and "mlops rollback shop" in said and "apps/shop" not in said
+    assert "older than the team" not in said
     (finding,) = lab.json("doctor", "--only", "workbench.archives", rc=2)["findings"]
     assert "vision/shop" in finding["brief"]
     ada("rollback", "shop")
@@ -278,6 +290,21 @@ def test_bare_hosts_get_the_endpoints_and_the_training_back_but_no_revoked_grant
     resumed = lambda line: line.startswith("from step") and line != "from step 0"  # noqa: E731
     wait_for(lambda: any(map(resumed, ada("logs", run).stdout.splitlines())), 600, 10)
     assert ada("schedule", "yearly", "--now").stdout.endswith("a new year\n")
+
+
+def test_a_namespace_that_becomes_a_team_loses_its_operators_and_their_logins(lab, olga):
+    key = olga("key", "shop").stdout.strip()
+    olga("stop", "shop", "--keep-keys", "--yes")
+    olga("run", "--cpus=0.1", "true")
+    configure(lab.config, teams=[*TEAMS, {"name": "apps"}], access={"operator_namespaces": []})
+    assert "kubectl -n apps delete jobs -l mlops/id" in lab.run("--lab", "up", "--yes").stderr
+    lab.kubectl("-n apps delete jobs -l mlops/id --cascade=foreground")
+    up(lab)
+    assert olga("run", "--detach", "true", rc=None).returncode
+    assert "pod-security.kubernetes.io/enforce=baseline" in lab.kubectl("get namespace apps --show-labels")
+    member = Member.logged_in(lab, "ines", "operator", "--team", "apps")
+    serve(member, "inside")
+    assert version_at(member, "shop-apps", key) == (200, "inside")
 
 
 def test_garage_gets_only_its_nodes_and_no_disk_that_is_too_small(lab):

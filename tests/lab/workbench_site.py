@@ -53,6 +53,7 @@ class Member:
             "--name=chat",
             "--name=shop",
             "--name=shop-vision",
+            "--name=shop-apps",
             *(f"--name={name}" for name in ("words", "streamlit", "gradio", "chat-vision", "mlops-infra-smoke")),
             "--",
         ]

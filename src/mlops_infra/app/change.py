@@ -85,7 +85,9 @@ def change(platform: Platform, person: Person, kind: PlatformChange[Planned, Res
     if kind.is_needed(planned):
         person.show(planned)
         kind.refuse(planned)
-        if not (isinstance(kind, StaleTolerant) and kind.accepts_stale_file(platform, planned)):
+        if isinstance(kind, StaleTolerant) and kind.accepts_stale_file(platform, planned):
+            platform.refuse_later_format()
+        else:
             platform.refuse_stale_file(person.note)
         if kind.question:
             person.confirm(kind.question, word)

@@ -15,7 +15,7 @@ from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
-from mlops_infra.app.site.guards import unknown_secrets
+from mlops_infra.app.site.guards import format_findings, unknown_secrets
 from mlops_infra.app.site.notes import notes_of
 from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
@@ -184,6 +184,10 @@ class Platform:
     def record(self) -> Record:
         """What the masters recorded, as last observed. Asks them if no observation had them all."""
         return self.truth.record or self._learn(Observation({}))
+
+    def refuse_later_format(self) -> None:
+        """Raises InfraError if a later release has changed the platform. `refuse_stale_file` does so too."""
+        refuse(format_findings(self.record().format))
 
     def refuse_stale_file(self, note: Callable[[str], None]) -> None:
         """Raises InfraError if the masters have a newer cluster.yaml. `note` gets a doubt that no plan has shown."""

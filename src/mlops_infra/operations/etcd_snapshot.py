@@ -52,6 +52,7 @@ MASTER_PATHS = (
     "/var/lib/mlops-infra/cluster.yaml",
     "/var/lib/mlops-infra/secrets.json",
     "/var/lib/mlops-infra/recipient",
+    "/var/lib/mlops-infra/format",
 )
 BALANCER_PATHS = ("etc/haproxy", "etc/keepalived")
 

@@ -71,11 +71,19 @@ def changes_text(planned: ObjectChanges, style: Style, *, all_lines: bool = Fals
 
 def put_back_text(done: PutBackResult, style: Style) -> str:
     """How many objects were put back, and which still differ."""
-    count = len(done.changes.differences)
+    withheld = done.changes.withheld
+    count = len(done.changes.differences) + len(withheld)
     if not count:
         return f"Nothing to put back: {done.changes.chosen} objects are unchanged."
-    text = f"{count - len(done.left)} of {count} were put back."
-    return f"{text}\nstill different:\n{differences_text(done.left, style)}" if done.left else text
+    lines = [f"{count - len(done.left)} of {count} were put back."]
+    if done.left:
+        lines += ["still different:", differences_text(done.left, style)]
+    if withheld:
+        lines.append(
+            f"The objects of grants were left out, because {', '.join(done.changes.silent)} cannot be asked whether "
+            "they are revoked. Run this again when `mlops-infra backup copies` works, or give new grants."
+        )
+    return "\n".join(lines)
 
 
 def put_back_shape(done: PutBackResult) -> dict[str, Any]:

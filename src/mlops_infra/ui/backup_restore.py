@@ -212,8 +212,12 @@ def _grant_lines(done: Restored, style: Style) -> list[str]:
     ]
     for grant in _ended(done):
         lines.append(f"access     {grant.name} ({grant.id}) was revoked after the backup, and is revoked again")
-    for team in sorted({grant.team for grant in _ended(done) if grant.role == "operator"}):
+    teams = sorted({grant.team for grant in _ended(done) if grant.role == "operator"})
+    for team in teams:
         lines.append(f"{style.warn('keys:')} those that were replaced since work again: {rotate_command(team)}")
+    # Somebody may have left before the backup, and the rotation have followed after it.
+    if done.has_workbench and done.revocations - {grant.id for grant in done.revoked_again}:
+        lines.append(f"{style.warn('keys:')} repeat each `mlops-infra access rotate` that was run after the backup")
     if command := _revoke_command(done):
         is_known = any(map(done.was_revoked, done.grants))
         lines.append(f"{style.warn('to revoke them again:' if is_known else 'to revoke all of them:')} {command}")

@@ -8,8 +8,12 @@ import pytest
 from ml_cluster import cluster
 from mlops_infra.addons.ml import garage_nodes
 from mlops_infra.addons.ml.archives import ENDPOINTS, archives_of, lost_endpoints
+from mlops_infra.addons.ml.guards import _inheritances
 from mlops_infra.addons.ml.new_instances import room_findings
+from mlops_infra.addons.ml.restore import heirs_after
+from mlops_infra.addons.ml.shared import STATE
 from mlops_infra.addons.workbench import guards
+from mlops_infra.addons.workbench.shared_secrets import Endpoint, Namespace
 from mlops_infra.app.access import leftovers
 from mlops_infra.app.access.guards import access_findings
 from mlops_infra.app.site.guards import format_findings
@@ -17,7 +21,7 @@ from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.core import ABSENT, ApiObject, CommandFact, Facts, Unknown
 from mlops_infra.kube.node import NODES
-from mlops_infra.phases.access import VIEWER, team_record_probe, team_role
+from mlops_infra.phases.access import VIEWER, team_record, team_record_probe, team_role
 from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL, EarlierOperators
 from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.user_pods import POLICY, user_pods_policy
@@ -70,9 +74,11 @@ def test_a_namespace_with_endpoints_keeps_its_team(namespace, was_team, change):
     assert "has schedules: nightly" in refused(namespace, was_team, (), (schedule(namespace, "nightly", "ada"),))[0]
     ended = {"conditions": [{"type": "Complete", "status": "True"}]}
     runs = [item(namespace, "run", {"mlops/id": id_}, status=status) for id_, status in (("a1", {}), ("b2", ended))]
-    assert refused(namespace, was_team, (), runs=runs) == [
+    assert refused(namespace, was_team, (), runs=runs[:1]) == [
         f"{namespace} would {change} while it has unfinished runs: a1"
     ]
+    has_new_operators = change != "leave cluster.yaml"
+    assert any("ended runs" in said for said in refused(namespace, was_team, (), runs=runs[1:])) == has_new_operators
     assert len(refused(namespace, was_team, (), severity="warn")) == (change == "become a team")
     assert "cannot be read" in refused(namespace, was_team, Unknown("timed out"))[0]
 
@@ -133,6 +139,51 @@ def test_an_endpoint_without_its_archive_gets_the_command_that_mends_it(present,
     assert [lost.remedy for lost in lost_endpoints(cluster(teams=VISION), deployments, present)] == remedies
 
 
+@pytest.mark.parametrize(
+    ("emptied", "shared", "record", "gets"),
+    [
+        ("vision", None, ABSENT, []),
+        ("", None, ABSENT, ["bucket"]),
+        ("vision", {"path": "/mnt/ml"}, ABSENT, ["/shared"]),
+        ("", {"path": "/mnt/ml"}, {}, []),
+    ],
+)
+def test_a_new_team_gets_nothing_of_a_deleted_one_unasked(emptied, shared, record, gets):
+    api = Facts({STATE: {"data": {"salts": "vision=3f9c", "emptied": emptied}}, team_record_probe("vision"): record})
+    findings = _inheritances(cluster(teams=VISION, ml={"shared": shared}), api)
+    assert [finding.brief.split()[7] for finding in findings] == gets
+
+
+@pytest.mark.parametrize(
+    ("saved", "heirs"), [("2030-01-31 02:59:59 UTC", ("vision",)), ("2030-01-31 03:00:01 UTC", ())]
+)
+def test_ml_restore_names_a_team_that_is_younger_than_the_dump_and_had_a_predecessor(saved, heirs):
+    teams = ("vision", "speech")
+    admin = SimpleNamespace(
+        platform=SimpleNamespace(cluster=SimpleNamespace(team_names=teams)),
+        state=lambda: SimpleNamespace(noted={"emptied": "vision gone"}),
+        items=lambda *_: [
+            {"metadata": {"name": team_record(team), "creationTimestamp": "2030-01-31T03:00:00Z"}} for team in teams
+        ],
+    )
+    assert heirs_after(admin, saved) == heirs
+
+
+def test_an_endpoint_that_does_not_get_ready_goes_back_and_lets_the_rotation_go_on():
+    failed = {"type": "Progressing", "status": "False", "reason": "ProgressDeadlineExceeded"}
+    spec = {
+        "replicas": 1,
+        "progressDeadlineSeconds": 9,
+        "strategy": {"type": "RollingUpdate"},
+        "template": item("", ""),
+    }
+    deployment, patches = item("vision", "serve-wine", spec=spec, status={"conditions": [failed]}), []
+    deployment["metadata"]["generation"] = 2
+    admin = SimpleNamespace(items=lambda *words: [deployment] if "deployments" in words else [], run=patches.append)
+    assert Namespace(admin, "vision").restart(Endpoint("vision", "wine", (), True, True)) is False
+    assert 'restartedAt": null' in patches[-1]
+
+
 def test_the_leftovers_of_a_leaver():
     def run(id_, person, **status):
         return item("vision", id_, {"mlops/id": id_}, {contract.ABOUT: json.dumps({"person": person})}, status=status)
@@ -191,6 +242,6 @@ def test_no_instance_of_garage_may_get_a_disk_that_is_too_small():
 
 
 def test_a_platform_with_a_later_format_is_refused():
-    assert not list(format_findings(Record(format=FORMAT)))
+    assert not list(format_findings(FORMAT))
     (refusal,) = Truth.staleness(SimpleNamespace(), None, Record(format=FORMAT + 1), overwrite=True)
     assert refusal.severity == "refuse" and "upgrade mlops-infra" in refusal.remedy

@@ -162,6 +162,13 @@ def test_a_change_is_shown_refused_or_confirmed_and_only_then_applied() -> None:
     assert refused.steps == shown[:3], "nobody is asked to agree to what is refused"
 
 
+def test_a_change_that_takes_a_stale_file_still_checks_the_format():
+    recorded = Recorded()
+    recorded.accepts_stale_file = lambda *_: True
+    change(SimpleNamespace(refuse_later_format=lambda: recorded.steps.append("format")), recorded, recorded)
+    assert recorded.steps[3:6] == ["format", "Continue?", "apply"]
+
+
 def test_where_nothing_would_change_there_is_no_question() -> None:
     assert steps_of(Recorded(needed=False)) == ["plan", "apply", "show the result"]
 
@@ -238,6 +245,7 @@ def platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "cluster.yaml").write_text(CONFIG)
     made = SimpleNamespace(context=None, cluster=SimpleNamespace(name="c"), refuse_stale_file=lambda _: None)
+    made.refuse_later_format = lambda: None
 
     @contextmanager
     def opened(asked: Any, *_: Any) -> Iterator[Any]:

@@ -6,11 +6,14 @@ import gzip
 import json
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from backup_site import CA, open_demo
 
+from mlops_infra.app.access.listing import LABEL
+from mlops_infra.app.backup import put_back as putting_back
 from mlops_infra.app.backup.bundle import BundleError
 from mlops_infra.app.backup.keys import identities, key_path
 from mlops_infra.app.backup.object_files import (
@@ -20,6 +23,7 @@ from mlops_infra.app.backup.object_files import (
     path_of,
     without_generated_fields,
 )
+from mlops_infra.app.backup.put_back import PutBack
 from mlops_infra.app.backup.resources import APPLY_COMMAND, Selection, differences, put_back, read_objects, save
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
@@ -180,6 +184,21 @@ def test_objects_are_selected_by_name_or_namespace(context: SiteContext, api: Ap
     assert chosen(Selection(namespaces=frozenset({"shop"}))) == {"shop", "prices", "door"}
     assert chosen(Selection(objects=frozenset({"shop/ConfigMap/prices"}))) == {"prices"}
     assert chosen(Selection(objects=frozenset({"shop/ReplicaSet/web-1"}))) == {"web-1"}, "also a derived one"
+
+
+@pytest.mark.parametrize(
+    ("revoked", "silent", "created", "left"),
+    [((), (), ["door", "ada"], []), (("a1",), (), ["door"], []), ((), ("vault",), ["door"], ["ada"])],
+)
+def test_no_grant_is_put_back_that_is_or_may_be_revoked(context, api, monkeypatch, revoked, silent, created, left):
+    api.items("Secret").append({"metadata": meta("ada", "shop", labels={LABEL: "a1"})})
+    file = save(context, api.transport()).path
+    api.items("Secret").clear()
+    monkeypatch.setattr(putting_back, "read_revocations", lambda _: (frozenset(revoked), silent))
+    platform, change = SimpleNamespace(context=context, transport=api.transport()), PutBack(str(file), Selection())
+    done = change.apply(platform, SimpleNamespace(note=str), change.plan(platform))
+    assert sorted(name for _, names in api.written for name in names) == sorted(created)
+    assert [difference.kept.reference.name for difference in done.left] == left
 
 
 def test_missing_objects_are_created_and_different_ones_replaced(context: SiteContext, api: Api) -> None:

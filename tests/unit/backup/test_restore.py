@@ -22,7 +22,6 @@ from mlops_infra.app.backup.restore import RestorePlan, _contents, phases_of, pl
 from mlops_infra.app.backup.restore_preflight import parse_host_state, wait_for_leader
 from mlops_infra.app.backup.upload import COMMIT_COMMAND, PIECE_COMMAND, upload
 from mlops_infra.app.site.context import SiteContext, open_site
-from mlops_infra.app.site.record import Record
 from mlops_infra.core import ABSENT, Facts, OperationState, Stat, StatFact
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.model.site import Site
@@ -238,6 +237,13 @@ def test_a_bundle_of_another_version_is_refused(context: SiteContext, hosts: Hos
         planned(context, hosts, tar)
 
 
+def test_a_bundle_of_a_later_format_is_refused(context, hosts):
+    files = {"etcd/snapshot.db": snapshot(), **SHARED, **OWN, "hosts/m2/var/lib/mlops-infra/format": b"99\n"}
+    with pytest.raises(InfraError, match="Nothing was changed") as refused:
+        planned(context, hosts, bundle_tar(files))
+    assert "a later release" in refused.value.details
+
+
 def test_a_damaged_bundle_is_refused_before_a_host_is_queried(context: SiteContext, hosts: Hosts) -> None:
     path = sealed(context)
     content = bytearray(path.read_bytes())
@@ -340,7 +346,10 @@ def test_private_keys_are_read_once(context: SiteContext, hosts: Hosts, monkeypa
     key = key_path(context.site).rename(context.site.config.parent / "key")
     person: Any = SimpleNamespace(progress=None)
     platform: Any = SimpleNamespace(
-        context=context, transport=hosts.transport(), with_context=lambda *_, **__: platform, record=Record
+        context=context,
+        transport=hosts.transport(),
+        with_context=lambda *_, **__: platform,
+        refuse_later_format=lambda: None,
     )
     restore = run_restore.RestoreCluster(str(bundle), StepTimer(lambda step: None), (key,))
     plan = restore.plan(platform)

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 
 from mlops_infra.addons.ml.dump import DUMP_PODS
 from mlops_infra.addons.ml.garage_nodes import stranded_instances
-from mlops_infra.addons.ml.salts import maybe_restored
+from mlops_infra.addons.ml.salts import SALTS, Salts, maybe_restored
 from mlops_infra.addons.ml.shared import ROOT, STATE
 from mlops_infra.addons.ml.stages import own_stores
 from mlops_infra.core import Absent, Facts
@@ -46,14 +46,26 @@ def refusals(cluster: Cluster, api: Facts, rotate: Collection[str] = ()) -> Iter
 
 
 def _inheritances(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
-    """Refuses a new team with the name of a deleted one, if a dump has been loaded since."""
-    for team in sorted(maybe_restored((api.value(STATE) or {}).get("data") or {}) & set(cluster.team_names)):
-        if isinstance(api.answer(team_record_probe(team)), Absent):
+    """Refuses a new team with the name of a deleted one, if a loaded dump or the NAS may have that one's data."""
+    noted = (api.value(STATE) or {}).get("data") or {}
+    for team in sorted(Salts.parse(noted.get(SALTS, "")).by_team.keys() & set(cluster.team_names)):
+        if not isinstance(api.answer(team_record_probe(team)), Absent):
+            continue
+        accept = f"kubectl -n kube-system create configmap {team_record(team)} --field-manager=mlops-infra"
+        if team in maybe_restored(noted):
             yield PreflightFinding(
                 "",
                 "refuse",
                 f"the new team {team} may get the bucket and the workspace of the deleted one with its name",
                 "A backup of the ML stores was loaded after that deletion.",
                 f"take it out of `teams` again for `mlops-infra ml delete-team-data {team}`; or, to give it that data: "
-                f"kubectl -n kube-system create configmap {team_record(team)} --field-manager=mlops-infra",
+                f"{accept}",
+            )
+        if shared := cluster.ml.shared:
+            yield PreflightFinding(
+                "",
+                "refuse",
+                f"the new team {team} may get the /shared of the deleted one with its name",
+                "`ml delete-team-data` leaves that folder on the NAS.",
+                f"rename or delete {shared.source}/{team}, unless the new team is to have it; then: {accept}",
             )

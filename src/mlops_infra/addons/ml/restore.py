@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from mlops_infra.addons.ml.archives import Lost, archives_of, lost_endpoints
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.room import check_room, space_of
+from mlops_infra.addons.ml.salts import EMPTIED
 from mlops_infra.addons.ml.shared import NAMESPACE, has_dump
 from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin, wipe
 from mlops_infra.app.change import Person, PlatformChange
@@ -16,7 +17,9 @@ from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.wait import attempts
 from mlops_infra.core.left_out import LeftOut, parse_left_out
 from mlops_infra.errors import ConfigError, InfraError
+from mlops_infra.kube.objects import Object
 from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
+from mlops_infra.phases.access import team_record
 from mlops_infra.pod.switching import ENDPOINT
 
 __all__ = ["MlRestore", "RestoreMl"]
@@ -26,13 +29,14 @@ _AGAIN = "Run the same command again."
 
 @dataclass(frozen=True, slots=True)
 class MlRestore:
-    """`saved`: when the copy was made."""
+    """`saved`: when the copy was made. `heirs`: the teams that began later, with the name of a deleted one."""
 
     saved: str
     follow_up: FollowUp
     ml: Ml
     left_out: LeftOut
     lost_endpoints: tuple[Lost, ...] = ()
+    heirs: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +61,8 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
             rooms = [one.room + one.used for one in space_of(store, admin.tool("space"))]
             check_room(int(admin.tool("dump", "size", deadline=LONGEST)), cluster.ml, rooms)
         left_out = parse_left_out(admin.tool("left_out").split("\n"))
-        return MlRestore(saved.strip(), plan_follow_up(platform), cluster.ml, left_out, _without_archive(admin))
+        saved, lost = saved.strip(), _without_archive(admin)
+        return MlRestore(saved, plan_follow_up(platform), cluster.ml, left_out, lost, heirs_after(admin, saved))
 
     def refuse(self, planned: MlRestore) -> None:
         refuse(planned.follow_up.refusals)
@@ -74,6 +79,15 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
             StoreAdmin(platform, "Nothing was deleted", _AGAIN).tool("dump", "hold", planned.saved)
             wipe(StoreAdmin(platform, "The ML stores were not deleted completely", _AGAIN))
             return Followed(planned.follow_up.apply(platform, person))
+
+
+def heirs_after(admin: StoreAdmin, saved: str) -> tuple[str, ...]:
+    """Returns the teams that may get the data of a deleted team with their name from a dump of this time."""
+    deleted = admin.state().noted.get(EMPTIED, "").split()
+    records = map(Object, admin.items("configmaps", "-n", "kube-system")) if deleted else ()
+    # The dump's time has the form 2030-01-31 03:00:00 UTC.
+    later = {record.name for record in records if record.metadata["creationTimestamp"].replace("T", " ") > saved}
+    return tuple(team for team in admin.platform.cluster.team_names if team in deleted and team_record(team) in later)
 
 
 def _without_archive(admin: StoreAdmin) -> tuple[Lost, ...]:

@@ -70,6 +70,12 @@ def restore_text(planned: MlRestore, style: Style) -> str:
         f"answering, but no new one will start. Afterwards, with a grant for its namespace: {lost.remedy}"
         for lost in planned.lost_endpoints
     ]
+    lines += [
+        f"{style.warn('warning:')} the dump is older than the team {team}, which may get the bucket and the workspace "
+        f"of the deleted team with its name. To prevent that, first take {team} out of `teams`, and afterwards run: "
+        f"mlops-infra ml delete-team-data {team}"
+        for team in planned.heirs
+    ]
     return "\n".join((*lines, "MLflow, the registry and S3 are down meanwhile. An `up` follows."))
 
 

@@ -1,4 +1,4 @@
-"""Refuses to change or remove the team of a namespace that has endpoints, schedules or unfinished runs."""
+"""Refuses to change or remove the team of a namespace that has endpoints, schedules or runs."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _OWN, _ROLES = Inventory("workbench", ()), Inventory("access", ())
 SCHEDULES = ApiList("cronjobs", SCHEDULE, "batch/v1")
 RUNS = ApiList("jobs", ID, "batch/v1")
 PROBES: frozenset[Probe[Any]] = frozenset({_OWN.probe, _ROLES.probe, ENDPOINTS, SCHEDULES, RUNS})
-_BECOMES_A_TEAM = "become a team"
+_BECOMES_A_TEAM, _LEAVES = "become a team", "leave cluster.yaml"
 _CAUSE = "Their archives are in the earlier workspace of MLflow, whose login would be gone: no new replica could start."
 
 
@@ -47,6 +47,12 @@ def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
             brief = f"{namespace} would {change} while it has unfinished runs: {', '.join(ids)}"
             remedy = f"wait for them, or stop them with a grant for {namespace}: mlops stop {' '.join(ids)}"
             yield PreflightFinding("", "refuse", brief, "They save to the earlier workspace of MLflow.", remedy)
+        ended = (Object(job) for job in jobs if exit_code_of(dict(job)) is not None)
+        if change != _LEAVES and any(job.namespace == namespace for job in ended):
+            brief = f"{namespace} would {change} while it has the Jobs of ended runs"
+            cause = "Their Secrets have the logins of who has started them, and the new operators could read those."
+            remedy = f"MLflow keeps them, so when all runs have ended: kubectl -n {namespace} delete jobs -l {ID}"
+            yield PreflightFinding("", "refuse", brief, cause, remedy)
         if change == _BECOMES_A_TEAM:
             brief = f"the earlier operators of {namespace} may know its endpoints' keys and its accounts' tokens"
             yield PreflightFinding("", "warn", brief, "", f"afterwards: mlops-infra access rotate --team {namespace}")
@@ -60,6 +66,6 @@ def _changes(cluster: Cluster, api: Facts) -> Iterator[tuple[str, str]]:
     for namespace in (owned.namespace for owned in _OWN.dropped(api) if owned.name == contract.SERVING_LOGIN):
         was_team = team_role(namespace) in roles
         if namespace not in cluster.user_namespaces:
-            yield namespace, "leave cluster.yaml"
+            yield namespace, _LEAVES
         elif was_team != (namespace in cluster.team_names):
             yield namespace, "stop being a team" if was_team else _BECOMES_A_TEAM

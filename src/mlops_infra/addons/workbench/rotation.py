@@ -32,7 +32,7 @@ class Rotation:
 class Rotated:
     """What could not be replaced, as `NAMESPACE/NAME`.
 
-    `not_restarted`: endpoints without room for another replica. `busy_accounts`: pods use them.
+    `not_restarted`: endpoints whose new replica got no room, or did not get ready. `busy_accounts`: pods use them.
     """
 
     rotation: Rotation
@@ -116,11 +116,11 @@ def _apply(admin: StoreAdmin, person: Person, salts: Salts) -> None:
 
 
 def _restart(admin: StoreAdmin, person: Person, endpoints: Sequence[Endpoint]) -> tuple[str, ...]:
-    """Gives the replicas the new login. Returns the endpoints that have no room for that."""
-    without_room = []
+    """Gives the replicas the new login. Returns the endpoints that keep theirs, which must not hold up the others."""
+    not_restarted = []
     for endpoint in endpoints:
         if endpoint.is_running:
             person.note(f"· restarting {endpoint.full_name}, replica by replica")
             if not Namespace(admin, endpoint.namespace).restart(endpoint):
-                without_room.append(endpoint.full_name)
-    return tuple(without_room)
+                not_restarted.append(endpoint.full_name)
+    return tuple(not_restarted)

@@ -47,8 +47,8 @@ def rotated_text(done: Rotated, style: Style) -> str:
             if not planned.withdraws:
                 lines.append(f"{warning} its old key works until you run: mlops key {name} --withdraw-old {caller}")
     lines += [
-        f"{warning} {name} has no room for another replica, so it was not restarted. If its program reads MLflow or "
-        "S3, release it again: mlops serve --keep --replace"
+        f"{warning} {name} was not restarted: a new replica got no room, or did not get ready. If its program reads "
+        "MLflow or S3, release it again: mlops serve --keep --replace"
         for name in done.not_restarted
     ]
     lines += [

@@ -113,7 +113,7 @@ class Namespace:
         )
 
     def restart(self, endpoint: Endpoint) -> bool:
-        """Replaces its replicas without a pause. Returns False, and leaves them, if there is no room for one more."""
+        """Replaces its replicas without a pause. Returns False, and leaves them, if no new one gets room or ready."""
         name = f"serve-{endpoint.name}"
         running = dict(self._named("deployments", name))
         if is_recreating(running):
@@ -133,10 +133,9 @@ class Namespace:
             lacks_room = why_unscheduled(pods) or holds(Object(deployment), "ReplicaFailure")
             rounds_without_room = rounds_without_room + 1 if lacks_room else 0
             if rounds_without_room * _PAUSE > _LONGEST_WAIT_FOR_ROOM:
-                self._set_restarted(name, before)
-                return False
+                break
         self._set_restarted(name, before)
-        raise self.admin.error(f"the new replicas of {endpoint.full_name} are not ready: mlops logs {endpoint.name}")
+        return False
 
     def accounts(self) -> list[Account]:
         present, busy = {Object(account).name for account in self._items("serviceaccounts")}, self._accounts_in_use()

@@ -6,7 +6,6 @@ Each is an empty file with the grant's id in its name, so no writer can undo wha
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 
 from mlops_infra.app.backup.copies import CopyResult, copy_revocations, open_copy_store
 from mlops_infra.app.platform import Platform
@@ -35,10 +34,12 @@ def share_revocations(platform: Platform) -> tuple[CopyResult, ...]:
     return tuple(failed)
 
 
-def read_revocations(platform: Platform) -> frozenset[str]:
-    """Returns the ids that are noted here, or at a destination that responds. Other grants may be revoked too."""
-    names = {path.name for path in platform.context.site.revoked.glob(f"*{REVOKED}")}
+def read_revocations(platform: Platform) -> tuple[frozenset[str], tuple[str, ...]]:
+    """Returns the ids that are noted here or at a destination, and the destinations that do not respond."""
+    names, silent = {path.name for path in platform.context.site.revoked.glob(f"*{REVOKED}")}, []
     for place in platform.cluster.backup.copies:
-        with suppress(InfraError):
+        try:
             names.update(open_copy_store(place, platform.context, platform.transport).revoked())
-    return frozenset(name.removesuffix(REVOKED) for name in names)
+        except InfraError:
+            silent.append(place.name)
+    return frozenset(name.removesuffix(REVOKED) for name in names), tuple(silent)

@@ -21,10 +21,15 @@ __all__ = ["ObjectChanges", "PutBack", "PutBackResult"]
 
 @dataclass(frozen=True, slots=True)
 class ObjectChanges:
-    """What differs from the saved objects that were chosen; `chosen`: how many these are."""
+    """What differs from the saved objects that were chosen; `chosen`: how many these are.
+
+    `withheld`: those of grants whose revocation may be noted at the `silent` destinations.
+    """
 
     differences: tuple[Difference, ...]
     chosen: int
+    withheld: tuple[Difference, ...] = ()
+    silent: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +63,12 @@ class PutBack(PlatformChange[ObjectChanges, PutBackResult]):
             raise UsageError(
                 f"no object in {path} matches", remedy="`mlops-infra backup put-back --all` shows all that differs."
             )
-        if any(map(_grants_of, chosen)):
-            revoked = read_revocations(platform)
-            chosen = [saved_object for saved_object in chosen if not _grants_of(saved_object) & revoked]
-        found = differences(chosen, fetch(context, platform.transport)[2].objects)
-        return ObjectChanges(tuple(found), len(chosen))
+        revoked, silent = read_revocations(platform) if any(map(_grants_of, chosen)) else (frozenset(), ())
+        chosen = [saved_object for saved_object in chosen if not _grants_of(saved_object) & revoked]
+        present = fetch(context, platform.transport)[2].objects
+        found = differences([one for one in chosen if not (silent and _grants_of(one))], present)
+        withheld = differences([one for one in chosen if silent and _grants_of(one)], present)
+        return ObjectChanges(tuple(found), len(chosen), tuple(withheld), silent)
 
     def is_needed(self, planned: ObjectChanges) -> bool:
         return bool(planned.differences)
@@ -74,9 +80,9 @@ class PutBack(PlatformChange[ObjectChanges, PutBackResult]):
 
     def apply(self, platform: Platform, person: Person, planned: ObjectChanges) -> PutBackResult:
         if not planned.differences:
-            return PutBackResult(planned)
+            return PutBackResult(planned, planned.withheld)
         left = put_back(platform.context, platform.transport, planned.differences, person.note)
-        return PutBackResult(planned, tuple(left))
+        return PutBackResult(planned, (*left, *planned.withheld))
 
 
 def _grants_of(saved: SavedObject) -> set[str]:

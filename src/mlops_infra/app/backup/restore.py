@@ -35,8 +35,11 @@ from mlops_infra.app.backup.restore_preflight import (
 )
 from mlops_infra.app.backup.site_files import check_named
 from mlops_infra.app.backup.upload import upload
+from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.site.phase_inputs import phase_context
+from mlops_infra.app.site.record import FORMAT_FILE, format_in
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.app.wait import attempts
 from mlops_infra.core import Emit, Phase
@@ -132,7 +135,10 @@ def plan_restore(
     files, ignored = master_files(manifest, cluster) if rebuilt else ((), ())
     replaced = any(one.token == token and one.replaced_data for n in masters for one in hosts[n].restores)
     of_master = {f"hosts/{manifest.host}{name}": name for name in ENCRYPTION_PATHS}
-    read = extract(path, keys, lambda name: name == KEYS or name in of_master)
+    format_file = f"hosts/{manifest.host}{FORMAT_FILE.path}"
+    read = extract(path, keys, lambda name: name in (KEYS, format_file, *of_master))
+    # Bare masters have no format of their own.
+    refuse(format_findings(format_in(read.get(format_file, b"").decode("ascii", "replace"))))
     bundled = {name: read[entry] for entry, name in of_master.items() if entry in read}
     kept = partial(keys_on, {name: sessions[name] for name in masters if name not in rebuilt})
     encryption, listed = key_for_restore(cluster, bundled, kept, rebuilds=bool(rebuilt)), read.get(KEYS)

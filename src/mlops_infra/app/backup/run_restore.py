@@ -23,8 +23,6 @@ from mlops_infra.app.backup.schedules import pause_schedules
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.platform import Platform, open_platform
-from mlops_infra.app.preflight_report import refuse
-from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.run import smoke_test
 from mlops_infra.app.up import Converge, Converged, smoke_after
@@ -86,6 +84,7 @@ class Restored:
     revoked_again: tuple[Grant, ...] = ()
     paused: tuple[str, ...] | None = ()
     """The schedules that it has paused; None if it could not."""
+    has_workbench: bool = False
 
     def was_revoked(self, grant: Grant) -> bool | None:
         """Whether it was revoked or deleted after the backup; None where no note and no etcd member tells."""
@@ -116,7 +115,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
     def plan(self, platform: Platform) -> RestorePlan:
         """Raises InfraError where a restore is refused, or is not what the cluster needs."""
         context = platform.context
-        refuse(format_findings(platform.record()))
+        platform.refuse_later_format()
         path, keys = bundle_named(context, self.bundle), identities_of(context, self.keys)
         return plan_restore(context, platform.transport, path, keys, self.steps, roll_back=self.roll_back)
 
@@ -145,7 +144,8 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
             return Restored(planned, run, self.steps.seconds, time.monotonic() - started)
         # No run of theirs can start before MLflow is back.
         paused = pause_schedules(platform) if planned.may_be_to_bare_hosts else ()
-        revocations = read_revocations(platform)
+        # The result names the grants about which a silent destination might know.
+        revocations, _ = read_revocations(platform)
         revoked = _revoke_again(platform, revocations)
         volumes, empty = restore_emptied(platform, volumes, emptied(context, platform.transport, planned))
         empty, errors = recover(platform, empty)
@@ -158,7 +158,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         grants, seconds = _grants(platform), time.monotonic() - started
         return Restored(
             planned, run, self.steps.seconds, seconds, empty, proof, volumes, grants, revocations,
-            (*revoked.values(),), paused,
+            (*revoked.values(),), paused, platform.cluster.workbench.enabled,
         )  # fmt: skip
 
 

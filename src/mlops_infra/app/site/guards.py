@@ -26,14 +26,14 @@ from mlops_infra.resources.api_objects import probe_of
 __all__ = ["downgrade_findings", "format_findings", "recipient_findings", "secret_findings", "unknown_secrets"]
 
 
-def format_findings(record: Record) -> Iterator[PreflightFinding]:
+def format_findings(written: int) -> Iterator[PreflightFinding]:
     """Refuses a platform that a later release has changed. No option allows it."""
-    if record.format > FORMAT:
+    if written > FORMAT:
         yield PreflightFinding(
             "",
             "refuse",
             f"a later release of mlops-infra has changed this platform, and this one is {__version__}",
-            f"The masters have format {record.format}. This release knows format {FORMAT}, and could undo its work.",
+            f"It has format {written}. This release knows format {FORMAT}, and could undo its work.",
             "upgrade mlops-infra on this machine: docs/how-to/upgrade-the-tool.md",
         )
 

@@ -26,16 +26,28 @@ from mlops_infra.phases.backup import RECIPIENTS
 from mlops_infra.phases.record import CONFIG_COPY, DIRECTORY
 from mlops_infra.transport import Transport
 
-__all__ = ["PROBES", "RECIPIENT", "SECRETS", "Applied", "Record", "ask_masters", "digest_of", "record_of", "secrets_in"]
+__all__ = [
+    "FORMAT_FILE",
+    "PROBES",
+    "RECIPIENT",
+    "SECRETS",
+    "Applied",
+    "Record",
+    "ask_masters",
+    "digest_of",
+    "format_in",
+    "record_of",
+    "secrets_in",
+]
 
 SECRETS = ReadText(f"{DIRECTORY}/secrets.json")
 RECIPIENT = ReadText(f"{DIRECTORY}/recipient")
 _CONFIG = ReadText(CONFIG_COPY, 4 << 20)
 _LOG = ReadText(f"{DIRECTORY}/applied.log")
-_FORMAT = ReadText(f"{DIRECTORY}/format")
+FORMAT_FILE = ReadText(f"{DIRECTORY}/format")
 _TIMER = ReadText(RECIPIENTS)
 PROBES: frozenset[Probe[Any]] = frozenset(
-    {SECRETS, RECIPIENT, _CONFIG, _LOG, _FORMAT, _TIMER, MANIFEST, ADMIN_KUBECONFIG}
+    {SECRETS, RECIPIENT, _CONFIG, _LOG, FORMAT_FILE, _TIMER, MANIFEST, ADMIN_KUBECONFIG}
 )
 """For each master."""
 _LINE = re.compile(r"^(-|\d[\dT:.-]+Z) ([0-9a-f]{64}) ?(.*)$", re.MULTILINE)
@@ -101,7 +113,7 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
         tuple(dict.fromkeys((*(key for key in scheduled if key != own[0]), *named))),
         tuple(name for name, one in ours.items() if one.value(ADMIN_KUBECONFIG) is not None),
         tuple(name for name in names if name not in facts or _is_damaged(facts[name])),
-        max(map(_format, newest), default=1),
+        max((format_in(facts.value(FORMAT_FILE) or "") for facts in newest), default=1),
     )
 
 
@@ -147,8 +159,9 @@ def _is_damaged(facts: Facts) -> bool:
     return facts.answer(SECRETS) != ABSENT and not secrets_in(facts.value(SECRETS) or "")
 
 
-def _format(facts: Facts) -> int:
-    found = re.match(r"[0-9]{1,9}", facts.value(_FORMAT) or "")
+def format_in(text: str) -> int:
+    """Reads FORMAT_FILE, which the releases of format 1 have not written."""
+    found = re.match(r"[0-9]{1,9}", text)
     return int(found[0]) if found else 1
 
 

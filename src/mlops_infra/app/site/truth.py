@@ -41,7 +41,7 @@ class Truth:
     def staleness(self, site: Site, record: Record, *, overwrite: bool) -> tuple[PreflightFinding, ...]:
         """What speaks against this release, or against cluster.yaml unless this command has edited it itself."""
         self.has_compared = True
-        if refusals := tuple(format_findings(record)):
+        if refusals := tuple(format_findings(record.format)):
             return refusals
         return () if record.config == self._edited_from else tuple(stale_findings(site, record, overwrite=overwrite))
 
