@@ -22,6 +22,24 @@ _CONNECTIONS = {
     "engine": "option http-server-close",
     "grpc": "default-server proto h2",
 }
+_WHOLE_FILTER = """
+-- HAProxy logs a program that sends data and breaks off at once as a caller who has left, unless a filter sees that
+-- data. An answer that ends with its connection must stay unfiltered: HAProxy 3.0 may then drop its last bytes.
+local Whole = {id = "whole", flags = filter.FLT_CFG_FL_HTX}
+Whole.__index = Whole
+
+function Whole:new()
+  return setmetatable({}, Whole)
+end
+
+function Whole:http_headers(txn, message)
+  if message:is_resp() and message:get_headers()["transfer-encoding"] then
+    filter.register_data_filter(self, message.channel)
+  end
+end
+
+core.register_filter("whole", Whole, function(whole) return whole end)
+"""
 
 
 def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") -> dict[str, str]:
@@ -31,7 +49,7 @@ def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") ->
         sections.append(f"{_backend('chunked', gateway, program)}  filter lua.limit\n")
     return {
         CONFIG_FILE: "\n".join(sections),
-        LUA_FILE: _limit_filter(program),
+        LUA_FILE: _limit_filter(program) + _WHOLE_FILTER,
         KEY_MAP: "# The helper fills this map in memory.\n",
     }
 
@@ -58,9 +76,6 @@ global
   nbthread 1
   maxconn 4000
   tune.bufsize 32768
-  # With fast forwarding, a program that sends data and breaks off at once is logged as a caller who has left.
-  expose-experimental-directives
-  tune.disable-fast-forward
   hard-stop-after 30s
   stats socket {gateway.sockets}/{ADMIN_SOCKET} mode 600 level admin
   lua-load {gateway.files}/{LUA_FILE}
@@ -94,6 +109,8 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
     if program != "model":
         # Otherwise the kernel holds each piece of a streamed answer back for 200 ms, to fill its packet.
         rules.append("option http-no-delay")
+    if program in ("http", "engine"):
+        rules.append("filter lua.whole")
     if gateway.keys or program in ("model", "engine"):
         rules += _preflight()
     if gateway.keys:

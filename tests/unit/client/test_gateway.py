@@ -4,6 +4,7 @@ import base64
 import json
 import re
 import socket
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection, IncompleteRead
@@ -53,12 +54,27 @@ class StandInProgram(BaseHTTPRequestHandler):
             server.go_on.wait(60)
             with suppress(OSError):
                 self.end_answer()
+        elif self.path.startswith("/framed/"):
+            self.answer_and_close(*self.path.split("/")[2:])
         elif self.path != "/slow" or server.go_on.wait(60):
             self.answer({"/bad": 500, "/busy": 503}.get(self.path, 200), b"%d" % size)
         self.close_connection = True
         return None
 
     do_POST = do_OPTIONS = do_GET  # noqa: N815 - http.server's names
+
+    def answer_and_close(self, framing, size):
+        body = b"a" * int(size)
+        head, rest = {
+            "length": (b"HTTP/1.1 200 OK\r\nContent-Length: %d" % len(body), body),
+            "chunks": (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked", b"%x\r\n%s\r\n0\r\n\r\n" % (len(body), body)),
+            "close": (b"HTTP/1.0 200 OK", body),
+        }[framing]
+        self.wfile.write(head + b"\r\n\r\n")
+        # Long enough for the gateway to pass the head on, while the body and the end arrive in one packet.
+        time.sleep(0.002)
+        self.connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        self.wfile.write(rest)
 
     def end_answer(self):
         if self.path.endswith("/cut-after-more"):
@@ -258,6 +274,16 @@ def test_half_an_answer_is_a_failure_of_the_program(site, path):
         with pytest.raises(IncompleteRead):
             answer.read()
     assert statuses(site, 1) == {502: 1}
+
+
+@pytest.mark.parametrize("framing", ["length", "chunks", "close"])
+def test_an_answer_arrives_whole_if_its_program_closes_at_once(site, framing):
+    requests = [(size, is_chunked) for size in (3, 100_000, 3_000_000) for is_chunked in (False, True)] * 10
+    for size, is_chunked in requests:
+        body = iter([b"{}"]) if is_chunked else b"{}"
+        status, content, _ = call(site, f"/framed/{framing}/{size}", body, method="POST")
+        assert (status, len(content)) == (200, size)
+    assert statuses(site, len(requests)) == {200: len(requests)}
 
 
 def test_a_program_that_is_away():
