@@ -48,6 +48,8 @@ CONTAINER = {"name": "main", "image": "python:3.13-slim", "command": ["sleep", "
 def lab(tmp_path_factory, can_have_a_lab):
     changes = {"teams": TEAMS, "workbench": {"enabled": True}, "hosts": {"workers": WITH_GPUS}}
     changes |= {"monitoring": {"enabled": False}, "ml": {"registry": False}}
+    # Otherwise a node that was nearly full takes no pod for five minutes afterwards.
+    changes["kubelet"] = {"config": {"evictionPressureTransitionPeriod": "30s"}}
     with ml_platform(tmp_path_factory.mktemp("changes"), **changes) as made:
         configure(made.config, backup={"copies": [vault(made.on, address=LB)], "volumes": {"enabled": True}})
         made("lab", "up", "--yes", timeout=900)  # The mirror gets rclone.
