@@ -131,7 +131,9 @@ def test_a_sweep_shows_a_table_and_repeats_what_has_failed(lab, ada):
 
 
 def test_a_sweep_with_a_wrong_image_ends(ada):
-    failed = ada("run", "--each=n=1..3", "--at-most=2", "--cpus=0.1", "--image=docker.io/library/None:1", "echo", "{n}", rc=1)
+    failed = ada(
+        "run", "--each=n=1..3", "--at-most=2", "--cpus=0.1", "--image=docker.io/library/None:1", "echo", "{n}", rc=1
+    )
     assert "None:1 cannot be pulled" in failed.stderr
     assert ada.json("ps")["runs"] == []
 

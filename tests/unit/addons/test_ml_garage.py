@@ -136,7 +136,7 @@ def empty(tmp_path, monkeypatch):
     monkeypatch.setenv("GARAGE_ADMIN_TOKEN", "token")
     monkeypatch.setenv("S3_KEYS", json.dumps(list(KEYS.values())))
     # The disk of this machine may be nearly full.
-    for name in ("RESERVE", "FLOOR", "GIVEN_UP", "MARGIN"):
+    for name in ("RESERVE", "FLOOR", "EVICTS", "GIVEN_UP", "MARGIN"):
         monkeypatch.setattr(garage, name, 0)
     made = Store(tmp_path)
     yield made
