@@ -27,9 +27,9 @@ from mlops_infra.pod.tracking import Tracking
 PACKAGES = ("typer>=0.29", "kr8s>=0.20", "httpx[socks]>=0.28", "packaging>=24", "ruamel.yaml>=0.18", "cronsim>=2.6")
 """Those of our dependencies that `mlops` needs inside a run."""
 _PARTS = ("*.py", *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "ui", "render", "model")))
-_COMMAND = r"(run|serve|pull|ps|rollback|stop|logs|key)\b"
-_IN_SHELL = re.compile(rf"(?m)^[^#\n]*(\bmlops +(--json +)?{_COMMAND}|mlops_infra\.client)")
-_IN_PYTHON = re.compile(rf"""(?m)^[^#\n]*([(\[]\s*f?["']mlops(["'],| +(--json +)?{_COMMAND})|mlops_infra\.client)""")
+_VERB = r"(run|serve|pull|ps|rollback|stop|logs|key)\b"
+_IN_SHELL = re.compile(rf"(?m)^[^#\n]*(\bmlops +(--json +)?{_VERB}|mlops_infra\.client)")
+_IN_PYTHON = re.compile(rf"""(?m)^[^#\n]*([(\[]\s*f?["']mlops(["'],| +(--json +)?{_VERB})|mlops_infra\.client)""")
 """An import, or a command as the first argument of a call. A docstring often says how to start its script."""
 
 
