@@ -149,6 +149,13 @@ def test_an_evicted_chain_finds_its_runs_again_and_stopping_it_stops_them(lab, a
     assert ada.json("ps")["runs"] == []
 
 
+def test_a_run_that_misses_the_deadline_of_its_schedule_says_so(ada):
+    ada("run", "--every=@monthly", "--deadline=40s", "--name=slow", "--cpus=0.1", "sleep", "900")
+    assert "Its time is up" in ada("schedule", "slow", "--now", rc=124).stderr
+    wait_for(lambda: (ada.json("schedule", "slow")["last"] or {}).get("exit_code") == 124, 30, 2)
+    ada("stop", "slow", "--yes")
+
+
 def test_a_schedule_does_not_overlap_itself_and_reports_a_missed_deadline(lab, ada):
     def last_time():
         listed = ada.json("ps")
@@ -293,7 +300,7 @@ def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat
     endless = {"prompt": "1, 2, 3,", "max_tokens": 2000, "ignore_eos": True}
     ada.call("chat-vision", "/v1/completions --max-time 2", endless, key=key)
     ada.until_logged("chat", "cancel task", 15)
-    assert "copying" not in ada(*words).stdout, "the hub has gone"
+    assert "copying" not in ada(*words, "--keep").stdout, "the hub has gone"
 
 
 def test_weights_in_s3_are_served_also_when_they_have_gone(lab, ada, chat):

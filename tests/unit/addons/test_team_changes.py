@@ -77,6 +77,8 @@ def test_a_namespace_with_endpoints_keeps_its_team(namespace, was_team, change):
     assert refused(namespace, was_team, (), runs=runs[:1]) == [
         f"{namespace} would {change} while it has unfinished runs: a1"
     ]
+    unfinished = [said for said in refused(namespace, was_team, (), runs=runs) if "unfinished" in said]
+    assert unfinished == [f"{namespace} would {change} while it has unfinished runs: a1"]
     has_new_operators = change != "leave cluster.yaml"
     assert any("ended runs" in said for said in refused(namespace, was_team, (), runs=runs[1:])) == has_new_operators
     assert len(refused(namespace, was_team, (), severity="warn")) == (change == "become a team")
