@@ -98,10 +98,11 @@ def set_paused(session: Session, name: str, *, is_paused: bool) -> Schedule:
 
 def start_now(session: Session, name: str, say: Callable[[str], None]) -> Run:
     """Starts a run of a schedule, also of a paused one, and returns it."""
-    schedule_named(session, name)
-    if any(job["spec"].get("suspend") for job in session.items("jobs", f"{STARTS}={name}")):
+    present = schedule_named(session, name).present
+    if present and any(job["spec"].get("suspend") for job in session.items("jobs", f"{STARTS}={name}")):
         drop_waiting_starters(session.api, name)
-    if present := schedule_named(session, name).present:
+        present = schedule_named(session, name).present
+    if present:
         raise InfraError(f"{name} is running already", remedy=f"To follow it: mlops logs -f {present.id}")
     starter = session.api("POST", "jobs", extra_starter(_cron_job(session, name) or {}))
     path, id_ = f"jobs/{starter['metadata']['name']}", run_id_of(starter)

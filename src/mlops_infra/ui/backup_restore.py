@@ -212,8 +212,7 @@ def _grant_lines(done: Restored, style: Style) -> list[str]:
     ]
     for grant in _ended(done):
         lines.append(f"access     {grant.name} ({grant.id}) was revoked after the backup, and is revoked again")
-    teams = sorted({grant.team for grant in _ended(done) if grant.role == "operator"})
-    for team in teams:
+    for team in sorted({grant.team for grant in _ended(done) if grant.role == "operator"}):
         lines.append(f"{style.warn('keys:')} those that were replaced since work again: {rotate_command(team)}")
     # Somebody may have left before the backup, and the rotation have followed after it.
     if done.has_workbench and done.revocations - {grant.id for grant in done.revoked_again}:
