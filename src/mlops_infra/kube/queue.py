@@ -14,7 +14,7 @@ from mlops_infra.kube.guarantees import PAUSED_UNTIL
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
-from mlops_infra.pod.job import NO_IMAGE
+from mlops_infra.pod.job import NO_IMAGE, pull_cause
 
 __all__ = ["QueuedJob", "amount_text", "queued_jobs", "why_no_room", "why_not_running"]
 
@@ -90,9 +90,7 @@ def _why_not_started(pod: Pod) -> str:
         waiting = one.get("state", {}).get("waiting", {})
         detail = waiting.get("message") or waiting.get("reason")
         if waiting.get("reason") in NO_IMAGE:
-            # Each layer of the runtime repeats the image's name in quotes before the cause.
-            cause = str(detail).rpartition('": ')[2]
-            return f"its image {one['image']} cannot be pulled: {cause}"
+            return f"its image {one['image']} cannot be pulled: {pull_cause(str(detail))}"
         if waiting and waiting.get("reason") not in ("ContainerCreating", "PodInitializing"):
             return f"its container {one['name']} does not start: {detail}"
     if pod.status.get("phase") != "Pending":

@@ -79,6 +79,12 @@ def state_of(pod: Json, container: str) -> Json:
     return next((status["state"] for status in statuses if status["name"] == container), {})
 
 
+def pull_cause(message: str) -> str:
+    """Returns the cause in the kubelet's message of a failed pull."""
+    # Each layer of the runtime repeats the image's name in quotes before the cause.
+    return message.rpartition('": ')[2]
+
+
 def is_final(pull_failure: str) -> bool:
     """Whether the kubelet's message says that an image does not exist, or that the platform may not pull it."""
     return any(words in pull_failure for words in ("not found", "invalid reference", "denied"))
@@ -89,8 +95,7 @@ def refuse_missing_images(pods: list[Json]) -> None:
     for pod in pods:
         for status in pod["status"].get("containerStatuses", ()):
             waiting = status["state"].get("waiting", {})
-            # Each layer of the runtime repeats the image's name in quotes before the cause.
-            cause = waiting.get("message", "").rpartition('": ')[2]
+            cause = pull_cause(waiting.get("message", ""))
             if waiting.get("reason") in NO_IMAGE and is_final(cause):
                 raise RunError(f"The image {status['image']} cannot be pulled: {cause}", IMAGE_REMEDY)
 

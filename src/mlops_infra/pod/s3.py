@@ -95,17 +95,18 @@ class Bucket:
 
     def read(self, entry: Entry, into: BinaryIO) -> None:
         """Writes the object into a file. The status of the error is 404 or 412 if it is no longer the listed one."""
-        self._send("GET", entry.key, {}, headers={"If-Match": entry.etag}, into=into)
-        if into.tell() != entry.size:
-            raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
+        self._get(entry, {}, entry.size, into)
 
     def read_part(self, entry: Entry, start: int, size: int) -> bytes:
         """Returns so many bytes of an object. Its errors are those of `read`."""
-        headers = {"If-Match": entry.etag, "Range": f"bytes={start}-{start + size - 1}"}
-        self._send("GET", entry.key, {}, headers=headers, into=(part := io.BytesIO()))
-        if part.tell() != size:
-            raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
+        part = io.BytesIO()
+        self._get(entry, {"Range": f"bytes={start}-{start + size - 1}"}, size, part)
         return part.getvalue()
+
+    def _get(self, entry: Entry, headers: dict[str, str], size: int, into: BinaryIO) -> None:
+        self._send("GET", entry.key, {}, headers={"If-Match": entry.etag, **headers}, into=into)
+        if into.tell() != size:
+            raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
 
     def write(self, key: str, parts: Iterable[bytes]) -> None:
         """Stores an object from parts of at least 5 MiB, but for the last. If `parts` raises, there is no object."""
