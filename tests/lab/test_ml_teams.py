@@ -219,6 +219,7 @@ def test_an_interrupted_smoke_test_leaves_nothing(lab, ada, number):
 @pytest.fixture
 def what_the_guide_assumes(ada, page):
     if page == "run.md":
+        ada.mirror()  # The notebook needs JupyterLab.
         ada.write("fill.py", FILL)
         ada.shell("""python fill.py '{"images/cat.jpg": "", "images/dog.jpg": ""}'""")
     if page == "serve.md":
