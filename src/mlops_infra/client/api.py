@@ -167,7 +167,7 @@ class Client:
                 show(parts.get())
 
         with Follower(session, self._find(run), lambda *part: parts.put(decoder.text_of(*part)), self._say) as follower:
-            follower.show_stored()
+            follower.catch_up()
             for present in follower.steps():
                 show_new_parts()
                 if present.cannot_get_its_image:

@@ -347,7 +347,7 @@ def logs(
         follower.show_so_far()
         screen.answer(None)
         return 0
-    follower.show_stored()
+    follower.catch_up()
     for _ in follower.steps():
         pass
     return conclude(session, screen, follower.run)

@@ -23,6 +23,10 @@ from mlops_infra.pod.tracking import log_name
 from mlops_infra.pod.web import Json, RequestError
 
 
+def _is_refusal(error: Exception) -> bool:
+    return isinstance(error, RequestError) and 0 < error.status < 500
+
+
 class Follower:
     """Follows one run. `show` gets the name of a pod's log, and its next bytes."""
 
@@ -60,11 +64,20 @@ class Follower:
                     self._explain(job)
                     explained = time.monotonic()
             except (UnreachableError, RequestError) as error:
-                if isinstance(error, RequestError) and 0 < error.status < 500:
+                if _is_refusal(error):
                     raise
                 self._tell("the connection is lost; the run goes on, and its log will continue here")
             yield self.run
             time.sleep(min(0.15 + (time.monotonic() - start) / 60, 2))
+
+    def catch_up(self) -> None:
+        """Shows the log of a run that began earlier. One that goes on is followed also while MLflow is away."""
+        try:
+            self.show_stored()
+        except RequestError as error:
+            if self.run.has_ended or _is_refusal(error):
+                raise
+            self._tell("MLflow does not answer, so the log of earlier attempts will follow later")
 
     def show_stored(self) -> None:
         tracking, folder = self.session.tracking, f"{self.run.artifacts}/logs"
@@ -107,6 +120,8 @@ class Follower:
 
     def _explain(self, job: Json) -> None:
         (self.run,) = with_reasons(self.session, [job])
+        if self.run.state == "running" and not self._is_live:
+            self.show_stored()  # A viewer may not connect to pods.
         # After its last pod, a Job takes a moment to end.
         is_between = (
             self._shown and not self.pods and not job["spec"].get("suspend") and not job["status"].get("failed")
@@ -114,8 +129,6 @@ class Follower:
         # A pod that waits for the platform says so in its log.
         is_news = self.run.state == "waiting" and not is_between and not (self.pods and run_of(job).reason)
         self._tell(f"waiting: {self.run.reason}" if is_news else "")
-        if self.run.state == "running" and not self._is_live:
-            self.show_stored()  # A viewer may not connect to pods.
 
     def _tell(self, text: str) -> None:
         if text and text != self._said:

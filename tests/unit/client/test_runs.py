@@ -3,12 +3,15 @@
 import json
 import signal
 import threading
+import time
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from stand_in_platform import SETTINGS, stored_recipe
 from stand_in_store import AWAY
 
+from mlops_infra.client import follow
 from mlops_infra.client.api import Client, InfraError, Options
 from mlops_infra.client.follow import Follower
 from mlops_infra.client.submit import renew_logins
@@ -245,6 +248,22 @@ def test_a_live_log_is_shown_in_the_callers_thread_which_may_stop_the_run(client
     monkeypatch.setattr(Follower, "show_stored", stream_from_another_thread)
     assert client.wait(run, show=show).state == "stopped"
     assert shown == [(threading.current_thread(), "loss "), (threading.current_thread(), "∞")]
+
+
+def test_a_run_is_waited_for_while_mlflow_is_away(platform, client, monkeypatch):
+    def end_the_outage(_):
+        platform.mlflow.fail(None)
+        monkeypatch.setattr(follow, "time", time)
+        platform.run_pod(run)
+
+    run, shown = start(client, "echo once"), []
+    platform.mlflow.fail(AWAY)
+    monkeypatch.setattr(follow, "time", SimpleNamespace(monotonic=time.monotonic, sleep=end_the_outage))
+    assert client.wait(run, show=shown.append).state == "finished" and shown == ["once\n"]
+    assert "MLflow does not answer" in client.said[0]
+    platform.mlflow.fail(AWAY)
+    with pytest.raises(UnreachableError, match="does not answer"):
+        client.wait(run)
 
 
 def test_a_folder_that_is_none_is_refused(tmp_path):
