@@ -1,6 +1,7 @@
 """What `up`, `doctor` and `access revoke` make of teams that begin and end, and of their endpoints."""
 
 import json
+import subprocess
 from types import SimpleNamespace
 
 import pytest
@@ -12,6 +13,7 @@ from mlops_infra.addons.ml.guards import _inheritances
 from mlops_infra.addons.ml.new_instances import room_findings
 from mlops_infra.addons.ml.restore import heirs_after
 from mlops_infra.addons.ml.shared import STATE
+from mlops_infra.addons.ml.tool import tool
 from mlops_infra.addons.workbench import guards
 from mlops_infra.addons.workbench.shared_secrets import Endpoint, Namespace
 from mlops_infra.app.access import leftovers
@@ -247,3 +249,27 @@ def test_a_platform_with_a_later_format_is_refused():
     assert not list(format_findings(FORMAT))
     (refusal,) = Truth.staleness(SimpleNamespace(), None, Record(format=FORMAT + 1), overwrite=True)
     assert refusal.severity == "refuse" and "upgrade mlops-infra" in refusal.remedy
+
+
+STAND_INS = """
+kubectl() {
+  case "$*" in
+  *'get nodes --selector=disk=large '*) printf xx ;;
+  *'get nodes '*) printf xxx ;;
+  *'get pods -l app.kubernetes.io/name=garage'*) printf 'garage-0\\ngarage-1\\n' ;;
+  *'get pods '*) echo postgres-1 ;;
+  esac
+}
+wait_begins() { :; }
+goes_on() { verdict=$1 status=1; false; }
+why() { :; }
+left() { :; }
+"""
+"""Stand-ins for a cluster with three workers, of which two have the label and an instance. A wait ends at once."""
+
+
+@pytest.mark.parametrize(("labels", "missing"), [({"disk": "large"}, ""), ({}, "garage: 2 of 3 ready\n")])
+def test_no_instance_of_garage_is_awaited_on_a_node_without_its_labels(labels, missing):
+    script = STAND_INS + tool(cluster(ml={"object_store_nodes": labels}), "restarted")
+    done = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == (missing, "")

@@ -31,10 +31,18 @@ def tool(cluster: Cluster, *arguments: str) -> str:
         "ml/tool.sh.j2",
         namespace=NAMESPACE, state=STATE.name, replicas=cluster.ml_replicas, database=ml.has_database,
         stores={name: instances_of(cluster, name) for name in cluster.ml_stores}, dump=has_dump(cluster),
+        selectors={name: _node_selector(cluster, name) for name in cluster.ml_stores},
         services=["mlflow"] * ml.tracking + ["registry"] * ml.registry,
         seaweedfs=SEAWEEDFS in cluster.ml_stores, replication=replication(cluster), label=LOGIN_LABEL,
         own_buckets=OWN_BUCKETS, buckets=ml.buckets, shared=",".join(ml.buckets),
     )  # fmt: skip
+
+
+def _node_selector(cluster: Cluster, store: str) -> str:
+    """Selects the nodes that may have an instance of this store. Empty for all."""
+    if store == SEAWEEDFS:
+        return ""
+    return ",".join(f"{key}={value}" for key, value in cluster.ml.object_store_nodes.items())
 
 
 def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
