@@ -54,6 +54,7 @@ def test_two_workers_train_together(lab):
 
 def test_a_third_worker_brings_copies_after_a_migration(lab, ada):
     configure(lab.config, hosts={"workers": WORKERS})
+    lab("mirror", "build", "--with", "ml-backup", timeout=3000)  # A migration copies with rclone.
     lab("lab", "up", "--yes", timeout=900)
     up(lab)
     wait_until_healthy(lab)

@@ -26,7 +26,8 @@ INSIDE = {
 
 def column(title):
     """The cells of a column, by action."""
-    lines = (EXAMPLES.parent / "docs/how-to/access.md").read_text().splitlines()
+    paragraphs = (EXAMPLES.parent / "docs/how-to/access.md").read_text().split("\n\n")
+    (lines,) = (text.splitlines() for text in paragraphs if text.startswith("| Where | Action |"))
     head, *rows = ([cell.strip() for cell in line.split("|")] for line in lines if line.startswith("| "))
     return {row[head.index("Action")]: row[head.index(title)] for row in rows}
 

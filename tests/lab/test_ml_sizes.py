@@ -17,8 +17,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(5400)]
 MIB, MOST_MIB = 4096, 512
 SLOWLY = 660
 """Seconds: more than Traefik allows without the ML stores, and than nginx's old workers would live after a reload."""
-WATCHED = {"garage", "registry", "python"}
-"""Names of processes; the last one is MLflow."""
+WATCHED = {"garage", "registry", "python3"}
+"""Names of processes; the last one is MLflow, and also the keeper."""
 NAMESPACES = ("mlops-ml", "cnpg-system", "kueue-system")
 
 
