@@ -220,6 +220,8 @@ def test_nothing_is_lost_when_the_primary_loses_power(lab, ada):
     assert ada.does("lost", written(lab, done["acknowledged"])) == []
     lab("lab", "heal", victim)
     wait_until_healthy(lab)
+    # Otherwise the next test may not drain the node of the endpoint's only ready replica.
+    lab.kubectl("-n apps rollout status deployment/serve-wine --timeout=280s")
 
 
 def test_patching_reboots_every_worker(lab, ada):
