@@ -77,6 +77,10 @@ def fault_under_load(lab, user, tmp_path, record, *faults):
     assert user.does("lost", tmp_path / "written.json") == []
 
 
+def test_no_node_has_all_of_the_clusters_dns(lab):
+    assert len(set(lab.kubectl("-n kube-system get pods -l k8s-app=kube-dns -o jsonpath={..nodeName}").split())) == 2
+
+
 def test_a_primary_with_a_full_disk_steps_down(lab, fault):
     with fault("disk-full"):
         assert "is full, so its pod is deleted" in lab.kubectl("-n mlops-ml logs deployment/keeper")

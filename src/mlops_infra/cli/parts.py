@@ -26,7 +26,7 @@ class Part:
 
 _INGRESS = frozenset({"ingress", "lb", "client-address", "masters"})
 """HAProxy and the controller must agree on the PROXY protocol, and the masters renew the certificate."""
-_MONITORING = _INGRESS | {"monitoring", "storage"}
+_MONITORING = _INGRESS | {"monitoring", "storage", "dns"}
 """Its pages are behind the ingress controller. A part with alerts or dashboards needs these phases too."""
 _SHARED = frozenset({"shared", "shared-hosts"})
 

@@ -49,7 +49,7 @@ _OWN = _listed("""
     pdb.overlap pdb.blocked rbac.anonymous node.devices plan.drift cluster.config backup.age backup.volumes
 """)
 _ADVICE = _listed("""
-    backup.none backup.local backup.key backup.unsaved node.maintenance version.eol file.warnings lb.single
+    backup.none backup.local backup.key backup.unsaved node.maintenance version.eol file.warnings lb.single dns.spread
     exposure.metrics exposure.externalips cert.superadmin kubelet.localmode etcd.fsync pods.evicted storage.released
     capacity.spare rbac.admins host.reboot
 """)

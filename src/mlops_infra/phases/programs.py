@@ -21,6 +21,7 @@ from mlops_infra.phases.addon.capabilities import RunsOnHosts
 from mlops_infra.phases.addon.registry import addons, having
 from mlops_infra.phases.backup import backup_phase
 from mlops_infra.phases.context import PhaseContext
+from mlops_infra.phases.dns import dns_phase
 from mlops_infra.phases.host.firewall import firewall_kept_phase, firewall_phase
 from mlops_infra.phases.host.phase import hosts_phase
 from mlops_infra.phases.host.runtime import runtime_phase
@@ -61,6 +62,7 @@ INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     access_phase,  # roles of viewers and operators
     ready_phase,  # waits until the nodes are Ready
     *(addon.phase for addon in addons() if not addon.is_pod_network),
+    dns_phase,  # CoreDNS on two nodes, while the add-ons start
     client_address_phase,  # the PROXY protocol, when the controller accepts it
     *(phase for addon in having(RunsOnHosts) for phase in addon.host_phases()),
     encryption_phase,  # of Secrets, when all masters can read them

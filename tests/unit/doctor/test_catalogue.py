@@ -12,7 +12,7 @@ import pytest
 from sick import Platform, cluster_of, deployment, node, pod, service, status_line
 from test_caches import with_caches, without_archive
 from test_checks import ADDONS, CASES, COPIED, TestWhatIsSwitchedOn, no_api_server, system
-from test_failures import with_allow_list, with_claimed_name, with_volume, with_volume_backups
+from test_failures import with_allow_list, with_claimed_name, with_dns_on, with_volume, with_volume_backups
 from test_more_checks import ADVISED, MORE, POOL, has, watched
 from test_obstacles import dead_webhook, two_budgets
 
@@ -162,6 +162,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "file.warnings": [on_healthy(local(warnings=(("hosts.masters", "two masters"),)))],
     "host.cgroup": [on_healthy(lambda s: system(s, "w1", cgroup_version=1))],
     "lb.single": [Platform],
+    "dns.spread": [lambda: with_dns_on("w1", "w1")],
     "exposure.metrics": [Platform],
     "monitoring.targets": [lambda: watched([{"job": "etcd"}])],
     "monitoring.watchdog": [lambda: watched([], watchdog=[{}])],

@@ -81,6 +81,20 @@ def test_two_replicas_on_one_node_are_advice():
         assert ("monitoring.replicas" in advice(sick)) is is_advised
 
 
+def with_dns_on(*homes):
+    made = Platform()
+    for number, home in enumerate(homes):
+        server = pod_of("coredns", home, ready=True)
+        server["metadata"] |= {"namespace": "kube-system", "name": f"coredns-{number}"}
+        has(made, server)
+    return made
+
+
+def test_all_pods_of_coredns_on_one_node_are_advice():
+    assert "delete pod/coredns-1" in advice(with_dns_on("w1", "w1"))["dns.spread"].remedy
+    assert "dns.spread" not in advice(with_dns_on("w1", "w2"))
+
+
 def test_allow_lists_are_reported_until_the_proxy_protocol_is_on():
     assert with_allow_list().only.finding.evidence == "shop/admin"
     assert not with_allow_list(lb={"ingress": {"proxy_protocol": True}}).findings

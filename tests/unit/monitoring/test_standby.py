@@ -14,8 +14,7 @@ import pytest
 
 from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.addons.monitoring.programs import failover
-from mlops_infra.addons.monitoring.spread_dns import SpreadDns
-from mlops_infra.core import Facts, Secret
+from mlops_infra.core import Secret
 
 
 def named(cluster, context, kind):
@@ -38,12 +37,6 @@ def test_with_one_node_left_the_second_pods_go_and_no_claim(make, context):
     cluster = make(monitoring={"replicas": 2}, hosts={"masters": [{"name": "m", "address": "10.0.1.1"}]})
     assert not {"prometheus-2", "grafana-2", "failover"} & named(cluster, context, "Deployment").keys()
     assert "prometheus-2" in named(cluster, context, "PersistentVolumeClaim")
-
-
-@pytest.mark.parametrize(("generation", "restarts"), [(1, True), (2, False)])
-def test_coredns_is_restarted_once(generation, restarts):
-    (probe,) = SpreadDns().probes()
-    assert bool(SpreadDns().diff(Facts({probe: {"metadata": {"generation": generation}}}))) is restarts
 
 
 @pytest.mark.parametrize("password", ["it's $ü", "x" * 100])

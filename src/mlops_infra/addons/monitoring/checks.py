@@ -111,7 +111,7 @@ def _log_plugin(view: View, _: str) -> Verdict:
 @Check.named("monitoring.replicas", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
 def _replicas(view: View, _: str) -> Verdict:
     """Does monitoring survive the loss of a node? Advice while two nodes run ordinary pods and there is one Prometheus,
-    or both pods of a pair share a node. CoreDNS counts too: without it Alertmanager finds no receiver."""
+    or both pods of a pair share a node."""
     cluster = view.cluster
     if not cluster.has_monitoring or len(cluster.pod_nodes) < 2:
         return OK
@@ -120,11 +120,9 @@ def _replicas(view: View, _: str) -> Verdict:
             "there is one Prometheus: while its node is down, no alert is sent",
             remedy="`monitoring.replicas: 2` in cluster.yaml, then mlops-infra up",
         )
-    pods = [
-        pod for pod in map(Pod, pods_of(view) or ()) if pod.namespace in ("monitoring", "kube-system") and pod.is_ready
-    ]
+    pods = [pod for pod in map(Pod, pods_of(view) or ()) if pod.namespace == "monitoring" and pod.is_ready]
     found = []
-    for name in ("prometheus", "grafana", "alertmanager", "failover", "coredns"):
+    for name in ("prometheus", "grafana", "alertmanager", "failover"):
         pair = sorted((pod for pod in pods if pod.owner in (name, f"{name}-2")), key=lambda pod: pod.owner)
         if len(pair) == 2 and pair[0].node == pair[1].node:
             # The second Prometheus cannot leave a local volume.

@@ -16,7 +16,6 @@ from mlops_infra.addons.monitoring.loaded_rules import LoadedRules
 from mlops_infra.addons.monitoring.login import login_secret, protected_url, with_login
 from mlops_infra.addons.monitoring.prometheus import NAMESPACE, prometheus_config, prometheus_objects
 from mlops_infra.addons.monitoring.scrape import scrape_files
-from mlops_infra.addons.monitoring.spread_dns import SpreadDns
 from mlops_infra.core import Resource, Shell
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import addon_images
@@ -49,8 +48,6 @@ def monitoring_resources(cluster: Cluster, context: PhaseContext) -> tuple[Resou
     resources = addon_resources(_TITLE, objects, inventory=NAME, before=before)
     if objects and any(context.monitoring.groups.values()):
         resources += (LoadedRules(context.monitoring.groups),)
-    if cluster.has_monitoring_standby and not cluster.is_adopted:
-        resources += (SpreadDns(),)
     return resources
 
 

@@ -21,11 +21,12 @@ from mlops_infra.doctor.check import (
 )
 from mlops_infra.doctor.evidence.needs import network_needs
 from mlops_infra.doctor.evidence.nodes import firewall_rules, node_lines
-from mlops_infra.doctor.evidence.objects import ready_addresses
+from mlops_infra.doctor.evidence.objects import pods_of, ready_addresses
 from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, deployment_runs, kubeadm_addon
 from mlops_infra.doctor.parallel_probe import dns_address
-from mlops_infra.doctor.probes import COREDNS, COREFILE, DNS_ENDPOINTS
+from mlops_infra.doctor.probes import COREDNS, COREFILE, DNS_ENDPOINTS, OBJECTS
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.pod import Pod
 
 _FORWARD = re.compile(r"^[ \t]*forward[ \t]+\.[ \t]+([^{\n]*[^{\s])", re.MULTILINE)
 
@@ -154,4 +155,21 @@ def _service(view: View, _: str) -> Verdict:
         "Endpoints kube-system/kube-dns: no address",
         "no CoreDNS pod is ready, or their labels were changed",
         kubectl(view.a_master, "-n kube-system get pods -l k8s-app=kube-dns -o wide"),
+    )
+
+
+@Check.named("dns.spread", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
+def _spread(view: View, _: str) -> Verdict:
+    """Does the cluster's DNS survive the loss of a node? Advice if all pods of CoreDNS share a node, and there is
+    another. Kubernetes moves the pods of a dead node only after five minutes."""
+    if (pods := pods_of(view)) is None:
+        return NO_API
+    ready = [pod for pod in map(Pod, pods) if pod.namespace == "kube-system" and pod.is_ready]
+    servers = [pod for pod in ready if pod.owner == "coredns"]
+    if len(view.cluster.nodes) < 2 or len(servers) < 2 or len({pod.node for pod in servers}) > 1:
+        return OK
+    return Finding(
+        f"all pods of CoreDNS run on {servers[0].node}: if it dies, no pod resolves names for five minutes",
+        cause="no other node took a pod when they were started",
+        remedy=kubectl(view.a_master, f"-n kube-system delete pod/{servers[-1].name}"),
     )

@@ -1,0 +1,50 @@
+"""The `dns` phase: spreads the pods of CoreDNS once, on a platform that is meant to survive the loss of a node."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from mlops_infra.core import ABSENT, API, ApiObject, Change, Facts, Kind, Phase, Probe, Shell, StepId, scaled
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.shared import addon_phase
+from mlops_infra.phases.context import PhaseContext
+from mlops_infra.resources import kubectl_prelude
+
+__all__ = ["SpreadDns", "dns_phase"]
+
+_COREDNS = ApiObject("apps/v1", "Deployment", "coredns", "kube-system")
+
+
+@dataclass(frozen=True, slots=True)
+class SpreadDns:
+    """Both pods start on the first node that is Ready. New ones prefer different nodes, so one roll-out is enough."""
+
+    id = "command:spread-coredns"
+    title = "CoreDNS on two nodes"
+
+    def probes(self) -> frozenset[Probe[Any]]:
+        return frozenset({_COREDNS})
+
+    def diff(self, facts: Facts) -> Change | None:
+        found = facts.value(_COREDNS)
+        if facts.answer(_COREDNS) == ABSENT or (found and found["metadata"].get("generation") != 1):
+            return None
+        script = kubectl_prelude() + (
+            "kubectl -n kube-system rollout restart deployment/coredns\n"
+            f"kubectl -n kube-system rollout status deployment/coredns --timeout={scaled(180)}s\n"
+        )
+        return Change(
+            self.id, self.title, Kind.RUN, "not restarted since kubeadm init", (Shell(self.title, script, 200),)
+        )
+
+
+def dns_phase(cluster: Cluster, context: PhaseContext) -> Phase:
+    """After the nodes are Ready, for a standby of monitoring or copies of the ML data.
+
+    Without DNS, Alertmanager reaches no receiver, and MLflow neither its database nor its object store.
+    """
+    has_ml_copies = cluster.ml.has_stores and cluster.ml_replicas > 1
+    is_wanted = (cluster.has_monitoring_standby or has_ml_copies) and not cluster.is_adopted
+    resources, after = (SpreadDns(),) if is_wanted else (), frozenset({StepId("ready", API)})
+    return addon_phase(cluster, context, name="dns", title="Cluster DNS", resources=resources, after=after)

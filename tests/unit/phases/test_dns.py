@@ -1,0 +1,26 @@
+"""The pods of CoreDNS are spread on platforms that are meant to survive the loss of a node."""
+
+import pytest
+
+from ml_cluster import cluster
+from mlops_infra.core import Facts
+from mlops_infra.phases.dns import SpreadDns, dns_phase
+
+
+@pytest.mark.parametrize(("generation", "restarts"), [(1, True), (2, False)])
+def test_coredns_is_restarted_once(generation, restarts):
+    (probe,) = SpreadDns().probes()
+    assert bool(SpreadDns().diff(Facts({probe: {"metadata": {"generation": generation}}}))) is restarts
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_spread"),
+    [
+        ({"workers": 3, "monitoring": {"enabled": False}}, True),
+        ({"workers": 2, "monitoring": {"replicas": 2}}, True),
+        ({"workers": 2}, False),
+        ({"workers": 3, "ml": {"tracking": False, "registry": False}}, False),
+    ],
+)
+def test_it_is_for_copies_of_the_ml_data_and_for_the_standby_of_monitoring(context, settings, is_spread):
+    assert bool(dns_phase(cluster(**settings), context).steps) is is_spread
