@@ -187,7 +187,9 @@ def test_a_pod_cannot_choose_a_class_that_takes_the_gpus_of_others(lab, name):
 def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada):
     lab("mirror", "add", "--package", "six", timeout=600)
     login = (ada.home / "login.json").read_text()
-    report = json.loads(ada.run("mlops-infra", "--lab", "smoke", "--ml", "--json", timeout=1200).stdout)
+    done = ada.run("mlops-infra", "--lab", "smoke", "--ml", "--json", timeout=1200)
+    report = json.loads(done.stdout)
+    assert "grant expires" not in done.stderr
     assert {check["id"]: check["result"] for check in report["checks"]} == {
         **dict.fromkeys(("ml.login", "ml.run", "ml.resume", "ml.serve"), "ok"),
         **dict.fromkeys(("ml.cuda.worker-1", "ml.cuda.worker-2"), "skipped"),

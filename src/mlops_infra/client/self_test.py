@@ -13,6 +13,7 @@ from mlops_infra.client.gpu_types import SHARED, WHOLE, affinity_for_node
 from mlops_infra.client.login import log_in
 from mlops_infra.client.runs import own_jobs, run_of, stop
 from mlops_infra.client.session import Session
+from mlops_infra.client.submit import GRANT_EXPIRES
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
 from mlops_infra.pod.web import RequestError, repeated, unavailable
@@ -77,7 +78,7 @@ class SelfTest:
         folder.mkdir()
         for name, text in _PROGRAMS.items():
             (folder / name).write_text(text, "utf-8")
-        self._client, self._grant = Client(folder, say=say), grant
+        self._client, self._grant, self._say = Client(folder, say=self._pass_on), grant, say
         self._is_logged_in = False
         self._first: Run | None = None
         self._second: Run | None = None
@@ -158,6 +159,11 @@ class SelfTest:
         except InfraError as error:
             left.append(f"its runs ({error.brief}): the next test stops them, and `mlops ps --all` lists them.")
         return left
+
+    def _pass_on(self, notice: str) -> None:
+        # The test's own grant is short on purpose, and nobody has to renew it.
+        if not notice.startswith(GRANT_EXPIRES):
+            self._say(notice)
 
     def _count(self, expected: str, resume: str = "") -> Run:
         run = self._finish(self._client.run(["python", "count.py"], Options(experiment=NAME), resume=resume))

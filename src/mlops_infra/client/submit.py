@@ -58,6 +58,7 @@ from mlops_infra.pod.trials import Trial, read_trials, with_values
 from mlops_infra.pod.web import Json, RequestError
 
 _LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+GRANT_EXPIRES = "your grant expires on"
 _OLDER_PLATFORM = (
     "this platform is older than your `mlops`: MLflow's page does not show a run's files, and they cannot wait on a "
     "node while the store is away. Ask who runs it to upgrade mlops-infra, and to run `mlops-infra up`."
@@ -408,7 +409,7 @@ class Submission:
         expires = datetime.fromisoformat(self.session.login.expires)
         if expires < datetime.now(UTC) + timedelta(days=7):
             when = f"{expires:%Y-%m-%d at %H:%M} UTC"
-            self.say(f"your grant expires on {when}; `mlops login` with a new one hands that to your runs")
+            self.say(f"{GRANT_EXPIRES} {when}; `mlops login` with a new one hands that to your runs")
 
     def _order(self, identity: Identity, rollout: Rollout | None) -> Order:
         settings = self.session.settings
