@@ -83,6 +83,7 @@ BEFORE = {
     "super-admin.conf": ("master-1", "touch /etc/kubernetes/super-admin.conf"),
     "cron.service": ("worker-1", "systemd-run --unit cron sleep 60"),
     "clusterrolebinding x": ("master-1", f"{ADMIN} create clusterrolebinding x --clusterrole=view --user=x || :"),
+    "pod/coredns-1": ("master-1", f"{ADMIN} -n kube-system run coredns-1 --image=docker.io/library/busybox:1.36.1"),
     "workers remove old": (
         "master-1",
         f"""echo '{{"apiVersion":"v1","kind":"Node","metadata":{{"name":"old"}}}}' | {ADMIN} apply -f -""",

@@ -45,6 +45,9 @@ def dns_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     Without DNS, Alertmanager reaches no receiver, and MLflow neither its database nor its object store.
     """
     has_ml_copies = cluster.ml.has_stores and cluster.ml_replicas > 1
-    is_wanted = (cluster.has_monitoring_standby or has_ml_copies) and not cluster.is_adopted
-    resources, after = (SpreadDns(),) if is_wanted else (), frozenset({StepId("ready", API)})
+    is_wanted = cluster.has_monitoring_standby or has_ml_copies
+    # With the site's own pod network nothing waits for the nodes, and CoreDNS may not be able to start yet.
+    is_ours = cluster.network.is_ours and not cluster.is_adopted
+    resources = (SpreadDns(),) if is_wanted and is_ours else ()
+    after = frozenset({StepId("ready", API)})
     return addon_phase(cluster, context, name="dns", title="Cluster DNS", resources=resources, after=after)

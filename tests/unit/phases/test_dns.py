@@ -24,3 +24,7 @@ def test_coredns_is_restarted_once(generation, restarts):
 )
 def test_it_is_for_copies_of_the_ml_data_and_for_the_standby_of_monitoring(context, settings, is_spread):
     assert bool(dns_phase(cluster(**settings), context).steps) is is_spread
+
+
+def test_a_platform_with_its_own_pod_network_is_left_alone(context):
+    assert not dns_phase(cluster(network={"cni": "none"}, monitoring={"replicas": 2}), context).steps
