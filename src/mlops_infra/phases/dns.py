@@ -7,6 +7,8 @@ from typing import Any
 
 from mlops_infra.core import ABSENT, API, ApiObject, Change, Facts, Kind, Phase, Probe, Shell, StepId, scaled
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.capabilities import RunsOnHosts
+from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.addon.shared import addon_phase
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.resources import kubectl_prelude
@@ -40,12 +42,11 @@ class SpreadDns:
 
 
 def dns_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """After the nodes are Ready, for a standby of monitoring or copies of the ML data.
+    """After the nodes are Ready, if an add-on is meant to survive a dead node.
 
     Without DNS, Alertmanager reaches no receiver, and MLflow neither its database nor its object store.
     """
-    has_ml_copies = cluster.ml.has_stores and cluster.ml_replicas > 1
-    is_wanted = cluster.has_monitoring_standby or has_ml_copies
+    is_wanted = any(addon.survives_a_dead_node(cluster) for addon in having(RunsOnHosts))
     # With the site's own pod network nothing waits for the nodes, and CoreDNS may not be able to start yet.
     is_ours = cluster.network.is_ours and not cluster.is_adopted
     resources = (SpreadDns(),) if is_wanted and is_ours else ()

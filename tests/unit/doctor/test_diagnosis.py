@@ -291,7 +291,7 @@ class TestWhatIsAsked:
         assert diagnose(CHECKS, sick.view, chosen_checks(["dns"])).findings == ()
 
     @pytest.mark.parametrize(
-        ("words", "meant"), [(["etcd.quorum"], 1), (["etcd"], 13), (["etc"], 13), (["lb, dns"], 11)]
+        ("words", "meant"), [(["etcd.quorum"], 1), (["etcd"], 13), (["etc"], 13), (["lb, dns"], 12)]
     )
     def test_only_accepts_areas_checks_and_prefixes(self, words: list[str], meant: int) -> None:
         chosen = chosen_checks(words)

@@ -72,6 +72,9 @@ class MlServices(
         own = super().workloads_of(cluster)
         return own | {"garage": servers_of(SINGLE_GARAGE)} if own and SINGLE_GARAGE in cluster.ml_stores else own
 
+    def survives_a_dead_node(self, cluster: Cluster) -> bool:
+        return cluster.ml.has_stores and cluster.ml_replicas > 1
+
     def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
         yield hosts_phase
 

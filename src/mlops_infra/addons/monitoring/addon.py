@@ -81,6 +81,9 @@ class Monitoring(RunsOnHosts, UsesPorts, HasInputs, GuardsPlans, HasWebPages, Is
     def listed(self, cluster: Cluster) -> Iterable[tuple[str, str, ApiObject]]:
         return ()  # `status monitoring` has them
 
+    def survives_a_dead_node(self, cluster: Cluster) -> bool:
+        return cluster.has_monitoring_standby
+
     def on_host(self, cluster: Cluster, host: Host) -> OnHost:
         packages = ("prometheus-node-exporter",) * (host in cluster.hosts.lb)
         own = OnHost(packages=packages, disk={"metrics": cluster.monitoring.prometheus.volume})

@@ -145,6 +145,10 @@ class RunsOnHosts(Addon):
         """Its Deployments that get new pods elsewhere before a node is drained."""
         return ()
 
+    def survives_a_dead_node(self, cluster: Cluster) -> bool:
+        """Whether it has copies on several nodes. Then the cluster's DNS must not depend on one node either."""
+        return False
+
 
 class UsesPorts(Addon):
     """It listens on hosts or connects to them. Preflight tests that, and the firewall allows it."""
