@@ -21,7 +21,7 @@ from mlops_infra.doctor.check import (
 )
 from mlops_infra.doctor.evidence.needs import network_needs
 from mlops_infra.doctor.evidence.nodes import firewall_rules, node_lines
-from mlops_infra.doctor.evidence.objects import pods_of, ready_addresses
+from mlops_infra.doctor.evidence.objects import Item, of_objects, ready_addresses
 from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, deployment_runs, kubeadm_addon
 from mlops_infra.doctor.parallel_probe import dns_address
 from mlops_infra.doctor.probes import COREDNS, COREFILE, DNS_ENDPOINTS, OBJECTS
@@ -159,11 +159,10 @@ def _service(view: View, _: str) -> Verdict:
 
 
 @Check.named("dns.spread", Severity.WARNING, scope="cluster", api=api_probes(OBJECTS), advice=True)
-def _spread(view: View, _: str) -> Verdict:
+@of_objects("Pod")
+def _spread(view: View, pods: tuple[Item, ...]) -> Verdict:
     """Does the cluster's DNS survive the loss of a node? Advice if all pods of CoreDNS share a node, and there is
     another. Kubernetes moves the pods of a dead node only after five minutes."""
-    if (pods := pods_of(view)) is None:
-        return NO_API
     ready = [pod for pod in map(Pod, pods) if pod.namespace == "kube-system" and pod.is_ready]
     servers = [pod for pod in ready if pod.owner == "coredns"]
     if len(view.cluster.nodes) < 2 or len(servers) < 2 or len({pod.node for pod in servers}) > 1:
