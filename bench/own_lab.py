@@ -25,7 +25,7 @@ from ruamel.yaml import YAML
 
 from mlops_infra.lab.clients import ssh_command
 from mlops_infra.lab.paths import NETWORK_NAMESPACE
-from mlops_infra.lab.status import current
+from mlops_infra.lab.state import current
 from mlops_infra.lab.twin import Twin
 
 __all__ = ["LB", "MASTERS", "NODES", "PROGRAM", "WORKERS", "Lab", "bench_lab", "without_addons"]

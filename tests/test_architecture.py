@@ -119,6 +119,15 @@ def test_text_files_have_an_encoding_that_no_locale_changes(module: Path) -> Non
     assert found == []
 
 
+def test_a_command_for_a_lab_host_loads_neither_the_model_nor_the_mirror():
+    """The lab tests call `lab exec` for every look at a host."""
+    done = python(
+        "-c", "import sys, mlops_infra.cli.lab, mlops_infra.lab.clients, mlops_infra.lab.state; print(*sys.modules)"
+    )
+    assert done.returncode == 0, done.stderr
+    assert {"mlops_infra.model.cluster", "mlops_infra.mirror"}.isdisjoint(done.stdout.split())
+
+
 def test_the_help_needs_neither_ssh_nor_the_model_nor_templates() -> None:
     loaded = modules_loaded_by("--help")
     assert loaded.isdisjoint({"fabric", "paramiko", "pydantic", "jinja2", "rich", "ruamel"})

@@ -12,7 +12,7 @@ import typer
 
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import ExitCode, InfraError, UsageError
-from mlops_infra.lab.faults import Fault
+from mlops_infra.lab.fault_kinds import Fault
 from mlops_infra.ui import lab as ui
 
 __all__ = ["app"]
@@ -134,7 +134,7 @@ def execute(
     Example:  mlops-infra lab exec master-1 -- journalctl -u kubelet -n 20
     """
     from mlops_infra.lab.clients import ssh_command
-    from mlops_infra.lab.status import current
+    from mlops_infra.lab.state import current
 
     lab = current(_named(options_of(ctx)))
     words = command[1:] if command[0] == "--" else command
@@ -146,7 +146,7 @@ def execute(
 def ssh(ctx: typer.Context, host: str = typer.Argument(..., metavar="HOST", show_default=False)) -> None:
     """Open a shell on a host, as the SSH user of cluster.yaml."""
     from mlops_infra.lab.clients import ssh_command
-    from mlops_infra.lab.status import current
+    from mlops_infra.lab.state import current
 
     lab = current(_named(options_of(ctx)))
     _become(ssh_command(lab.twin.host(host), lab.config))
@@ -164,7 +164,7 @@ def curl(
     Example:  mlops-infra lab curl -- -k https://10.110.190.21:6443/readyz
     """
     from mlops_infra.lab.clients import curl_command
-    from mlops_infra.lab.status import current
+    from mlops_infra.lab.state import current
     from mlops_infra.model.load import load_cluster
 
     lab = current(_named(options_of(ctx)))
@@ -186,7 +186,7 @@ def run(
     Example:  mlops-infra lab run --name shop -- curl -k https://shop.ml.example.com
     """
     from mlops_infra.lab.clients import local_command
-    from mlops_infra.lab.status import current
+    from mlops_infra.lab.state import current
     from mlops_infra.model.load import load_cluster
     from mlops_infra.phases.addon.capabilities import HasWebPages
     from mlops_infra.phases.addon.registry import having

@@ -28,6 +28,8 @@ def ssh_command(one: TwinHost, config: Path, command: Sequence[str] = (), *, as_
         "GlobalKnownHostsFile": "/dev/null",
         "StrictHostKeyChecking": "yes",
         "ConnectTimeout": "5",
+        # The default of OpenSSH 9, sntrup761, costs more CPU time than all the rest of a login.
+        "KexAlgorithms": "curve25519-sha256",
         "LogLevel": "ERROR",
     }
     words = [*_INSIDE, "ssh", "-F", "none", "-p", str(one.ssh_port)]

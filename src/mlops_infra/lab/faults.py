@@ -4,34 +4,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from enum import StrEnum
 from pathlib import Path
 
 from mlops_infra.core import Emit, Event, EventKind
 from mlops_infra.lab import disk, host, lifecycle, network, state
 from mlops_infra.lab.cgroup import Hierarchies, discover
 from mlops_infra.lab.errors import LabError
+from mlops_infra.lab.fault_kinds import Fault
 from mlops_infra.lab.gpu import report_xid
 from mlops_infra.lab.host import Power
-from mlops_infra.lab.status import current
+from mlops_infra.lab.state import current
 from mlops_infra.lab.twin import TwinHost
 
-__all__ = ["Fault", "fail", "heal"]
-
-
-class Fault(StrEnum):
-    """The faults that a host can have."""
-
-    POWER = "power"
-    """All processes are killed at once; the disk is kept. Its addresses refuse connections: add CABLE for silence."""
-    CABLE = "cable"
-    """The host keeps running, but its network interface has no carrier."""
-    DISK_FULL = "disk-full"
-    """Every write to the disk fails with ENOSPC, on the root file system and in /var/lib."""
-    FREEZE = "freeze"
-    """The host does not respond, but its connections stay open, like with a hung hypervisor or kernel."""
-    GPU_XID = "gpu-xid"
-    """The first GPU reports Xid 79. As on a real machine, only a reboot of the host ends it."""
+__all__ = ["fail", "heal"]
 
 
 def fail(fault: Fault, names: Sequence[str], config: Path | None, emit: Emit) -> None:

@@ -22,8 +22,7 @@ from mlops_infra.lab.overlay import make_overlay
 from mlops_infra.lab.paths import HOSTS, NAS, STATE
 from mlops_infra.lab.requirements import COMPILER, PROGRAMS, install_missing, missing_packages, need_programs, need_root
 from mlops_infra.lab.rootfs import ensure_rootfs
-from mlops_infra.lab.state import LabState
-from mlops_infra.lab.status import current, other_lab
+from mlops_infra.lab.state import LabState, current, other_lab
 from mlops_infra.lab.twin import Twin, TwinHost, make_twin, nas_path
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS, MirrorPlan

@@ -11,9 +11,10 @@ from pathlib import Path
 
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import LOCK, STATE, STATE_FILE
+from mlops_infra.lab.requirements import need_root
 from mlops_infra.lab.twin import Twin
 
-__all__ = ["LabState", "load", "locked", "other_labs", "save"]
+__all__ = ["LabState", "current", "load", "locked", "other_lab", "other_labs", "save"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,6 +41,25 @@ def load(path: Path = STATE_FILE) -> LabState | None:
         return LabState(config=Path(data["config"]), twin=Twin.from_data(data["twin"]))
     except (OSError, ValueError, KeyError, TypeError):
         return None
+
+
+def current(config: Path | None = None) -> LabState:
+    """The state of the lab. Raises LabError if there is none, or if it belongs to another file than `config`."""
+    need_root()
+    found = load()
+    if found is None:
+        raise LabError("there is no lab on this machine", remedy="mlops-infra lab up")
+    if config is not None and found.config != config.resolve():
+        raise other_lab(found)
+    return found
+
+
+def other_lab(found: LabState) -> LabError:
+    return LabError(
+        f"the lab on this machine belongs to {found.config}",
+        cause="a machine can have only one lab",
+        remedy=f"mlops-infra -c {found.config} lab down, or use that file with -c",
+    )
 
 
 def other_labs() -> tuple[Path, ...]:

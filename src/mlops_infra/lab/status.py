@@ -12,9 +12,8 @@ from mlops_infra.lab.cgroup import discover
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.host import HostStatus
 from mlops_infra.lab.requirements import need_programs, need_root
-from mlops_infra.lab.state import LabState
 
-__all__ = ["LabStatus", "current", "need_free_machine", "statuses"]
+__all__ = ["LabStatus", "need_free_machine", "statuses"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,17 +38,6 @@ class LabStatus:
         }
 
 
-def current(config: Path | None = None) -> LabState:
-    """The state of the lab. Raises LabError if there is none, or if it belongs to another file than `config`."""
-    need_root()
-    found = state.load()
-    if found is None:
-        raise LabError("there is no lab on this machine", remedy="mlops-infra lab up")
-    if config is not None and found.config != config.resolve():
-        raise other_lab(found)
-    return found
-
-
 def need_free_machine() -> None:
     """Raises LabError where no lab can be started: without root or a program, and beside another lab."""
     need_root()
@@ -64,17 +52,9 @@ def need_free_machine() -> None:
         )
 
 
-def other_lab(found: LabState) -> LabError:
-    return LabError(
-        f"the lab on this machine belongs to {found.config}",
-        cause="a machine can have only one lab",
-        remedy=f"mlops-infra -c {found.config} lab down, or use that file with -c",
-    )
-
-
 def statuses(config: Path | None = None) -> LabStatus:
-    """The status of the lab and its hosts. Raises LabError like `current`."""
-    lab = current(config)
+    """The status of the lab and its hosts. Raises LabError like `state.current`."""
+    lab = state.current(config)
     hierarchies = discover()
     with ThreadPoolExecutor(max(1, len(lab.twin.hosts))) as pool:
         hosts = tuple(pool.map(lambda one: host.status(one, hierarchies), lab.twin.hosts))

@@ -5,13 +5,15 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import namespace_of, veth_of
 from mlops_infra.lab.rootfs import DEBIAN_12, DEBIAN_13
-from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.hosts import Host
+
+if TYPE_CHECKING:
+    from mlops_infra.model.cluster import Cluster
+    from mlops_infra.model.sections.hosts import Host
 
 __all__ = ["Twin", "TwinHost", "make_twin", "nas_path"]
 

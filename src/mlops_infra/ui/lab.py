@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import TextIO
+from typing import TYPE_CHECKING, TextIO
 
 from mlops_infra.core import Emit, Event
 from mlops_infra.lab.host import HostStatus, Power
-from mlops_infra.lab.status import LabStatus
 from mlops_infra.ui.console import Style, style_for, write, write_json
+
+if TYPE_CHECKING:
+    from mlops_infra.lab.status import LabStatus
 
 __all__ = ["is_healthy", "progress", "show_status", "table"]
 
