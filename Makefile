@@ -60,11 +60,11 @@ test: lint  ## Style, types, and the tests that need neither root nor apt: at mo
 	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need root, packages or downloads.'
 	@echo '`make test-lab` runs them.'
 
-# The unit tests are last, because some use the kubeadm, kubectl and etcdctl that the lab builds.
+# The lab is first, because some of the other tests use the Kubernetes and the etcd that it builds.
 test-lab: root packages setup $(VENV)/.go  ## The tests that need root, without those marked `long`: under an hour. Needs root.
 	$(RUN) maintenance.shellcheck
-	$(PARALLEL) -m "not long" tests/shell tests/ssh
 	$(IN_LAB) -m "not long" tests/lab
+	$(PARALLEL) -m "not long" tests/shell tests/ssh
 	$(PARALLEL) $(NO_SKIPS) -m "tools and not long" $(UNIT)
 	@$(RUN) maintenance.oldest
 
