@@ -10,11 +10,13 @@ import re
 import signal
 import socket
 import stat
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
 from platform_lab import HOSTS, PlatformLab, verbose_sshd, wait_for
+from smoke_checks import LATE, left, results, smoke
 
 # The first test waits for the build of the mirror, which takes 16 to 32 minutes.
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(3300)]
@@ -160,6 +162,17 @@ class TestWhatIsWatched:
         top = "kubectl --kubeconfig /etc/kubernetes/admin.conf top nodes --no-headers"
         wait_for(lambda: lab.on("master-1", top, check=False).count("\n") == 6, 60, 3)
 
+    def test_the_full_smoke_test_skips_nothing_and_passes(self, lab: PlatformLab) -> None:
+        """cluster.yaml enables all but the log store. The test only waits for the first scrape."""
+        end = time.monotonic() + 180
+        answer = smoke(lab, "--full", rc=None)
+        while wrong := [c for c in answer["checks"] if c["result"] != "ok" and c["id"] != "logs"]:
+            assert {c["id"] for c in wrong} <= LATE and time.monotonic() < end, wrong
+            time.sleep(5)
+            answer = smoke(lab, "--full", rc=None)
+        assert results(answer).keys() >= {"ml-start", "ml-ingress", "ml-lb", "ml-metrics", "volume"} | LATE, answer
+        wait_for(lambda: left(lab) == "", 60, 2)
+
     def test_switched_off_it_goes(self, lab: PlatformLab) -> None:
         on = lab.config.read_text()
         lab.watch(False)
@@ -231,7 +244,10 @@ class TestTwoOperators:
         assert lab.json("plan")["empty"] is True
 
 
+@pytest.mark.long
 class TestALargerPlatform:
+    """It leaves an orphan, which the reset in TestAKilledRun removes."""
+
     def test_a_worker_added_to_the_file_joins_and_nothing_else_changes(self, lab: PlatformLab) -> None:
         text = lab.config.read_text()
         (line,) = [x for x in text.splitlines() if "name: worker-3" in x]
@@ -281,6 +297,7 @@ class TestADeadMaster:
         assert lab.json("plan")["empty"] is True
 
 
+@pytest.mark.long
 class TestAKilledRun:
     """An installation that is killed at five points succeeds when `up` runs again."""
 

@@ -2,35 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import signal
-import time
-from typing import Any
 
 import pytest
 from platform_lab import PlatformLab, wait_for
+from smoke_checks import left, results, smoke
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
-
-
-LATE = {"top", "ml-scraped", "targets", "watchdog"}
-"""Checks of periodic measurements, which metrics-server and Prometheus may not have right after `up`."""
-
-
-def smoke(lab: PlatformLab, *words: str, rc: int | None = 0) -> dict[str, Any]:
-    """`rc`: the expected exit code; None: 0 or 2."""
-    done = lab.run("--lab", "smoke", *words, "--json")
-    assert done.returncode in ((0, 2) if rc is None else (rc,)), done.stdout + done.stderr
-    answer: dict[str, Any] = json.loads(done.stdout)
-    return answer
-
-
-def results(answer: dict[str, Any]) -> dict[str, str]:
-    return {c["id"]: c["result"] for c in answer["checks"]}
-
-
-def left(lab: PlatformLab) -> str:
-    return lab.kubectl("get namespaces -l app.kubernetes.io/managed-by=mlops-infra-smoke -o name").strip()
 
 
 def test_a_healthy_platform_passes_all_of_it(platform: PlatformLab) -> None:
@@ -41,18 +19,6 @@ def test_a_healthy_platform_passes_all_of_it(platform: PlatformLab) -> None:
     assert arp["source"] == "lb-1", "asked from a host that is no node"
     assert platform.kubectl("get pods -A -l app=smoke -o name") == "", "a worker can be drained now"
     wait_for(lambda: left(platform) == "", 60, 2)
-
-
-def test_the_full_half_skips_nothing_and_passes_on_the_platform_that_ships(shipped: PlatformLab) -> None:
-    """cluster.yaml enables all but the log store. The test only waits for the first scrape."""
-    end = time.monotonic() + 180
-    answer = smoke(shipped, "--full", rc=None)
-    while wrong := [c for c in answer["checks"] if c["result"] != "ok" and c["id"] != "logs"]:
-        assert {c["id"] for c in wrong} <= LATE and time.monotonic() < end, wrong
-        time.sleep(5)
-        answer = smoke(shipped, "--full", rc=None)
-    assert results(answer).keys() >= {"ml-start", "ml-ingress", "ml-lb", "ml-metrics", "volume"} | LATE, answer
-    wait_for(lambda: left(shipped) == "", 60, 2)
 
 
 @pytest.mark.long
