@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal, InvalidOperation
 from typing import Any
 
-__all__ = ["Object", "all_hold", "node_of_volume", "quantity", "selects"]
+__all__ = ["Object", "all_hold", "node_of_volume", "quantity", "selector_text", "selects"]
 
 _UNITS = {"m": Decimal("0.001"), "k": Decimal(10**3), "M": Decimal(10**6), "G": Decimal(10**9), "T": Decimal(10**12)}
 _UNITS |= {"Ki": Decimal(2**10), "Mi": Decimal(2**20), "Gi": Decimal(2**30), "Ti": Decimal(2**40)}
@@ -27,6 +27,11 @@ class Object:
         self.conditions: Mapping[str, Any] = {one.get("type", ""): one for one in self.status.get("conditions") or ()}
         self.readiness: str = self.conditions.get("Ready", {}).get("status", "False")
         self.is_ready = self.readiness == "True"
+
+
+def selector_text(labels: Mapping[str, str]) -> str:
+    """The selector for objects with all these labels, as `kubectl --selector` takes it."""
+    return ",".join(f"{key}={value}" for key, value in labels.items())
 
 
 def selects(selector: Mapping[str, Any] | None, labels: Mapping[str, str]) -> bool:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from mlops_infra.core import Absent, ApiObject, Change, Facts, Kind, Probe, Shell, scaled
+from mlops_infra.kube.objects import selector_text
 from mlops_infra.resources.api_apply import KUBECTL, OWN_SERVER
 from mlops_infra.resources.api_wait import LONGEST_WAIT, WAITING
 from mlops_infra.resources.text import quote
@@ -127,7 +128,7 @@ class ApiReady:
         lines = []
         for workload in self.workloads:
             meta, labels = workload["metadata"], workload["spec"]["selector"]["matchLabels"]
-            selector = ",".join(f"{key}={value}" for key, value in labels.items())
+            selector = selector_text(labels)
             lines.append(f"{workload['kind']} {meta['namespace']} {meta['name']} {selector}")
         return lines
 

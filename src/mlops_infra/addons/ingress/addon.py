@@ -20,6 +20,7 @@ from mlops_infra.addons.ingress.reserved import policy_objects
 from mlops_infra.addons.ingress.traefik import TRAEFIK
 from mlops_infra.addons.ingress.wildcard import CERTIFICATE, authority, wildcard_resources, wildcard_timer
 from mlops_infra.core import ApiObject, Resource
+from mlops_infra.kube.objects import selector_text
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.service import Deployment
@@ -109,7 +110,7 @@ class Ingress(RunsOnHosts, HasInputs, IsMonitored, Reports):
         return wildcard_timer(cluster) if phase == "masters" else ()
 
     def moved_before_drains(self, cluster: Cluster) -> Iterable[Deployment]:
-        selector = ",".join(f"{key}={value}" for key, value in CONTROLLER_LABELS.items())
+        selector = selector_text(CONTROLLER_LABELS)
         own = self.workloads_of(cluster).values() if len(cluster.pod_nodes) > 1 else ()
         return (Deployment(NAMESPACE, one.name, selector) for one in own)
 

@@ -8,6 +8,7 @@ from mlops_infra.addons.ml.registry import node_file
 from mlops_infra.addons.ml.seaweedfs import replication
 from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump, instances_of
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
+from mlops_infra.kube.objects import selector_text
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
@@ -42,7 +43,7 @@ def _node_selector(cluster: Cluster, store: str) -> str:
     """Selects the nodes that may have an instance of this store. Empty for all."""
     if store == SEAWEEDFS:
         return ""
-    return ",".join(f"{key}={value}" for key, value in cluster.ml.object_store_nodes.items())
+    return selector_text(cluster.ml.object_store_nodes)
 
 
 def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:

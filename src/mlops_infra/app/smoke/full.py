@@ -27,6 +27,7 @@ from mlops_infra.app.smoke.full_checks import (
 )
 from mlops_infra.app.smoke.hosts import SmokeRun
 from mlops_infra.errors import InfraError
+from mlops_infra.kube.objects import selector_text
 from mlops_infra.phases.addon.registry import addons
 from mlops_infra.render import parse_documents, render, to_yaml
 from mlops_infra.render.examples import example_file
@@ -154,7 +155,7 @@ def _deploy(run: SmokeRun, deployed: Deployed, master: str) -> str:
     labels = next(d["spec"]["selector"]["matchLabels"] for d in documents if d["kind"] == "Deployment")
     script = render(
         "smoke/full-deploy.sh.j2",
-        selector=",".join(f"{key}={value}" for key, value in labels.items()),
+        selector=selector_text(labels),
         server=run.server(master), namespace=run.namespace, patience=START, replicas=REPLICAS,
         balancer="yes" if has_pools else "no", documents="---\n".join(map(to_yaml, documents)).rstrip(),
     )  # fmt: skip
