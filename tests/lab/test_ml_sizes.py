@@ -120,6 +120,8 @@ def test_4_gib_go_up_and_down_in_little_memory(lab, ada, controller, kind, secon
     most = dict(sorted([*seen, *peaks(lab, watched)]))
     record_testsuite_property(f"peak resident MiB: {controller}, {kind}, {seconds} s", most)
     assert most.keys() >= {*WATCHED, controller}
+    mlflow = [pod for pod in watched if pod["metadata"]["name"].startswith("mlflow-")]
+    assert "python3" in dict(peaks(lab, mlflow)), "only the keeper's Python was measured"
     assert {name: size for name, size in most.items() if size > MOST_MIB} == {}
     # A container that was killed for its memory has taken its peak with it.
     assert containers(pods(lab, "mlops-ml", "ingress-nginx")) == containers(watched)
