@@ -284,7 +284,7 @@ def test_a_healthy_platform_has_no_finding_and_one_channel_per_host(platform: Pl
 QUICK = ("containerd stopped", "HAProxy stopped", "a wrong sysctl")
 
 
-@pytest.mark.parametrize("name", QUICK)
+@pytest.mark.parametrize("name", [QUICK[0], *(pytest.param(name, marks=pytest.mark.long) for name in QUICK[1:])])
 def test_the_first_finding_is_the_cause_and_its_remedy_works(platform: PlatformLab, name: str) -> None:
     (found,) = strike_and_fix(platform, by_name(name))
     assert found["brief"] and found["cause"]

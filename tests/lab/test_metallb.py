@@ -91,6 +91,7 @@ class TestWhatUpBuilt:
         assert plan["empty"] and any("past their end of life" in note for note in plan["notes"])
 
 
+@pytest.mark.long
 class TestDriftInTheApi:
     def test_an_object_that_was_edited_or_deleted_by_hand_is_found_and_mended(self, platform: PlatformLab) -> None:
         platform.kubectl("-n ingress-nginx scale deployment ingress-nginx-controller --replicas=1")

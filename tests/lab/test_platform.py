@@ -210,6 +210,7 @@ class TestDrift:
         assert lab.on("worker-1", "systemctl is-active chrony").strip() == "active"
         assert "kubelet" in lab.on("worker-3", "apt-mark showhold")
 
+    @pytest.mark.long
     def test_a_saved_plan_is_refused_when_the_world_has_moved(self, lab: PlatformLab) -> None:
         lab.on("worker-1", "rm /etc/crictl.yaml")
         saved = lab.config.parent / "plan.json"
@@ -223,6 +224,7 @@ class TestDrift:
         assert lab.json("plan")["empty"] is True
 
 
+@pytest.mark.long
 class TestTwoOperators:
     def test_the_second_up_says_who_holds_the_lock(self, lab: PlatformLab) -> None:
         for host in NODES:

@@ -50,7 +50,9 @@ def test_no_coredns_fails_with_dns_named(platform: PlatformLab) -> None:
         platform.kubectl(patch + ' \'{"spec":{"selector":{"k8s-app":"kube-dns"}}}\'')
 
 
-@pytest.mark.parametrize(("words", "moment"), [((), "a pod on"), (("--full",), "probing from")])
+@pytest.mark.parametrize(
+    ("words", "moment"), [((), "a pod on"), pytest.param(("--full",), "probing from", marks=pytest.mark.long)]
+)
 def test_ctrl_c_takes_it_away(platform: PlatformLab, words: tuple[str, ...], moment: str) -> None:
     child = platform.start("--lab", "smoke", *words)
     assert child.stderr is not None

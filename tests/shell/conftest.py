@@ -8,7 +8,8 @@ import pytest
 from sandbox import SHELLS, Sandbox
 
 
-@pytest.fixture(params=SHELLS)
+# Debian and Ubuntu have dash as `sh`, so CI leaves the other shells to `make test-full`.
+@pytest.fixture(params=[pytest.param(shell, marks=() if shell == "dash" else pytest.mark.long) for shell in SHELLS])
 def sandbox(request: pytest.FixtureRequest) -> Iterator[Sandbox]:
     box = Sandbox(request.param)
     yield box

@@ -168,6 +168,7 @@ def test_the_timer_does_the_same_for_what_ends_soon(master: Sandbox) -> None:
     assert timer(master, 365) == (0, CONTROLLERS + API_SERVER)
 
 
+@pytest.mark.long
 def test_the_timer_restarts_the_last_ready_api_server_only_when_there_is_another(master: Sandbox) -> None:
     assert timer(master, 365, OTHERS) == (1, CONTROLLERS)
     master.run("touch /tmp/other")

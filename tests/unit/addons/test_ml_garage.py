@@ -654,6 +654,7 @@ def test_a_dump_has_the_packs_of_its_lists_while_runs_go_on_saving(store):
             assert all(run.is_whole_in(script.files("mlflow")) for run in runs)
 
 
+@pytest.mark.long
 def test_a_dump_has_the_packs_of_its_list_whenever_the_run_saves_or_says_that_it_may_not(store):
     script, s3 = Dump(store), store.client(KEYS["platform"])
     script.set_up()

@@ -138,6 +138,7 @@ def test_a_login_goes_only_to_its_index(tmp_path: Path, host: str, header: str |
 
 @pytest.mark.tools
 @pytest.mark.timeout(300)
+@pytest.mark.long
 def test_a_project_with_an_sdist_installs_from_the_mirror_alone(site: str, tmp_path: Path, capsys: Any) -> None:
     (project := tmp_path / "demo").mkdir()
     (project / "demo.py").touch()
