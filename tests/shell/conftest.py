@@ -8,7 +8,7 @@ import pytest
 from sandbox import SHELLS, Sandbox
 
 
-# Debian and Ubuntu have dash as `sh`, so CI leaves the other shells to `make test-full`.
+# Debian and Ubuntu have dash as `sh`, so only `make test-full` makes these sandboxes with the other shells.
 @pytest.fixture(params=[pytest.param(shell, marks=() if shell == "dash" else pytest.mark.long) for shell in SHELLS])
 def sandbox(request: pytest.FixtureRequest) -> Iterator[Sandbox]:
     box = Sandbox(request.param)
