@@ -1,6 +1,6 @@
 """Causes real faults one after the other: the first finding must be the cause, and its remedy must work as printed.
 
-A few quick ones are part of `make test`, all of `make test-full`. If MLOPS_INFRA_FAULTS names a file, each fault adds a
+One fault is part of `make test-lab`, all of `make test-full`. If MLOPS_INFRA_FAULTS names a file, each fault adds a
 line of JSON to it, from which bench/faults.py generates docs/reference/faults.md.
 """
 
