@@ -266,13 +266,34 @@ def test_those_that_wait_are_joined_up_to_the_limit(rows, batching):
     ]
 
 
+@pytest.mark.parametrize(
+    ("per_call", "per_row", "is_suggested"),
+    [(0.01, 0, True), (0, 0.01, False), (1, 0, False)],
+    ids=["gains", "gains-nothing", "too-slow-to-try"],
+)
+def test_batching_is_suggested_if_the_model_gains_by_it(python, rows, tmp_path, per_call, per_row, is_suggested):
+    """The clock is a stand-in that only predictions advance, so the load of this machine does not decide."""
+    (rows / "calls").write_text("")
+    (tmp_path / "sitecustomize.py").write_text(
+        "import pathlib, time\n"
+        "def clock():\n"
+        "    calls = pathlib.Path('calls').read_text().splitlines()\n"
+        f"    return sum({per_call} + {per_row} * int(call.split()[1]) for call in calls)\n"
+        "time.perf_counter = clock\n"
+    )
+    log, variables = tmp_path / "log", {"PYTHONPATH": f"{tmp_path}:{SOURCE}"}
+    with log.open("w") as file, model_server(python, rows, variables=variables, stderr=file) as (_, port):
+        assert call(port, None, "/ping")[0] == 200
+    assert ("mlops: with --batch 32" in log.read_text()) == is_suggested
+
+
 @pytest.fixture
-def plain(python, rows, tmp_path):
-    with (tmp_path / "log").open("w") as log, model_server(python, rows, stderr=log) as started:
+def plain(python, rows):
+    with model_server(python, rows) as started:
         yield started
 
 
-def test_without_batch_nothing_is_joined_but_that_is_suggested_and_who_has_left_is_skipped(rows, plain, tmp_path):
+def test_without_batch_nothing_is_joined_and_who_has_left_is_skipped(rows, plain):
     port, body = plain[1], {"inputs": {"x": [1.0]}}
     assert all_at_once(rows, port, [(body,)] * 3)[1] == [1, 1, 1]
     with held(rows, port) as sizes:
@@ -281,7 +302,7 @@ def test_without_batch_nothing_is_joined_but_that_is_suggested_and_who_has_left_
         call(port, None, "/ping")
         (rows / "hold").unlink()
         assert call(port, body)[0] == 200
-    assert sizes == [1] and "mlops: with --batch 32" in (tmp_path / "log").read_text()
+    assert sizes == [1]
     assert call(port, {"inputs": {"x": [13.0]}}) == (
         500,
         {"error": "The model has failed: ValueError: unlucky: [13.0]"},
