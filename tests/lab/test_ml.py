@@ -38,6 +38,7 @@ from workbench_site import serves_wine
 
 from console_blocks import examples_of, matches, outputs_of
 from mlops_infra.addons.ml.addon import ADDON as ML
+from mlops_infra.addons.ml.programs.keeper.garage import FLOOR, MARGIN, RESERVE
 from mlops_infra.addons.monitoring.alert_rules import shipped_rules
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
@@ -122,7 +123,9 @@ def test_uploads_stop_at_the_limit_and_before_a_disk_is_full(lab, ada, tmp_path)
     up(lab)
     free, size = map(int, lab.on("worker-1", "df -B1 --output=avail,size /var/lib | tail -n 1").split())
     try:
-        lab.on("worker-1", f"fallocate -l {free - size // 5 - 2 * 2**30} /var/lib/filler")
+        # Well between the two limits, because the node frees and takes some space by itself.
+        left = int(size * (RESERVE + FLOOR) / 2) + MARGIN
+        lab.on("worker-1", f"fallocate -l {free - left} /var/lib/filler")
         wait_for(lambda: keeper(lab, quota) < used + 2**20, 60, 3)
         assert "Bucket size quota is reached" in refusal()
         lab.on("worker-1", f"fallocate -l {size // 20} /var/lib/filler-2")
