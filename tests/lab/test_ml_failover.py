@@ -21,7 +21,7 @@ CLIENT = Path(__file__).with_name("ml_client.py")
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("ml")) as made:
+    with ml_platform(tmp_path_factory.mktemp("ml"), monitoring={"enabled": False}) as made:
         wait_until_healthy(made)
         yield made
 

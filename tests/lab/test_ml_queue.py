@@ -29,7 +29,7 @@ def give_dongles(lab, count):
 
 @pytest.fixture(scope="module")
 def platform(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("queue")) as made:
+    with ml_platform(tmp_path_factory.mktemp("queue"), monitoring={"enabled": False}) as made:
         give_dongles(made, "3")
         yield made
         give_dongles(made, None)
