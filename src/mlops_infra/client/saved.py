@@ -44,8 +44,10 @@ class Kept:
         for path, entry in files.items():
             name, slash, _ = path.partition("/")
             sizes[name + slash] += entry.size
-        count = "1 file" if len(files) == 1 else f"{len(files)} files"
-        names = some_of(name for name, _ in sizes.most_common())
+        if len(files) == 1:
+            count, names = "1 file", some_of(files)
+        else:
+            count, names = f"{len(files)} files", some_of(name for name, _ in sizes.most_common())
         return f"kept {count} ({size_text(sizes.total())}): {names}. To fetch them: mlops pull {self.run.id}"
 
     def age(self) -> str:

@@ -78,7 +78,9 @@ def schedule_named(session: Session, name: str) -> Schedule:
 def newest_run(session: Session, schedule: Schedule) -> str:
     """Returns the id of the run of its present or last time. Raises InfraError if that has had none."""
     if not (newest := schedule.present or schedule.last):
-        raise InfraError(f"{schedule.name} has not run yet", remedy=f"mlops schedule {schedule.name} --now")
+        details = "It is paused." if schedule.is_paused else f"Its first run is due at {schedule.next}."
+        remedy = f"mlops schedule {schedule.name} --now"
+        raise InfraError(f"{schedule.name} has not run yet", details=details, remedy=remedy)
     try:
         return find_run(session, newest.id).id
     except UnreachableError:

@@ -141,7 +141,7 @@ def _schedule_rows(schedules: Sequence[Schedule]) -> list[tuple[str, ...]]:
         result = "none yet"
         if last := schedule.last:
             state = f"{last.state} ({last.exit_code})" if last.exit_code else last.state
-            result = f"{last.id} {state}, {_age(last.began)} ago. {last.reason}".removesuffix(". ")
+            result = f"{last.id} {state}, began {_age(last.began)} ago. {last.reason}".removesuffix(". ")
         every = f"{schedule.every} {schedule.time_zone}"
         rows.append((schedule.name, schedule.person, every, upcoming, result, _short(schedule.command)))
     return rows

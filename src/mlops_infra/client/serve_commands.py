@@ -84,6 +84,7 @@ def serve(
     )  # fmt: skip
     from mlops_infra.client.attached import announce, conclude, follow
     from mlops_infra.client.follow import Follower
+    from mlops_infra.client.login import outer_run
 
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
@@ -99,7 +100,11 @@ def serve(
     if ended.state != "finished":
         return conclude(client.session, screen, ended)
     served, curl = client.endpoint(version.serving.name), version.curl_line()
-    screen.answer({**asdict(served), "curl": curl}, f"{served.url} serves {served.serves}. To call it:\n{curl}")
+    text = f"{served.url} serves {served.serves}."
+    # A run's log is read on another machine, and the run does not know where that has the CA's certificate.
+    if not outer_run():
+        text += f" To call it:\n{curl}"
+    screen.answer({**asdict(served), "curl": curl}, text)
     return 0
 
 

@@ -255,6 +255,18 @@ def test_a_changed_schedule_stays_paused_and_loses_its_old_secrets(platform, cli
     assert not commands_run(platform) and client.get_schedule("nightly").last is None
 
 
+def test_a_schedule_without_a_run_says_when_it_will_have_one(platform, client):
+    def why():
+        with pytest.raises(InfraError, match="has not run yet") as raised:
+            schedules.newest_run(client.session, client.get_schedule("nightly"))
+        return raised.value.details
+
+    scheduled(platform, client)
+    assert re.search(r"due at \d{4}-", why())
+    client.pause_schedule("nightly")
+    assert why() == "It is paused."
+
+
 def test_a_time_waits_for_the_one_before_it_and_for_mlflow(platform, client):
     scheduled(platform, client)
     first, second, looks = next_starter(platform, 1), next_starter(platform, 2), []

@@ -149,3 +149,10 @@ def test_the_journal_of_an_earlier_pull_does_not_undo_the_database(pulled, store
     Path("outputs/a1/study.db-wal").write_text("my own")
     with pytest.raises(InfraError, match="other content"):
         pulled()
+
+
+def test_the_summary_has_the_whole_path_of_a_single_file(store, tmp_path):
+    pod = Pod(tmp_path, store, saved="outputs")
+    pod.write({"outputs/models/best.pt": "1"})
+    pod.finish()
+    assert "(1 B): models/best.pt." in Kept(SimpleNamespace(id="a1"), last_snapshots(store, ARTIFACTS)).summary()
