@@ -19,7 +19,7 @@ from mlops_infra.client.language_models import ENGINE_PORT, HEALTH, engine_for, 
 from mlops_infra.client.login import ca_copy
 from mlops_infra.client.model_files import model_files, name_in
 from mlops_infra.client.run_options import EndpointOptions, Options, seconds_of
-from mlops_infra.client.runs import Run, run_of
+from mlops_infra.client.runs import ENDPOINT_TAG, Run, run_of
 from mlops_infra.client.schedules import find_schedule
 from mlops_infra.client.served_model import MODEL_PORT, model_recipe
 from mlops_infra.client.serving_objects import Serving, Version, gateway_image, rollout_of
@@ -121,6 +121,7 @@ class NewVersion:
                 say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
                 serving = replace(serving, is_sticky=True)
         submission.kept_secrets = kept_secrets
+        submission.recipe = replace(submission.recipe, tags=submission.recipe.tags | {ENDPOINT_TAG: name})
         return cls(submission, replace(serving, replaces=serving.replaces and running is not None))
 
     def plan(self) -> Rollout:

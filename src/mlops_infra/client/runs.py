@@ -18,7 +18,7 @@ from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
 from mlops_infra.pod.children import stop_children
-from mlops_infra.pod.contract import ABOUT, SHARED_CLAIM, WITH_PROGRAM, Result
+from mlops_infra.pod.contract import ABOUT, ORDER, SHARED_CLAIM, WITH_PROGRAM, Result
 from mlops_infra.pod.job import ID, PARENT_TAG, TIMED_OUT, WAITS, conditions, has_ended, is_final
 from mlops_infra.pod.notes import Note, read_notes
 from mlops_infra.pod.objects import GRACE
@@ -26,6 +26,7 @@ from mlops_infra.pod.sweep import PROGRESS
 from mlops_infra.pod.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.pod.web import Json, RequestError
 
+ENDPOINT_TAG, RESUMES_TAG = "mlops.endpoint", "mlops.resumes"
 _DUE = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
 _UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
@@ -55,6 +56,10 @@ class Run:
     name: str = ""
     parent: str = ""
     """The id of the sweep or the run that has started it."""
+    endpoint: str = ""
+    """The name of the endpoint, if it is a release."""
+    resumes: str = ""
+    """The id of the run whose files it starts with."""
 
     @property
     def has_program(self) -> bool:
@@ -79,7 +84,15 @@ def run_of(job: Json) -> Run:
     annotations, holding = job["metadata"]["annotations"], conditions(job)
     fields = {key: value for key, value in json.loads(annotations[ABOUT]).items() if key in Run.__annotations__}
     state = "running" if job["status"].get("ready") else "waiting"
-    run = Run(**fields, submitted=job["metadata"]["creationTimestamp"], state=state)
+    # Not as an Order: `ps` of every release has to list the runs of all others.
+    tags = json.loads(job["spec"]["template"]["metadata"]["annotations"][ORDER]).get("tags", {})
+    run = Run(
+        **fields,
+        submitted=job["metadata"]["creationTimestamp"],
+        state=state,
+        endpoint=tags.get(ENDPOINT_TAG, ""),
+        resumes=tags.get(RESUMES_TAG, ""),
+    )
     if result := Result.of_job(job):
         state = "failed" if result.exit_code else "finished"
         return replace(run, state=state, exit_code=result.exit_code, reason=result.problem, remedy=result.remedy)
@@ -341,6 +354,8 @@ def run_in_mlflow(found: Json) -> Run:
         kind=tags["mlops.kind"],
         name=tags.get("mlops.name", ""),
         parent=tags.get(PARENT_TAG, ""),
+        endpoint=tags.get(ENDPOINT_TAG, ""),
+        resumes=tags.get(RESUMES_TAG, ""),
         person=tags.get("mlflow.user", ""),
         command=tags.get("mlops.command", ""),
         gpus=int(tags.get("mlops.gpus", 0)) * int(tags["mlops.nodes"]),

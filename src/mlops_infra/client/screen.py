@@ -19,8 +19,6 @@ if TYPE_CHECKING:
     from mlops_infra.client.runs import Run
     from mlops_infra.client.schedules import Schedule
 
-_VERBS = {"release": "serve ", "sweep": "sweep ", "schedule": "schedule "}
-
 
 class Screen:
     """The terminal of one command. With `has_ranks` each line of a log begins with the rank of its pod."""
@@ -95,11 +93,8 @@ class Screen:
         rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]
         for run in runs:
             state = f"{run.state} ({run.exit_code})" if run.exit_code else run.state
-            command = _VERBS.get(run.kind, "") + run.command
-            if run.name:
-                command = f"{run.name}: {command}"
             why = run.reason.partition("\n")[0]
-            rows.append((run.id, run.person, state, _age(run.submitted), str(run.gpus or ""), _short(command), why))
+            rows.append((run.id, run.person, state, _age(run.submitted), str(run.gpus or ""), _what_it_does(run), why))
         served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES")]
         for endpoint in endpoints:
             ready = f"{endpoint.ready}/{endpoint.replicas}"
@@ -130,6 +125,16 @@ class Screen:
         text = "\n".join((f"GPU hours since {since}:", *table(rows, style_for(sys.stdout))))
         shape = {"since": since, "teams": teams, "people": people}
         self.answer(shape, text if hours else f"No GPU hours were counted since {since}.")
+
+
+def _what_it_does(run: Run) -> str:
+    """Returns a run's entry in the column COMMAND, such as `serve shop from a1b2c3d4: uvicorn app:app`."""
+    if run.kind == "schedule":
+        return f"set up the schedule {run.name}"
+    verb = {"release": "serve", "sweep": "sweep"}.get(run.kind, "")
+    origin = f"from {run.resumes}" if run.resumes else ""
+    title = " ".join(part for part in (verb, run.endpoint or run.name, origin) if part)
+    return f"{title}: {_short(run.command)}" if title else _short(run.command)
 
 
 def _schedule_rows(schedules: Sequence[Schedule]) -> list[tuple[str, ...]]:

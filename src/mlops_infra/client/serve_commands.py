@@ -99,10 +99,11 @@ def serve(
     ended = follow(Follower(client.session, started, screen.log, screen.say), screen)
     if ended.state != "finished":
         return conclude(client.session, screen, ended)
-    served, curl = client.endpoint(version.serving.name), version.curl_line()
-    text = f"{served.url} serves {served.serves}."
-    # A run's log is read on another machine, and the run does not know where that has the CA's certificate.
+    served = client.endpoint(version.serving.name)
+    text, curl = f"{served.url} serves {served.serves}.", None
+    # A run lacks the CA's certificate, and does not know where the machine has it on which its log is read.
     if not outer_run():
+        curl = version.curl_line()
         text += f" To call it:\n{curl}"
     screen.answer({**asdict(served), "curl": curl}, text)
     return 0

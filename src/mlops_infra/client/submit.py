@@ -22,10 +22,11 @@ from mlops_infra.client.gpus import refuse_without_queue, used_on_nodes
 from mlops_infra.client.inside import ClientArchive, calls_mlops, works_with
 from mlops_infra.client.login import home, outer_run
 from mlops_infra.client.project.experiment import own_experiment
+from mlops_infra.client.project.files import scripts_among
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.run_options import Options
-from mlops_infra.client.runs import Run, notes_by_run, own_jobs, run_in_mlflow, run_of, wait_until_saved
+from mlops_infra.client.runs import RESUMES_TAG, Run, notes_by_run, own_jobs, run_in_mlflow, run_of, wait_until_saved
 from mlops_infra.client.saved import Kept, unsaved_error
 from mlops_infra.client.session import UPGRADE, ExistsError, Session
 from mlops_infra.client.tree import Tree, read_tree
@@ -138,6 +139,13 @@ def _with_experiment(recipe: Recipe, tree: Tree, words: Sequence[str], usual: st
     return replace(recipe, experiment=experiment, is_continued=is_continued)
 
 
+def _source_tags(tree: Tree, words: Sequence[str]) -> dict[str, str]:
+    """Returns the tags for MLflow's column Source. MLflow sets them only in a run that the program creates itself."""
+    if scripts := scripts_among(tree, words, ".py", ".sh", ".ipynb"):
+        return {"mlflow.source.name": scripts[0], "mlflow.source.type": "LOCAL"}
+    return {}
+
+
 def _resolve_alike(first: Recipe, second: Recipe) -> bool:
     """Whether the versions of one recipe's packages fit the other. conda chooses other builds for GPUs."""
 
@@ -201,7 +209,7 @@ class Submission:
             folder=tree.folder,
             saved="." if recipe.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
             ignored=tree.ignore_files(),
-            tags={"mlops.command": shlex.join(typed), **origin, **recipe.tags},
+            tags={"mlops.command": shlex.join(typed), **_source_tags(tree, command.words), **origin, **recipe.tags},
         )
         return cls(session, recipe, Code(tree), locks, say, calls_mlops=calls_mlops(tree, command.words))
 
@@ -290,7 +298,7 @@ class Submission:
             say(f"{run.id} ran in the project's folder {earlier.folder}, and its files keep their places there")
         limit = self.recipe.save_limit if has_own_limit else earlier.save_limit
         tags = {key: value for key, value in self.recipe.tags.items() if key != "mlops.repeats"}
-        self.recipe = replace(self.recipe, resumes=resumes, save_limit=limit, tags=tags | {"mlops.resumes": run.id})
+        self.recipe = replace(self.recipe, resumes=resumes, save_limit=limit, tags=tags | {RESUMES_TAG: run.id})
 
     @cached_property
     def nodes(self) -> list[Node]:

@@ -19,7 +19,7 @@ from stand_in_store import StandInStore
 from mlops_infra.client.login import Login
 from mlops_infra.client.session import ExistsError, Session
 from mlops_infra.pod import agent, cache, contract
-from mlops_infra.pod.contract import Order, Settings
+from mlops_infra.pod.contract import Inside, Order, Settings
 from mlops_infra.pod.job import ID
 from mlops_infra.pod.objects import manifest
 from mlops_infra.pod.tracking import tags_of
@@ -272,3 +272,10 @@ def _start(container, work):
 
 def stored_recipe(platform, run):
     return json.loads(platform.mlflow[f"{run.artifacts}/mlops.json"])
+
+
+def enter(monkeypatch, outer, home, schedule=""):
+    """Makes this process a new pod of a run."""
+    about = {"team": "", "schedule": schedule, "mlflow_url": "https://mlflow.ml.test", "has_own_store": False}
+    monkeypatch.setenv(contract.INSIDE, Inside(id=outer.id, person="ada", artifacts=outer.artifacts, **about).to_json())
+    monkeypatch.setenv("MLOPS_HOME", str(home))

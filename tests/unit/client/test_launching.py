@@ -10,17 +10,18 @@ from dataclasses import replace
 from io import BytesIO
 
 import pytest
-from stand_in_platform import SETTINGS, stored_recipe
+from stand_in_platform import SETTINGS, enter, stored_recipe
 
 from mlops_infra.client import inside, schedules
 from mlops_infra.client.api import InfraError, Options
+from mlops_infra.client.main import run as mlops
 from mlops_infra.client.runs import run_of, under_way
 from mlops_infra.client.sweeps import parse_each
 from mlops_infra.client.timetable import timetable_of
 from mlops_infra.client.tree import read_tree
 from mlops_infra.errors import UsageError
 from mlops_infra.pod import children, contract, schedule, starter
-from mlops_infra.pod.contract import RESULT, Inside, Result
+from mlops_infra.pod.contract import RESULT, Result
 from mlops_infra.pod.job import PARENT, Job, exit_code_of
 from mlops_infra.pod.objects import manifest
 from mlops_infra.pod.web import RequestError
@@ -359,13 +360,6 @@ def test_removing_a_schedule_stops_its_run(platform, client):
     assert not schedules.list_schedules(client.session) and not runs_under_way(platform)
 
 
-def enter(monkeypatch, outer, home, schedule=""):
-    """Makes this process a new pod of a run."""
-    about = {"team": "", "schedule": schedule, "mlflow_url": "https://mlflow.ml.test", "has_own_store": False}
-    monkeypatch.setenv(contract.INSIDE, Inside(id=outer.id, person="ada", artifacts=outer.artifacts, **about).to_json())
-    monkeypatch.setenv("MLOPS_HOME", str(home))
-
-
 def test_a_chain_finds_its_runs_again_and_stops_them(platform, client, monkeypatch, tmp_path):
     outer = client.run(["./chain.sh"], replace(PLAIN, experiment="wine"))
     enter(monkeypatch, outer, tmp_path / "first")
@@ -425,3 +419,13 @@ def test_the_client_that_is_sent_needs_only_its_own_packages(tmp_path):
     """
     path, *modules = json.loads(subprocess.check_output([sys.executable, "-c", program], cwd=tmp_path))
     assert path.startswith(str(tmp_path)) and not {"pydantic", "jinja2", "paramiko", "bcrypt"} & set(modules)
+
+
+def test_the_list_tells_a_schedules_creation_from_its_runs(platform, client, capsys):
+    scheduled(platform, client)
+    at_its_second_look(platform, lambda platform, job: end(platform, job, 0))
+    assert run_starter(platform, next_starter(platform)) == 0
+    assert mlops(["ps", "--all"]) == 0
+    listed = capsys.readouterr().out
+    assert listed.count("set up the schedule nightly") == listed.count("nightly: exit 0") == 1
+    assert re.search(r"finished, began \d+\w ago", listed)

@@ -2,14 +2,16 @@
 
 import base64
 import json
+import os
 from collections import Counter
 from dataclasses import replace
 
 import pytest
-from stand_in_platform import SETTINGS
+from stand_in_platform import SETTINGS, enter
 
-from mlops_infra.client import endpoint_keys, endpoints
+from mlops_infra.client import attached, endpoint_keys, endpoints
 from mlops_infra.client.api import Client, EndpointOptions, InfraError, Options
+from mlops_infra.client.main import run as mlops
 from mlops_infra.pod import release, replicas
 from mlops_infra.pod.counts import Counts
 from mlops_infra.pod.job import Job
@@ -329,3 +331,31 @@ def test_a_slow_release_says_what_it_waits_for(phase, holding, said):
 def test_a_slow_release_without_a_new_pod_does_not_blame_the_old_ones():
     said = replicas.progress_of([], 2)
     assert said == "0 of 2 new replicas are ready, and Kubernetes has not created the next one yet"
+
+
+def test_the_list_names_the_endpoint_and_the_training_of_a_release(platform, client, capsys):
+    training = client.run(["sh", "-c", "echo 1 >model"], Options(image="debian"))
+    platform.run_pod(training)
+    started = client.serve(["server"], SHOP, Options(image="debian"), resume=training.id)
+    assert mlops(["ps"]) == 0
+    assert f"  serve shop from {training.id}: server" in capsys.readouterr().out
+    del platform.kubernetes[f"jobs/{started.job}"]
+    recorded = client.get(started.id)
+    assert (recorded.endpoint, recorded.resumes) == ("shop", training.id)
+
+
+@pytest.mark.parametrize("is_inside", [False, True])
+def test_a_run_gets_no_curl_command_because_it_lacks_the_ca(platform, client, monkeypatch, capsys, is_inside):
+    def follow(follower, _):
+        platform.run_pod(follower.run)
+        return client.wait(follower.run)
+
+    monkeypatch.setattr(attached, "follow", follow)
+    if is_inside:
+        enter(monkeypatch, client.run(["./chain.sh"], Options(image="debian")), os.environ["MLOPS_HOME"])
+    words = ["serve", "--name", "shop", "--port", "8000", "--image", "debian"]
+    assert mlops([*words, "--json", "--", "first"]) == 0
+    assert (json.loads(capsys.readouterr().out)["curl"] is None) == is_inside
+    assert mlops([*words, "--", "second"]) == 0
+    text = capsys.readouterr().out
+    assert "https://shop.ml.test serves second." in text and ("curl" not in text) == is_inside

@@ -17,6 +17,7 @@ from mlops_infra.client.commands import command_line
 from mlops_infra.client.main import run as mlops
 from mlops_infra.errors import ConfigError
 from mlops_infra.pod.objects import manifest
+from mlops_infra.pod.tracking import tags_of
 
 IN_IMAGE = Options(image="debian")
 TASKS = '[tasks]\nprepare = "echo 1"\ntrain = {cmd = "python train.py", depends-on = ["prepare"], cwd = "src"}\n'
@@ -186,3 +187,13 @@ def test_bash_completes_commands_and_options():
         return subprocess.check_output([sys.executable, "-m", "mlops_infra.client"], env=os.environ | asked, text=True)
 
     assert (completed("mlops no"), completed("mlops run --gp")) == ("notebook\n", "--gpus\n")
+
+
+@pytest.mark.parametrize(
+    ("typed", "source"),
+    [("python src/train.py a.py", "src/train.py"), ("'cd src && python train.py'", "src/train.py"), ("true", None)],
+)
+def test_mlflow_shows_the_script_as_the_source(platform, client, write, typed, source):
+    write({"src/train.py": ""})
+    run = client.run(shlex.split(typed), IN_IMAGE)
+    assert tags_of(platform.mlflow.runs[int(run.run, 16)]).get("mlflow.source.name") == source
