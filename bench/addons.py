@@ -46,7 +46,7 @@ def main() -> int:
         f"Three hosts, small charts with 3 to 5 objects; medians of {RUNS} runs.",
         "",
         f"- with five charts: {with_charts:.2f} s; without: {without:.2f} s",
-        f"- the charts add {with_charts - without:.2f} s (target {MOST_SECONDS})",
+        f"- the charts add {with_charts - without:.2f} s (bound {MOST_SECONDS})",
     ]
     publish("addons", "`up` without changes, with Helm charts", lines)
     return int(with_charts - without > MOST_SECONDS)

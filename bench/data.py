@@ -1,6 +1,6 @@
 """`mlops run --data` with 2 GiB in 20,000 files: the first copy beside rclone's, and the start of a second run.
 
-python bench/data.py        exit 1: a target is missed
+python bench/data.py        exit 1: a bound is missed
 """
 
 from __future__ import annotations
@@ -70,8 +70,8 @@ def main() -> int:
         "One worker with Garage. Each time is that of a whole run, less that of a run without data.",
         "",
         f"- the first run copies in {first - plain:.0f} s, and rclone with as many connections (8) in "
-        f"{theirs - plain:.0f} s: {ratio:.2f} of rclone's speed (target 0.8; once each)",
-        f"- a second run starts {cached - plain:.1f} s later than one without data (target 3; medians of 5, in turns)",
+        f"{theirs - plain:.0f} s: {ratio:.2f} of rclone's speed (bound 0.8; once each)",
+        f"- a second run starts {cached - plain:.1f} s later than one without data (bound 3; medians of 5, in turns)",
     ]
     publish("data", "A data set of 2 GiB in 20,000 files", lines)
     return int(ratio < 0.8 or cached - plain > 3)

@@ -37,7 +37,7 @@ class SshSetup:
     keys: str
 
 
-# The target applies to the first one. It uses little CPU time, because real hosts have separate CPUs, and these share
+# The bound applies to the first one. It uses little CPU time, because real hosts have separate CPUs, and these share
 # two with the client. Without PAM a login has no session and no journal entry; -r (sshd.c) forks for a connection
 # instead of executing sshd again (10 ms); P-256 of OpenSSL is faster than Curve25519 of OpenSSH (8 ms, with the keys of
 # both sides). The protocol is complete: keys of both sides, privilege separation, sandbox.
@@ -172,7 +172,7 @@ def main() -> int:
         "fleet",
         f"{count} hosts, nothing to do in the host phases",
         [
-            f"Target: at most {SECONDS:g} s, under {MEBIBYTES:g} MiB. CPU in seconds; the hosts' side (sshd,",
+            f"Bound: at most {SECONDS:g} s, under {MEBIBYTES:g} MiB. CPU in seconds; the hosts' side (sshd,",
             "sudo, sh and its children, systemd) shares the CPUs of this machine with the client.",
             "",
             "| | wall s | client's CPU | hosts' CPU | client's peak MiB |",

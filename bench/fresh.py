@@ -111,7 +111,7 @@ def bare(lab: Lab) -> int:
             "",
             "SSH sessions in the logs of the hosts:",
             "",
-            "| | " + " | ".join(fresh) + " | all | target |",
+            "| | " + " | ".join(fresh) + " | all | bound |",
             "|---|" + "---|" * (len(fresh) + 2),
             _row("fresh `up`", fresh, SESSIONS_FRESH),
             _row("`up`, nothing to do", noop, SESSIONS_NOOP),
@@ -240,7 +240,7 @@ def held(lab: Lab, rounds: int) -> int:
             f"| `mlops-infra --lab up --yes` | {_listed(ours)} |",
             f"| of it observation, lock and host preparation | {', '.join(f'{one:.1f}' for one in prepared)} | |",
             "",
-            f"Ratio of the medians until Ready {mine / theirs:.2f} (target: at most {BY_HAND}); in whole seconds.",
+            f"Ratio of the medians until Ready {mine / theirs:.2f} (bound: at most {BY_HAND}); in whole seconds.",
             *wrong,
         ],
     )

@@ -63,7 +63,7 @@ def main() -> int:
         [
             table(results),
             "",
-            f"Ratio {ours / theirs:.2f} (target: at most {LEAST}). "
+            f"Ratio {ours / theirs:.2f} (bound: at most {LEAST}). "
             f"Heavy modules imported: {', '.join(unwanted) or 'none'}.",
         ],
     )

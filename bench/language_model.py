@@ -1,6 +1,6 @@
 """What the gateway costs a language model: the first token and the tokens a second, beside the bare llama.cpp.
 
-python bench/language_model.py        exit 1: a target is missed. It needs micromamba.
+python bench/language_model.py        exit 1: a bound is missed. It needs micromamba.
 """
 
 from __future__ import annotations
@@ -53,8 +53,8 @@ def main() -> int:
     lines = [
         f"{MODEL} on {LLAMA_CPP} with one thread, over loopback. Medians of {TIMES} answers of {TOKENS} tokens.",
         "",
-        f"- first token: {first:.1f} ms through the gateway, and {bare_first:.1f} ms without (target: 5 more)",
-        f"- tokens a second: {rate:.1f} and {bare_rate:.1f}, which is {rate / bare_rate:.2f}× (target 0.95)",
+        f"- first token: {first:.1f} ms through the gateway, and {bare_first:.1f} ms without (bound: 5 more)",
+        f"- tokens a second: {rate:.1f} and {bare_rate:.1f}, which is {rate / bare_rate:.2f}× (bound 0.95)",
     ]
     publish("language-model", "A language model behind the gateway", lines)
     return int(first > bare_first + 5 or rate < 0.95 * bare_rate)

@@ -154,8 +154,8 @@ def main() -> int:
         longer = noop(lab) - without
         memory, _ = usage(lab, "^/(victoria-logs|vlagent|vmauth)|logging.programs.sidecar|mlops-infra-journal")
         lines = [
-            f"- memory of store, vmauth, sidecar, six vlagents and seven senders: {memory:.0f} MiB (target {MOST_MIB})",
-            f"- `up` without changes: logs add {longer:.2f} s to {without:.2f} s (target {MOST_SECONDS})",
+            f"- memory of store, vmauth, sidecar, six vlagents and seven senders: {memory:.0f} MiB (bound {MOST_MIB})",
+            f"- `up` without changes: logs add {longer:.2f} s to {without:.2f} s (bound {MOST_SECONDS})",
         ]
         ours = filled(lab, platform, "victoria-logs", end)
         lines += [collecting(lab, platform, rate) for rate in (1000, 10_000)]

@@ -1,6 +1,6 @@
 """Machines are updated, rebooted and replaced, while 20 new connections a second reach the API and an Ingress.
 
-python bench/machines.py        exit 1: a request failed, or a target was missed
+python bench/machines.py        exit 1: a request failed, or a bound was missed
 
 Seven hosts: two load balancers with a shared address, three masters, two workers. A single load balancer cannot reboot
 unnoticed. By hand means drain, update, reboot and the wait until the host is healthy, under the same load.
@@ -79,7 +79,7 @@ def patch(lab: Lab) -> Part:
             hand = {host: by_hand(lab, host) for host in lab.names}
     share, each = ours.seconds / sum(hand.values()), ", ".join(f"{host} {took:.0f}" for host, took in hand.items())
     lines = [
-        *ours.lines(f"`hosts patch` with seven reboots, {share:.2f}× of by hand (target {MOST_SHARE})"),
+        *ours.lines(f"`hosts patch` with seven reboots, {share:.2f}× of by hand (bound {MOST_SHARE})"),
         theirs.lines(f"by hand ({each} s)")[0],
     ]
     return lines, share <= MOST_SHARE and not ours.failed
@@ -95,7 +95,7 @@ def replace_masters(lab: Lab) -> Part:
         lab.root(name, OFF)
         with Load(lab, VIP) as load:
             lab.product("--lab", "masters", "replace", name, "--yes")
-        lines += load.lines(f"`masters replace {name}` (target {MOST_SECONDS} s)")
+        lines += load.lines(f"`masters replace {name}` (bound {MOST_SECONDS} s)")
         reached &= load.seconds <= MOST_SECONDS and not load.failed
     return lines, reached
 

@@ -1,6 +1,6 @@
 """The ML services: their first start, their cost at rest, a large artifact, a prediction, and the loss of a worker.
 
-python bench/ml.py        exit 1: a target is missed
+python bench/ml.py        exit 1: a bound is missed
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def first_up() -> Part:
                 times.append(seconds_to_ready(lab))
     before, now = times
     line = f"- in a first `up` they are ready after {now:.0f} s; with {RELEASE} after {before:.0f} s"
-    return [f"{line}: {now / before:.2f} of that time (target 0.7)"], now <= 0.7 * before
+    return [f"{line}: {now / before:.2f} of that time (bound 0.7)"], now <= 0.7 * before
 
 
 def at_rest(lab: PlatformLab, without: float) -> Part:
@@ -66,8 +66,8 @@ def at_rest(lab: PlatformLab, without: float) -> Part:
     )
     more = seconds_of_up(lab) - without
     lines = [
-        f"- working set of all its pods at rest: {memory} MiB (target 1433)",
-        f"- `up` without changes takes {more:.2f} s more than {without:.2f} s without it (target 0.5; medians of 21)",
+        f"- working set of all its pods at rest: {memory} MiB (bound 1433)",
+        f"- `up` without changes takes {more:.2f} s more than {without:.2f} s without it (bound 0.5; medians of 21)",
     ]
     return lines, memory <= 1433 and more <= 0.5
 
@@ -99,7 +99,7 @@ def artifact(lab: PlatformLab, user: User) -> Part:
     shares = {way: times[f"store {way}"] / times[f"mlflow {way}"] for way in ("up", "down")}
     lines = [
         f"- 2 GiB {way} through the ingress and MLflow: {times[f'mlflow {way}']:.1f} s; the store directly "
-        f"{times[f'store {way}']:.1f} s: {share:.2f} of its speed (target 0.5)"
+        f"{times[f'store {way}']:.1f} s: {share:.2f} of its speed (bound 0.5)"
         for way, share in shares.items()
     ]
     return [*lines, f"- the peak memory of both MLflow pods grew by {grown} MiB"], min(
@@ -113,7 +113,7 @@ def latency(lab: PlatformLab, user: User) -> Part:
     line = (
         f"- a prediction: {times['ingress']:.2f} ms through HAProxy and the ingress, {times['pod']:.2f} ms at the pod: "
     )
-    return [f"{line}{more:.2f} ms more (target 2; medians of 1000, open connections)"], more <= 2
+    return [f"{line}{more:.2f} ms more (bound 2; medians of 1000, open connections)"], more <= 2
 
 
 def power_cut(lab: PlatformLab, user: User) -> Part:
@@ -155,11 +155,11 @@ def power_cut(lab: PlatformLab, user: User) -> Part:
         "The worker with PostgreSQL's primary loses power. The lab keeps the page cache: this does not prove fsync.",
         "",
         f"- acknowledged runs, metrics, artifacts and objects: {len(acknowledged)}; lost: {len(lost)}",
-        f"- MLflow took a run that began after {again:.0f} s (target 60)",
+        f"- MLflow took a run that began after {again:.0f} s (bound 60)",
         f"- later runs that failed, or had no answer within 10 s: {len(late)}, "
-        f"the last began after {max(late, default=0):.0f} s (target 60)",
+        f"the last began after {max(late, default=0):.0f} s (bound 60)",
         f"- S3 requests: {len(refused)} of {len(objects['attempts'])} failed, the last began after "
-        f"{max(refused, default=0):.0f} s (target 45)",
+        f"{max(refused, default=0):.0f} s (bound 45)",
         f"- predictions: {len(failed)} of {len(predictions['attempts'])} failed, the last after {latest:.0f} s",
         f"- `HostDown` arrived after {alerted:.0f} s, with the shipped rules",
     ]

@@ -83,7 +83,7 @@ def main() -> int:
     method = (
         f"One TCP stream between two workers; CPU time for 10 GB. Medians of {ROUNDS} pairs of runs of {SECONDS} s."
     )
-    publish("network", "The pod network", [method, "", *lines, "", f"Target without the tunnel: {LEAST_SHARE}."])
+    publish("network", "The pod network", [method, "", *lines, "", f"Bound without the tunnel: {LEAST_SHARE}."])
     return int(not reached)
 
 

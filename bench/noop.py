@@ -203,10 +203,10 @@ def main() -> int:
         [
             table(results),
             "",
-            f"- {ansible / ours:.1f}× faster than Ansible, everything compared with its host preparation (target: 40×)",
-            f"- {pyinfra / prepared:.1f}× faster than pyinfra on the same items (target: 5×); "
+            f"- {ansible / ours:.1f}× faster than Ansible, everything compared with its host preparation (bound: 40×)",
+            f"- {pyinfra / prepared:.1f}× faster than pyinfra on the same items (bound: 5×); "
             f"{pyinfra / ours:.1f}× for everything compared with its host preparation",
-            f"- {ours:.2f} s with the API included (target: at most 2.5 s)",
+            f"- {ours:.2f} s with the API included (bound: at most 2.5 s)",
         ],
     )
     print("\n".join(wrong))

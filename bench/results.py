@@ -11,13 +11,13 @@ from common import machine
 __all__ = ["Part", "measured", "publish"]
 
 Part = tuple[list[str], bool]
-"""The lines of a result, and whether the target was reached."""
+"""The lines of a result, and whether its figures are within their bounds."""
 
 _RESULTS = Path(__file__).parent / "results"
 
 
 def measured(parts: Mapping[str, Callable[[], Part]]) -> tuple[list[str], list[str]]:
-    """Runs all parts; returns their lines, and the names of those that missed the target. An error of one part is
+    """Runs all parts; returns their lines, and the names of those that missed their bound. An error of one part is
     reported in the lines, and the others still run."""
     lines: list[str] = []
     missed = []

@@ -1,6 +1,6 @@
 #!/bin/bash
 # run_all.sh : runs all benchmarks in a separate lab. Needs root; PYTHON sets another interpreter with mlops-infra installed.
-# Results are written to bench/results/. If a benchmark fails or misses its target, the exit code is 1.
+# Results are written to bench/results/. If a benchmark fails or misses its bound, the exit code is 1.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/mlops-infra
@@ -35,7 +35,7 @@ for bench in machines.py survival.py volumes.py addons.py network.py ml.py workb
 done
 echo "== $(date +%H:%M:%S)"
 if [ ${#failed[@]} -gt 0 ]; then
-  printf 'failed, or missed the target: %s\n' "${failed[@]}"
+  printf 'failed, or missed its bound: %s\n' "${failed[@]}"
   exit 1
 fi
-echo "all targets were reached"
+echo "all figures are within their bounds"

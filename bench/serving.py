@@ -1,6 +1,6 @@
 """Our model server with its gateway, beside `mlflow models serve`, MLServer, BentoML and LitServe.
 
-python bench/serving.py [MODEL…]        exit 1: a target is missed. It needs wrk, two cores and 8 GiB of disk.
+python bench/serving.py [MODEL…]        exit 1: a bound is missed. It needs wrk, two cores and 8 GiB of disk.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ def compare(model: Path) -> tuple[list[str], bool]:
     lines += (f"| {name} | {one} | {many} |" for name, (one, many) in loads.items())
     lines += [
         "",
-        f"- {alone:.2f}× the best rival with one caller (target 1); with --batch {gain:.1f}× (target 2)",
+        f"- {alone:.2f}× the best rival with one caller (bound 1); with --batch {gain:.1f}× (bound 2)",
         "",
     ]
     print("\n".join(lines), flush=True)

@@ -1,6 +1,6 @@
 """Saving and restoring a run's files beside rclone to the same store, and what a large tree adds to a run's start.
 
-python bench/snapshots.py        exit 1: a target is missed
+python bench/snapshots.py        exit 1: a bound is missed
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ def until_listed(ada: Member, run: dict[str, str], name: str) -> str:
     return ada.shell(f"until curl -s {login} \"{url}\" | tr -d '\\n' | grep {name}; do sleep 1; done", timeout=900)
 
 
-def beside_rclone(ada: Member, what: str, write: str, target: float, part: tuple[str, int]) -> Part:
+def beside_rclone(ada: Member, what: str, write: str, bound: float, part: tuple[str, int]) -> Part:
     """Ours is timed until the snapshot is committed, and from the start of the next pod to its program's.
 
     `part` is what rclone gets to copy, and how many such parts make the whole.
@@ -75,10 +75,10 @@ def beside_rclone(ada: Member, what: str, write: str, target: float, part: tuple
     ratios = up / saving, down / restoring
     lines = [
         f"- {what}: saved in {saving:.1f} s, by rclone in {up:.1f} s: {ratios[0]:.2f} of its speed; "
-        f"restored in {restoring:.1f} s, by rclone in {down:.1f} s: {ratios[1]:.2f} (target {target}; once each)"
+        f"restored in {restoring:.1f} s, by rclone in {down:.1f} s: {ratios[1]:.2f} (bound {bound}; once each)"
     ]
     print(*lines, flush=True)
-    return lines, min(ratios) >= target
+    return lines, min(ratios) >= bound
 
 
 def many_small_files(ada: Member) -> Part:
@@ -96,7 +96,7 @@ def checkpoint_beside_files(ada: Member) -> Part:
     ada.lab.kubectl(f"-n apps delete job run-{run['id']}")
     state = "were stored already" if "images" in listed else "were still being saved"
     return [
-        f"- a checkpoint of 50 MB is safe after {took:.0f} s; {FILES:,} files of 100 kB {state} (target 30)"
+        f"- a checkpoint of 50 MB is safe after {took:.0f} s; {FILES:,} files of 100 kB {state} (bound 30)"
     ], took <= 30
 
 
@@ -121,7 +121,7 @@ def large_tree(ada: Member) -> Part:
     line = (
         f"- with a tree of 500 MiB in 5,000 files and one changed line, the first line comes {big - small:.1f} s later"
     )
-    return [f"{line} than with one file (target 2; medians of 5, in turns)"], big - small <= 2
+    return [f"{line} than with one file (bound 2; medians of 5, in turns)"], big - small <= 2
 
 
 def main() -> int:

@@ -164,10 +164,10 @@ def report(cuts: list[Cut], memory: int) -> tuple[list[str], bool]:
     longest = max(one.away[name] for one in cuts for name in BOUNDED if (one.host, name) != WITHOUT_API)
     lines += [
         "",
-        f"- the alert: {min(one.alert or 0 for one in cuts):.0f} to {slowest:.0f} s (target: twice {usual:.0f})",
-        f"- Grafana, Prometheus and MetalLB's addresses answer again after {longest:.0f} s (target {MOST_SECONDS});",
+        f"- the alert: {min(one.alert or 0 for one in cuts):.0f} to {slowest:.0f} s (bound: twice {usual:.0f})",
+        f"- Grafana, Prometheus and MetalLB's addresses answer again after {longest:.0f} s (bound {MOST_SECONDS});",
         "  not counted: without the only load balancer the website's address answers with 503",
-        f"- the second replicas and their proxy use {memory} MiB, with a stand-in for Grafana (target {MOST_MEMORY})",
+        f"- the second replicas and their proxy use {memory} MiB, with a stand-in for Grafana (bound {MOST_MEMORY})",
     ]
     is_whole = all(one.alert and one.kept for one in cuts)
     return lines, is_whole and slowest <= 2 * usual and longest <= MOST_SECONDS and memory <= MOST_MEMORY

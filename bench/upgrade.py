@@ -5,7 +5,7 @@ python bench/upgrade.py all         and then to the newest release
 
 By hand means the commands of kubeadm's upgrade guide, one node after the other, without a pause between them. Packages
 and images of the first release are on the hosts before each clock starts. During `upgrade apply` 20 new connections a
-second reach the API and a website behind an Ingress through HAProxy. Exit 1: one failed, or the target was missed.
+second reach the API and a website behind an Ingress through HAProxy. Exit 1: one failed, or the bound was missed.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from platform_lab import STOPS, UPGRADES
 
 FIRST = UPGRADES[0]
 SHARE = 0.5
-"""The target: the time of `upgrade apply` as a share of the time by hand, for the first release."""
+"""The bound: the time of `upgrade apply` as a share of the time by hand, for the first release."""
 INSTALL = "DEBIAN_FRONTEND=noninteractive apt-get install -qy --allow-change-held-packages"
 PREPARE = f"""\
 apt-get update -q

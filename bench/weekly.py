@@ -26,7 +26,7 @@ SETTLED = 180
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """The arguments of `mlops-infra --lab`, the target in seconds, and the number of rounds."""
+    """The arguments of `mlops-infra --lab`, the bound in seconds, and the number of rounds."""
 
     words: tuple[str, ...]
     most: float
@@ -118,7 +118,7 @@ def main() -> int:
         found = {command: tried(lab, command) for command in commands}
         hosts = len(lab.names)
     wrong_counts = [f"{answer['channels']} channels" for answer in found[commands[1]][1] if answer["channels"] != hosts]
-    rows = [f"- `{c.name}`: {median(runs):.2f} s (target: at most {c.most:g} s)" for c, (runs, _) in found.items()]
+    rows = [f"- `{c.name}`: {median(runs):.2f} s (bound: at most {c.most:g} s)" for c, (runs, _) in found.items()]
     publish(
         "weekly",
         "Frequent commands, with LoadBalancer addresses and ingress",

@@ -33,7 +33,7 @@ sys.path.append(str(Path(__file__).parents[1] / "tests/lab"))
 from webhook import ADDRESS, PORT, Webhook
 
 WHOLE, MORE = 4.0, 1.0
-"""The target for `up` without changes, and for the share of the add-ons, in seconds."""
+"""The bound for `up` without changes, and for the share of the add-ons, in seconds."""
 PATIENCE = 180
 """The time until `smoke --full` must pass and all Prometheus targets must respond, in seconds."""
 REST = 60
@@ -122,7 +122,7 @@ def memory(lab: Lab) -> Part:
 def whole(lab: Lab, rounds: int, found: dict[str, float]) -> Part:
     """`up` without changes on the complete platform; stores the median in `found`."""
     lines, found["whole"], idle = _nothing_to_do(lab, "the complete platform", rounds)
-    summary = f"- the complete platform: {found['whole']:.2f} s (target: at most {WHOLE:g} s)"
+    summary = f"- the complete platform: {found['whole']:.2f} s (bound: at most {WHOLE:g} s)"
     return ["`up` with nothing to do:", "", *lines, summary], idle and found["whole"] <= WHOLE
 
 
@@ -132,7 +132,7 @@ def without(lab: Lab, rounds: int, found: dict[str, float]) -> Part:
     lab.product("--lab", "up", "--yes", "--no-smoke")
     lines, bare, idle = _nothing_to_do(lab, "without MetalLB, ingress, storage, metrics, monitoring", rounds)
     more = found["whole"] - bare
-    return [*lines, f"- for the add-ons: {more:.2f} s (target: at most {MORE:g} s)"], idle and more <= MORE
+    return [*lines, f"- for the add-ons: {more:.2f} s (bound: at most {MORE:g} s)"], idle and more <= MORE
 
 
 def _nothing_to_do(lab: Lab, name: str, rounds: int) -> tuple[list[str], float, bool]:

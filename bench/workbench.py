@@ -1,6 +1,6 @@
 """The command `mlops`: the time to a program's first line, 200 runs at once, and what the gateway adds to a request.
 
-python bench/workbench.py        exit 1: a target is missed
+python bench/workbench.py        exit 1: a bound is missed
 """
 
 from __future__ import annotations
@@ -70,16 +70,16 @@ def first_line(ada: Member) -> Part:
     local, own, image = (median(one[1:]) for one in times.values())
     lines = [
         f"- from Enter to the first line after an edit, with cached packages: {own:.1f} s; locally {local:.2f} s "
-        "(target: 5 s more; medians of 5, in turns)",
+        "(bound: 5 s more; medians of 5, in turns)",
         f"- build, push and Job of {RELEASE}'s example: {image:.1f} s; `mlops run` takes {own / image:.2f} of that "
-        "(target 0.3)",
+        "(bound 0.3)",
     ]
     return lines, own - local <= 5 and own <= 0.3 * image
 
 
 def commands(ada: Member) -> Part:
     help_, ps = seconds(ada, "mlops --help", 11), seconds(ada, "mlops ps", 11)
-    line = f"- `mlops --help`: {help_:.2f} s (target 0.3); `mlops ps`: {ps:.2f} s (target 1); medians of 11"
+    line = f"- `mlops --help`: {help_:.2f} s (bound 0.3); `mlops ps`: {ps:.2f} s (bound 1); medians of 11"
     return [line], help_ < 0.3 and ps < 1
 
 
@@ -97,7 +97,7 @@ def gateway(ada: Member) -> Part:
     ada.lab.kubectl("-n apps delete ingress,service direct")
     ada("stop", "shop", "--yes")
     line = f"- key check and metrics add {through - past:.2f} ms to a request of {past:.2f} ms through the ingress"
-    return [f"{line} (target 2; medians of 1000, open connections)"], through - past <= 2
+    return [f"{line} (bound 2; medians of 1000, open connections)"], through - past <= 2
 
 
 def many_runs(ada: Member) -> Part:
@@ -113,7 +113,7 @@ def many_runs(ada: Member) -> Part:
     lines = [
         f"- of 200 runs, submitted by 20 clients at once, {states['finished']} have finished after {took:.0f} s",
         f"- `mlops ps` while the last {waiting} of them share the cores with it: {median(times):.1f} s in the median, "
-        f"at most {max(times):.1f} s; with all 200 afterwards {at_rest:.1f} s (target 2)",
+        f"at most {max(times):.1f} s; with all 200 afterwards {at_rest:.1f} s (bound 2)",
     ]
     return lines, states["finished"] == 200 and max(times) < 2
 
@@ -123,7 +123,7 @@ def sweep(ada: Member) -> Part:
     loop = seconds(ada, "(seq 50 | xargs -P 4 -n 1 mlops run --cpus 0.1 echo 2>/dev/null)", 1)
     swept = seconds(ada, "(mlops run --each n=1..50 --at-most 4 --cpus 0.1 echo {n} 2>/dev/null)", 1)
     line = f"- 50 short runs, four at a time: {swept:.0f} s as a sweep, and {loop:.0f} s with `xargs mlops run`"
-    return [f"{line}: {swept / loop:.2f}× (target 0.7; once each)"], swept <= 0.7 * loop
+    return [f"{line}: {swept / loop:.2f}× (bound 0.7; once each)"], swept <= 0.7 * loop
 
 
 def main() -> int:
