@@ -23,6 +23,7 @@ from mlops_infra.pod.job import ID, PARENT_TAG, TIMED_OUT, WAITS, conditions, ha
 from mlops_infra.pod.notes import Note, read_notes
 from mlops_infra.pod.objects import GRACE
 from mlops_infra.pod.sweep import PROGRESS
+from mlops_infra.pod.switching import ENDPOINT
 from mlops_infra.pod.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.pod.web import Json, RequestError
 
@@ -82,17 +83,15 @@ class Run:
 
 def run_of(job: Json) -> Run:
     annotations, holding = job["metadata"]["annotations"], conditions(job)
-    fields = {key: value for key, value in json.loads(annotations[ABOUT]).items() if key in Run.__annotations__}
-    state = "running" if job["status"].get("ready") else "waiting"
     # Not as an Order: `ps` of every release has to list the runs of all others.
-    tags = json.loads(job["spec"]["template"]["metadata"]["annotations"][ORDER]).get("tags", {})
-    run = Run(
-        **fields,
-        submitted=job["metadata"]["creationTimestamp"],
-        state=state,
-        endpoint=tags.get(ENDPOINT_TAG, ""),
-        resumes=tags.get(RESUMES_TAG, ""),
-    )
+    order = json.loads(job["spec"]["template"]["metadata"].get("annotations", {}).get(ORDER, "{}"))
+    fields = {
+        "endpoint": job["metadata"]["labels"].get(ENDPOINT, ""),
+        "resumes": order.get("tags", {}).get(RESUMES_TAG, ""),
+    }
+    fields |= {key: value for key, value in json.loads(annotations[ABOUT]).items() if key in Run.__annotations__}
+    state = "running" if job["status"].get("ready") else "waiting"
+    run = Run(**fields, submitted=job["metadata"]["creationTimestamp"], state=state)
     if result := Result.of_job(job):
         state = "failed" if result.exit_code else "finished"
         return replace(run, state=state, exit_code=result.exit_code, reason=result.problem, remedy=result.remedy)

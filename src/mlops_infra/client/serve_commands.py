@@ -101,7 +101,7 @@ def serve(
         return conclude(client.session, screen, ended)
     served = client.endpoint(version.serving.name)
     text, curl = f"{served.url} serves {served.serves}.", None
-    # A run lacks the CA's certificate, and does not know where the machine has it on which its log is read.
+    # A run has no copy of the CA's certificate, and does not know its path on the machine of the log's reader.
     if not outer_run():
         curl = version.curl_line()
         text += f" To call it:\n{curl}"

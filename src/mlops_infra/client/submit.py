@@ -141,6 +141,8 @@ def _with_experiment(recipe: Recipe, tree: Tree, words: Sequence[str], usual: st
 
 def _source_tags(tree: Tree, words: Sequence[str]) -> dict[str, str]:
     """Returns the tags for MLflow's column Source. MLflow sets them only in a run that the program creates itself."""
+    if "-m" in words:
+        words = words[: words.index("-m")]  # A file among a module's arguments may be only its configuration.
     if scripts := scripts_among(tree, words, ".py", ".sh", ".ipynb"):
         return {"mlflow.source.name": scripts[0], "mlflow.source.type": "LOCAL"}
     return {}

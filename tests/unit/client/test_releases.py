@@ -12,7 +12,9 @@ from stand_in_platform import SETTINGS, enter
 from mlops_infra.client import attached, endpoint_keys, endpoints
 from mlops_infra.client.api import Client, EndpointOptions, InfraError, Options
 from mlops_infra.client.main import run as mlops
+from mlops_infra.client.runs import run_of
 from mlops_infra.pod import release, replicas
+from mlops_infra.pod.contract import ABOUT
 from mlops_infra.pod.counts import Counts
 from mlops_infra.pod.job import Job
 from mlops_infra.pod.objects import manifest
@@ -359,3 +361,12 @@ def test_a_run_gets_no_curl_command_because_it_lacks_the_ca(platform, client, mo
     assert mlops([*words, "--", "second"]) == 0
     text = capsys.readouterr().out
     assert "https://shop.ml.test serves second." in text and ("curl" not in text) == is_inside
+
+
+def test_the_job_of_a_later_release_of_mlops_is_listed(platform, client):
+    started = serve(client)
+    job = platform.kubernetes[f"jobs/{started.job}"]
+    about = json.loads(job["metadata"]["annotations"][ABOUT]) | {"endpoint": "shop", "resumes": "a1", "unknown": 1}
+    job["metadata"]["annotations"][ABOUT] = json.dumps(about)
+    del job["spec"]["template"]["metadata"]["annotations"]
+    assert run_of(job) == replace(started, resumes="a1")

@@ -191,7 +191,11 @@ def test_bash_completes_commands_and_options():
 
 @pytest.mark.parametrize(
     ("typed", "source"),
-    [("python src/train.py a.py", "src/train.py"), ("'cd src && python train.py'", "src/train.py"), ("true", None)],
+    [
+        ("python src/train.py -m a.py", "src/train.py"),
+        ("'cd src && python train.py'", "src/train.py"),
+        ("python -m tool --config src/train.py", None),
+    ],
 )
 def test_mlflow_shows_the_script_as_the_source(platform, client, write, typed, source):
     write({"src/train.py": ""})
