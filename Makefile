@@ -58,7 +58,7 @@ env:  ## Install the program, and print the line that puts it on PATH: eval "$(m
 test: lint  ## Style, types, and the tests that need neither root nor apt: at most five minutes.
 	$(PARALLEL) -q $(NO_SKIPS) -m "not long and not tools" $(UNIT)
 	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need root, packages or downloads.'
-	@echo '`make test-lab` runs them.'
+	@echo '`make test-lab` runs those that are not marked `long`, and `make test-full` all.'
 
 # The lab is first, because some of the other tests use the Kubernetes and the etcd that it builds.
 test-lab: root packages setup $(VENV)/.go  ## The tests that need root, without those marked `long`: under an hour. Needs root.

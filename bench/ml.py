@@ -54,7 +54,7 @@ def first_up() -> Part:
             with ml_platform(Path(folder), program) as lab:
                 times.append(seconds_to_ready(lab))
     before, now = times
-    line = f"- in a first `up` they are ready after {now:.0f} s; with {RELEASE} after {before:.0f} s"
+    line = f"- in a first `up` they are ready after {now:.0f} s; with version 0.2 after {before:.0f} s"
     return [f"{line}: {now / before:.2f} of that time (bound 0.7)"], now <= 0.7 * before
 
 

@@ -71,7 +71,7 @@ def first_line(ada: Member) -> Part:
     lines = [
         f"- from Enter to the first line after an edit, with cached packages: {own:.1f} s; locally {local:.2f} s "
         "(bound: 5 s more; medians of 5, in turns)",
-        f"- build, push and Job of {RELEASE}'s example: {image:.1f} s; `mlops run` takes {own / image:.2f} of that "
+        f"- build, push and Job of version 0.2's example: {image:.1f} s; `mlops run` takes {own / image:.2f} of that "
         "(bound 0.3)",
     ]
     return lines, own - local <= 5 and own <= 0.3 * image

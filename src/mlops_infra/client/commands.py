@@ -120,7 +120,10 @@ def run(
     ),
     time_zone: str = typer.Option("", "--time-zone", metavar="ZONE", help="For --every. Default: this machine's."),
     deadline: str | None = typer.Option(
-        None, "--deadline", metavar="SPAN", help="For --every: the time to wait and run. Default: 24h, or twice --time."
+        None,
+        "--deadline",
+        metavar="SPAN",
+        help="For --every: the time to wait and run. Default: 24h, or twice --time if that is longer.",
     ),
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
