@@ -195,7 +195,7 @@ def test_a_browser_shows_the_runs_after_a_login(lab, ada, tmp_path):
 
 def test_the_commands_that_free_space(lab, ada):
     run = ada.does("deleted_run")
-    section = (DOCS / "how-to/ml.md").read_text().partition("## Free space")[2]
+    section = (DOCS / "how-to/ml-data.md").read_text().partition("## Free space")[2]
     for command in re.findall(r"^    kubectl (.*)", section, re.MULTILINE):
         lab.kubectl(command)
     assert ada.does("has_artifact", run) is False

@@ -47,7 +47,7 @@ groups:
         annotations:
           summary: "the object store on {{ $labels.node }} runs out of space"
           description: "Less than 30% of its disk is free. Near 20% Garage refuses uploads, and at 15% the kubelet evicts pods."
-          runbook: "`mlops-infra ml status`. docs/how-to/ml.md tells how to delete old runs and images."
+          runbook: "`mlops-infra ml status`. docs/how-to/ml-data.md tells how to delete old runs and images."
       - alert: MlObjectStoreNearLimit
         expr: |
           sum by (namespace, node) (mlops_infra_ml_store_bytes)
@@ -57,7 +57,7 @@ groups:
         annotations:
           summary: "the objects of the ML services take {{ $value | humanizePercentage }} of `ml.volume`"
           description: "At that limit uploads are refused."
-          runbook: "Raise `ml.volume`, or delete old runs and images as docs/how-to/ml.md tells."
+          runbook: "Raise `ml.volume`, or delete old runs and images as docs/how-to/ml-data.md tells."
       - alert: MlServiceDown
         expr: |
           max by (namespace, service) (label_replace(
