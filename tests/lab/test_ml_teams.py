@@ -181,7 +181,8 @@ def test_a_model_that_fills_its_teams_gpus_is_replaced(ada):
 def test_a_pod_cannot_choose_a_class_that_takes_the_gpus_of_others(lab, name):
     spec = json.dumps({"spec": {"priorityClassName": name}})
     said = lab.kubectl(f"-n vision run x --image=x --dry-run=server --overrides='{spec}' 2>&1 || :")
-    assert "mlops-infra-team-priorities" in said
+    # Two policies refuse a class of the system, and the API names either.
+    assert re.search("mlops-infra-(team-priorities|user-pods)' .*denied request: .*priority class", said), said
 
 
 def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada):
