@@ -344,7 +344,10 @@ def test_a_guaranteed_run_whose_node_dies_takes_a_borrowers_gpus(lab, ada):
     lab("lab", "fail", "power", dead, "--yes")
     try:
         wait_for(lambda: other in ada.nodes_of(f"mlops/id={own}"), 240, 3)
-        assert "preempted" in guest.listed(borrower)["reason"]
+        # Not by its reason: while Kueue counts the other run on the dead node, it may admit this one again.
+        assert guest.listed(borrower)["state"] == "waiting"
+        events = lab.kubectl(f"-n apps get events --field-selector involvedObject.name=run-{borrower}")
+        assert "preempted to return borrowed GPUs to the team vision" in events
     finally:
         lab("lab", "heal")
     until(guest, borrower, "running", 240)
