@@ -55,7 +55,7 @@ env:  ## Install the program, and print the line that puts it on PATH: eval "$(m
 	@$(MAKE) --no-print-directory --silent $(VENV)/.done >&2
 	@echo 'export PATH="$(BIN):$$PATH"'
 
-test: lint  ## Style, types, and the tests that need neither root nor apt: at most five minutes.
+test: lint  ## Style, types, and the tests that need neither root nor apt: about five minutes.
 	$(PARALLEL) -q $(NO_SKIPS) -m "not long and not tools" $(UNIT)
 	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need root, packages or downloads.'
 	@echo '`make test-lab` runs those that are not marked `long`, and `make test-full` all.'
