@@ -61,5 +61,5 @@ def test_with_a_pool_nothing_is_pending(tmp_path: Path) -> None:
 def test_the_lab_says_once_that_its_versions_are_old(tmp_path: Path) -> None:
     warnings = opened(tmp_path).context.warnings
     site, lab = (" ".join(notes_of(warnings, in_lab=in_lab)) for in_lab in (False, True))
-    assert site.count("end of life") > 2 and "on purpose" not in site
-    assert lab.count("end of life") == 1 and "on purpose" in lab and "there is no receiver" in lab
+    assert site.count("end of life") > 2 and "no harm" not in site
+    assert lab.count("end of life") == 1 and "no harm" in lab and "there is no receiver" in lab

@@ -9,8 +9,8 @@ from mlops_infra.model.loading.problem import Problem
 __all__ = ["notes_of"]
 
 _OLD = (
-    "some versions are past their end of life or lack fixes: the demos use them on purpose, to start sooner. "
-    "`mlops-infra validate` lists them, and `init` writes supported ones"
+    "some versions are past their end of life or lack fixes, which does no harm in the lab. "
+    "`mlops-infra validate` lists them"
 )
 
 
