@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from mlops_infra.core import API, Facts, Probe, Unknown
-from mlops_infra.engine.observation import Observation, is_api_probe
+from mlops_infra.engine.observation import Observation, is_api_probe, known
 
 __all__ = ["LatestFacts"]
 
@@ -22,6 +22,7 @@ class LatestFacts:
         self._api_host = observation.api_host
         self._clock = itertools.count(1)
         self._written: dict[tuple[str, Probe[Any]], int] = {}
+        self._asked: dict[tuple[str, Probe[Any]], int] = {}
 
     @property
     def observation(self) -> Observation:
@@ -47,6 +48,12 @@ class LatestFacts:
         with self._lock:
             return next(self._clock)
 
+    def api_read_since(self, moment: int, probes: Iterable[Probe[Any]]) -> bool:
+        """Whether the API has answered each of these probes in a query that was sent after `moment`."""
+        with self._lock:
+            facts = self._observation.api
+            return all(self._asked.get((API, p), 0) > moment and known(facts, [p]) for p in probes)
+
     def learn(
         self, host: str, facts: Mapping[Probe[Any], Any], *, asked: int, written: Iterable[Probe[Any]] = ()
     ) -> None:
@@ -60,6 +67,7 @@ class LatestFacts:
 
         with self._lock:
             newer = {p: a for p, a in facts.items() if self._written.get((scope(p), p), 0) < asked}
+            self._asked.update({(scope(p), p): asked for p in newer})
             for probe in written:
                 newer.setdefault(probe, Unknown("not queried since the change"))
                 self._written[scope(probe), probe] = next(self._clock)

@@ -29,13 +29,17 @@ def run_schedule(
     threads = min(MAX_THREADS, len(program.queries.hosts) + 1)  # one group per host, and one for the API
     with ThreadPoolExecutor(threads, thread_name_prefix="step") as pool:
         running: dict[Future[list[StepResult]], tuple[Step, ...]] = {}
+        ended_at: dict[StepId, int] = {}
         report = partial(_report, set(), exchanges)
         while not schedule.done:
             if why := stopped():
                 schedule.stop(why)
             for group in schedule.ready():
                 unfinished = schedule.pending_on(group[0].host)
-                is_stale = group[0].host == API and schedule.follows_operation(group[0])
+                is_stale = group[0].host == API and not all(
+                    exchanges.world.api_read_since(ended_at[step], step_probes(group[0]))
+                    for step in schedule.operations_before(group[0])
+                )
                 work = partial(_run_group, group, unfinished, program, exchanges, is_stale=is_stale, report=report)
                 running[pool.submit(work)] = group
             report(schedule.results.values())
@@ -45,7 +49,8 @@ def run_schedule(
                 break
             ended, _ = wait(running, return_when=FIRST_COMPLETED)
             for future in ended:
-                running.pop(future)
+                for step in running.pop(future):
+                    ended_at[step.id] = exchanges.world.now()
                 schedule.finish(future.result())
             report(schedule.results.values())
     return schedule.ordered_results()
@@ -81,7 +86,7 @@ def _run_group(
     run = GroupRun(program, exchanges, group)
     try:
         if is_done:
-            exchanges.observe(host, step_probes(steps[0]), api=True)
+            run.observe_again()
         run.apply_resources()
         for step in steps:
             if step.operations and not group.failed:
