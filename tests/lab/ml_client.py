@@ -157,7 +157,17 @@ def upload(file, key):
 def refusals(bucket):
     """The statuses of uploads that cannot succeed. boto3 sends their bodies only after "100 Continue"."""
     s3 = boto3.client("s3", config=Config(retries={"total_max_attempts": 1}))
-    return [outcome(partial(s3.put_object, Bucket=bucket, Key="a", Body=bytes(size))) for size in (32, 2**16) * 4]
+
+    def status(size):
+        # Garage closes the connection when it refuses, and nginx answers 502 if it is still sending the body then.
+        # Clients repeat that. boto3's own retries are off because they would also hide an attempt that hangs.
+        for _ in range(5):
+            found = outcome(partial(s3.put_object, Bucket=bucket, Key="a", Body=bytes(size)))
+            if found != 502:
+                break
+        return found
+
+    return [status(size) for size in (32, 2**16) * 4]
 
 
 def presigned(key):
