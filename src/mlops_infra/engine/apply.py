@@ -264,6 +264,15 @@ class GroupRun:
         host = self.exchanges.world.api_host
         return self._ask_masters(host, queries) if queries and host and self.group.scope != API else Facts()
 
+    def wait_for_answers(self, probes: frozenset[Probe[Any]]) -> None:
+        """Query the API until it responds. It is an error if it does not."""
+        for pause in (0, *PAUSES):
+            time.sleep(pause * self.exchanges.connections.time_scale)
+            if known(self._ask_masters(self.group.host, probes), probes):
+                return
+        details = "\n".join(self._unanswered(probes))
+        raise InfraError("no API server responds", host=self.group.host, details=details, remedy="mlops-infra status")
+
     def _ask_masters(self, host: str, queries: frozenset[Probe[Any]]) -> Facts:
         # That API server may have stopped since, e.g. because this run has removed its master.
         others = (m for m in self.exchanges.masters if m != host and m in self.exchanges.world.observation.facts)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from functools import partial
 
@@ -12,7 +12,8 @@ from mlops_infra.core import API, Event, EventKind, Step, StepId, StepResult
 from mlops_infra.engine.apply import Group, GroupRun, RunContext
 from mlops_infra.engine.connect import MAX_THREADS
 from mlops_infra.engine.exchange import Exchanges
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, step_probes
+from mlops_infra.engine.latest_facts import LatestFacts
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG, known, step_probes
 from mlops_infra.engine.planner import is_settled
 from mlops_infra.engine.protocol.redact import redact
 from mlops_infra.engine.run_operation import OperationsRun
@@ -30,18 +31,17 @@ def run_schedule(
     with ThreadPoolExecutor(threads, thread_name_prefix="step") as pool:
         running: dict[Future[list[StepResult]], tuple[Step, ...]] = {}
         ended_at: dict[StepId, int] = {}
+        first = exchanges.world.of(API)
+        planned = {s.id for s in schedule.pending_on(API) if known(first, step_probes(s)) and not is_settled(s, first)}
         report = partial(_report, set(), exchanges)
         while not schedule.done:
             if why := stopped():
                 schedule.stop(why)
             for group in schedule.ready():
                 unfinished = schedule.pending_on(group[0].host)
-                is_stale = group[0].host == API and not all(
-                    exchanges.world.api_read_since(ended_at[step], step_probes(group[0]))
-                    for step in schedule.operations_before(group[0])
-                )
-                work = partial(_run_group, group, unfinished, program, exchanges, is_stale=is_stale, report=report)
-                running[pool.submit(work)] = group
+                is_stale = _is_stale(group[0], schedule, ended_at, exchanges.world)
+                work = partial(_run_group, group, unfinished, program, exchanges, report=report)
+                running[pool.submit(work, is_stale=is_stale, is_planned=group[0].id in planned)] = group
             report(schedule.results.values())
             if not running:
                 if not schedule.done:
@@ -50,10 +50,19 @@ def run_schedule(
             ended, _ = wait(running, return_when=FIRST_COMPLETED)
             for future in ended:
                 for step in running.pop(future):
-                    ended_at[step.id] = exchanges.world.now()
+                    if step.host != API or step.operations:  # other steps of the API end with a read of their own
+                        ended_at[step.id] = exchanges.world.now()
                 schedule.finish(future.result())
             report(schedule.results.values())
     return schedule.ordered_results()
+
+
+def _is_stale(step: Step, schedule: Schedule, ended_at: Mapping[StepId, int], world: LatestFacts) -> bool:
+    """Whether a step of the API follows an operation, and has answers older than a step that it has waited for."""
+    if step.host != API or not schedule.follows_operation(step):
+        return False
+    since = max(ended_at.get(one, 0) for one in step.needs | step.after)
+    return not world.api_read_since(since, step_probes(step))
 
 
 def _run_group(
@@ -63,15 +72,19 @@ def _run_group(
     exchanges: Exchanges,
     *,
     is_stale: bool,
+    is_planned: bool,
     report: Callable[[Iterable[StepResult]], None],
 ) -> list[StepResult]:
     """Run one group in its own thread. Each of its steps gets a result, also after an exception.
 
     `is_stale`: the answers of the API may be older than an operation, e.g. lack a node that has just joined. They do
     not prove that nothing is to do.
+    `is_planned`: it is a step of the API that had work when the run began. If a later read has failed, it can look
+    done: without answers, an add-on that is switched off has nothing to remove.
     """
     is_done = all(is_settled(s, exchanges.world.of(s.host)) for s in steps)
-    if is_done and not is_stale:
+    is_unread = is_done and is_planned and not known(exchanges.world.of(API), step_probes(steps[0]))
+    if is_done and not is_stale and not is_unread:
         group = Group(steps, steps[0].host)
         group.end_rest()
         return group.ordered_results()
@@ -85,8 +98,10 @@ def _run_group(
         exchanges.emit(Event(time.time(), EventKind.STEP_STARTED, host, step.id))
     run = GroupRun(program, exchanges, group)
     try:
-        if is_done:
-            run.observe_again()
+        if is_unread:
+            run.wait_for_answers(step_probes(steps[0]))
+        elif is_done:
+            exchanges.observe(host, step_probes(steps[0]), api=True)
         run.apply_resources()
         for step in steps:
             if step.operations and not group.failed:

@@ -64,10 +64,10 @@ class Schedule:
         """The steps of a host that have not ended, including running ones."""
         return tuple(s for s in self._steps.values() if s.host == host and s.id not in self.results)
 
-    def operations_before(self, step: Step) -> set[StepId]:
-        """The steps that this one has waited for and that have run an operation, such as a join."""
+    def follows_operation(self, step: Step) -> bool:
+        """Whether a step that this one waits for has run an operation, such as a join."""
         ended = (step.needs | step.after) & self.results.keys()
-        return {s for s in ended for one in self._steps[s].operations if one.id in self.results[s].changed}
+        return any(one.id in self.results[s].changed for s in ended for one in self._steps[s].operations)
 
     def give_up(self, hosts: Mapping[str, HostProblem]) -> None:
         """End the steps of hosts that could not be observed."""

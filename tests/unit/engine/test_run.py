@@ -804,43 +804,6 @@ def test_a_step_of_the_api_sees_what_the_operation_before_it_has_changed(world: 
         assert outcomes(engine.apply())["ready", API] is Outcome.CHANGED
 
 
-@pytest.mark.parametrize("count", [1, 8])
-def test_steps_of_the_api_with_nothing_to_do_share_one_read_after_an_operation(world, count):
-    w = world("m1", "w1", masters=("m1",))
-    w.serve("m1")
-    w.platform.scripts["do join"] = lambda host: host.files.update({"/done/join": b""})
-    steps = [Step("join", "w1", (), (once("join"),))]
-    for name in (f"addon-{n}" for n in range(count)):
-        w.platform.api[Applied(name).probe] = {"kind": "ConfigMap"}
-        steps.append(Step(name, API, (Applied(name),), after=needs(("join", "w1"))))
-    with w.engine([Phase(step.phase, step.phase, (step,)) for step in steps]) as engine:
-        assert engine.apply().exit_code is ExitCode.DONE
-    assert w.platform.channels["m1"] == 3  # observe, lock and observe again, the read after the join
-
-
-def test_a_read_between_two_operations_does_not_count_for_the_second(world):
-    w = world("m1", "w1", "w2", masters=("m1",))
-    w.serve("m1")
-    addon, ready = Applied("addon"), Applied("all-ready")
-    w.platform.api.update({addon.probe: {"kind": "ConfigMap"}, ready.probe: {"kind": "ConfigMap"}})
-
-    def second(host):
-        host.files["/done/second"] = b""
-        del w.platform.api[ready.probe]
-
-    w.platform.scripts["do first"] = lambda host: host.files.update({"/done/first": b""})
-    w.platform.scripts["do second"] = second
-    w.platform.scripts["apply all-ready"] = lambda _: w.platform.api.update({ready.probe: {"kind": "ConfigMap"}})
-    steps = (
-        Step("first", "w1", (), (once("first"),)),
-        Step("addon", API, (addon,), after=needs(("first", "w1"))),
-        Step("second", "w2", (), (once("second"),), after=needs(("addon", API))),
-        Step("ready", API, (ready,), after=needs(("first", "w1"), ("second", "w2"))),
-    )
-    with w.engine([Phase(step.phase, step.phase, (step,)) for step in steps]) as engine:
-        assert outcomes(engine.apply())["ready", API] is Outcome.CHANGED
-
-
 def test_two_hosts_are_changed_at_the_same_time(world: Any) -> None:
     w = world("a", "b")
     meeting = threading.Barrier(2, timeout=5)

@@ -1,0 +1,82 @@
+"""When a step of the API that looks done is read again, on the stand-in platform."""
+
+import pytest
+from tests.unit.engine.test_run import Applied, Text, World, needs, once, outcomes
+
+from mlops_infra.core import API, Change, Kind, Outcome, Phase, Shell, Step
+from mlops_infra.engine import apply
+from mlops_infra.testing.platform import FakePlatform, FakeWire
+
+JOIN = Step("join", "w1", (), (once("join"),))
+JOINED = needs(("join", "w1"))
+FIRST = Step("first", API, (Applied("first"),), after=JOINED)
+
+
+class Removed(Applied):
+    """Like an add-on that is switched off, it has nothing to do without an answer."""
+
+    def diff(self, facts):
+        if facts.value(self.probe) is None:
+            return None
+        return Change(self.id, self.name, Kind.REMOVE, "not wanted", (Shell("remove", "remove"),))
+
+
+@pytest.fixture
+def world(tmp_path):
+    made = World(FakePlatform("m1", "w1", "w2"), tmp_path, ("m1",))
+    made.serve("m1")
+    made.platform.scripts["do join"] = lambda host: host.files.update({"/done/join": b""})
+    made.platform.scripts["apply first"] = lambda _: create(made, "first")
+    return made
+
+
+def create(world, name):
+    world.platform.api[Applied(name).probe] = {"kind": "ConfigMap"}
+
+
+def delete(world, name):
+    del world.platform.api[Applied(name).probe]
+
+
+def run(world, *steps):
+    with world.engine([Phase(step.phase, step.phase, (step,)) for step in steps]) as engine:
+        return outcomes(engine.apply())
+
+
+def test_steps_with_answers_from_after_the_operation_cost_no_round_trip(world):
+    off = [Step(name, API, (Removed(name),), after=JOINED) for name in "abcdefgh"]
+    assert set(run(world, JOIN, FIRST, *off).values()) == {Outcome.OK, Outcome.CHANGED}
+    assert world.platform.channels["m1"] == 3  # observe, lock and observe again, one batch
+
+
+@pytest.mark.parametrize("work", [((), (once("late"),)), ((Text("/etc/late", script="do late"),), ())])
+def test_answers_from_before_the_last_awaited_host_step_do_not_count(world, work):
+    def late(host):
+        host.files["/done/late"] = b""
+        delete(world, "ready")
+
+    create(world, "ready")
+    world.platform.scripts.update({"do late": late, "apply ready": lambda _: create(world, "ready")})
+    second = Step("late", "w2", *work, after=needs(("first", API)))
+    ready = Step("ready", API, (Applied("ready"),), after=JOINED | {second.id})
+    assert run(world, JOIN, FIRST, second, ready)["ready", API] is Outcome.CHANGED
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_failed_read_after_another_step_does_not_cancel_a_removal(world, monkeypatch, returns):
+    def first(_):
+        create(world, "first")
+        world.platform.serving.clear()
+
+    def observe(*arguments, original=FakeWire.observe):
+        if returns:
+            world.serve("m1")
+        return original(*arguments)
+
+    monkeypatch.setattr(FakeWire, "observe", observe)
+    monkeypatch.setattr(apply, "PAUSES", (0,))
+    create(world, "old")
+    world.platform.scripts.update({"apply first": first, "remove": lambda _: delete(world, "old")})
+    found = run(world, JOIN, FIRST, Step("old", API, (Removed("old"),), after=needs(("first", API))))
+    assert found["old", API] is (Outcome.CHANGED if returns else Outcome.FAILED)
+    assert (Applied("old").probe in world.platform.api) is not returns
