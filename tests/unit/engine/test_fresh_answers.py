@@ -1,11 +1,12 @@
 """When a step of the API that looks done is read again, on the stand-in platform."""
 
 import pytest
-from tests.unit.engine.test_run import Applied, Text, World, needs, once, outcomes
 
 from mlops_infra.core import API, Change, Kind, Outcome, Phase, Shell, Step
 from mlops_infra.engine import apply
 from mlops_infra.testing.platform import FakePlatform, FakeWire
+
+from .test_run import Applied, Text, World, needs, once, outcomes
 
 JOIN = Step("join", "w1", (), (once("join"),))
 JOINED = needs(("join", "w1"))
