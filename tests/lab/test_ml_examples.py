@@ -44,7 +44,7 @@ def test_validate_says_what_two_workers_mean(lab, ada):
 
 
 def test_two_workers_train_together(lab):
-    stand_in(image := "docker.io/pytorch/pytorch:cpu", "pytorch-cpu", "/usr/local/bin/torchrun")
+    stand_in(image := "docker.io/pytorch/pytorch:cpu", "pytorch=*=cpu_generic*", "/usr/local/bin/torchrun")
     ada = replace(Member.logged_in(lab, "ada"), folder=EXAMPLES / "two-workers")
     said = ada("run", "--nodes", "2", "--image", image, "--", "torchrun", "train.py").stdout
     lines = [line for line in said.splitlines() if " of 2: " in line]
