@@ -61,9 +61,23 @@ def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], N
             note(f"{done.result}: {done.title}: {done.details}")
         for text in left_behind:
             note(f"left behind: {text}")
+        if checks:
+            note("The smoke test was stopped before its end.")
         raise
     tool = f"mlops-infra {__version__} with Python {platform.python_version()} on {platform.system()}"
-    return SmokeResult("", tuple(checks), time.monotonic() - began, (tool, *test.facts), " ".join(left_behind))
+    notes = (f"{tool}, in the lab" if options.lab else tool, _versions(cluster), *test.facts)
+    return SmokeResult("", tuple(checks), time.monotonic() - began, notes, " ".join(left_behind))
+
+
+def _versions(cluster: Cluster) -> str:
+    """The versions of the services that the checks pass through, as cluster.yaml asks for them."""
+    used = {
+        "mlflow": True,
+        "kueue": cluster.ml.queue,
+        "traefik": cluster.ingress.controller == "traefik",
+        "ingress_nginx": cluster.ingress.controller == "nginx",
+    }
+    return "cluster.yaml: " + ", ".join(f"{name} {getattr(cluster.versions, name)}" for name in used if used[name])
 
 
 def _gpu_hosts(cluster: Cluster, limit: Sequence[str]) -> list[str]:

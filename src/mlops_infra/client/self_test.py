@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -94,10 +95,13 @@ class SelfTest:
         self._is_logged_in = True
         session, hosts = self._client.session, dict[str, list[str]]()
         for node in map(Node, session.items("nodes", namespace="")):
-            parts = ("osImage", "architecture", "kernelVersion", "containerRuntimeVersion", "kubeletVersion")
-            hosts.setdefault(", ".join(node.info.get(part, "unknown") for part in parts), []).append(node.name)
-        self.facts = [f"{' '.join(names)}: {software}" for software, names in hosts.items()]
-        self.facts.append(f"images: {session.settings.image}, {session.settings.gateway_image}")
+            info = defaultdict(lambda: "unknown", node.info)
+            system = f"{info['osImage']}, {info['architecture']}, kernel {info['kernelVersion']}"
+            for software in (system, f"kubelet {info['kubeletVersion']}, {info['containerRuntimeVersion']}"):
+                hosts.setdefault(software, []).append(node.name)
+        self.facts = [f"{' '.join(names)}: {software}" for software, names in sorted(hosts.items())]
+        self.facts.append(f"image of runs: {session.settings.image}")
+        self.facts.append(f"image of gateways: {session.settings.gateway_image}")
         return f"in the namespace {session.namespace}"
 
     def run(self) -> str:
