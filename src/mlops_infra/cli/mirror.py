@@ -112,7 +112,7 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
 ) -> None:
     """Add packages, Hugging Face models and images to a mirror.
 
-    Examples:  mlops-infra mirror add /srv/mirror --project ~/churn --package 'xgboost<4'
+    Examples:  mlops-infra mirror add /srv/mirror --project ~/churn --package 'xgboost<4'  |
     mlops-infra mirror add --model 'google-t5/t5-small:*.json,*.safetensors'
     """
     from mlops_infra.app.user_addons.mirror import add_image

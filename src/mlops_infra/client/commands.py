@@ -239,7 +239,7 @@ def ps(
     ),
     as_json: bool = shared.JSON,
 ) -> None:
-    """List runs, notebooks, schedules and endpoints, and say why a run waits."""
+    """List runs, notebooks, schedules and endpoints. It says why a run waits."""
     from mlops_infra.client.endpoints import list_endpoints
     from mlops_infra.client.gpus import gpu_queue
     from mlops_infra.client.runs import all_runs, own_jobs, under_way
@@ -384,7 +384,7 @@ def stop(
     keep_keys: bool = typer.Option(False, "--keep-keys", help="Keep an endpoint's keys for the next one of its name."),
     as_json: bool = shared.JSON,
 ) -> int:
-    """Stop runs, sweeps and notebooks, or remove schedules and endpoints."""
+    """Stop runs, sweeps or notebooks; remove schedules or endpoints."""
     from mlops_infra.client import runs
     from mlops_infra.client.attached import report_stopped
     from mlops_infra.client.endpoints import has_keys, list_endpoints

@@ -57,7 +57,7 @@ def serve(
     dry_run: bool = shared.DRY_RUN,
     as_json: bool = shared.JSON,
 ) -> int:
-    """Serve a model of MLflow, a language model, or this project's own server.
+    """Serve an MLflow model, a language model, or your own server.
 
     A new version gets a tenth of the requests first, and is rejected if they fail, hang or are much slower.
 
