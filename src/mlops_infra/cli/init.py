@@ -10,7 +10,6 @@ import typer
 from mlops_infra.app.ansible.convert import convert
 from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.app.existing.login import Login
-from mlops_infra.app.site.gitignore import ignore_state
 from mlops_infra.app.site.new_config import Answers, NewHost, parse_host, refuse_existing, write_cluster_file
 from mlops_infra.cli.init_questions import ask_hosts, ask_name, ask_optional
 from mlops_infra.cli.options import Options, options_of
@@ -97,7 +96,6 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     if not (master or from_cluster or from_ansible):
         ask_optional(answers)
     warnings = write_cluster_file(options.config, answers, force=force)
-    ignore_state(options.config)
     if options.json:
         show_warnings(warnings)
         show_json({"written": str(options.config), "ignored": ignored})

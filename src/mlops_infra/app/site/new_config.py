@@ -10,6 +10,7 @@ from pathlib import Path
 from textwrap import wrap
 from typing import Any
 
+from mlops_infra.app.site.gitignore import ignore_state
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.edit import replace_file
 from mlops_infra.model.load import load_text
@@ -370,6 +371,7 @@ def write_cluster_file(path: Path, answers: Answers, *, force: bool = False) -> 
     schema = path.parent / SCHEMA
     schema.parent.mkdir(mode=0o700, exist_ok=True)
     replace_file(schema, schema_text().encode())
+    ignore_state(path)
     try:
         return load_text(text, path).warnings
     except ConfigProblems as error:

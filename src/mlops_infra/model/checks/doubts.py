@@ -10,6 +10,7 @@ from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.tree import Keys, spell
 from mlops_infra.model.sections.base import Section
+from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.model.sections.secret import SecretSource
 
 __all__ = ["check_doubts", "respelled"]
@@ -17,7 +18,7 @@ __all__ = ["check_doubts", "respelled"]
 
 def check_doubts(cluster: Cluster, document: Mapping[str, Any]) -> Iterator[ConfigFinding]:
     """`document` is the file without defaults, whose numbers have their spelling."""
-    for keys, message, hint in (*_times(cluster), *_numbers(cluster, document)):
+    for keys, message, hint in (*_times(cluster), *_numbers(cluster, document), *_domain(cluster)):
         yield ConfigFinding(keys, message, hint, warning=True)
 
 
@@ -29,6 +30,12 @@ def respelled(cluster: Cluster, document: Mapping[str, Any]) -> dict[Keys, tuple
         if isinstance(read, str) and isinstance(written, int) and not isinstance(written, bool)
         if read == str(written) != str(int(written))
     }
+
+
+def _domain(cluster: Cluster) -> Iterator[tuple[Keys, str, str]]:
+    if (domain := cluster.ingress.domain) and is_address(domain):
+        message = f"`ingress.domain` is an IP address: no browser opens a name such as grafana.{domain}"
+        yield ("ingress", "domain"), message, "write a domain such as ml.example.com"
 
 
 def _times(cluster: Cluster) -> Iterator[tuple[Keys, str, str]]:

@@ -24,4 +24,6 @@ class Gpu(Section):
     @model_validator(mode="before")
     @classmethod
     def _plain_text_is_the_vendor(cls, given: Any) -> Any:
+        if isinstance(given, int):  # also true and false
+            raise ValueError("write `gpu: nvidia` for a host with any number of GPUs, and leave it out for others")
         return {"vendor": given} if isinstance(given, str) else given

@@ -169,8 +169,9 @@ def _label(value: str) -> str:
 
 
 def _suggestion(value: str) -> str:
-    """The same name with the characters that DNS allows."""
-    tidy = re.sub(r"[^a-z0-9.-]+", "-", value.lower()).strip("-.")
+    """The same name with the characters that DNS allows; of a URL, its host."""
+    url = re.match(r"\w+://([^/:]+)", value)
+    tidy = re.sub(r"[^a-z0-9.-]+", "-", (url[1] if url else value).lower()).strip("-.")
     return f"; did you mean `{tidy}`?" if tidy and tidy != value and is_dns_name(tidy) else ""
 
 
