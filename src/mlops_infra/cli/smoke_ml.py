@@ -29,6 +29,7 @@ from mlops_infra.cli.options import Options
 from mlops_infra.client.self_test import NAME, SelfTest, SkippedError
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.ui.terminal import silent
 
 _URL_LOGIN = re.compile(r"(?<=://)[^/\s]+@")
@@ -65,19 +66,15 @@ def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], N
             note("The smoke test was stopped before its end.")
         raise
     tool = f"mlops-infra {__version__} with Python {platform.python_version()} on {platform.system()}"
-    notes = (f"{tool}, in the lab" if options.lab else tool, _versions(cluster), *test.facts)
+    notes = (f"{tool}, in the lab" if options.lab else tool, *test.facts, *_versions(cluster))
     return SmokeResult("", tuple(checks), time.monotonic() - began, notes, " ".join(left_behind))
 
 
-def _versions(cluster: Cluster) -> str:
-    """The versions of the services that the checks pass through, as cluster.yaml asks for them."""
-    used = {
-        "mlflow": True,
-        "kueue": cluster.ml.queue,
-        "traefik": cluster.ingress.controller == "traefik",
-        "ingress_nginx": cluster.ingress.controller == "nginx",
-    }
-    return "cluster.yaml: " + ", ".join(f"{name} {getattr(cluster.versions, name)}" for name in used if used[name])
+def _versions(cluster: Cluster) -> Iterator[str]:
+    """A line for each add-on, with the versions that cluster.yaml asks for."""
+    for addon in addons(cluster):
+        if names := addon.components(addon.parts(cluster)):
+            yield "configured: " + ", ".join(f"{name} {getattr(cluster.versions, name)}" for name in names)
 
 
 def _gpu_hosts(cluster: Cluster, limit: Sequence[str]) -> list[str]:

@@ -1,12 +1,15 @@
 """What `smoke --ml` decides without a platform, and its report, which people paste into bug reports."""
 
+from pathlib import Path
+
 import pytest
 
 from mlops_infra.app.smoke.result import Result
-from mlops_infra.cli.smoke_ml import _outcome, _planned
+from mlops_infra.cli.smoke_ml import _outcome, _planned, _versions
 from mlops_infra.client.self_test import SelfTest, gpu_option_for
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
+from mlops_infra.model.load import load_cluster
 
 
 def test_no_part_of_a_failure_has_the_login_of_an_address():
@@ -35,6 +38,14 @@ def test_a_failed_login_is_reported_and_a_missing_gpu_check_is_named(tmp_path, m
     assert [check.result for check in report.values()] == [Result.FAILED, *[Result.SKIPPED] * 4]
     assert "mlops-infra ml status" in report["ml.login"].remedy and "no host has `gpu`" in report["ml.cuda"].details
     assert test.clean_up() == []
+
+
+def test_the_report_has_the_versions_of_the_enabled_services_only():
+    cluster = load_cluster(Path(__file__).parents[3] / "examples/train-and-serve/cluster.yaml").cluster
+    report = "\n".join(_versions(cluster))
+    for name in ("mlflow", "garage", "kueue", "traefik"):
+        assert f"{name} {getattr(cluster.versions, name)}" in report
+    assert "ingress_nginx" not in report
 
 
 def taint(key, effect="NoSchedule"):
