@@ -25,6 +25,7 @@ from mlops_infra.lab.rootfs import ensure_rootfs
 from mlops_infra.lab.state import LabState, current, other_lab
 from mlops_infra.lab.twin import Twin, TwinHost, make_twin, nas_path
 from mlops_infra.mirror import default_directory
+from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.versions import OPTIONAL_COMPONENTS, MirrorPlan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value
@@ -32,7 +33,7 @@ from mlops_infra.model.releases.addons import components
 from mlops_infra.model.site import Site
 from mlops_infra.phases.host.phase import MODULES
 
-__all__ = ["down", "power_on", "reset", "up"]
+__all__ = ["down", "mirror_plan", "power_on", "reset", "up"]
 
 _STAGGER = 0.5  # seconds; containers that start at the same time can fail on the bridge and the cgroups
 _BOOT_DEADLINE = 600.0  # a container that stops ends the wait at once
@@ -72,22 +73,32 @@ def up(
         codenames = sorted({one.codename for one in lab.twin.hosts})
         with ThreadPoolExecutor(len(codenames)) as pool:
             list(pool.map(lambda codename: ensure_rootfs(codename, lambda text: _note(emit, text)), codenames))
+        # The mirror comes first, because its source decides which versions the overlay asks for.
+        filled = ensure_built(default_directory(), emit, plan=mirror_plan(cluster)) if mirror else None
         state.save(lab)
         if changed := machine.Kernel().prepare((*MODULES, *cluster.host.modules)):
             _note(emit, f"set in this machine's kernel until `lab down`: {', '.join(changed)}")
         network.ensure_bridge(lab.twin)
         keys.write_known_hosts(site.known_hosts, lab.twin.hosts)
-        _write_overlay(cluster, lab.twin, site.overlay, upgraded_to(site.overlay) if found else {})
+        _write_overlay(cluster, lab.twin, site.overlay, upgraded_to(site.overlay) if found else {}, _mirror_source())
         hierarchies = discover()
         power_on([one for one in lab.twin.hosts if host.leader(one.name, hierarchies) is None], lab, hierarchies, emit)
         if nas := nas_path(cluster):
             _note(emit, f"{NAS} is a stand-in for a NAS: hosts mount it at {nas} when they are powered on")
-        if mirror:
-            # Disabled components may be enabled later in a running lab.
-            plan = MirrorPlan.of(cluster).with_components(*OPTIONAL_COMPONENTS)
-            mirroring.serve(ensure_built(default_directory(), emit, plan=plan), lab.twin, site.directory, hierarchies)
+        if filled is not None:
+            mirroring.serve(filled, lab.twin, site.directory, hierarchies)
             install_driver([lab.twin.host(one.name) for one in cluster.nodes if one.gpu], config, emit)
     return lab
+
+
+def mirror_plan(cluster: Cluster) -> MirrorPlan:
+    """What the lab's mirror must hold. It includes disabled components, which may be enabled in the running lab."""
+    return MirrorPlan.of(cluster).with_components(*OPTIONAL_COMPONENTS)
+
+
+def _mirror_source() -> str:
+    """Where the lab's mirror was filled from; "source" while there is no mirror."""
+    return str(MirrorLayout(default_directory()).note().get("source", "source"))
 
 
 def _ours(config: Path) -> LabState | None:
@@ -133,13 +144,18 @@ def upgraded_to(overlay: Path) -> dict[str, str]:
     return {name: version for name, version in named.items() if name == "kubernetes" or (name, version) in supported}
 
 
-def _write_overlay(cluster: Cluster, twin: Twin, path: Path, upgraded: dict[str, str]) -> None:
+def _write_overlay(cluster: Cluster, twin: Twin, path: Path, upgraded: dict[str, str], source: str) -> None:
     """`upgraded`: the versions to which the lab was upgraded."""
     yaml = YAML(typ="safe", pure=True)
     yaml.default_flow_style = False
     open_files = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     overlay = make_overlay(
-        cluster, twin, open_files=open_files, cgroup_v1=not discover().unified, shared_disk=not disk.has_loop_devices()
+        cluster,
+        twin,
+        open_files=open_files,
+        cgroup_v1=not discover().unified,
+        shared_disk=not disk.has_loop_devices(),
+        source=source,
     )
     overlay["versions"] |= upgraded
     with path.open("w") as file:

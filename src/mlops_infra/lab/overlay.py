@@ -50,21 +50,23 @@ _SHARED_SYSCTLS = (
 
 
 def make_overlay(
-    cluster: Cluster, twin: Twin, *, open_files: int, cgroup_v1: bool = False, shared_disk: bool = False
+    cluster: Cluster,
+    twin: Twin,
+    *,
+    open_files: int,
+    cgroup_v1: bool = False,
+    shared_disk: bool = False,
+    source: str = "source",
 ) -> dict[str, Any]:
     """The overlay as plain data. Its paths are relative to cluster.yaml.
 
     `open_files` is the hard limit of this machine: without CAP_SYS_RESOURCE root cannot raise it for services.
     `cgroup_v1`: this machine uses it, so its lab hosts do.
     `shared_disk`: the hosts have no disks of their own, so their kubelets would react to the disk of this machine.
+    `source`: where the mirror is filled from. A mirror from "upstream" has the versions of cluster.yaml.
     """
     http = f"http://{twin.bridge_address}:{APT_PORT}"
     registry = f"http://{twin.bridge_address}:{REGISTRY_PORT}"
-    older = {name: has for name, has in prebuilt(cluster.versions).items() if has != getattr(cluster.versions, name)}
-    if not cluster.ml.has_object_store:
-        older.pop("garage", None)
-    if cluster.ingress.controller != "traefik":
-        older.pop("traefik", None)
     of_addons = (image.partition("/")[0] for addon in addons(cluster) for image in addon.images(cluster))
     is_containerd_1 = cluster.versions.containerd.startswith("1.")
     overlay: dict[str, Any] = {
@@ -91,16 +93,17 @@ def make_overlay(
             "max_open_files": _open_files(cluster, open_files),
         },
         "kubelet": {"config": (_NO_EVICTION if shared_disk else {}) | ({"failCgroupV1": False} if cgroup_v1 else {})},
-        # The version that the lab can build without a public registry (builds/ingress.py). Its digest differs from
-        # upstream.
-        "versions": {"ingress_nginx": INGRESS_VERSION, **older},
-        "ingress": {"image": f"registry.k8s.io/ingress-nginx/controller:v{INGRESS_VERSION}"},
+        "versions": {},
         "kubeadm": {
             "ignore_preflight_errors": ["HTTPProxyCIDR"],
             "kube_proxy": {"conntrack": {"maxPerCore": 0}},
         },
         "lb": {"max_connections": min(cluster.lb.max_connections, open_files // _FILES_PER_CONNECTION)},
     }
+    if source == "source":
+        overlay["versions"] = _buildable_versions(cluster)
+        # An image that the lab has built does not have the digest of the official one.
+        overlay["ingress"] = {"image": f"registry.k8s.io/ingress-nginx/controller:v{INGRESS_VERSION}"}
     if cluster.workbench.enabled:
         overlay["workbench"] = {
             "package_index": f"{http}/python",
@@ -110,6 +113,16 @@ def make_overlay(
     if cluster.ml.shared and cluster.ml.shared.nfs:
         overlay["ml"] = {"shared": {"nfs": None, "path": nas_path(cluster)}}
     return overlay
+
+
+def _buildable_versions(cluster: Cluster) -> dict[str, str]:
+    """The versions that a mirror from source has in place of those in cluster.yaml."""
+    other = {name: has for name, has in prebuilt(cluster.versions).items() if has != getattr(cluster.versions, name)}
+    if not cluster.ml.has_object_store:
+        other.pop("garage", None)
+    if cluster.ingress.controller != "traefik":
+        other.pop("traefik", None)
+    return {"ingress_nginx": INGRESS_VERSION, **other}
 
 
 def _open_files(cluster: Cluster, most: int) -> int | None:

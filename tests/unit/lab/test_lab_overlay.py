@@ -8,12 +8,16 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
+from mlops_infra.builds.prebuilt import buildable
 from mlops_infra.lab.credentials import with_lab_credentials
-from mlops_infra.lab.lifecycle import _write_overlay, upgraded_to
+from mlops_infra.lab.lifecycle import _write_overlay, mirror_plan, upgraded_to
 from mlops_infra.lab.overlay import make_overlay
 from mlops_infra.lab.twin import make_twin
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.load import load_cluster
+from mlops_infra.phases.addon.registry import addons
+
+ROOT = Path(__file__).parents[3]
 
 FILE = """\
 name: demo
@@ -102,9 +106,24 @@ def test_an_upgraded_lab_keeps_its_version(config: Path, tmp_path: Path) -> None
     """`lab up` writes the overlay again, also for hosts that run already."""
     cluster, overlay = load_cluster(config).cluster, tmp_path / "overlay.yaml"
     assert upgraded_to(overlay) == {}
-    _write_overlay(cluster, make_twin(cluster), overlay, {})
+    _write_overlay(cluster, make_twin(cluster), overlay, {}, "source")
     assert upgraded_to(overlay) == {}
     upgraded = {"kubernetes": "1.32.13", "prometheus": "3.13.5"}
-    _write_overlay(cluster, make_twin(cluster), overlay, upgraded)
+    _write_overlay(cluster, make_twin(cluster), overlay, upgraded, "source")
     assert upgraded_to(overlay) == upgraded
     assert load_cluster(config, overlay).cluster.versions.kubernetes == "1.32.13"
+
+
+@pytest.mark.parametrize("source", ["source", "upstream"])
+@pytest.mark.parametrize("file", ["cluster.yaml", "examples/train-and-serve/cluster.yaml"])
+def test_the_mirror_of_a_demo_has_every_image_that_its_hosts_ask_for(file, source, tmp_path):
+    plain = load_cluster(ROOT / file, strict=False).cluster
+    overlay = tmp_path / "overlay.yaml"
+    _write_overlay(plain, make_twin(plain), overlay, {}, source)
+    lab = load_cluster(ROOT / file, overlay, strict=False).cluster
+    plan = mirror_plan(plain)
+    if source == "source":
+        plan = buildable(plan)
+    wanted = {image.partition("@")[0] for addon in addons(lab) for image in addon.images(lab)}
+    assert len(wanted) > 5
+    assert wanted - set(plan.images) == set()
