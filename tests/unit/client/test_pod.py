@@ -19,6 +19,8 @@ from mlops_infra.pod.job import RunError, refuse_another_eviction
 def test_it_needs_only_python_3_10(file):
     allowed = sys.stdlib_module_names - {"tomllib"}
     allowed |= {"mlflow", "numpy", "pandas", "uvicorn"} if file.stem.startswith("model_") else set()
+    if file.stem == "tls":
+        allowed |= {"truststore"}  # only on macOS and Windows
     for node in ast.walk(ast.parse(file.read_bytes(), feature_version=(3, 10))):
         if isinstance(node, ast.Import):
             assert {one.name.partition(".")[0] for one in node.names} <= allowed

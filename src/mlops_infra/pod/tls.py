@@ -1,0 +1,36 @@
+"""The TLS context of all our clients: on the workstation, in `mlops`, and in pods."""
+
+from __future__ import annotations
+
+import os
+import ssl
+import sys
+
+_WITH_OWN_TRUST_STORE = ("darwin", "win32")
+
+
+def client_context(ca_file: str | None = None, *, ca_text: str | None = None) -> ssl.SSLContext:
+    """Returns a context that verifies the server's chain and name, and accepts the CAs that curl accepts.
+
+    With `ca_file` or `ca_text` (PEM) it trusts only those CAs, and raises OSError if they cannot be read.
+    Otherwise it trusts those of SSL_CERT_FILE and SSL_CERT_DIR, or those of the operating system.
+    """
+    are_cas_named = ca_file or ca_text or os.environ.get("SSL_CERT_FILE") or os.environ.get("SSL_CERT_DIR")
+    if sys.platform in _WITH_OWN_TRUST_STORE and not are_cas_named:
+        return _system_context()
+    context = ssl.create_default_context(cafile=ca_file, cadata=ca_text)
+    # Python 3.13 sets this flag, which refuses the CAs of Zscaler, easy-rsa and many companies.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    # An intermediate CA may be the anchor. Python allows that only from 3.13 on.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    return context
+
+
+def _system_context() -> ssl.SSLContext:
+    """Returns a context that lets macOS or Windows verify, because a company installs its CA there."""
+    import truststore  # pods lack it, but they run Linux
+
+    context: ssl.SSLContext = truststore.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # Homebrew and conda have a file of CAs of their own, to which the user may have added one.
+    context.set_default_verify_paths()
+    return context
