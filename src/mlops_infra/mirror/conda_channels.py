@@ -12,7 +12,9 @@ import httpx
 
 from mlops_infra.mirror.download import download, staged
 from mlops_infra.mirror.progress import Say
+from mlops_infra.mirror.retries import RESUME
 from mlops_infra.pod.conda import PUBLIC, micromamba_package
+from mlops_infra.pod.tls import client_context
 
 __all__ = ["add_conda_packages"]
 
@@ -26,12 +28,12 @@ def add_conda_packages(directory: Path, packages: Sequence[dict[str, Any]], chan
     records: dict[Path, dict[str, Any]] = {
         directory / channel / name: {} for channel in channels if "://" not in channel for name in _SUBDIRECTORIES
     }
-    with httpx.Client() as client:
+    with httpx.Client(verify=client_context()) as client:
 
         def fetch(path: str, sha256: str | None) -> Path:
             if not (target := directory / unquote(path)).exists():
                 say(f"fetching {target.name}")
-                download(client, f"{PUBLIC}/{path}", target, sha256, "run the command again")
+                download(client, f"{PUBLIC}/{path}", target, sha256, remedy=RESUME, say=say)
             return target
 
         fetch(*micromamba_package())

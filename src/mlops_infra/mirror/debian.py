@@ -16,6 +16,7 @@ from pathlib import Path
 from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.mirror.retries import PAUSES, RESUME
 
 __all__ = [
     "BASE_CODENAME",
@@ -160,6 +161,7 @@ class Archive:
             "APT::Architectures": "amd64",
             "APT::Sandbox::User": "root",
             "Acquire::Languages": "none",
+            "Acquire::Retries": len(PAUSES),
             "APT::Keep-Downloaded-Packages": "true",
             "APT::Update::Post-Invoke-Success::": "true",
         }
@@ -190,7 +192,7 @@ class Archive:
         for group in ([name for name in wanted if name not in apart], *([name] for name in apart)):
             run(
                 ["apt-get", *self.options(), "install", "--no-install-recommends", "--download-only", "-yqq", *group],
-                what=f"download packages of Debian {self.codename}", deadline=1800,
+                what=f"download packages of Debian {self.codename}", deadline=1800, remedy=RESUME,
             )  # fmt: skip
         for deb in (self.home / "cache" / "archives").glob("*.deb"):
             shutil.move(deb, into / deb.name)

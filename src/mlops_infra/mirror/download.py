@@ -12,9 +12,10 @@ from typing import BinaryIO
 import httpx
 
 from mlops_infra.mirror.homes import PATIENCE
-from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.mirror.retries import connection_error, status_error, with_retries
 
-__all__ = ["download", "opened", "staged"]
+__all__ = ["download", "read_document", "staged"]
 
 
 @contextmanager
@@ -27,30 +28,46 @@ def staged(target: Path) -> Iterator[BinaryIO]:
         part.replace(target)
 
 
+def read_document(client: httpx.Client, url: str, remedy: str, say: Say) -> bytes:
+    """The content of a small document. `remedy` is for a site that refuses it. Raises MirrorError."""
+
+    def attempt() -> bytes:
+        with _opened(client, url, remedy) as reply:
+            return reply.read()
+
+    return with_retries(attempt, say)
+
+
+def download(client: httpx.Client, url: str, target: Path, sha256: str | None, *, remedy: str, say: Say) -> None:
+    """Raises MirrorError, and then leaves no file. `remedy` is for a site that refuses it."""
+
+    def attempt() -> None:
+        with _opened(client, url, remedy) as reply, staged(target) as file:
+            digest = hashlib.sha256()
+            for block in reply.iter_bytes():
+                digest.update(block)
+                file.write(block)
+            if sha256 and digest.hexdigest() != sha256:
+                raise MirrorError(
+                    f"{target.name} from {reply.url.host} does not have the digest in its index",
+                    details=f"expected {sha256}\nfound    {digest.hexdigest()}",
+                    remedy="try again; if the error persists, do not use this site",
+                )
+
+    with_retries(attempt, say)
+
+
 @contextmanager
-def opened(client: httpx.Client, url: str, remedy: str) -> Iterator[httpx.Response]:
+def _opened(client: httpx.Client, url: str, remedy: str) -> Iterator[httpx.Response]:
     """Raises MirrorError. httpx sends a login to no other site that a redirect names."""
-    brief = f"could not fetch {httpx.URL(url).copy_with(userinfo=b'', query=None)}"
+    shown = str(httpx.URL(url).copy_with(userinfo=b"", query=None))
     try:
         with client.stream("GET", url, follow_redirects=True, timeout=PATIENCE) as reply:
             if not reply.is_success:
-                raise MirrorError(brief, details=f"{reply.status_code} {reply.reason_phrase}", remedy=remedy)
+                retry_after = reply.headers.get("Retry-After", "")
+                raise status_error(shown, reply.status_code, reply.reason_phrase, retry_after, remedy)
             yield reply
+    except (httpx.UnsupportedProtocol, httpx.TooManyRedirects) as error:
+        raise MirrorError(f"could not fetch {shown}", details=str(error), remedy=remedy) from error
     except httpx.HTTPError as error:
-        remedy = "check the address, HTTPS_PROXY and SSL_CERT_FILE, and run the command again"
-        raise MirrorError(brief, details=str(error), remedy=remedy) from error
-
-
-def download(client: httpx.Client, url: str, target: Path, sha256: str | None, remedy: str) -> None:
-    """Raises MirrorError, and then leaves no file."""
-    with opened(client, url, remedy) as reply, staged(target) as file:
-        digest = hashlib.sha256()
-        for block in reply.iter_bytes():
-            digest.update(block)
-            file.write(block)
-        if sha256 and digest.hexdigest() != sha256:
-            raise MirrorError(
-                f"{target.name} from {reply.url.host} does not have the digest in its index",
-                details=f"expected {sha256}\nfound    {digest.hexdigest()}",
-                remedy="try again; if the error persists, do not use this site",
-            )
+        raise connection_error(shown, error) from error

@@ -3,24 +3,39 @@
 from __future__ import annotations
 
 import hashlib
+import http.client
 import urllib.error
 import urllib.request
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import cached_property, partial
 from pathlib import Path
 from types import MappingProxyType
+from typing import Any
 
-from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.progress import MirrorError, Say, say_through
+from mlops_infra.mirror.retries import connection_error, status_error, with_retries
+from mlops_infra.pod.tls import client_context
 
-__all__ = ["Homes", "HttpAnswer", "NotFoundError"]
+__all__ = ["Homes", "HttpAnswer", "NotFoundError", "UnauthorizedError"]
 
 PATIENCE = 60.0
 """The timeout of a download without data, in seconds."""
 _NOTHING: Mapping[str, str] = MappingProxyType({})
+_OTHER_ADDRESS = "if the site has moved or a proxy blocks it, give `mirror build` another address with --home"
 
 
 class NotFoundError(MirrorError):
     """The site responds, but does not have the document."""
+
+
+class UnauthorizedError(MirrorError):
+    """The site asks for a token, or for a new one. `challenge` is its header WWW-Authenticate."""
+
+    def __init__(self, url: str, challenge: str) -> None:
+        super().__init__(f"could not fetch {url}", details="401 Unauthorized", cause="the site requires a login")
+        self.challenge = challenge
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,12 +45,13 @@ class HttpAnswer:
     body: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Homes:
     """The public sites. `instead` maps URL prefixes to those of a proxy or copy, e.g.
-    `{"https://pkgs.k8s.io": "http://proxy.example/k8s"}`."""
+    `{"https://pkgs.k8s.io": "http://proxy.example/k8s"}`. Requests that fail for a temporary reason are repeated."""
 
     instead: Mapping[str, str] = field(default_factory=dict)
+    say: Say = field(default_factory=lambda: say_through(None))
 
     def url(self, public: str) -> str:
         """The URL to use instead of the public URL; the longest matching prefix is replaced."""
@@ -46,20 +62,13 @@ class Homes:
         return public
 
     def get(self, public: str, headers: Mapping[str, str] = _NOTHING, method: str = "GET") -> HttpAnswer:
-        """Gets a small document. HTTP errors such as 401 and 404 are returned; raises MirrorError without a
-        response."""
-        try:
-            request = self._request(public, headers)
-            request.method = method
-            with urllib.request.urlopen(request, timeout=PATIENCE) as reply:  # noqa: S310
+        """Gets a small document. The statuses 401 and 404 are returned; other failures raise MirrorError."""
+
+        def attempt() -> HttpAnswer:
+            with self._opened(public, headers, method) as reply:
                 return HttpAnswer(reply.status, {k.lower(): v for k, v in reply.headers.items()}, reply.read())
-        except urllib.error.HTTPError as error:
-            with error:
-                if error.code in (401, 404):
-                    return HttpAnswer(error.code, {k.lower(): v for k, v in error.headers.items()}, error.read())
-                raise _failed(self.url(public), f"{error.code} {error.reason}") from error
-        except (OSError, ValueError) as error:
-            raise _failed(self.url(public), str(getattr(error, "reason", error))) from error
+
+        return with_retries(attempt, self.say)
 
     def document(self, public: str) -> bytes:
         """Like `get`, but raises MirrorError for every HTTP error."""
@@ -76,27 +85,63 @@ class Homes:
             return
         target.parent.mkdir(parents=True, exist_ok=True)
         staged = target.with_name(f".{target.name}.part")
-        digest = hashlib.sha256()
-        try:
-            request = self._request(public, headers)
-            with urllib.request.urlopen(request, timeout=PATIENCE) as reply, staged.open("wb") as out:  # noqa: S310
-                while block := reply.read(1 << 20):
-                    digest.update(block)
-                    out.write(block)
-        except urllib.error.HTTPError as error:
-            with error:
-                raise _failed(self.url(public), f"{error.code} {error.reason}") from error
-        except (OSError, ValueError) as error:
-            raise _failed(self.url(public), str(getattr(error, "reason", error))) from error
-        if digest.hexdigest() != sha256:
+        found = with_retries(partial(self._save, public, headers, staged), self.say)
+        if found != sha256:
             staged.unlink()
             raise MirrorError(
-                f"{public.rpartition('/')[2]} does not have the digest in its index",
-                details=f"url      {self.url(public)}\nexpected {sha256}\nfound    {digest.hexdigest()}",
+                f"{public.rpartition('/')[2]} does not have the expected digest",
+                details=f"url      {self.url(public)}\nexpected {sha256}\nfound    {found}",
                 cause="the download is incomplete, or the file was changed",
                 remedy="try again; if the error persists, do not use this site",
             )
         staged.replace(target)
+
+    def _save(self, public: str, headers: Mapping[str, str], file: Path) -> str:
+        """Writes a document to a file, and returns its sha256."""
+        digest = hashlib.sha256()
+        with file.open("wb") as out:
+            for block in self._blocks(public, headers):
+                digest.update(block)
+                out.write(block)
+        return digest.hexdigest()
+
+    def _blocks(self, public: str, headers: Mapping[str, str]) -> Iterator[bytes]:
+        """The content of a document. The caller writes it, so that a full disk is not taken for a broken connection."""
+        with self._opened(public, headers, "GET") as reply:
+            if reply.status == 401:
+                raise UnauthorizedError(self.url(public), reply.headers.get("WWW-Authenticate", ""))
+            if reply.status == 404:
+                raise NotFoundError(f"{self.url(public)} responded with 404", remedy=_OTHER_ADDRESS)
+            while block := reply.read(1 << 20):
+                yield block
+            # Reading in blocks ends without an error if the connection is closed early.
+            if reply.length:
+                raise ConnectionError(f"the connection was closed {reply.length} bytes before the end")
+
+    @contextmanager
+    def _opened(self, public: str, headers: Mapping[str, str], method: str) -> Iterator[Any]:
+        """The response, also one with the status 401 or 404. Raises MirrorError, also if reading it fails."""
+        url = self.url(public)
+        try:
+            request = self._request(public, headers)
+            request.method = method
+            try:
+                reply = self._opener.open(request, timeout=PATIENCE)
+            except urllib.error.HTTPError as error:
+                reply = error
+            with reply:
+                if reply.status >= 300 and reply.status not in (401, 404):
+                    retry_after = reply.headers.get("Retry-After", "")
+                    raise status_error(url, reply.status, reply.reason, retry_after, _OTHER_ADDRESS)
+                yield reply
+        except (ValueError, http.client.InvalidURL) as error:
+            raise MirrorError(f"could not fetch {url}", details=str(error), remedy=_OTHER_ADDRESS) from error
+        except (OSError, http.client.HTTPException) as error:
+            raise connection_error(url, error) from error
+
+    @cached_property
+    def _opener(self) -> urllib.request.OpenerDirector:
+        return urllib.request.build_opener(urllib.request.HTTPSHandler(context=client_context()))
 
     def _request(self, public: str, headers: Mapping[str, str]) -> urllib.request.Request:
         url = self.url(public)
@@ -110,12 +155,3 @@ class Homes:
             else:
                 request.add_header(name, value)
         return request
-
-
-def _failed(url: str, why: str) -> MirrorError:
-    return MirrorError(
-        f"could not fetch {url}",
-        details=why,
-        cause="this network has no access to the site, or its address has changed",
-        remedy="use `mlops-infra mirror build --from source`, or set another address with --home",
-    )

@@ -17,9 +17,10 @@ import httpx
 
 from mlops_infra.errors import UsageError
 from mlops_infra.mirror.cache import sha256_file
-from mlops_infra.mirror.download import download, opened, staged
+from mlops_infra.mirror.download import download, read_document, staged
 from mlops_infra.mirror.hub import MODEL_NAME
 from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.pod.tls import client_context
 
 __all__ = ["add_model"]
 
@@ -34,13 +35,15 @@ def add_model(directory: Path, wanted: str, say: Say) -> None:
     hub = (os.environ.get("HF_ENDPOINT") or "https://huggingface.co").rstrip("/")
     token, note = os.environ.get("HF_TOKEN", "").strip(), directory / name / "model.json"
     before = {one["rfilename"] for one in json.loads(note.read_bytes())["siblings"]} if note.exists() else set()
-    with httpx.Client(headers={"Authorization": f"Bearer {token}"} if token else {}) as client:
-        with opened(client, f"{hub}/api/models/{name}/revision/main?blobs=true", _REMEDY) as reply:
-            try:
-                model = json.loads(reply.read())
-                commit, files = bytes.fromhex(model["sha"]).hex(), {one["rfilename"]: one for one in model["siblings"]}
-            except (ValueError, KeyError, TypeError) as error:
-                raise MirrorError(f"{reply.url.host} does not describe the model {name}", remedy=_REMEDY) from error
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    with httpx.Client(headers=headers, verify=client_context()) as client:
+        description = read_document(client, f"{hub}/api/models/{name}/revision/main?blobs=true", _REMEDY, say)
+        try:
+            model = json.loads(description)
+            commit = bytes.fromhex(model["sha"]).hex()
+            files = {one["rfilename"]: one for one in model["siblings"]}
+        except (ValueError, KeyError, TypeError) as error:
+            raise MirrorError(f"{httpx.URL(hub).host} does not describe the model {name}", remedy=_REMEDY) from error
         chosen = {file for file in files for glob in (globs or "*").split(",") if fnmatchcase(file, glob)}
         if not chosen:
             raise MirrorError(
@@ -53,7 +56,8 @@ def add_model(directory: Path, wanted: str, say: Say) -> None:
             target, sha256 = note.parent / commit / file, (files[file].get("lfs") or {}).get("sha256")
             if not target.exists():
                 say(f"fetching {name}/{file}")
-                download(client, f"{hub}/{name}/resolve/{commit}/{quote(file)}", target, sha256, _REMEDY)
+                url = f"{hub}/{name}/resolve/{commit}/{quote(file)}"
+                download(client, url, target, sha256, remedy=_REMEDY, say=say)
             held.append({"rfilename": file, "size": target.stat().st_size, "blobId": sha256 or sha256_file(target)})
     for path in (note.with_stem(commit), note):
         with staged(path) as out:

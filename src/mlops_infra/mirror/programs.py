@@ -38,6 +38,7 @@ def run(
     env: Mapping[str, str] | None = None,
     stdin: bytes = b"",
     deadline: float = 3600,
+    remedy: str = "",
 ) -> bytes:
     """Runs `command` and returns its output. Raises MirrorError with its last messages if it fails.
 
@@ -60,10 +61,12 @@ def run(
             remedy=f"apt-get install {PACKAGE_OF.get(words[0], words[0])}",
         ) from error
     except subprocess.TimeoutExpired as error:
-        raise MirrorError(f"could not {what}: not finished after {deadline:.0f} s", details=" ".join(words)) from error
+        brief = f"could not {what}: not finished after {deadline:.0f} s"
+        raise MirrorError(brief, details=" ".join(words), remedy=remedy) from error
     if done.returncode:
         tail = "\n".join((done.stderr + done.stdout[-4000:]).decode(errors="replace").splitlines()[-25:])
-        raise MirrorError(f"could not {what} (exit {done.returncode})", details=f"$ {' '.join(words)}\n{tail}")
+        details = f"$ {' '.join(words)}\n{tail}"
+        raise MirrorError(f"could not {what} (exit {done.returncode})", details=details, remedy=remedy)
     return done.stdout
 
 

@@ -9,12 +9,12 @@ from __future__ import annotations
 import json
 import re
 import tempfile
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from mlops_infra.errors import InfraError
 from mlops_infra.mirror.cache import sha256_file
 from mlops_infra.mirror.debian import closure
+from mlops_infra.mirror.download import staged
 from mlops_infra.mirror.homes import Homes
 from mlops_infra.mirror.kubeadm_images import with_images_of
 from mlops_infra.mirror.layout import MirrorLayout
@@ -26,7 +26,7 @@ from mlops_infra.mirror.versions import PLATFORM_PACKAGES, MirrorPlan
 from mlops_infra.phases.addon.capabilities import RunsOnHosts
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
-from mlops_infra.render.catalogue import HELM, Artifact, fetch
+from mlops_infra.render.catalogue import HELM
 
 __all__ = ["docker_repository", "fill_from_upstream", "kubernetes_repository"]
 
@@ -49,15 +49,14 @@ def fill_from_upstream(layout: MirrorLayout, plan: MirrorPlan, say: Say, homes: 
     """Builds the mirror, and returns its images. Blobs and packages from an earlier run are not downloaded again."""
     if missing := missing_programs("apt-get", "gpg", "dpkg-deb"):
         raise MirrorError("programs are missing to fill a mirror", remedy=f"apt-get install {' '.join(missing)}")
-    site = _Upstream(layout, plan, homes or Homes(), say)
+    site = _Upstream(layout, plan, replace(homes or Homes(), say=say), say)
     site.write_files()
     for codename in plan.codenames:
         site.fill_repository(codename)
     images = site.images()
     site.fill_registry(images)
-    staged = layout.root / ".lock.json.new"
-    staged.write_text(json.dumps(sorted(site.lock, key=lambda one: one["what"]), indent=1) + "\n")
-    staged.replace(layout.root / "lock.json")
+    with staged(layout.root / "lock.json") as file:
+        file.write(json.dumps(sorted(site.lock, key=lambda one: one["what"]), indent=1).encode() + b"\n")
     return images
 
 
@@ -81,24 +80,14 @@ class _Upstream:
         items = [item for addon in self.plan.addons for item in addon.mirror_files(versions, components)]
         items += HELM.values() if "helm" in components else ()
         for item in items:
-            content = self._pinned(item)
+            downloaded = self.downloads / "files" / item.sha256
+            self.homes.download(item.url, item.sha256, downloaded)
             target = self.layout.files / item.mirror_path
-            target.parent.mkdir(parents=True, exist_ok=True)
-            with tempfile.NamedTemporaryFile(dir=target.parent, prefix=".", delete=False) as staged:
-                staged.write(content)
-            Path(staged.name).chmod(0o644)
-            Path(staged.name).replace(target)
+            with staged(target) as file:
+                file.write(downloaded.read_bytes())
+            target.chmod(0o644)
             self.note(f"file {item.mirror_path}", item.url, item.sha256, "sha256 pinned in the catalogue")
             self.say(f"file {item.mirror_path}")
-
-    def _pinned(self, item: Artifact) -> bytes:
-        moved = Artifact(item.name, item.version, self.homes.url(item.url), item.sha256, item.mirror_path)
-        try:
-            return fetch(moved, None, self.downloads / "files")
-        except InfraError as error:
-            raise MirrorError(
-                error.brief, details=error.details, cause=error.cause, remedy="mlops-infra mirror build --from source"
-            ) from error
 
     def fill_repository(self, codename: str) -> None:
         debs = [*sorted(closure(codename, self.layout.products, self.say).glob("*.deb"))]

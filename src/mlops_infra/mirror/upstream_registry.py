@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.mirror.homes import Homes, HttpAnswer
+from mlops_infra.mirror.homes import Homes, HttpAnswer, UnauthorizedError
 from mlops_infra.mirror.oci import Reference, RegistryStore, split_reference
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.transport.registry import ACCEPT, origin_of, token_of, token_url
@@ -51,7 +51,12 @@ class RegistryClient:
             value = digest.removeprefix("sha256:")
             target = self.downloads / value / "blob"
             url = f"{origin_of(where.registry)}/v2/{where.name}/blobs/{digest}"
-            self.homes.download(url, value, target, self._authorization(where))
+            try:
+                self.homes.download(url, value, target, self._authorization(where))
+            except UnauthorizedError as error:
+                # A token lasts a few minutes, and an earlier layer may have taken longer.
+                self._tokens[where.repository] = self._token(where, error.challenge)
+                self.homes.download(url, value, target, self._authorization(where))
             store.put_blob(where.repository, digest, target)
 
     def _manifest(self, where: Reference, tag: str) -> bytes:

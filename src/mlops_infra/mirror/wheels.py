@@ -24,6 +24,7 @@ from packaging.utils import canonicalize_name
 from mlops_infra.mirror.download import download, staged
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.pod.tls import client_context
 
 __all__ = ["Wheels", "pip_settings"]
 
@@ -92,7 +93,7 @@ class Wheels:
         what, text = f"find the packages for Python {self.python} on Linux x86_64", "\n".join(lines)
         lock = run([self.uv, *words, *self.options, *options, "-"], what=what, cwd=folder, stdin=text.encode())
         packages = tomllib.loads(lock.decode()).get("packages", ())
-        with httpx.Client() as client:
+        with httpx.Client(verify=client_context()) as client:
             for package in packages:
                 if local := package.get("directory"):
                     self.add_build_tools(folder / local["path"], "editable" if local.get("editable") else "wheel")
@@ -120,7 +121,7 @@ class Wheels:
         else:
             client.auth = _login(httpx.URL(url), text)
             remedy = "if the index needs a login, put it into ~/.netrc"
-            download(client, url, target, file.get("hashes", {}).get("sha256"), remedy)
+            download(client, url, target, file.get("hashes", {}).get("sha256"), remedy=remedy, say=self.say)
         if uploaded := file.get("upload-time"):
             os.utime(target, (uploaded.timestamp(),) * 2)
         return target

@@ -33,7 +33,6 @@ pytestmark = pytest.mark.tools
 
 LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
 MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
-TOKEN = "only-for-this-repository"
 HOSTS = ("pkgs.k8s.io", "download.docker.com", "registry.k8s.io", "ghcr.io", "raw.githubusercontent.com")
 
 
@@ -50,6 +49,9 @@ class Upstream:
     asked: list[str] = field(default_factory=list)
     leaked: list[str] = field(default_factory=list)
     base: str = ""
+    token: str = "only-for-this-repository"
+    tokens_expire: bool = False
+    """Whether a token ends with the first layer that it has fetched."""
 
     def put(self, path: str, content: bytes, kind: str = "application/octet-stream") -> None:
         self.documents[path], self.kinds[path] = content, kind
@@ -91,12 +93,14 @@ def handler_for(site: Upstream) -> type[http.server.BaseHTTPRequestHandler]:
             if path.startswith("/store"):
                 site.leaked += [authorization] if authorization else []
                 return self.document(path.removeprefix("/store"))
-            if "/v2/" in path and authorization != f"Bearer {TOKEN}":
+            if "/v2/" in path and authorization != f"Bearer {site.token}":
                 realm = f'Bearer realm="{site.base}/token",service="here",scope="repository:x:pull"'
                 return self.answer(401, b"", {"WWW-Authenticate": realm})
             if path == "/token":
-                return self.answer(200, json.dumps({"token": TOKEN}).encode(), {})
+                return self.answer(200, json.dumps({"token": site.token}).encode(), {})
             if "/blobs/" in path:
+                if site.tokens_expire:
+                    site.token += "-renewed"
                 return self.answer(307, b"", {"Location": f"{site.base}/store{path}"})
             return self.document(path)
 
@@ -262,7 +266,7 @@ def test_an_interrupted_build_continues(world: Upstream, tmp_path: Path) -> None
 
 def test_a_package_that_differs_from_its_index_is_refused(world: Upstream, tmp_path: Path) -> None:
     world.put("/pkgs.k8s.io/core:/stable:/v1.31/deb/amd64/kubelet_1.31.4-1.1_amd64.deb", b"!<arch>\nsomething else")
-    with pytest.raises(MirrorError, match="does not have the digest in its index"):
+    with pytest.raises(MirrorError, match="does not have the expected digest"):
         build_mirror(tmp_path / "lab" / "mirror", None, "upstream", plan(), world.homes)
 
 
@@ -303,17 +307,18 @@ def test_a_layer_with_a_wrong_digest_is_refused(site: Upstream, tmp_path: Path) 
     for path in [path for path in site.documents if "/blobs/" in path]:
         site.put(path, b"something else")
     store = RegistryStore(tmp_path / "registry")
-    with pytest.raises(MirrorError, match="does not have the digest in its index"):
+    with pytest.raises(MirrorError, match="does not have the expected digest"):
         RegistryClient(site.homes, tmp_path / "downloads").mirror("registry.k8s.io/pause:3.10", store)
     assert store.references() == ()
     assert not list((tmp_path / "downloads").rglob("blob"))
 
 
-def test_an_unreachable_site_is_reported_with_a_remedy(tmp_path: Path) -> None:
-    homes = Homes({"https://registry.k8s.io": "http://127.0.0.1:1"})
-    with pytest.raises(MirrorError) as caught:
-        RegistryClient(homes, tmp_path).mirror("registry.k8s.io/pause:3.10", RegistryStore(tmp_path / "r"))
-    assert "--from source" in caught.value.remedy
+def test_a_token_that_expires_between_layers_is_renewed(site: Upstream, tmp_path: Path) -> None:
+    index = site.image("registry.k8s.io", "pause", "3.10")
+    site.tokens_expire = True
+    client = RegistryClient(site.homes, tmp_path / "downloads")
+    assert client.mirror("registry.k8s.io/pause:3.10", RegistryStore(tmp_path / "registry")) == digest(index)
+    assert site.asked.count("/token") == 2
 
 
 def test_only_complete_url_parts_are_replaced() -> None:

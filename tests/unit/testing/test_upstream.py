@@ -91,7 +91,8 @@ def test_all_that_is_missing_is_named_in_one_run(site, key, capsys):
     assert f"the pinned one {FILE.sha256}" in file
 
 
-def test_sources_that_are_down_are_not_called_missing(site, capsys):
+def test_sources_that_are_down_are_not_called_missing(site, capsys, monkeypatch):
+    monkeypatch.setattr("mlops_infra.mirror.retries.PAUSES", ())
     site.status = 503
     code, lines = run(site, capsys)
     assert code == 2 and all(line.startswith("unknown") and "503" in line for line in lines[:-1])

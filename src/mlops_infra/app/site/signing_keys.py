@@ -117,15 +117,23 @@ def _is_expired(armoured: bytes) -> bool:
 
 
 def _download(url: str, deadline: float) -> bytes:
-    import urllib.request  # slow to import, and seldom needed
+    # Slow to import, and seldom needed.
+    import http.client
+    import ssl
+    import urllib.request
+
+    from mlops_infra.pod.tls import client_context
 
     try:
-        with urllib.request.urlopen(url, timeout=deadline) as reply:  # noqa: S310 - the model admits http(s) URLs only
+        # The model admits http(s) URLs only.
+        with urllib.request.urlopen(url, timeout=deadline, context=client_context()) as reply:  # noqa: S310
             return bytes(reply.read(_LARGEST))
-    except (OSError, ValueError) as error:
-        raise InfraError(
-            f"Could not fetch {url}",
-            details=str(getattr(error, "reason", error)),
-            cause="This network has no connection to the repository, or the repository is down.",
-            remedy="Make the address reachable from here, or name a mirror under `mirrors.apt` in cluster.yaml.",
-        ) from error
+    except (OSError, ValueError, http.client.HTTPException) as error:
+        reason = getattr(error, "reason", error)
+        if isinstance(reason, ssl.SSLCertVerificationError):
+            cause = "This machine does not trust the certificate of the repository, or of a proxy in front of it."
+            remedy = "If your company has its own CA, set SSL_CERT_FILE to a file that includes it."
+        else:
+            cause = "This network has no connection to the repository, or the repository is down."
+            remedy = "Make the address reachable from here, or name a mirror under `mirrors.apt` in cluster.yaml."
+        raise InfraError(f"Could not fetch {url}", details=str(reason), cause=cause, remedy=remedy) from error

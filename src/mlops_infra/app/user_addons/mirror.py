@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -54,9 +55,13 @@ def add_image(layout: MirrorLayout, homes: Homes, image: str, say: Say) -> None:
     if reference not in layout.registry.references() or digest:
         say(f"image {image}")
         try:
-            RegistryClient(homes, layout.products.root / "downloads").mirror(reference, layout.registry, digest)
-        except (MirrorError, ValueError) as error:
-            raise MirrorError(f"{image}: {getattr(error, 'brief', error)}") from error
+            client = RegistryClient(replace(homes, say=say), layout.products.root / "downloads")
+            client.mirror(reference, layout.registry, digest)
+        except MirrorError as error:
+            brief = f"{image}: {error.brief}"
+            raise MirrorError(brief, details=error.details, cause=error.cause, remedy=error.remedy) from error
+        except ValueError as error:
+            raise MirrorError(f"{image}: {error}") from error
 
 
 def _images(value: Any) -> Iterator[str]:
