@@ -42,6 +42,9 @@ rm -f {EARLIER_SYSCTLS.path}
     order=60,
     title="restore kernel settings",
 )
+_STOP_HAPROXY = Handler(
+    "removed:haproxy", "systemctl -q disable --now haproxy.service\n", order=60, title="stop HAProxy"
+)
 _PLACES: tuple[tuple[str, tuple[Handler, ...]], ...] = (
     (r"/etc/mlops-infra/.+", ()),
     (r"/usr/local/lib/mlops-infra/.+", ()),
@@ -55,6 +58,7 @@ _PLACES: tuple[tuple[str, tuple[Handler, ...]], ...] = (
     (r"/etc/(systemd/network|NetworkManager/conf\.d)/[^/]*mlops-infra[^/]*", ()),
     (r"/etc/systemd/timesyncd\.conf\.d/mlops-infra[^/]*", (_restart("systemd-timesyncd.service"),)),
     (r"/etc/chrony/sources\.d/mlops-infra[^/]*|/etc/default/chrony", (_restart("chrony.service"),)),
+    (r"/etc/haproxy/haproxy\.cfg", (_STOP_HAPROXY,)),
     (r"/etc/systemd/system/(mlops-infra[^/]*|[^/]+\.d/mlops-infra[^/]*)", (daemon_reload(),)),
 )
 """Patterns of the paths that may be removed, with what has to run afterwards."""
