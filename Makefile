@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: demo demo-ml test-ml test-init env test test-lab test-vm test-full test-oldest lint help setup packages docs releases upstream root fit
+.PHONY: demo demo-ml test-ml test-init env test test-lab test-vm test-full test-oldest lint help setup packages dist docs releases upstream root fit
 export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -101,6 +101,11 @@ lint: setup  ## Style, types, who may import whom, and the scripts that reach ho
 	lint-imports
 	@if command -v shellcheck >/dev/null; then $(RUN) maintenance.shellcheck; \
 	else echo 'Skipped: the check of the scripts, because shellcheck is not installed. `make test-lab` runs it.'; fi
+
+dist: setup  ## Build the packages into dist/: the wheel and the sdist of mlops-infra, and the wheel of `mlops` alone.
+	rm -f dist/mlops_infra*.whl dist/mlops_infra*.tar.gz
+	python -m build --no-isolation --outdir dist
+	mlops-infra access client --out dist
 
 docs: setup  ## Write the generated pages of docs/reference again.
 	$(RUN) maintenance.command_page docs/reference/commands.md

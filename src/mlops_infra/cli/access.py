@@ -1,4 +1,4 @@
-"""`access kubeconfig|list|revoke|rotate|apply`."""
+"""`access kubeconfig|client|list|revoke|rotate|apply`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import typer
 from mlops_infra.cli import flow
 from mlops_infra.cli.options import options_of
 from mlops_infra.cli.part_group import group
-from mlops_infra.errors import ExitCode, UsageError
+from mlops_infra.errors import ExitCode, InfraError, UsageError
 
 __all__ = ["app"]
 
@@ -34,7 +34,7 @@ def kubeconfig(
 
     The private key is created on this machine and stored only in that file; the cluster signs a certificate for it.
     With `ml` the user also gets logins for MLflow, the registry and S3, as shell variables in FILE.env. Exit 2: these
-    services do not know the logins yet.
+    services do not know the logins yet. With `workbench` the wheel of `mlops` is written beside FILE.
     """
     from mlops_infra.app.access.grant import Granted
     from mlops_infra.app.access.grant_record import Grant
@@ -42,7 +42,8 @@ def kubeconfig(
     from mlops_infra.app.access.listing import parse_span
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import Request, open_platform
-    from mlops_infra.ui.access import granted_shape, granted_text
+    from mlops_infra.client.own_wheel import write_client_wheel
+    from mlops_infra.ui.access import client_shape, client_text, granted_shape, granted_text
     from mlops_infra.ui.terminal import as_text, silent
 
     if team == "":  # an unset variable in a script must not widen the grant
@@ -53,10 +54,41 @@ def kubeconfig(
     terminal = flow.terminal_of(options, {Grant: silent, Granted: as_text(granted_text)})
     with open_platform(Request(options.config, options.lab), terminal.ask_secret) as platform:
         done = change(platform, terminal, kind)
+        needs_client = platform.cluster.workbench.enabled
+    shape = granted_shape(done)
+    if needs_client:
+        try:
+            wheel = write_client_wheel(done.path.parent)
+        except InfraError as error:
+            # The grant exists by now, so its result must still be reported.
+            terminal.show(error)
+        else:
+            terminal.out.text(client_text(wheel))
+            shape |= client_shape(wheel)
     if problem := next((one.problem for one in done.logins if one.problem), None):
         terminal.show(problem)
-    terminal.out.answer(granted_shape(done))
+    terminal.out.answer(shape)
     return ExitCode.CHANGES if problem else ExitCode.DONE
+
+
+@app.command(epilog="Example:  mlops-infra access client --out ~/for-the-team")
+def client(
+    ctx: typer.Context,
+    *,
+    folder: Path = typer.Option(Path(), "--out", metavar="FOLDER", help="Where to write it."),
+) -> int:
+    """Write a wheel that installs only `mlops`.
+
+    It has the release of this mlops-infra. Give it to your users after an upgrade. It needs no cluster.yaml.
+    """
+    from mlops_infra.client.own_wheel import write_client_wheel
+    from mlops_infra.ui.access import client_shape, client_text
+
+    out = flow.output_of(options_of(ctx))
+    wheel = write_client_wheel(folder)
+    out.text(client_text(wheel))
+    out.answer(client_shape(wheel))
+    return ExitCode.DONE
 
 
 @app.command("list")

@@ -6,8 +6,9 @@ import hashlib
 import io
 import os
 import re
+import stat
 import zipfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from importlib.metadata import PackageNotFoundError, version
@@ -26,7 +27,12 @@ from mlops_infra.pod.tracking import Tracking
 
 PACKAGES = ("typer>=0.29", "kr8s>=0.20", "httpx[socks]>=0.28", "packaging>=24", "ruamel.yaml>=0.18", "cronsim>=2.6")
 """Those of our dependencies that `mlops` needs inside a run."""
-_PARTS = ("*.py", *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "ui", "render", "model")))
+_PARTS = (
+    "*.py",
+    "py.typed",
+    *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "ui", "render", "model")),
+    "addons/workbench/release.toml",
+)
 _VERB = r"(run|serve|pull|ps|rollback|stop|logs|key)\b"
 _IN_SHELL = re.compile(rf"(?m)^[^#\n]*(\bmlops +(--json +)?{_VERB}|mlops_infra\.client)")
 _IN_PYTHON = re.compile(rf"""(?m)^[^#\n]*([(\[]\s*f?["']mlops(["'],| +(--json +)?{_VERB})|mlops_infra\.client)""")
@@ -45,6 +51,24 @@ def works_with(python: str) -> bool:
     return tuple(map(int, python.split(".")[:2])) >= (3, 11)
 
 
+def client_files() -> dict[str, bytes]:
+    """Returns the files of this installation that `mlops` consists of, by their paths from `mlops_infra/` on."""
+    top = Path(__file__).parents[1]
+    paths = sorted(path for pattern in _PARTS for path in top.glob(pattern))
+    return {path.relative_to(top.parent).as_posix(): path.read_bytes() for path in paths}
+
+
+def zip_files(files: Mapping[str, bytes]) -> bytes:
+    """Returns a zip archive without the files' times, so that the same files always give the same digest."""
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w") as archive:
+        for path, content in files.items():
+            entry = zipfile.ZipInfo(path)
+            entry.external_attr = (stat.S_IFREG | 0o644) << 16
+            archive.writestr(entry, content, zipfile.ZIP_DEFLATED, 1)
+    return packed.getvalue()
+
+
 @dataclass(frozen=True)
 class ClientArchive:
     """This very `mlops`, so that a schedule goes on with the release that has made it."""
@@ -53,13 +77,7 @@ class ClientArchive:
 
     @classmethod
     def of_this_release(cls) -> ClientArchive:
-        top, content = Path(__file__).parents[1], io.BytesIO()
-        with zipfile.ZipFile(content, "w") as archive:
-            for path in sorted(path for pattern in _PARTS for path in top.glob(pattern)):
-                # Without the file's time, the same release always has the same digest.
-                entry = zipfile.ZipInfo(path.relative_to(top.parent).as_posix())
-                archive.writestr(entry, path.read_bytes(), zipfile.ZIP_DEFLATED, 1)
-        return cls(content.getvalue())
+        return cls(zip_files(client_files()))
 
     def description(self, experiment_id: str, mlflow_url: str) -> StoredClient:
         preferred = []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import asdict
 from datetime import datetime
+from pathlib import Path
 from typing import Any
 
 from mlops_infra.app.access.grant import Granted, Revoked
@@ -15,6 +16,8 @@ from mlops_infra.app.access.revoke import Revocation
 from mlops_infra.ui.console import Style, table
 
 __all__ = [
+    "client_shape",
+    "client_text",
     "granted_shape",
     "granted_text",
     "register_shape",
@@ -118,6 +121,25 @@ def granted_shape(done: Granted) -> dict[str, Any]:
         "open": list(done.open),
         **logins,
     }
+
+
+def client_text(wheel: Path) -> str:
+    return "\n".join(
+        (
+            f"client     {wheel}",
+            "This file holds no secret. To install `mlops` from it, run this in the folder that has it:",
+            f"  {_install_command(wheel)}",
+        )
+    )
+
+
+def client_shape(wheel: Path) -> dict[str, Any]:
+    return {"client": str(wheel), "install_client": _install_command(wheel)}
+
+
+def _install_command(wheel: Path) -> str:
+    """Returns a line for any shell of Linux, macOS and Windows. With `./`, no installer takes the name for PyPI's."""
+    return f"uv tool install ./{wheel.name}"
 
 
 def revoked_text(done: Revoked, style: Style) -> str:

@@ -35,6 +35,7 @@ from mlops_infra.app.access.revoke import Revoke
 from mlops_infra.app.change import change
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.cli import main as cli
+from mlops_infra.client.own_wheel import write_client_wheel
 from mlops_infra.core import API, UNKNOWN, Phase, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.observation import Observation
@@ -157,7 +158,41 @@ def test_the_command_prints_the_grant_and_asks_nothing(
     assert captured.out.startswith("ada is a viewer until ")
     assert captured.err == ""
     assert cli.run(["access", "kubeconfig", "--for", "ada", "--json"]) == 0
-    assert json.loads(capsys.readouterr().out)["role"] == "viewer"
+    answer = json.loads(capsys.readouterr().out)
+    assert answer["role"] == "viewer"
+    assert "client" not in answer, "without the workbench there is no use for `mlops`"
+
+
+@pytest.fixture
+def with_workbench(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    ml = "ml: {tracking: true}\ningress: {domain: ml.example.org}\nversions: {kubernetes: 1.34.3}\n"
+    open_demo(tmp_path, ml + "workbench: {enabled: true}\naccess: {operator_namespaces: [shop]}\n")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("mlops_infra.app.platform.transport_of", lambda *_: Masters().transport())
+    monkeypatch.setattr("mlops_infra.app.access.kubeconfig.having", lambda *_: ())
+
+
+@pytest.mark.usefixtures("with_workbench")
+def test_a_grant_comes_with_the_client_and_the_line_that_installs_it(tmp_path, capsys):
+    assert cli.run(["access", "kubeconfig", "--for", "ada", "--out", "people/ada", "--json"]) == 0
+    answer = json.loads(capsys.readouterr().out)
+    (wheel,) = (tmp_path / "people").glob("*.whl")
+    assert answer["client"] == f"people/{wheel.name}"
+    assert answer["install_client"] == f"uv tool install ./{wheel.name}"
+    assert cli.run(["access", "kubeconfig", "--for", "bob", "--out", "people/bob"]) == 0
+    assert capsys.readouterr().out.endswith(f"\n  {answer['install_client']}\n")
+
+
+@pytest.mark.usefixtures("with_workbench")
+def test_a_grant_is_reported_although_the_client_cannot_be_written(tmp_path, capsys):
+    wheel = write_client_wheel(tmp_path)
+    wheel.unlink()
+    wheel.mkdir()
+    assert cli.run(["access", "kubeconfig", "--for", "ada", "--out", "ada", "--json"]) == 0
+    captured = capsys.readouterr()
+    assert json.loads(captured.out)["kubeconfig"] == "ada"
+    assert "mlops-infra access client --out" in captured.err
+    assert list(tmp_path.glob(".*whl*")) == []
 
 
 def test_the_first_ready_master_signs_and_creates_the_bindings(tmp_path: Path) -> None:
