@@ -16,9 +16,11 @@ from mlops_infra.builds.golang import Toolchain
 from mlops_infra.mirror.cache import Cache, Recipe
 from mlops_infra.mirror.progress import MirrorError, Say
 
-__all__ = ["build_traefik", "traefik_recipe"]
+__all__ = ["TRAEFIK_GO", "build_traefik", "traefik_recipe"]
 
 MODULE = "github.com/traefik/traefik/v3"
+TRAEFIK_GO = (1, 27, 0)
+"""The oldest Go that compiles it, from the go.mod of 3.7.23."""
 _LEGO = "github.com/go-acme/lego/v5"
 _EXTENSIONS = "github.com/traefik/traefik/dynamic/ext"
 _FORKS = {
@@ -40,7 +42,7 @@ def traefik_recipe(version: str, toolchain: Toolchain) -> Recipe:
 def build_traefik(
     version: str, cache: Cache, toolchain: Toolchain, say: Say, compiled: Callable[[], None] = lambda: None
 ) -> Path:
-    """The directory with `traefik` of a release such as 3.7.13; 3.6 and older have other modules.
+    """The directory with `traefik` of a release such as 3.7.23; 3.6 and older have other modules.
 
     `compiled` is called for every compiled package. Raises MirrorError if the release is not available, or has other
     modules.
