@@ -1,16 +1,22 @@
-"""The versions with which `make test-init` has last passed."""
+"""The versions that ran when `make test-init` last passed."""
 
 import json
 from pathlib import Path
 
-from mlops_infra.model.load import load_cluster
+from mlops_infra.app.site.context import open_site
+from mlops_infra.phases.adopted import managed_components
 
 RECORD = Path(__file__).with_name("init_versions.json")
+_SUBSTITUTED = ("grafana", "postgresql")
+"""A mirror from source has a stand-in for Grafana, and Debian's release of PostgreSQL 17, under the wanted tags."""
 
 
-def versions_of(config):
-    return load_cluster(config).cluster.versions.model_dump(mode="json")
+def versions_of(cluster):
+    """The versions of the components that are enabled, and whose own programs run in every lab."""
+    enabled = managed_components(cluster).difference(_SUBSTITUTED)
+    return {name: version for name, version in cluster.versions.model_dump(mode="json").items() if name in enabled}
 
 
 def record_pass(config):
-    RECORD.write_text(json.dumps(versions_of(config), indent=2) + "\n")
+    with_overlay = open_site(config, lab=True).cluster
+    RECORD.write_text(json.dumps(versions_of(with_overlay), indent=2) + "\n")

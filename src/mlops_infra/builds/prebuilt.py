@@ -15,8 +15,6 @@ from mlops_infra.model.releases.upgrade_path import is_older
 __all__ = ["CONDA_GARAGE", "buildable", "from_debian", "prebuilt"]
 
 CONDA_GARAGE = "2.2.0"
-_TRAEFIK = "3.7.13"
-"""The last patch release of its minor that is available as a Go module."""
 
 
 def from_debian(versions: Any) -> dict[str, str]:
@@ -34,14 +32,16 @@ def from_debian(versions: Any) -> dict[str, str]:
 def prebuilt(versions: Any) -> dict[str, str]:
     """The versions that replace those which would have to be compiled: Debian's, and conda-forge's Garage.
 
-    With the variable MLOPS_INFRA_COMPILE_GARAGE, Garage is compiled from crates.io. Traefik's last patch releases
-    are replaced by an earlier one.
+    With the variable MLOPS_INFRA_COMPILE_GARAGE, Garage is compiled from crates.io. Of Traefik 3.7 only the default and
+    the supported release are known to be available as Go modules, so the supported one replaces the others.
     """
     found = from_debian(versions)
     if not os.environ.get("MLOPS_INFRA_COMPILE_GARAGE"):
         found["garage"] = CONDA_GARAGE
-    if minor_of(versions.traefik) == minor_of(_TRAEFIK) and is_older(_TRAEFIK, versions.traefik):
-        found["traefik"] = _TRAEFIK
+    traefik = components()["traefik"]
+    is_available = versions.traefik in (traefik.default, traefik.supported)
+    if not is_available and minor_of(versions.traefik) == minor_of(traefik.supported):
+        found["traefik"] = traefik.supported
     return found
 
 

@@ -246,6 +246,15 @@ def test_no_data_is_deleted_unless_the_others_are_good_and_a_new_copy_would_help
     assert site.rebuilt == []
 
 
+def test_a_replica_that_the_operator_has_fenced_as_diverged_is_rebuilt(site):
+    site.lose_the_third()
+    site.stop("postgres-3")
+    site.cluster["metadata"]["annotations"] = {"cnpg.io/fencedInstances": '["postgres-3"]'}
+    site.cluster["status"]["divergedInstances"] = {"postgres-3": {"parked": True}}
+    site.run(postgres, 2000)
+    assert site.rebuilt == ["postgres-3"]
+
+
 def test_the_last_replica_that_streamed_stays_in_the_budget(site):
     site.lose_the_third()
     site.run(postgres, 10)

@@ -1,10 +1,12 @@
 """`upgrade apply addons`: which add-ons get their supported release, and what Prometheus 3 means for a platform."""
 
+import re
+
 import pytest
 
 from mlops_infra.addons.monitoring.upgrade import lost_metrics
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.upgrade.addons import write_addon_versions
+from mlops_infra.app.upgrade.addons import unsupported_parts, write_addon_versions
 from mlops_infra.app.upgrade.apply import Upgrade
 from mlops_infra.core import Facts
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
@@ -15,8 +17,8 @@ OLD = {"grafana": "11.2.0", "prometheus": "2.53.3", "metrics_server": "0.7.2"}
 BOTH = {"grafana": ("11.2.0", "12.4.15"), "prometheus": ("2.53.3", "3.13.5")}
 
 
-def api(**running):
-    kubeadm = {"data": {"ClusterConfiguration": "kind: ClusterConfiguration\nkubernetesVersion: v1.31.4\n"}}
+def api(kubernetes="1.31.4", **running):
+    kubeadm = {"data": {"ClusterConfiguration": f"kind: ClusterConfiguration\nkubernetesVersion: v{kubernetes}\n"}}
     pods = {
         WORKLOADS[name]: {"spec": {"template": {"spec": {"containers": [{"image": f"r.io/x:v{version}"}]}}}}
         for name, version in running.items()
@@ -80,3 +82,60 @@ def test_a_prometheus_that_cannot_read_the_metrics_is_refused(config, running, w
     config.write_text(CONFIG + f"versions: {{prometheus: {wanted}}}\n")
     found = lost_metrics(open_site(config).cluster, api(prometheus=running))
     assert [f.severity for f in found] == ["refuse"] * is_refused
+
+
+ML = (
+    "ingress: {controller: traefik, domain: ml.example.test}\nml: {tracking: true, registry: true, replicas: 3}\n"
+    "name: c\nssh: {user: ops}\nhosts:\n  masters: [{name: m1, address: 10.0.0.11}]\n"
+    "  workers: [{name: w1, address: 10.0.0.21}, {name: w2, address: 10.0.0.22}, {name: w3, address: 10.0.0.23}]\n"
+)
+RUNNING = {"cloudnative_pg": "1.30.2", "distribution": "3.1.2", "traefik": "3.7.13"}
+
+
+def harm_warnings(config):
+    warnings = open_site(config).warnings
+    return {one.path.removeprefix("versions."): one.message for one in warnings if "upgrade apply" in one.message}
+
+
+@pytest.mark.parametrize(
+    ("name", "supported"), [("cloudnative_pg", "1.31.0"), ("distribution", "3.1.5"), ("traefik", "3.7.23")]
+)
+def test_the_step_in_the_warning_about_a_harmful_version_ends_the_warning(config, name, supported):
+    config.write_text(ML + "versions: {kubernetes: 1.36.7}\n")
+    component = re.search(r"run `mlops-infra upgrade apply (\S+)`", harm_warnings(config)[name])[1]
+    assert component == name.replace("_", "-")
+    parts = unsupported_parts(open_site(config), RUNNING, {name})
+    assert parts == {name: (RUNNING[name], supported)}
+    write_addon_versions(open_site(config), parts, print)
+    assert harm_warnings(config).keys() == RUNNING.keys() - {name}
+
+
+@pytest.mark.parametrize(("version", "moves"), [("3.7.20", True), ("3.7.19", False), ("3.7.23", False)])
+def test_a_version_that_an_earlier_init_wrote_is_not_pinned(config, version, moves):
+    config.write_text(ML + f"versions: {{traefik: {version}}}\n")
+    parts = unsupported_parts(open_site(config), {"traefik": version}, {"traefik"})
+    assert parts == ({"traefik": (version, "3.7.23")} if moves else {})
+    assert "traefik" not in harm_warnings(config)
+
+
+def test_the_step_names_what_has_to_happen_first(config):
+    config.write_text(ML + "versions: {kubernetes: 1.31.4, distribution: 3.1.4}\n")
+    found = harm_warnings(config)
+    assert "1.31.0 needs Kubernetes 1.33: run `mlops-infra upgrade apply --to 1.33`, then" in found["cloudnative_pg"]
+    assert 'set `versions.distribution: "3.1.5"`, and on a running platform then run' in found["distribution"]
+
+
+def test_a_single_instance_of_the_database_is_not_warned_of_failovers(config):
+    config.write_text(ML.replace("replicas: 3", "replicas: 1") + "versions: {kubernetes: 1.36.7}\n")
+    assert harm_warnings(config).keys() == {"distribution", "traefik"}
+
+
+def test_the_plan_names_the_restart_of_the_database(config, make_world):
+    text = ML + "versions: {kubernetes: 1.36.7}\n"
+    config.write_text(text)
+    world = make_world(text)
+    world.api.update(api("1.36.7", **RUNNING))
+    plan = world.plan(Upgrade("", ("cloudnative-pg",), None))
+    assert plan.parts == {"cloudnative_pg": ("1.30.2", "1.31.0")}
+    assert any("restarts the database" in one.brief for one in plan.warnings)
+    assert not any("database" in one.brief for one in world.plan(Upgrade("", ("distribution",), None)).warnings)

@@ -8,10 +8,11 @@ import pytest
 
 from mlops_infra.addons.ingress.addon import ADDON as INGRESS
 from mlops_infra.builds.golang import Toolchain
+from mlops_infra.builds.prebuilt import buildable
 from mlops_infra.builds.traefik import build_traefik
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.progress import MirrorError, say_through
-from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS, MirrorPlan
+from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS, MirrorPlan, Versions
 from mlops_infra.model.cluster import Cluster
 
 # A module cache of two modules, and a build that lists what it was given.
@@ -85,3 +86,8 @@ def test_the_mirror_has_traefik_only_if_selected() -> None:
     lab = MirrorPlan.of(cluster("nginx")).with_components(*OPTIONAL_COMPONENTS)
     assert "traefik" not in lab.components
     assert set(INGRESS.images(cluster("traefik"))) <= set(MirrorPlan().with_components("traefik").images)
+
+
+@pytest.mark.parametrize(("wanted", "built"), [("3.7.23", "3.7.23"), ("3.7.20", "3.7.23"), ("3.7.13", "3.7.13")])
+def test_only_the_supported_release_replaces_another_one(wanted: str, built: str) -> None:
+    assert buildable(MirrorPlan(Versions(traefik=wanted))).versions.traefik == built

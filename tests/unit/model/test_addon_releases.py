@@ -31,7 +31,11 @@ def test_what_only_new_files_get_was_seen():
     new = {name: addon.supported for name, addon in components().items() if addon.supported}
     new |= {"kubernetes": releases().newest_platform}
     new |= {"containerd": versions.tested_with(releases().newest_platform)["containerd"]}
-    assert [name for name, version in new.items() if "seen" not in EVIDENCE[name].get(version, {})] == []
+    for name, version in new.items():
+        evidence = EVIDENCE[name].get(version, {})
+        # A fix against data loss does not wait for other projects to use it.
+        is_urgent = any(fix.harm for fix in releases().fixes if fix.component == name)
+        assert "seen" in evidence or (is_urgent and "named" in evidence), f"{name} {version}"
 
 
 def test_a_new_file_has_supported_versions_only(tmp_path):

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.ml import garage_nodes
-from mlops_infra.addons.ml.database import OPERATOR
+from mlops_infra.addons.ml.database import OPERATOR, restart_warnings
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.guards import refusals
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
@@ -91,6 +91,9 @@ class MlServices(
 
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
         return refusals(cluster, api, request.rotate) if self.is_on(cluster) else ()
+
+    def upgrade_findings(self, site: SiteContext, parts: Mapping[str, tuple[str, str]]) -> Iterable[PreflightFinding]:
+        return restart_warnings(site.cluster, parts)
 
     def findings_from(self, node: str, site: SiteContext, forward: Callable[..., Any]) -> Iterable[PreflightFinding]:
         if site.cluster.ml.database or site.cluster.ml.s3:

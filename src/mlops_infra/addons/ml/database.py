@@ -3,16 +3,28 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from mlops_infra.addons.ml.shared import DATABASE, NAMESPACE, Stores
 from mlops_infra.core import ApiObject, Change, Facts, Shell
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.releases.addons import traits
 from mlops_infra.phases.addon.manifests import brief_documents, find_object, manifests
 from mlops_infra.phases.addon.objects import Manifest, never_deleted
 from mlops_infra.phases.addon.placement import LEASE_SECONDS, RENEW_SECONDS, on_masters
+from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import ApiObjects, kubectl_prelude
 
-__all__ = ["CLUSTER", "MOUNT_CERTIFICATE", "OPERATOR", "Operator", "database_objects", "operator_objects"]
+__all__ = [
+    "CLUSTER",
+    "MOUNT_CERTIFICATE",
+    "OPERATOR",
+    "Operator",
+    "database_objects",
+    "operator_objects",
+    "restart_warnings",
+]
 
 OPERATOR = ApiObject("apps/v1", "Deployment", "cnpg-controller-manager", "cnpg-system")
 CLUSTER = ApiObject("postgresql.cnpg.io/v1", "Cluster", DATABASE, NAMESPACE)
@@ -79,6 +91,18 @@ def operator_objects(stores: Stores) -> list[Manifest]:
 
 
 def database_objects(stores: Stores) -> tuple[Manifest, ...]:
-    return manifests(
-        "ml/postgres", stores.cluster, login=stores.database, queries=json.dumps(_KEEPER_QUERIES, indent=1)
-    )
+    queries = json.dumps(_KEEPER_QUERIES, indent=1)
+    lease_seconds = traits("cloudnative_pg", stores.cluster.versions.cloudnative_pg)["primary_lease_seconds"]
+    return manifests("ml/postgres", stores.cluster, login=stores.database, queries=queries, lease_seconds=lease_seconds)
+
+
+def restart_warnings(cluster: Cluster, parts: Mapping[str, tuple[str, str]]) -> Iterator[PreflightFinding]:
+    """Names the restart of the database. A plan does not show it, because the new operator makes it."""
+    if "cloudnative_pg" not in parts:
+        return
+    if cluster.ml_replicas > 1:
+        how = "one instance after the other, with a switchover at the end"
+    else:
+        how = "which has only one instance"
+    brief = f"the new CloudNativePG restarts the database of the ML services, {how}"
+    yield PreflightFinding("", "warn", brief, "MLflow is unavailable while the primary restarts.")

@@ -36,6 +36,7 @@ def tool(cluster: Cluster, *arguments: str) -> str:
         services=["mlflow"] * ml.tracking + ["registry"] * ml.registry,
         seaweedfs=SEAWEEDFS in cluster.ml_stores, replication=replication(cluster), label=LOGIN_LABEL,
         own_buckets=OWN_BUCKETS, buckets=ml.buckets, shared=",".join(ml.buckets),
+        operator=cluster.versions.cloudnative_pg,
     )  # fmt: skip
 
 

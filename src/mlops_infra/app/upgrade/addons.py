@@ -7,8 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.model.checks.addon_versions import enabled_addons
 from mlops_infra.model.edit import set_value
-from mlops_infra.model.releases.addons import components
-from mlops_infra.model.sections.versions import tested_with
+from mlops_infra.model.releases.addons import components, is_pinned
 
 __all__ = ["unsupported_parts", "write_addon_versions"]
 
@@ -17,18 +16,21 @@ Parts = Mapping[str, tuple[str, str]]
 
 
 def unsupported_parts(context: SiteContext, running: Mapping[str, str], chosen: Collection[str]) -> Parts:
-    """The chosen add-ons that run in their default version, although a newer one is supported.
+    """The chosen add-ons that run in their default version, or in one that an earlier `init` wrote, although a newer
+    one is supported.
 
     Any other version in cluster.yaml is pinned: it stays.
     """
-    declared, defaults = context.declared, tested_with(context.declared.kubernetes)
+    declared = context.declared
     # Fluentd's version is not observed: `up` changes it with cluster.yaml.
     running = {"fluentd": declared.fluentd, **running}
-    return {
-        name: (defaults[name], supported)
-        for name, supported in enabled_addons(context.cluster).items()
-        if name in chosen and running.get(name) == getattr(declared, name) == defaults[name]
-    }
+    parts = {}
+    for name, supported in enabled_addons(context.cluster).items():
+        version = getattr(declared, name)
+        is_outdated = version != supported and not is_pinned(name, version, declared.kubernetes)
+        if name in chosen and is_outdated and running.get(name) == version:
+            parts[name] = (version, supported)
+    return parts
 
 
 def write_addon_versions(context: SiteContext, parts: Parts, note: Callable[[str], None]) -> None:

@@ -7,8 +7,8 @@ from datetime import date
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.addons import components, supported_addons
-from mlops_infra.model.releases.data import addon_files, releases
+from mlops_infra.model.releases.addons import components, is_pinned, supported_addons
+from mlops_infra.model.releases.data import addon_files, minor_of, releases
 from mlops_infra.model.releases.upgrade_path import is_older
 
 __all__ = ["check_addons", "enabled_addons"]
@@ -16,27 +16,35 @@ __all__ = ["check_addons", "enabled_addons"]
 
 def enabled_addons(cluster: Cluster) -> dict[str, str]:
     """The supported release of each add-on that this cluster installs."""
+    supported = supported_addons(cluster.versions.kubernetes)
+    return {name: version for name, version in supported.items() if _is_enabled(cluster, name)}
+
+
+def _is_enabled(cluster: Cluster, name: str) -> bool:
     enabled = {
         "local_path": cluster.storage.is_ours,
         "metrics_server": cluster.metrics.enabled,
         "fluentd": cluster.logging.is_elk,
-        "traefik": cluster.ingress.controller == "traefik",
+        "traefik": cluster.ingress.controller == "traefik" and not cluster.ingress.traefik_image,
+        "cloudnative_pg": cluster.ml.has_database,
+        "distribution": cluster.ml.registry,
         **dict.fromkeys(addon_files()["monitoring"]["versions"], cluster.monitoring.enabled),
     }
-    return {
-        name: version
-        for name, version in supported_addons(cluster.versions.kubernetes).items()
-        if cluster.pod_nodes and enabled[name]
-    }
+    return bool(cluster.pod_nodes) and enabled[name]
 
 
 def check_addons(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
-    """A warning for each add-on past its end of life or without a security fix, and one for all other old ones."""
+    """A warning for each add-on past its end of life or without an important fix, and one for all other old ones."""
+    harmful = _harmful_versions(cluster)
+    yield from harmful.values()
     old: dict[str, str] = {}
     for name, supported in enabled_addons(cluster).items():
+        if name in harmful:
+            continue
         addon, version = components()[name], getattr(cluster.versions, name)
         minor = ".".join(version.split(".")[:2])
-        end, fixes = addon.ends.get(minor), ", ".join(fix.id for fix in releases().lacking(name, version))
+        end = addon.ends.get(minor)
+        fixes = ", ".join(fix.id for fix in releases().lacking(name, version) if not fix.harm)
         problems = [f"{minor} reached its end of life on {end}"] if end and end < today else []
         problems += [f"{version} lacks the fixes of {fixes}"] if fixes else []
         if problems:
@@ -51,6 +59,41 @@ def check_addons(cluster: Cluster, today: date) -> Iterator[ConfigFinding]:
         yield ConfigFinding(
             ("versions", next(iter(old))), f"no longer maintained: {listed}", _remedy(old), warning=True
         )
+
+
+def _harmful_versions(cluster: Cluster) -> dict[str, ConfigFinding]:
+    """A warning for each enabled component whose version can do harm to this platform.
+
+    The step is part of the message, because `plan` and `status` show no hints.
+    """
+    found = {}
+    for fix in releases().fixes:
+        name = fix.component
+        if not fix.harm or not _is_enabled(cluster, name):
+            continue
+        if name == "cloudnative_pg" and cluster.ml_replicas == 1:
+            continue  # a single instance has no failover
+        version = getattr(cluster.versions, name)
+        if fix.is_lacking(version):
+            message = f"{components()[name].title} {version} {fix.harm}; {_upgrade_step(cluster, name)}"
+            found[name] = ConfigFinding(("versions", name), message, warning=True)
+    return found
+
+
+def _upgrade_step(cluster: Cluster, name: str) -> str:
+    """What takes a component of this platform to its supported release."""
+    addon = components()[name]
+    kubernetes = cluster.versions.kubernetes
+    setting = f'`versions.{name}: "{addon.supported}"`'
+    command = f"`mlops-infra upgrade apply {name.replace('_', '-')}`"
+    if name not in supported_addons(kubernetes):
+        minor = minor_of(addon.oldest_kubernetes)
+        return (
+            f"{addon.supported} needs Kubernetes {minor}: run `mlops-infra upgrade apply --to {minor}`, then {command}"
+        )
+    if is_pinned(name, getattr(cluster.versions, name), kubernetes):
+        return f"set {setting}, and on a running platform then run {command}"
+    return f"on a running platform run {command}, and for a new one set {setting}"
 
 
 def _kueue(version: str, today: date) -> Iterator[ConfigFinding]:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date
 from functools import cache
 from typing import Any
 
-from mlops_infra.model.releases.data import addon_files, entries_up_to, parse_version
+from mlops_infra.model.releases.data import addon_files, entries_up_to, parse_version, versions_with
 
-__all__ = ["PYTHON", "addon_images", "components", "pinned_digests", "supported_addons", "traits"]
+__all__ = ["PYTHON", "addon_images", "components", "is_pinned", "pinned_digests", "supported_addons", "traits"]
 
 PYTHON = "docker.io/library/python:3.13-slim"
 """The image that runs our own scripts in pods."""
@@ -23,6 +23,7 @@ class Component:
     default: str
     title: str = ""
     supported: str = ""
+    formerly_supported: Sequence[str] = ()
     source: str = ""
     oldest_kubernetes: str = ""
     ends: Mapping[str, date] = field(default_factory=dict)
@@ -69,3 +70,10 @@ def supported_addons(kubernetes: str) -> dict[str, str]:
         for name, one in components().items()
         if one.supported and number >= (parse_version(one.oldest_kubernetes) or ())
     }
+
+
+def is_pinned(name: str, version: str, kubernetes: str) -> bool:
+    """Whether a user chose this version of a component: it is no default, and no release of `init` wrote it."""
+    component = components()[name]
+    default = versions_with(kubernetes).get(name, component.default)
+    return version not in (default, component.supported, *component.formerly_supported)

@@ -57,7 +57,10 @@ class Companions:
 
 @dataclass(frozen=True, slots=True)
 class Fix:
-    """A security fix. `fixed` has the first fixed patch release of each minor release."""
+    """A security fix, or one against data loss. `fixed` has the first fixed patch release of each minor release.
+
+    `harm` says what a version without the fix does. A warning says that in place of the `id`.
+    """
 
     component: str
     id: str
@@ -65,6 +68,7 @@ class Fix:
     fixed: tuple[str, ...]
     source: str
     since: str = "0.0.0"
+    harm: str = ""
 
     def is_lacking(self, version: str) -> bool:
         """Whether a version lacks the fix: it is older than the fixed patch release, or its minor release has none."""

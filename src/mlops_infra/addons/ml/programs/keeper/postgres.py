@@ -4,6 +4,7 @@ The keeper promotes nothing. It deletes the primary's pod, and the operator choo
 Each instance is asked through its metrics, which include the queries of addons/ml/database.py.
 """
 
+import json
 import re
 import time
 from dataclasses import dataclass
@@ -92,9 +93,14 @@ def is_settled(cluster: Json) -> bool:
 
 
 def is_fenced(cluster: Json) -> bool:
-    """Whether a person has stopped an instance or the operator, to work on the database."""
+    """Whether a person has stopped an instance or the operator, to work on the database.
+
+    From 1.31 on the operator itself fences a replica that has diverged from the primary. That one has to be rebuilt.
+    """
     notes: dict[str, str] = cluster["metadata"].get("annotations", {})
-    return notes.get("cnpg.io/fencedInstances", "[]") != "[]" or notes.get("cnpg.io/reconciliationLoop") == "disabled"
+    fenced = set(json.loads(notes.get("cnpg.io/fencedInstances", "[]")))
+    diverged = set(cluster["status"].get("divergedInstances", ()))
+    return bool(fenced - diverged) or notes.get("cnpg.io/reconciliationLoop") == "disabled"
 
 
 def examine(pod: Json) -> Instance:
@@ -185,7 +191,10 @@ def rebuild_if_stuck(api: Api, replica: Instance, stuck: Json, memory: Json) -> 
 
 
 def retry_failed_copy(api: Api, instances: set[str]) -> None:
-    """Deletes a failed Job for a new replica with its unfinished volume. The operator would wait for it for ever."""
+    """Deletes a failed Job for a new replica with its unfinished volume. The operator would wait for it for ever.
+
+    From 1.31 on an init container makes the copy, and the kubelet starts that again.
+    """
     for job in api.items(path_of("jobs"), "cnpg.io/cluster=postgres,cnpg.io/jobRole=join"):
         name = job["metadata"]["labels"]["cnpg.io/instanceName"]
         if not holds(job, "Failed") or name in instances:
