@@ -132,17 +132,18 @@ def add(  # noqa: PLR0917 - Typer reads options from parameters
     if python and not re.fullmatch(r"3\.([89]|[12][0-9])", python):
         raise UsageError(f"--python {python}: it is a version such as 3.12, and at least 3.8")
     layout, say = MirrorLayout((directory or default_directory()).resolve()), Say(progress())
-    for image in images:
-        add_image(layout, Homes(), image, say)
-    for model in models:
-        add_model(layout.huggingface, model, say)
-    if projects or packages:
-        os.environ.update(pip_settings())
-        additions = Additions(layout, python, cuda, say)
-        if packages:
-            additions.add_packages(packages)
-        for project in projects:
-            additions.add_project(project, more)
+    with say.working():
+        for image in say.each("images", images):
+            add_image(layout, Homes(), image, say)
+        for model in models:
+            add_model(layout.huggingface, model, say)
+        if projects or packages:
+            os.environ.update(pip_settings())
+            additions = Additions(layout, python, cuda, say)
+            if packages:
+                additions.add_packages(packages)
+            for project in projects:
+                additions.add_project(project, more)
     ui.show_added(layout, as_json=options_of(ctx).json)
 
 

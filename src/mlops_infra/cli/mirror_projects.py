@@ -57,12 +57,12 @@ class Additions:
     def add_project(self, project: Path, packages: Sequence[str]) -> None:
         """Adds what `mlops run` installs for a folder or a script, with these values of --with. Raises InfraError."""
         here = project if project.is_dir() else project.parent
-        options = with_defaults(Options(python=self.python, packages=packages), "run", here, self.say)
+        options = with_defaults(Options(python=self.python, packages=packages), "run", here, self.say.note)
         tree, words = read_tree(here), [] if project.is_dir() else [project.name]
         index = Index(os.environ.get("UV_DEFAULT_INDEX") or os.environ.get("UV_INDEX_URL") or PYPI)
-        plan = plan_environment(tree, words, options.packages, python=options.python, index=index, say=self.say)
+        plan = plan_environment(tree, words, options.packages, python=options.python, index=index, say=self.say.note)
         if not (plan.is_declared or options.packages):
-            self.say(f"{project} names no dependencies; if a script has them in its header, give its path")
+            self.say.note(f"{project} names no dependencies; if a script has them in its header, give its path")
         with TemporaryDirectory() as work, _explained(str(project)):
             code = Path(work, tree.root.name)
             Code(tree).write_to(code)
@@ -78,12 +78,13 @@ class Additions:
                 self._add_resolved(self._wheels(conda.python_of(locked)), plan.needs, code, installed)
 
     def _wheels(self, python: str) -> Wheels:
+        self.say("preparing uv")
         return Wheels(self.layout.python, uv_program(self.layout.products), python, self.say)
 
     def _name_missing_image(self, python: str) -> None:
         image = with_python_of(addon_images("workbench", None)["uv"], python)
         if python != DEFAULT and not self.layout.registry.has(image):
-            self.say(f"the mirror lacks the image for Python {python}. To add it: mirror add --image {image}")
+            self.say.note(f"the mirror lacks the image for Python {python}. To add it: mirror add --image {image}")
 
     def _add_conda(self, needs: Needs) -> list[str]:
         """Returns the lock for GPUs if it is wanted, and that for CPUs if there is another."""
@@ -92,13 +93,13 @@ class Additions:
         micromamba, locks = conda.Micromamba(self.layout.products.root / "micromamba"), list[str]()
         for cuda in (USUAL_CUDA, "") if self.cuda else ("",):
             try:
-                packages = micromamba.resolve(needs, cuda, self.say)
+                packages = micromamba.resolve(needs, cuda, self.say.note)
             except RunError as error:
                 if "__cuda" not in error.problem:
                     raise
                 if not locks:
                     raise MirrorError("these packages need a GPU", details=error.problem, remedy="add --cuda") from None
-                self.say("these packages of conda work only with --gpus")
+                self.say.note("these packages of conda work only with --gpus")
                 continue
             add_conda_packages(self.layout.conda, packages, needs.channels, self.say)
             locks.append(conda.lock_of(packages, conda.PUBLIC))
@@ -126,7 +127,8 @@ class Additions:
                     add(replace(needs, packages=[*needs.packages, *pins, *more]))
                     break
             else:
-                self.say(f"left out for `mlops {command}`: {', '.join(more)} cannot be resolved with the project")
+                names = ", ".join(more)
+                self.say.note(f"left out for `mlops {command}`: {names} cannot be resolved with the project")
 
     def _add_wheels(self, wheels: Wheels, lines: Sequence[str], folder: Path, *options: str) -> None:
         # A pod resolves OpenCV by its usual name, and installs its headless build.

@@ -55,7 +55,8 @@ def fill_mirror(directory: Path, plan: MirrorPlan, origin: Origin, say: Say) -> 
     directory.mkdir(parents=True, exist_ok=True)
     with _locked(directory):
         began = time.monotonic()
-        images = origin.fill(layout, plan, say)
+        with say.working():
+            images = origin.fill(layout, plan, say)
         for codename in plan.codenames:
             check_repository(layout.repository(codename).directory)
         layout.write_note(_note(layout, plan, images, origin))

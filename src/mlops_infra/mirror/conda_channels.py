@@ -37,9 +37,10 @@ def add_conda_packages(directory: Path, packages: Sequence[dict[str, Any]], chan
             return target
 
         fetch(*micromamba_package())
-        for package in packages:
+        for package in say.each("conda packages", packages):
             if not package["url"].startswith(f"{PUBLIC}/"):
-                say(f"{package['name']} is left out: its channel is named by an address, which pods ask themselves")
+                reason = "its channel is named by an address, which pods ask themselves"
+                say.note(f"{package['name']} is left out: {reason}")
                 continue
             file = fetch(package["url"].removeprefix(f"{PUBLIC}/"), package.get("sha256"))
             for name in _SUBDIRECTORIES:

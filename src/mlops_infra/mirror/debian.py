@@ -215,6 +215,7 @@ def _fetched(name: str, codename: str, packages: tuple[str, ...], cache: Cache, 
     archive.prepare(machine_sources())
     stem = f"{name}-{codename}"
     recipe: Recipe = {"kind": name, "codename": codename, "packages": sorted(packages)}
+    say(f"reading the package lists of {codename}")
     try:
         recipe["lists"] = _updated(archive)
     except MirrorError:
@@ -223,7 +224,7 @@ def _fetched(name: str, codename: str, packages: tuple[str, ...], cache: Cache, 
             cache.root.glob(f"{stem}-*/recipe.json"), key=lambda path: path.stat().st_mtime, reverse=True
         ):
             if f'"{codename}"' in path.read_text() and _same_packages(path, packages):
-                say(f"the Debian archive does not respond: using earlier downloaded packages of {codename}")
+                say.note(f"the Debian archive does not respond: using earlier downloaded packages of {codename}")
                 return path.parent
         raise
     if not cache.has(stem, recipe):

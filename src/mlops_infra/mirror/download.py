@@ -47,6 +47,7 @@ def download(client: httpx.Client, url: str, target: Path, sha256: str | None, *
             for block in reply.iter_bytes():
                 digest.update(block)
                 file.write(block)
+                say.add_received(len(block))
             if sha256 and digest.hexdigest() != sha256:
                 raise MirrorError(
                     f"{target.name} from {reply.url.host} does not have the digest in its index",

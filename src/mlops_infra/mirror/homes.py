@@ -103,6 +103,7 @@ class Homes:
             for block in self._blocks(public, headers):
                 digest.update(block)
                 out.write(block)
+                self.say.add_received(len(block))
         return digest.hexdigest()
 
     def _blocks(self, public: str, headers: Mapping[str, str]) -> Iterator[bytes]:

@@ -50,7 +50,7 @@ def add_model(directory: Path, wanted: str, say: Say) -> None:
                 f"no file of {name} matches {globs}", details="\n".join(files), remedy="name some of these files"
             )
         held = []
-        for file in sorted(chosen | (before & files.keys())):
+        for file in say.each("files", sorted(chosen | (before & files.keys()))):
             if {"", ".."} & set(file.split("/")):
                 raise MirrorError(f"{name} lists a file outside its folder: {file}", remedy="do not use this site")
             target, sha256 = note.parent / commit / file, (files[file].get("lfs") or {}).get("sha256")

@@ -41,7 +41,7 @@ def with_retries(attempt: Callable[[], _Result], say: Say) -> _Result:
                 error.remedy = f"the site asks to wait {error.retry_after / 60:.0f} minutes; then {RESUME}"
                 raise
             pause = max(usual_pause, error.retry_after)
-            say(f"trying again in {pause:.0f} s after {error.details}: {error.brief}")
+            say.note(f"trying again in {pause:.0f} s after {error.details}: {error.brief}")
             time.sleep(pause)
     try:
         return attempt()

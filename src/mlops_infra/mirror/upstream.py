@@ -51,7 +51,7 @@ def fill_from_upstream(layout: MirrorLayout, plan: MirrorPlan, say: Say, homes: 
         raise MirrorError("programs are missing to fill a mirror", remedy=f"apt-get install {' '.join(missing)}")
     site = _Upstream(layout, plan, replace(homes or Homes(), say=say), say)
     site.write_files()
-    for codename in plan.codenames:
+    for codename in say.each("apt repositories", plan.codenames):
         site.fill_repository(codename)
     images = site.images()
     site.fill_registry(images)
@@ -79,7 +79,8 @@ class _Upstream:
         components, versions = self.plan.components, self.plan.versions
         items = [item for addon in self.plan.addons for item in addon.mirror_files(versions, components)]
         items += HELM.values() if "helm" in components else ()
-        for item in items:
+        for item in self.say.each("files", items):
+            self.say(item.mirror_path)
             downloaded = self.downloads / "files" / item.sha256
             self.homes.download(item.url, item.sha256, downloaded)
             target = self.layout.files / item.mirror_path
@@ -87,7 +88,6 @@ class _Upstream:
                 file.write(downloaded.read_bytes())
             target.chmod(0o644)
             self.note(f"file {item.mirror_path}", item.url, item.sha256, "sha256 pinned in the catalogue")
-            self.say(f"file {item.mirror_path}")
 
     def fill_repository(self, codename: str) -> None:
         debs = [*sorted(closure(codename, self.layout.products, self.say).glob("*.deb"))]
@@ -105,8 +105,8 @@ class _Upstream:
             debs += self._packages(theirs, named, source.name)
         repository = self.layout.repository(codename)
         repository.fill(debs, keep=PLATFORM_PACKAGES)
+        self.say(f"signing {len(debs)} packages of {codename}")
         self.layout.publish(repository)
-        self.say(f"apt repository {codename}: {len(debs)} packages, signed")
 
     def _packages(self, repository: SignedRepository, wanted: dict[str, str], owner: str) -> list[Path]:
         offered = repository.packages(self.homes)
@@ -136,8 +136,8 @@ class _Upstream:
 
     def fill_registry(self, images: tuple[str, ...]) -> None:
         client, digests = RegistryClient(self.homes, self.downloads), self.layout.image_digests()
-        for reference in images:
-            self.say(f"image {reference}")
+        for reference in self.say.each("images", images):
+            self.say(reference)
             digest = client.mirror(reference, self.layout.registry)
             digests[reference] = digest
             vouched = "the registry's own digest, over TLS"

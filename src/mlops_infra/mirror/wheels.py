@@ -91,10 +91,11 @@ class Wheels:
         """
         words = ("pip", "compile", "--quiet", "--format=pylock.toml", "--index-strategy=unsafe-best-match")
         what, text = f"find the packages for Python {self.python} on Linux x86_64", "\n".join(lines)
+        self.say(f"resolving packages for Python {self.python}")
         lock = run([self.uv, *words, *self.options, *options, "-"], what=what, cwd=folder, stdin=text.encode())
         packages = tomllib.loads(lock.decode()).get("packages", ())
         with httpx.Client(verify=client_context()) as client:
-            for package in packages:
+            for package in self.say.each("Python packages", packages):
                 if local := package.get("directory"):
                     self.add_build_tools(folder / local["path"], "editable" if local.get("editable") else "wheel")
                 elif "wheels" in package:
@@ -103,7 +104,7 @@ class Wheels:
                 elif "sdist" in package:
                     self._add_sdist_tools(self._fetch(client, package["name"], package["sdist"], folder, text))
                 elif not (path := package.get("archive", {}).get("path")):
-                    self.say(f"{package['name']} is left out: it is named by a URL, so no index is asked for it")
+                    self.say.note(f"{package['name']} is left out: it is named by a URL, so no index is asked for it")
                 elif not path.endswith(".whl"):
                     self._add_sdist_tools(folder / path)
         return [f"{package['name']}=={package['version']}" for package in packages if "version" in package]
@@ -154,7 +155,7 @@ class Wheels:
                 run([self.uv, *words, *asked], what=f"ask {backend} what it needs to build {source.name}", cwd=source)
                 needed += json.loads(answer.read_text())
             except MirrorError as error:
-                self.say(f"{error.brief}: if a run misses a package, add it with --package")
+                self.say.note(f"{error.brief}: if a run misses a package, add it with --package")
             self.add(needed, Path(work))
 
 

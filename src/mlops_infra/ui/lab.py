@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TextIO
 
 from mlops_infra.core import Emit, Event
 from mlops_infra.lab.host import HostStatus, Power
+from mlops_infra.mirror.progress import Activity, Say
 from mlops_infra.ui.console import Style, style_for, write, write_json
+from mlops_infra.ui.mirror_progress import MirrorProgress
 
 if TYPE_CHECKING:
     from mlops_infra.lab.status import LabStatus
@@ -19,16 +22,27 @@ _RELEASES = {"bookworm": "Debian 12", "trixie": "Debian 13"}
 
 
 def progress(out: TextIO | None = None) -> Emit:
-    """Prints each event as a line on standard error, with the seconds since the first one."""
+    """Prints each event as a line on standard error, with the seconds since the first one. The activities of a mirror
+    are shown as its progress instead."""
     stream = out or sys.stderr
     style = style_for(stream)
-    started: list[float] = []
+    started: float | None = None
+    lock = threading.RLock()
 
     def emit(event: Event) -> None:
-        started.append(event.at)
-        where = f"{event.host}: " if event.host else ""
-        write(stream, f"{style.dim(f'{event.at - started[0]:6.1f} s')}  {style.strong(where)}{event.text}\n")
+        nonlocal started
+        with lock:
+            if started is None:
+                started = event.at
+            if isinstance(event, Activity):
+                mirror.show(event)
+                return
+            where = f"{event.host}: " if event.host else ""
+            mirror.hide()
+            write(stream, f"{style.dim(f'{event.at - started:6.1f} s')}  {style.strong(where)}{event.text}\n")
+            mirror.reveal()
 
+    mirror = MirrorProgress(stream, Say(emit).note)
     return emit
 
 

@@ -146,11 +146,13 @@ def test_a_project_with_an_sdist_installs_from_the_mirror_alone(site: str, tmp_p
         'project = {name = "demo", version = "1", dependencies = ["docopt==0.6.2"]}\n'
         'build-system = {requires = ["hatchling"], build-backend = "hatchling.build"}\n'
     )
-    for fetches in (True, False):
+    inodes = []
+    for _ in range(2):
         assert add(tmp_path / "site", "--project", str(project), "--json") == 0
-        out, err = capsys.readouterr()
-        assert ("fetching" in err) == fetches
+        out = capsys.readouterr().out
+        inodes.append({file: file.stat().st_ino for file in tmp_path.glob("site/python/*/*")})
         assert {"jupyterlab", "mlflow_skinny"} <= {name.split("-")[0] for name in json.loads(out)["python"]}
+    assert inodes[0] == inodes[1], "nothing is fetched again"
     (uv,) = tmp_path.glob("products/uv-*/bin/uv")
     options = ("--no-cache", "--no-config", f"--default-index={site}/python", f"--python={sys.executable}")
     subprocess.run([uv, "pip", "install", *options, "--target", tmp_path / "lib", "-e", project], check=True)

@@ -154,15 +154,13 @@ def test_an_unavailable_staging_module_is_an_error(go: Path, tmp_path: Path) -> 
 
 
 def test_the_progress_tells_which_program_is_compiled() -> None:
-    now, said = [0.0], list[str]()
-    compiling = Compiling(say_through(lambda event: said.append(event.text)), 3, clock=lambda: now[0])
-    for second in range(1, 70):
-        now[0] = float(second)
-        compiling.one_more("etcd" if second < 40 else "kueue")
-    assert said == [
-        "compiling etcd, program 1 of 3 (30 packages so far); the images come after these",
-        "compiling kueue, program 2 of 3 (60 packages so far); the images come after these",
-    ]
+    events = []
+    say = say_through(events.append)
+    compiling = Compiling(say, 3)
+    with say.working():
+        for program in ("etcd", "etcd", "kueue"):
+            compiling.one_more(program)
+    assert (events[-1].done, events[-1].total, events[-1].text) == (1, 3, "compiling kueue (3 packages so far)")
 
 
 def test_the_recipe_contains_the_versions(go: Path) -> None:

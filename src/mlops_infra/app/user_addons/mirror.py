@@ -37,11 +37,12 @@ def mirror_addons(cluster: Cluster, config: Path, directory: Path, homes: Homes,
             target.parent.mkdir(parents=True, exist_ok=True)
             replace_file(target, one.chart.archive, 0o644)
             say(f"file {target.relative_to(layout.files)}")
-    for image in images:
-        try:
-            add_image(layout, homes, image, say)
-        except MirrorError as error:
-            missing.append(error.brief)
+    with say.working():
+        for image in say.each("images of add-ons", images):
+            try:
+                add_image(layout, homes, image, say)
+            except MirrorError as error:
+                missing.append(error.brief)
     if missing:
         remedy = "Correct it and run again. Images that need a login stay in their own registry."
         raise MirrorError("the mirror lacks parts of `addons`", details="\n".join(missing), remedy=remedy)
