@@ -59,7 +59,7 @@ def kubernetes_from_conda(version: str, cache: Cache, say: Say) -> Path | None:
     try:
         return cache.product("kubernetes", {"kind": "conda", "version": f"v{version}", "packages": digests}, make)
     except ArtifactError as error:
-        say(f"{error.brief}: compiling Kubernetes instead")
+        say.note(f"{error.brief}: compiling Kubernetes instead")
         return None
 
 

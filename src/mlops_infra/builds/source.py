@@ -125,6 +125,7 @@ class _Source:
         if traefik_go:
             compiled = partial(compiling.one_more, "traefik")
             built["traefik"] = build_traefik(plan.versions.traefik, self.cache, traefik_go, self.say, compiled)
+        self.say.count("", 0, 0)  # ends the count of programs
         return built
 
     def _programs(self) -> tuple[GoProgram, ...]:

@@ -45,9 +45,9 @@ def _uv_images(maker: AddonImages) -> Iterator[Image]:
             say(f"image {reference} (conda-forge's Python)")
         except ArtifactError as error:
             if minor != DEBIAN_PYTHON:
-                say(f"{error.brief}: going on without Python {minor} for runs; `mirror build` tries again")
+                say.note(f"{error.brief}: going on without Python {minor} for runs; `mirror build` tries again")
                 continue
-            say(f"{error.brief}: image {reference} gets Debian's Python instead")
+            say.note(f"{error.brief}: image {reference} gets Debian's Python instead")
             python = debian_python_layer(cache, say)
         env = ["UV_TOOL_BIN_DIR=/usr/local/bin"]
         if minor in _WITH_LANG:
