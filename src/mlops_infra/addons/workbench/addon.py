@@ -89,6 +89,9 @@ def _variables(cluster: Cluster) -> dict[str, str]:
         found |= dict.fromkeys(
             ("SSL_CERT_FILE", "REQUESTS_CA_BUNDLE", "GIT_SSL_CAINFO"), f"{contract.SITE_FOLDER}/ca.crt"
         )
+        # These two add the site's CAs to those of the image. wget knows no variable for a CA.
+        found["NODE_EXTRA_CA_CERTS"] = f"{contract.SITE_FOLDER}/ca.crt"
+        found["SYSTEM_WGETRC"] = f"{contract.SITE_FOLDER}/wgetrc"
     if proxy := proxy_environment(cluster):
         mirrors = (urlsplit(url).hostname or "" for url in (index, own.conda_mirror, own.hf_endpoint) if url)
         proxy["NO_PROXY"] = ",".join((proxy["NO_PROXY"], "127.0.0.1", mlflow, s3, *mirrors))
@@ -173,6 +176,8 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 "ca.crt": context.texts.get(_CA, ""),
                 "passwd": _USERS,
             }
+            if cluster.workbench.ca_file:
+                files["wgetrc"] = f"ca_certificate = {contract.SITE_FOLDER}/ca.crt\n"
             folders = {contract.CACHE_CLAIM: f"{CACHE}/{name}", contract.TOOLS_CLAIM: TOOLS}
             yield from manifests(
                 "workbench/team", cluster, team=name, folders=folders, files=files, logins=logins, rights=_RIGHTS,
