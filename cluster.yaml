@@ -15,6 +15,8 @@ name: mlops
 # of the load balancer, unless `lb.external` is a name itself. Default: api.<name>.internal
 control_plane_endpoint: api.mlops.internal
 
+compact: false                    # true: while there is one node, no second copies and small CPU requests
+
 versions:
   kubernetes: "1.31.4"
   containerd: "1.7.27"

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from mlops_infra.client.compact import is_compact
 from mlops_infra.client.defaults import with_defaults
 from mlops_infra.client.endpoint_keys import Keys
 from mlops_infra.client.endpoints import NAME, releases_under_way, url_of
@@ -28,6 +29,7 @@ from mlops_infra.client.submit import Submission
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
+from mlops_infra.kube.sizes import COMPACT_REPLICA_CPUS
 from mlops_infra.pod.contract import Rollout
 from mlops_infra.pod.objects import manifest
 from mlops_infra.pod.switching import ENDPOINT, ROUTING
@@ -85,6 +87,9 @@ class NewVersion:
         running, kept_secrets = _running(session, name), {}
         if is_language_model(words) and not (running and endpoint.keep):
             endpoint = with_own_defaults(endpoint)
+        has_one_node = is_compact(session)
+        if has_one_node and not (running and endpoint.keep):
+            endpoint = replace(endpoint, replicas=endpoint.replicas or 1)
         if running:
             earlier = Earlier(session, running)
             if endpoint.keep and not earlier.is_complete:
@@ -99,6 +104,8 @@ class NewVersion:
         endpoint = replace(endpoint, keep=False)
         check_version(words, endpoint, "")
         serving = _serving(session, name, endpoint, options, is_model=is_model(words))
+        if has_one_node:
+            serving = replace(serving, usual_cpus=COMPACT_REPLICA_CPUS)
         if is_own:
             options = with_defaults(options, "release", folder, say)
         recipe = replace(options.recipe("release", words), experiment="mlops-endpoints")

@@ -34,7 +34,9 @@ def serve(
     batch: int | None = typer.Option(
         None, "--batch", metavar="N", help="Predict up to N waiting requests together. Its rows must be independent."
     ),
-    replicas: int = typer.Option(2, "--replicas", metavar="N", help="The least number of replicas."),
+    replicas: int = typer.Option(
+        2, "--replicas", metavar="N", help="The least number of replicas; 1 on a compact platform."
+    ),
     max_replicas: int | None = typer.Option(
         None, "--max-replicas", metavar="N", help="Default: twice as many; with GPUs, as many."
     ),

@@ -71,6 +71,8 @@ class Serving:
     allows_slower: bool
     options: Json
     """What `--keep` reuses."""
+    usual_cpus: float = 0.25
+    """What a replica reserves without --cpus."""
     usual_memory: str = "512Mi"
     """What a replica reserves without --memory."""
     has_engine_metrics: bool = False
@@ -235,7 +237,7 @@ def _program(version: Version) -> Json:
         "program", image, recipe.command, env | recipe.env, *_secrets(version), MLOPS_POD="metadata.name"
     )
     program["workingDir"] = (CODE / recipe.folder).as_posix()
-    program["resources"] = resources(recipe, version.gpus, 0.25, version.serving.usual_memory)
+    program["resources"] = resources(recipe, version.gpus, version.serving.usual_cpus, version.serving.usual_memory)
     program["volumeMounts"] += data_mounts(recipe)
     if SHARED_CLAIM in claims:
         program["volumeMounts"].append({"name": SHARED_CLAIM, "mountPath": claims[SHARED_CLAIM]})

@@ -17,6 +17,7 @@ from functools import cached_property
 from pathlib import Path
 
 from mlops_infra.client.code import Code
+from mlops_infra.client.compact import is_compact
 from mlops_infra.client.gpu_types import choose_gpus, gpu_types
 from mlops_infra.client.gpus import refuse_without_queue, used_on_nodes
 from mlops_infra.client.inside import ClientArchive, calls_mlops, works_with
@@ -36,6 +37,7 @@ from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
+from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
 from mlops_infra.pod import objects
 from mlops_infra.pod.children import locks_of, record, recorded, without_origin
 from mlops_infra.pod.contract import (
@@ -421,10 +423,18 @@ class Submission:
             when = f"{expires:%Y-%m-%d at %H:%M} UTC"
             self.say(f"{GRANT_EXPIRES} {when}; `mlops login` with a new one hands that to your runs")
 
+    @cached_property
+    def _is_compact(self) -> bool:
+        return len(self.nodes) == 1 and is_compact(self.session)
+
     def _order(self, identity: Identity, rollout: Rollout | None) -> Order:
         settings = self.session.settings
+        recipe = self.recipe
+        if not recipe.cpus and not rollout and self._is_compact:
+            # The runs of a sweep or a schedule inherit this from the order.
+            recipe = replace(recipe, cpus=COMPACT_RUN_CPUS)
         return Order(
-            recipe=self.recipe,
+            recipe=recipe,
             identity=identity,
             cache_size=settings.cache_size,
             has_node_keeper=settings.has_node_keeper,

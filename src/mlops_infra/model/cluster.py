@@ -63,6 +63,10 @@ class Cluster(Section):
     """The name of the platform; used in the default endpoint name and in the kubeconfig context."""
     control_plane_endpoint: HostOrAddress = ""
     """The DNS name or address of the API. Default: the DNS name in `lb.external`, or else `api.<name>.internal`."""
+    compact: bool = False
+    """True: while the platform has only one node, CoreDNS and the ingress controller have one pod each, add-ons request
+    40% of their usual CPU, and runs and endpoints have smaller defaults. Two cores are then enough. Without effect on
+    several nodes."""
     versions: Versions = Versions()
     ssh: Ssh
     hosts: Hosts
@@ -126,6 +130,16 @@ class Cluster(Section):
         """Whether `security.encrypt_secrets` has an effect."""
         is_own = ENCRYPTION_FLAG in self.kubeadm.api_server_args
         return self.security.encrypt_secrets and not is_own and not self.is_adopted
+
+    @property
+    def is_compact(self) -> bool:
+        """Whether `compact` has an effect."""
+        return self.compact and len(self.nodes) == 1
+
+    @property
+    def ingress_replicas(self) -> int:
+        """Pods of the ingress controller."""
+        return 1 if self.is_compact else self.ingress.replicas
 
     @property
     def has_monitoring(self) -> bool:

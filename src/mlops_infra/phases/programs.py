@@ -34,6 +34,7 @@ from mlops_infra.phases.kubeadm.workers import workers_phase
 from mlops_infra.phases.lb.phase import client_address_phase, lb_phase
 from mlops_infra.phases.lifecycle import restore as restoring
 from mlops_infra.phases.nodes import nodes_phase
+from mlops_infra.phases.passes.compact import with_compact_requests
 from mlops_infra.phases.passes.image_digests import with_digests
 from mlops_infra.phases.passes.liveness import with_patient_liveness
 from mlops_infra.phases.passes.prepull import with_prepull
@@ -62,7 +63,7 @@ INSTALL: tuple[Callable[[Cluster, PhaseContext], Phase], ...] = (
     access_phase,  # roles of viewers and operators
     ready_phase,  # waits until the nodes are Ready
     *(addon.phase for addon in addons() if not addon.is_pod_network),
-    dns_phase,  # CoreDNS on two nodes, while the add-ons start
+    dns_phase,  # CoreDNS on two nodes, or one pod of it, while the add-ons start
     client_address_phase,  # the PROXY protocol, when the controller accepts it
     *(phase for addon in having(RunsOnHosts) for phase in addon.host_phases()),
     encryption_phase,  # of Secrets, when all masters can read them
@@ -82,6 +83,7 @@ def install_phases(cluster: Cluster, context: PhaseContext) -> tuple[Phase, ...]
     """
     phases = (with_digests(phase(cluster, context), context.image_digests) for phase in INSTALL)
     phases = (with_patient_liveness(with_priorities(phase, cluster), cluster) for phase in phases)
+    phases = (with_compact_requests(phase, cluster) for phase in phases)
     return with_user_addons(cluster, context, with_removals(waits_last(with_prepull(cluster, phases))))
 
 

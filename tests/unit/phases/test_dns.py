@@ -1,10 +1,13 @@
 """The pods of CoreDNS are spread on platforms that are meant to survive the loss of a node."""
 
+import json
+import shlex
+
 import pytest
 
 from ml_cluster import cluster
-from mlops_infra.core import Facts
-from mlops_infra.phases.dns import SpreadDns, dns_phase
+from mlops_infra.core import ABSENT, UNKNOWN, Facts
+from mlops_infra.phases.dns import DnsReplicas, SpreadDns, dns_phase
 
 
 @pytest.mark.parametrize(("generation", "restarts"), [(1, True), (2, False)])
@@ -28,3 +31,35 @@ def test_it_is_for_copies_of_the_ml_data_and_for_the_standby_of_monitoring(conte
 
 def test_a_platform_with_its_own_pod_network_is_left_alone(context):
     assert not dns_phase(cluster(network={"cni": "none"}, monitoring={"replicas": 2}), context).steps
+
+
+def coredns(replicas, **metadata):
+    return {"metadata": metadata, "spec": {"replicas": replicas}}
+
+
+MARKED = {"mlops-infra/compact": "true"}
+
+
+@pytest.mark.parametrize(
+    ("is_compact", "found", "replicas"),
+    [
+        (True, UNKNOWN, 1),
+        (True, coredns(2), 1),
+        (True, coredns(1, annotations=MARKED), None),
+        (True, ABSENT, None),
+        (False, coredns(1, annotations=MARKED), 2),
+        (False, coredns(3, annotations=MARKED), 3),
+        (False, coredns(1), None),
+        (False, coredns(2), None),
+        (False, UNKNOWN, None),
+    ],
+)
+def test_coredns_has_one_pod_only_while_the_platform_is_compact(is_compact, found, replicas):
+    resource = DnsReplicas(is_compact)
+    change = resource.diff(Facts(dict.fromkeys(resource.probes(), found)))
+    if replicas is None:
+        assert change is None
+        return
+    patch = json.loads(shlex.split(change.actions[0].script.splitlines()[-1])[-1])
+    assert patch["spec"] == {"replicas": replicas}
+    assert patch["metadata"]["annotations"] == (MARKED if is_compact else dict.fromkeys(MARKED))

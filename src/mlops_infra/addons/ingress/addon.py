@@ -130,7 +130,7 @@ class Ingress(RunsOnHosts, HasInputs, IsMonitored, Reports):
     def self_checked(self, cluster: Cluster) -> Iterable[str]:
         yield from [f"{NAMESPACE}/{ingress_nginx.WEBHOOK_SERVICE}"] * (cluster.ingress.controller == "nginx")
         # The budget of a single pod allows no eviction, but a drain moves that pod first.
-        yield from [f"{NAMESPACE}/{NODE_PORTS}"] * (cluster.ingress.replicas == 1)
+        yield from [f"{NAMESPACE}/{NODE_PORTS}"] * (cluster.ingress_replicas == 1)
 
 
 ADDON = Ingress(

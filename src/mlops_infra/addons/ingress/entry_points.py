@@ -28,7 +28,7 @@ def entry_objects(cluster: Cluster) -> tuple[Manifest, ...]:
 
 def keep_available(cluster: Cluster, deployment: Manifest) -> None:
     """Spreads the pods of a controller over the nodes, and lets each leave the Services while it still serves."""
-    deployment["spec"]["replicas"], pod = cluster.ingress.replicas, deployment["spec"]["template"]["spec"]
+    deployment["spec"]["replicas"], pod = cluster.ingress_replicas, deployment["spec"]["template"]["spec"]
     spread(pod, CONTROLLER_LABELS)
     # Tainted nodes do not count: masters, drained and dead nodes.
     pod["topologySpreadConstraints"][0] |= {"whenUnsatisfiable": "DoNotSchedule", "nodeTaintsPolicy": "Honor"}
