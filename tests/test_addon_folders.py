@@ -42,6 +42,7 @@ SETTINGS = {
     "mirror/versions.py": "ml_store",  # a mirror also has the store to which a platform would migrate
     "phases/kubeadm/config.py": "metallb.enabled",  # kube-proxy in IPVS mode would answer ARP for its addresses
     "phases/lb/phase.py": "ingress.health_path",
+    "phases/preflight/checks.py": "ml.has_own_stores",  # whether its script measures the disk of the volumes
     "phases/preflight/ports.py": "ingress.controller",  # whether HAProxy has a backend
 }
 """The settings of add-ons that other code reads. `network` and `storage` describe the platform, with any provider."""

@@ -25,6 +25,7 @@ from mlops_infra.operations.evidence import evidence_probes
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.adopted import left_alone
 from mlops_infra.phases.preflight import checks as preflight
+from mlops_infra.phases.preflight.capacity import capacity_findings
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
 from mlops_infra.phases.running_versions import version_probes
@@ -67,6 +68,7 @@ def judged(
     findings = (
         *judge(cluster, {**seen.facts, API: seen.api}, adopt=request.adopt, replace=request.replace),
         *earlier_findings,
+        *_size_findings(cluster, request, phases, plan, seen),
         *downgrade_findings(cluster, request, phases, plan, seen),
         *_broken_addons(plan),
         *object_findings(context, request, phases, plan, seen.api),
@@ -87,6 +89,18 @@ def judged(
         notes=(*plan.notes, *remarks_of(findings), *notes, *stay, *orphans),
     )
     return plan, findings
+
+
+def _size_findings(
+    cluster: Cluster, request: Request, phases: tuple[Phase, ...], plan: Plan, seen: Observation
+) -> Iterable[PreflightFinding]:
+    # The bare hosts of a restore look like those of a new platform.
+    if request.restores:
+        return
+    reports = preflight.host_reports(cluster, seen.facts)
+    yield from capacity_findings(cluster, phases, seen.facts, reports)
+    for addon in having(GuardsPlans):
+        yield from addon.host_findings(cluster, plan, seen.api, reports)
 
 
 def _broken_addons(plan: Plan) -> Iterable[PreflightFinding]:

@@ -27,8 +27,10 @@ from mlops_infra.phases.record import GUARD_NAMESPACE
 from mlops_infra.resources import ApiObjects, kubectl_prelude
 from mlops_infra.resources.api_ready import WAIT_FUNCTIONS, wait_action
 
-__all__ = ["own_stores", "ready_instances", "stages"]
+__all__ = ["STORES", "own_stores", "ready_instances", "stages"]
 
+STORES = "ML stores"
+"""The name of the resource with the database and the object store."""
 _DELETION_NOTE = "the data stays; `mlops-infra ml status` shows where"
 _LONGEST = 86400
 """Seconds for loading a backup."""
@@ -90,7 +92,7 @@ def stages(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
     if is_on and cluster.workbench.enabled:
         expected = tool(cluster, "expect", SALTS, cluster.ml.running.salts)
         before += (Shell("check the logins of served models", kubectl_prelude() + expected, 120),)
-    data = ApiObjects("ML stores", stored, inventory="ml-stores", before=before, parting=_DELETION_NOTE)
+    data = ApiObjects(STORES, stored, inventory="ml-stores", before=before, parting=_DELETION_NOTE)
     if not is_on:
         return (*services, data, *first)
     digest = stores.derived("done", stored, served, cluster.ml.buckets)[:16]

@@ -10,6 +10,7 @@ from mlops_infra.core import Facts, Plan, Probe
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.declaration import Addon
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.preflight.report import HostReport
 
 if TYPE_CHECKING:
     from mlops_infra.app.scope import Request
@@ -27,6 +28,12 @@ class GuardsPlans(Addon):
 
     @abstractmethod
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]: ...
+
+    def host_findings(
+        self, cluster: Cluster, plan: Plan, api: Facts, reports: Mapping[str, HostReport]
+    ) -> Iterable[PreflightFinding]:
+        """Judges a plan by what preflight has read on the hosts."""
+        return ()
 
     def findings_from(self, node: str, site: SiteContext, forward: Callable[..., Any]) -> Iterable[PreflightFinding]:
         """Tries the site's own servers before the add-on is changed. `forward` opens a port through this node."""

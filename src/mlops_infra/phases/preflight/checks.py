@@ -32,7 +32,7 @@ from mlops_infra.phases.preflight.sources import download_servers
 from mlops_infra.phases.preflight.used_hosts import containerd_root, used_findings, used_script
 from mlops_infra.render import render
 
-__all__ = ["NEEDS", "PreflightFinding", "judge", "judge_cgroup", "probes"]
+__all__ = ["NEEDS", "PreflightFinding", "host_reports", "judge", "judge_cgroup", "probes"]
 
 _MIB = 1024 * 1024
 NEEDS: Mapping[str, tuple[int, int, int]] = {
@@ -66,7 +66,7 @@ def judge(
     `replace`: names of hosts whose settings may be replaced although somebody else made them.
     """
     found: list[PreflightFinding] = []
-    reports: dict[str, HostReport] = {}
+    reports = host_reports(cluster, facts)
     systems = {n: s for n, f in facts.items() if (s := f.value(System())) is not None}
     cards: dict[str, str] = {}
     api = facts.get(API, Facts())
@@ -76,9 +76,7 @@ def judge(
             found += _machine(cluster, host, systems[host.name])
             for addon in having(RunsOnHosts, cluster):
                 found += addon.preflight(cluster, host, facts[host.name])
-        answer = facts[host.name].value(_command(cluster, host)) if host.name in facts else None
-        if answer is not None:
-            report = reports[host.name] = parse_report(answer.stdout)
+        if report := reports.get(host.name):
             cards[host.name] = report.mac
             found += _source(host, report)
             found += _state(cluster, host, report, adopt=adopt, is_replaced=host.name in replace)
@@ -101,6 +99,15 @@ def judge(
     return tuple(sorted(found, key=lambda f: order[f.severity]))
 
 
+def host_reports(cluster: Cluster, facts: Mapping[str, Facts]) -> dict[str, HostReport]:
+    """Returns the reports of the hosts that have answered preflight's script."""
+    reports = {}
+    for host in cluster.all_hosts:
+        if host.name in facts and (answer := facts[host.name].value(_command(cluster, host))) is not None:
+            reports[host.name] = parse_report(answer.stdout)
+    return reports
+
+
 def _command(cluster: Cluster, host: Host) -> Command:
     masters = cluster.hosts.masters
     text = render(
@@ -112,6 +119,7 @@ def _command(cluster: Cluster, host: Host) -> Command:
         outbound=() if host.adopted else download_servers(cluster, host),
         udp=udp_targets(cluster, host),
         resolved=RESOLVED,
+        volumes=cluster.storage.path if cluster.ml.has_own_stores and cluster.runs_pods(host) else "",
     )
     return Command("preflight", used_script(cluster, host) + text, timeout=35)
 

@@ -12,7 +12,7 @@ Attempt = tuple[str, int, str]
 
 @dataclass(frozen=True, slots=True)
 class HostReport:
-    """Prepared hosts do not report disks, ports and connections."""
+    """Prepared hosts do not report ports, connections, and disks other than that of the volumes."""
 
     prepared: bool
     """The host has /var/lib/mlops-infra/manifest.json."""
@@ -65,6 +65,11 @@ class HostReport:
     """MiB of the file system of /var/lib."""
     empty_resolver: str = ""
     """The resolv.conf that pods would get, if it has no name server that they can reach."""
+    volume_disk: int | None = None
+    """Free MiB on the file system of `storage.path`, on a node that can get the ML stores."""
+    volume_disk_size: int | None = None
+    are_volumes_with_kubelet: bool = False
+    """That file system is the one of /var/lib, which the kubelet watches."""
 
 
 def parse_report(stdout: str) -> HostReport:
@@ -100,6 +105,9 @@ def parse_report(stdout: str) -> HostReport:
         card=values.get("card", [""])[0],
         disk_size=_mebibytes(values.get("disk-size")),
         empty_resolver="".join(values.get("no-name-server", ())),
+        volume_disk=_mebibytes(values.get("volume-disk")),
+        volume_disk_size=_mebibytes(values.get("volume-disk-size")),
+        are_volumes_with_kubelet="volumes-with-kubelet" in values,
     )
 
 
