@@ -70,6 +70,10 @@ class HostReport:
     volume_disk_size: int | None = None
     are_volumes_with_kubelet: bool = False
     """That file system is the one of /var/lib, which the kubelet watches."""
+    listening_before_haproxy: frozenset[int] = frozenset()
+    """TCP ports in use on a master that is about to get HAProxy."""
+    has_other_haproxy: bool = False
+    """Such a master runs a HAProxy that somebody else has set up."""
 
 
 def parse_report(stdout: str) -> HostReport:
@@ -108,6 +112,8 @@ def parse_report(stdout: str) -> HostReport:
         volume_disk=_mebibytes(values.get("volume-disk")),
         volume_disk_size=_mebibytes(values.get("volume-disk-size")),
         are_volumes_with_kubelet="volumes-with-kubelet" in values,
+        listening_before_haproxy=frozenset(int(port, 16) for port in values.get("listen-before-haproxy", ())),
+        has_other_haproxy="other-haproxy" in values,
     )
 
 
