@@ -17,6 +17,7 @@ from mlops_infra.pod.contract import Weights
 from mlops_infra.pod.job import RunError
 from mlops_infra.pod.source import Source
 from mlops_infra.pod.text import some_of
+from mlops_infra.pod.tls import CA_REMEDY, client_context, is_certificate_refused
 from mlops_infra.pod.web import Json
 from mlops_infra.pod.weights import GATED_REMEDY, PUBLIC_HUB
 
@@ -130,7 +131,7 @@ def _description(hub: str, name: str, revision: str, token: str) -> Json:
     headers = {"Authorization": f"Bearer {token}"} if token and hub.startswith("https:") else {}
     url = f"{hub}/api/models/{name}/revision/{quote(revision, safe='')}?blobs=true"
     try:
-        answer = httpx.get(url, headers=headers, follow_redirects=True, timeout=30)
+        answer = httpx.get(url, headers=headers, follow_redirects=True, timeout=30, verify=client_context())
         if answer.status_code in (401, 403, 404):
             said = answer.headers.get("X-Error-Message", "")
             remedy = f"Check ORG/NAME and the revision. {GATED_REMEDY}"
@@ -139,7 +140,7 @@ def _description(hub: str, name: str, revision: str, token: str) -> Json:
         if not (re.fullmatch(r"[0-9a-f]{40}", model["sha"]) and all("size" in entry for entry in model["siblings"])):
             raise ValueError("it names no commit, or no sizes")
     except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
-        remedy = "Check your network, and try again."
+        remedy = CA_REMEDY if is_certificate_refused(error) else "Check your network, and try again."
         raise UnreachableError(f"{hub} does not describe {name}", details=str(error), remedy=remedy) from None
     if model.get("gated") and hub == PUBLIC_HUB and not token:
         raise InfraError(f"{name} is gated", remedy=f"Accept its terms at {hub}/{name}. {GATED_REMEDY}")

@@ -52,7 +52,7 @@ class Api:
         host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ.get("KUBERNETES_SERVICE_PORT", "443")
         url = f"https://{address(host, port)}".removesuffix(":443")
         self.namespace = namespace
-        self.server = Server(url, "", str(_ACCOUNT / "ca.crt"), retry_seconds, is_strict=False)
+        self.server = Server(url, "", str(_ACCOUNT / "ca.crt"), retry_seconds)
 
     def __call__(self, method: str, what: str, body: object = None, **query: Any) -> Any:
         """Sends a request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist."""

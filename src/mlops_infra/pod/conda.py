@@ -17,6 +17,7 @@ from tempfile import TemporaryDirectory
 
 from .contract import Needs
 from .job import DISK_REMEDY, RunError
+from .tls import REFUSED
 from .web import Json, RequestError, Server
 
 PUBLIC = "https://conda.anaconda.org"
@@ -26,6 +27,7 @@ _MICROMAMBA = {
     "aarch64": ("linux-aarch64", "e705ffeed90ce0659eb546e4b1e1028c9eaf0bc9cc854867b19ac5ce0ba5852f"),
 }
 """By machine, conda's name of the platform and the SHA-256 of the package."""
+_UNTRUSTED = "Ask your administrator to add the CA of the site's proxy or mirror to `workbench.ca_file`."
 _UNREACHABLE = (
     "Ask who runs the platform whether its nodes reach conda's channels. An offline site needs `mirror add --project` "
     "and `workbench.conda_mirror`."
@@ -118,7 +120,8 @@ class Micromamba:
         try:
             package = Server(self.address, retry_seconds=10, uses_proxy=True).send("GET", f"/{path}")
         except RequestError as error:
-            raise RunError(f"micromamba cannot be downloaded from {error}.", _UNREACHABLE) from None
+            remedy = _UNTRUSTED if REFUSED in error.message else _UNREACHABLE
+            raise RunError(f"micromamba cannot be downloaded from {error}.", remedy) from None
         if hashlib.sha256(package).hexdigest() != digest:
             raise RunError(f"{self.address}/{path} is not the file that conda-forge has published.", _UNREACHABLE)
         self.folder.mkdir(parents=True, exist_ok=True)

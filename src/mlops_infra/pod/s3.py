@@ -12,7 +12,6 @@ import hmac
 import io
 import re
 import shutil
-import ssl
 import threading
 import time
 import weakref
@@ -24,6 +23,7 @@ from urllib.parse import quote, unquote, unquote_plus, urlencode, urlsplit
 from urllib.request import getproxies, proxy_bypass
 from xml.etree import ElementTree
 
+from .tls import client_context
 from .web import RequestError, repeated
 
 
@@ -172,7 +172,7 @@ class Bucket:
         if self._parts.scheme == "https":
             proxy = urlsplit("" if proxy_bypass(host) else getproxies().get("https", ""))
             user, _, through = proxy.netloc.rpartition("@")
-            trust = ssl.create_default_context(cafile=self._login.get("AWS_CA_BUNDLE"))
+            trust = client_context(self._login.get("AWS_CA_BUNDLE"))
             connection = HTTPSConnection(through or host, timeout=40, context=trust)
             if through:
                 login = {"Proxy-Authorization": f"Basic {base64.b64encode(unquote(user).encode()).decode()}"}

@@ -6,6 +6,9 @@ import os
 import ssl
 import sys
 
+REFUSED = "CERTIFICATE_VERIFY_FAILED"
+"""OpenSSL's word for a certificate that is not trusted. macOS and Windows have other texts."""
+CA_REMEDY = "If your company has its own CA, install it on this machine, or set SSL_CERT_FILE to a bundle that has it."
 _WITH_OWN_TRUST_STORE = ("darwin", "win32")
 
 
@@ -24,6 +27,15 @@ def client_context(ca_file: str | None = None, *, ca_text: str | None = None) ->
     # An intermediate CA may be the anchor. Python allows that only from 3.13 on.
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
+
+
+def is_certificate_refused(error: BaseException | None) -> bool:
+    """Whether this error, or one that has led to it, is the refusal of a server's certificate."""
+    while error is not None:
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return True
+        error = error.__cause__ or error.__context__
+    return False
 
 
 def _system_context() -> ssl.SSLContext:

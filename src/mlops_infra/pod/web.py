@@ -18,6 +18,8 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
 
+from .tls import REFUSED, client_context, is_certificate_refused
+
 Json = dict[str, Any]
 _Answer = TypeVar("_Answer")
 
@@ -63,15 +65,11 @@ class Server:
     ca_file: str | None = None
     retry_seconds: float = 0
     uses_proxy: bool = False
-    is_strict: bool = True
-    """Whether Python 3.13 may refuse a CA that lacks the optional extensions."""
 
     def __post_init__(self) -> None:
         # Loading the system's CAs takes longer than a request.
         is_tls = self.url.startswith("https:")
-        trust = ssl.create_default_context(cafile=self.ca_file) if is_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        if not self.is_strict:
-            trust.verify_flags &= ~ssl.VERIFY_X509_STRICT
+        trust = client_context(self.ca_file) if is_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._opener = build_opener(HTTPSHandler(context=trust), ProxyHandler(None if self.uses_proxy else {}))
 
     def call(
@@ -135,7 +133,7 @@ class Server:
             except (OSError, HTTPException) as error:
                 if getattr(error, "errno", None) == errno.ENOSPC:
                     raise
-                raise RequestError(self.url, 0, str(getattr(error, "reason", error))) from None
+                raise RequestError(self.url, 0, _reason(error)) from None
             if answer.length:
                 raise RequestError(self.url, 0, "the download broke off")
             return b""
@@ -151,6 +149,13 @@ def request(
 @cache
 def _any_server() -> Server:
     return Server("")
+
+
+def _reason(error: Exception) -> str:
+    reason = str(getattr(error, "reason", error))
+    if is_certificate_refused(error) and REFUSED not in reason:
+        return f"{REFUSED}: {reason}"
+    return reason
 
 
 def _message(error: HTTPError) -> str:

@@ -11,12 +11,13 @@ from threading import Event
 from typing import Any
 from urllib.error import HTTPError
 from urllib.parse import quote, urlsplit
-from urllib.request import HTTPRedirectHandler, Request, build_opener
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
 
 from .contract import Weights
 from .job import RunError, StoppedError
 from .s3 import Bucket, Entry
 from .text import size_text
+from .tls import client_context
 from .web import RequestError
 
 PUBLIC_HUB = "https://huggingface.co"
@@ -106,7 +107,8 @@ def _open(url: str, start: int) -> HTTPResponse:
     headers = {"Range": f"bytes={start}-"} if start else {}
     if (token := os.environ.get("HF_TOKEN", "").strip()) and url.startswith("https:"):
         headers["Authorization"] = f"Bearer {token}"
-    answer: HTTPResponse = build_opener(_Redirects).open(Request(url, headers=headers), timeout=60)  # noqa: S310
+    opener = build_opener(_Redirects, HTTPSHandler(context=client_context()))
+    answer: HTTPResponse = opener.open(Request(url, headers=headers), timeout=60)  # noqa: S310
     # A mirror may not know ranges.
     while answer.status == 200 and start and (skipped := answer.read(min(_PART, start))):
         start -= len(skipped)

@@ -156,17 +156,22 @@ def download(url: str, login: Secret | None, deadline: float = DEADLINE) -> byte
     """Downloads a file without verifying its checksum. Raises OSError or ValueError."""
     import urllib.request  # every command imports the catalogue, and few fetch
 
+    from mlops_infra.pod.tls import client_context
+
     request = urllib.request.Request(url)  # noqa: S310  (the model admits http(s) URLs only)
     if login:
         # Not sent to another host that the mirror redirects to.
         request.add_unredirected_header("Authorization", f"Basic {b64encode(login.reveal().encode()).decode()}")
-    with urllib.request.urlopen(request, timeout=deadline) as reply:  # noqa: S310  (as above)
+    with urllib.request.urlopen(request, timeout=deadline, context=client_context()) as reply:  # noqa: S310  (as above)
         return bytes(reply.read())
 
 
 def _download(item: Artifact, url: str, login: Secret | None, deadline: float) -> bytes:
     import urllib.error
 
+    from mlops_infra.pod.tls import CA_REMEDY, is_certificate_refused
+
+    brief = f"could not fetch {item.filename} of {item.name} {item.version}"
     try:
         return download(url, login, deadline)
     except urllib.error.HTTPError as error:
@@ -174,8 +179,11 @@ def _download(item: Artifact, url: str, login: Secret | None, deadline: float) -
             why = f"HTTP {error.code} {error.reason}"
     except (OSError, ValueError) as error:
         why = str(getattr(error, "reason", error))
+        if is_certificate_refused(error):
+            cause = "this machine does not trust the certificate of the server, or of a proxy before it"
+            raise ArtifactError(brief, details=f"{url}: {why}", cause=cause, remedy=CA_REMEDY) from None
     raise ArtifactError(
-        f"could not fetch {item.filename} of {item.name} {item.version}",
+        brief,
         details=f"{url}: {why}",
         cause="this network has no access to it, or the mirror does not have the file",
         remedy=f"make {url} reachable, or set `mirrors.files` to a mirror that has {item.mirror_path}",

@@ -202,6 +202,7 @@ def test_a_program_has_all_that_it_imports_and_nothing_of_the_installer(objects,
     assert not [name for name in imported if name.startswith("mlops_infra")], "only `from … import` is shipped"
     imported |= {node.module for node in nodes if isinstance(node, ast.ImportFrom) and not node.level}
     libraries = {name.partition(".")[0] for name in imported} - sys.stdlib_module_names - {"mlops_infra"}
+    libraries.discard("truststore")  # only on macOS and Windows
     assert libraries == (IN_MLFLOW if workload == "mlflow" else set())
     # Under another name than __main__ a program only imports.
     python, option, code = container.spec["command"]

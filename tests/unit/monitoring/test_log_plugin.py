@@ -12,10 +12,12 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import pytest
 
+from company_ca import make_ca, serve_tls
 from mlops_infra.addons.monitoring.grafana import LOG_PLUGIN
 from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.addons.monitoring.programs import log_plugin
 from mlops_infra.core import Secret
+from mlops_infra.pod.shipping import FOLDER
 
 NEW = {"versions": {"grafana": "12.4.15"}, "logging": {"store": "victorialogs"}}
 
@@ -84,3 +86,22 @@ def test_without_a_mirror_it_uses_the_proxy(make, context):
     container = installer(make(**NEW, host={"http_proxy": "http://proxy.example.com:3128"}), context)
     assert LOG_PLUGIN.url in container["args"]
     assert container["env"] == [{"name": "https_proxy", "value": "http://proxy.example.com:3128"}]
+
+
+def test_it_trusts_the_ca_of_the_site(make, context, tmp_path):
+    ca = make_ca()
+    site = replace(context, texts={"workbench.ca_file": ca.pem})
+    found = {(o["kind"], o["metadata"]["name"]): o for o in monitoring_objects(make(**NEW), site)}
+    pod = found["Deployment", "grafana"]["spec"]["template"]["spec"]
+    (volume,) = (volume["configMap"] for volume in pod["volumes"] if volume["name"] == "programs")
+    for item in volume["items"]:
+        (tmp_path / item["path"]).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / item["path"]).write_text(found["ConfigMap", volume["name"]]["data"][item["key"]])
+    (container,) = pod["initContainers"]
+    variables = {entry["name"]: entry["value"].replace(FOLDER, str(tmp_path)) for entry in container["env"]}
+    _, option, code = container["command"]
+    with serve_tls(ca, tmp_path, ARCHIVE) as url:
+        arguments = [url, hashlib.sha256(ARCHIVE).hexdigest(), tmp_path / "plugins"]
+        command = [sys.executable, option, code.replace(FOLDER, str(tmp_path)), *arguments]
+        subprocess.run(command, env=variables, check=True)
+    assert (tmp_path / "plugins/victoriametrics-logs-datasource/backend").exists()

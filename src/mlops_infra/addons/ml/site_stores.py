@@ -17,6 +17,7 @@ from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod.s3 import signed
+from mlops_infra.pod.tls import client_context
 
 __all__ = ["login_findings"]
 
@@ -88,7 +89,4 @@ def _s3(connect: Connect, login: Mapping[str, str], bucket: str, prefix: str, ca
 
 
 def _trusting(ca: str | None) -> ssl.SSLContext:
-    context = ssl.create_default_context(cadata=ca and ca.encode("ascii", "ignore").decode())
-    # Python 3.13 refuses certificates that libpq and Go accept.
-    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    return context
+    return client_context(ca_text=ca and ca.encode("ascii", "ignore").decode())

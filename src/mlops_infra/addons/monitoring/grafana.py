@@ -31,6 +31,7 @@ PINNED_PLUGIN_FROM = "12.4"
 _PLUGINS = "/var/lib/grafana/plugins"
 _PLUGIN_INSTALLER = "mlops_infra.addons.monitoring.programs.log_plugin"
 _PROVISIONING = "grafana-provisioning"
+_SITE_CA = "site-ca.crt"
 
 
 LOG_PLUGIN = Artifact("grafana_logs_plugin", **addon_files()["monitoring"]["downloads"]["grafana_logs_plugin"])
@@ -45,17 +46,24 @@ def grafana_objects(cluster: Cluster, context: PhaseContext, mark: str) -> tuple
     logins = {"log-reader": context.logging.reader.reveal()} if _reads_logs(cluster) else {}
     is_pinned = not is_older(cluster.versions.grafana, PINNED_PLUGIN_FROM)
     programs_volume = None
+    site_ca = context.texts.get("workbench.ca_file", "")
     if is_pinned and _reads_logs(cluster):
         programs = shipping.Programs(_PLUGIN_INSTALLER)
         files |= programs.files
         programs_volume = programs.volume(_PROVISIONING)
+        if site_ca:
+            files[_SITE_CA] = site_ca
+            programs_volume["configMap"]["items"].append({"key": _SITE_CA, "path": _SITE_CA})
     # That password is random. A variable that leaves the pod would not count as a change.
     config = digest(*files.values(), *logins.values(), *filter(None, [url]))
     mirror_login = context.mirror_logins.get(urlsplit(cluster.mirrors.files or "").netloc)
     if mirror_login and is_pinned and _reads_logs(cluster):
         logins["mirror-login"] = mirror_login.reveal()
     logins |= {"admin-user": settings.user, "admin-password": context.monitoring.grafana_password.reveal()}
-    plugin = _pinned_plugin(cluster, has_login="mirror-login" in logins) if is_pinned else _latest_plugin(cluster)
+    if is_pinned:
+        plugin = _pinned_plugin(cluster, has_login="mirror-login" in logins, has_site_ca=bool(site_ca))
+    else:
+        plugin = _latest_plugin(cluster)
     values = {
         "annotations": {"mlops-infra/password": mark, "mlops-infra/config": config},
         "instances": instances(cluster, GRAFANA, ["prometheus"]),
@@ -89,7 +97,7 @@ def _reads_logs(cluster: Cluster) -> bool:
     return cluster.logging.store == "victorialogs"
 
 
-def _pinned_plugin(cluster: Cluster, *, has_login: bool) -> Manifest:
+def _pinned_plugin(cluster: Cluster, *, has_login: bool, has_site_ca: bool) -> Manifest:
     """Installs the plugin for logs from the mirror, or else from its project through the site's proxy."""
     mirror, login = cluster.mirrors.files, {"secretKeyRef": {"name": GRAFANA_PASSWORD, "key": "mirror-login"}}
     url = f"{mirror.rstrip('/')}/{LOG_PLUGIN.mirror_path}" if mirror else LOG_PLUGIN.url
@@ -98,6 +106,9 @@ def _pinned_plugin(cluster: Cluster, *, has_login: bool) -> Manifest:
         env.append({"name": "MIRROR_LOGIN", "valueFrom": login})
     if not mirror and (proxy := proxy_of(cluster, url)):
         env.append({"name": "https_proxy", "value": proxy})
+    if has_site_ca:
+        # The public CAs stay trusted, because OpenSSL also reads the image's folder of certificates.
+        env.append({"name": "SSL_CERT_FILE", "value": f"{shipping.FOLDER}/{_SITE_CA}"})
     command, arguments = shipping.command(_PLUGIN_INSTALLER), [url, LOG_PLUGIN.sha256, _PLUGINS]
     container: Manifest = {"image": PYTHON, "command": command, "args": arguments}
     if env:

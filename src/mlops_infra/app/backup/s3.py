@@ -75,6 +75,8 @@ class S3CopyStore:
         try:
             import boto3  # a large package
             from botocore.config import Config
+
+            from mlops_infra.app.backup.s3_tls import use_our_context
         except ModuleNotFoundError as error:
             raise InfraError(
                 "copies to S3 need boto3, which is not installed",
@@ -82,13 +84,12 @@ class S3CopyStore:
                 remedy="pip install 'mlops-infra[s3]'",
             ) from error
         place = self._place
-        return boto3.client(
+        client = boto3.client(
             "s3",
             endpoint_url=place.endpoint,
             region_name=place.region,
             aws_access_key_id=self._keys[0].reveal(),
             aws_secret_access_key=self._keys[1].reveal(),
-            verify=str(referenced_path(self._base, place.ca_file)) if place.ca_file else None,
             config=Config(
                 connect_timeout=10,
                 read_timeout=60,
@@ -99,6 +100,8 @@ class S3CopyStore:
                 s3={"addressing_style": "path" if place.endpoint else "auto", "payload_signing_enabled": True},
             ),
         )
+        use_our_context(client, str(referenced_path(self._base, place.ca_file)) if place.ca_file else None)
+        return client
 
     @contextmanager
     def _explained(self, what: str) -> Iterator[None]:
@@ -120,6 +123,8 @@ class S3CopyStore:
         cause = "The store is down or cannot be reached, or its address is wrong."
         if any(word in details for word in ("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "403")):
             cause = "The keys are wrong, or lack the permission."
+        elif "SSL validation failed" in details:
+            cause = "The TLS handshake has failed. If the store has your company's CA, set its `ca_file`."
         elif "NoSuchBucket" in details or "404" in details:
             cause = "The bucket or the file does not exist. This program creates no buckets."
         return InfraError(

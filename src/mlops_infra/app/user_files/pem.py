@@ -36,7 +36,8 @@ def certificates_in(content: bytes) -> list[x509.Certificate]:
     """In the order of the file. Raises Unreadable."""
     found: list[x509.Certificate] = []
     for line, der in _blocks(content, ("CERTIFICATE", "PKCS7"), "-nokeys"):
-        with suppress(ValueError, x509.InvalidVersion):
+        # The library warns of the serial number 0, which some public CAs have.
+        with suppress(ValueError, x509.InvalidVersion), warnings.catch_warnings(action="ignore"):
             found.append(x509.load_der_x509_certificate(der))
             continue
         try:

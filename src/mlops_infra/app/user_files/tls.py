@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
@@ -11,6 +12,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+from mlops_infra.app.user_files import ca_of_runs
 from mlops_infra.app.user_files.chain import chain_from, objections
 from mlops_infra.app.user_files.pem import certificates_in, key_in, regular_text
 from mlops_infra.errors import ConfigError
@@ -94,6 +96,17 @@ def check_ca_file(keys: Keys, name: str, content: bytes) -> Iterator[ConfigFindi
     elif regular_text(content).count(_BEGIN) != len(certificates):
         hint = "use only blocks of the type CERTIFICATE, with BEGIN and END on lines of their own, not indented"
         yield ConfigFinding(keys, f"{name} has certificates that other programs skip", hint, warning=True)
+    if keys == ca_of_runs.KEYS:
+        yield from _check_ca_of_runs(name, certificates)
+
+
+def _check_ca_of_runs(name: str, certificates: list[x509.Certificate]) -> list[ConfigFinding]:
+    try:
+        # The library warns of the serial number 0, which some public CAs have.
+        with warnings.catch_warnings(action="ignore"):
+            return list(ca_of_runs.check_ca_of_runs(name, certificates))
+    except _UNPARSED as error:
+        return [ConfigFinding(ca_of_runs.KEYS, f"{name} has a certificate that cannot be read: {error}", warning=True)]
 
 
 def _leaf_first(certificates: list[x509.Certificate], key: PrivateKeyTypes) -> list[x509.Certificate]:

@@ -7,7 +7,6 @@ import html
 import io
 import json
 import re
-import ssl
 import time
 import zipfile
 from collections.abc import Iterable, Sequence
@@ -26,6 +25,7 @@ from packaging.utils import canonicalize_name
 from packaging.version import InvalidVersion, Version
 
 from mlops_infra.client.project.requirements import parsed
+from mlops_infra.pod.tls import client_context
 
 PYPI = "https://pypi.org/simple"
 PYTHONS = ("3.13", "3.12", "3.14", "3.11", "3.10", "3.15", "3.9", "3.8")
@@ -147,7 +147,7 @@ class Index:
         pending = [(requirement, _needed_on(requirement, PYTHONS, {""})) for requirement in parsed(lines)]
         asked, is_complete = set[str](), True
         timeout = httpx.Timeout(10, connect=3)
-        client = httpx.Client(timeout=timeout, verify=ssl.create_default_context(), follow_redirects=True)
+        client = httpx.Client(timeout=timeout, verify=client_context(), follow_redirects=True)
         try:
             with client, ThreadPoolExecutor(12) as pool:
                 for level in range(_DEPTH):

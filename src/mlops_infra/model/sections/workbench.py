@@ -21,6 +21,7 @@ class Workbench(Section):
     hf_endpoint: MirrorUrl | None = None
     """The site's mirror of Hugging Face."""
     ca_file: FileName | None = None
-    """The CA certificates that pods trust instead of the public ones, for an index or a proxy with the site's CA."""
+    """The CA certificates that pods trust instead of the public ones, for an index or a proxy with the site's CA.
+    Grafana trusts them too when it downloads its plugin for logs."""
     cache_size: Size = "30Gi"
     """The limit for packages, models and data that a node caches for one namespace, in /var/lib/mlops-infra/cache."""

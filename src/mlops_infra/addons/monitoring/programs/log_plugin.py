@@ -17,6 +17,8 @@ from contextlib import suppress
 from http.client import HTTPException
 from urllib.error import HTTPError
 
+from mlops_infra.pod.tls import client_context
+
 SECONDS = 180
 PAUSES = (1, 4, 10, 20, 25)
 """These are the seconds between attempts: DNS and the pod network may not work yet when a platform starts."""
@@ -28,7 +30,8 @@ def install(url: str, sha256: str, plugins: str) -> None:
         # Not sent to another host that the mirror redirects to.
         request.add_unredirected_header("Authorization", f"Basic {b64encode(login.encode()).decode()}")
     digest = hashlib.sha256()
-    with urllib.request.urlopen(request, timeout=15) as answer, tempfile.TemporaryFile() as file:  # noqa: S310
+    trust = client_context()
+    with urllib.request.urlopen(request, timeout=15, context=trust) as answer, tempfile.TemporaryFile() as file:  # noqa: S310
         while part := answer.read(2**20):
             digest.update(part)
             file.write(part)

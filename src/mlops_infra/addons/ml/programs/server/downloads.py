@@ -9,7 +9,6 @@ import asyncio
 import json
 import os
 import shutil
-import ssl
 import tempfile
 import urllib.parse
 import urllib.request
@@ -22,10 +21,11 @@ from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from mlops_infra.addons.ml.programs.server import outputs
+from mlops_infra.pod.tls import client_context
 
 FILES, URLS = "/api/2.0/mlflow-artifacts/artifacts/", "/api/2.0/mlflow-artifacts/presigned/"
 UPLOADS = tempfile.gettempdir()
-TRUST = ssl.create_default_context(cafile=os.environ.get("AWS_CA_BUNDLE"))
+TRUST = client_context(os.environ.get("AWS_CA_BUNDLE"))
 
 
 def create_app() -> ASGIApp:
