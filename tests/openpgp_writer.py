@@ -76,6 +76,12 @@ class Signer:
         about = b"\x99" + len(self._body).to_bytes(2, "big") + self._body
         return packet(2, self._version_4(0x1F, about, b"\x05\x02" + _seconds(signed_at)))
 
+    def revoked_key(self, expires: datetime | None = None) -> bytes:
+        about = b"\x99" + len(self._body).to_bytes(2, "big") + self._body
+        revocation = packet(2, self._version_4(0x20, about, b"\x05\x02" + _seconds(CREATED)))
+        key = packet(6, self._body)
+        return armour("PUBLIC KEY BLOCK", self.public_packets(expires).replace(key, key + revocation)).encode()
+
     def public_key(self, expires: datetime | None = None, signed_at: datetime = CREATED) -> bytes:
         return armour("PUBLIC KEY BLOCK", self.public_packets(expires, signed_at)).encode()
 

@@ -18,6 +18,7 @@ from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.apt_repository import packages_index
 from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.debian import closure
+from mlops_infra.mirror.progress import say_through
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.usefixtures("can_have_a_lab")]
 
@@ -51,7 +52,7 @@ def used_lab(directory: Path, config: str) -> Iterator[PlatformLab]:
     """Its hosts have a repository with PACKAGES."""
     lab = PlatformLab(directory / "cluster.yaml", free_instance("d"))
     lab.config.write_text(config)
-    debs = closure("trixie", Cache(default_directory().parent / "tests"), print, PACKAGES)
+    debs = closure("trixie", Cache(default_directory().parent / "tests"), say_through(None), PACKAGES)
     served = None
     try:
         lab("lab", "up", "--install", "--yes", timeout=1800)

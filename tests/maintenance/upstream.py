@@ -86,7 +86,7 @@ def check(homes: Homes) -> Iterator[Checked]:
         )
         wanted = [("containerd.io", version) for version in containerd if not is_older(version, oldest)]
         for architecture in _ARCHITECTURES:
-            yield from _packages(homes, _docker(system, codename, architecture), wanted, (architecture,))
+            yield from _packages(homes, _docker(codename, architecture), wanted, (architecture,))
     yield from _images(homes, [*map(ImageName.of, dict.fromkeys(images))])
     yield from (_file(homes, item) for item in {item.url: item for item in ARTIFACTS}.values())
 
@@ -96,7 +96,7 @@ def packaged(homes: Homes) -> Mapping[str, frozenset[str]]:
     known = (minor.last for minor in releases().kubernetes.values() if not minor.final)
     sources = {
         "kubernetes": ("kubeadm", [*map(kubernetes_repository, known)]),
-        "containerd": ("containerd.io", [_docker("debian", "bookworm", "amd64")]),
+        "containerd": ("containerd.io", [_docker("bookworm", "amd64")]),
     }
     return {
         component: frozenset(p.version.partition("-")[0] for one in some for p in one.packages(homes) if p.name == name)
@@ -104,11 +104,9 @@ def packaged(homes: Homes) -> Mapping[str, frozenset[str]]:
     }
 
 
-def _docker(system: str, codename: str, architecture: str) -> SignedRepository:
-    debian = docker_repository(codename)
-    return replace(
-        debian, root=debian.root.replace("debian", system), index=debian.index.replace("amd64", architecture)
-    )
+def _docker(codename: str, architecture: str) -> SignedRepository:
+    amd64 = docker_repository(codename)
+    return replace(amd64, index=amd64.index.replace("amd64", architecture))
 
 
 def _packages(

@@ -42,13 +42,14 @@ def world(key, tmp_path):
 
     with serving() as site:
 
-        def offer(packages, *, login="", kubeadm="", url=f"{site.url}/apt", **settings):
+        def offer(packages, *, login="", kubeadm="", url=f"{site.url}/apt", codename="trixie", **settings):
             hosts = {"masters": [{"name": "m1", "address": "10.0.0.11"}]}
-            mirrors = {} if settings else {"apt": [{"url": url, "key_file": "key"}]}
+            mirrors = {} if settings else {"apt": [{"name": "ours", "url": url, "key_file": "key"}]}
             made.cluster = Cluster.model_validate(
                 {"name": "c", "ssh": {"user": "ops"}, "hosts": hosts, "mirrors": mirrors, **settings}
             )
-            need = PackageNeed(("m1",), packages, (AptRepository("ours", url, key.armoured()),))
+            repository = AptRepository("ours", url.format(codename=codename), key.armoured())
+            need = PackageNeed(("m1",), packages, (repository,), codename)
             return read_offer(made.cluster, need, {urlsplit(url).netloc: Secret(login)} if login else {}, run, kubeadm)
 
         def findings(*arguments, **options):
@@ -102,6 +103,13 @@ def test_a_repository_that_cannot_be_read_is_a_warning(world):
 def test_a_repository_that_does_not_exist_is_refused(world):
     (found,) = world.findings({"kubelet": "1.37.3-*"}, url=f"{world.site.url}/other")
     assert found.severity == "refuse" and "404" in found.cause
+
+
+def test_a_release_that_the_mirror_lacks_is_refused_with_the_command_that_adds_it(world):
+    url = f"{world.site.url}/apt/{{codename}}"
+    (found,) = world.findings({"kubelet": "1.37.3-*", "containerd.io": "2.3.6-*"}, url=url, codename="noble")
+    assert (found.severity, found.brief) == ("refuse", "the mirror has no packages for noble, the release of this host")
+    assert "mlops-infra mirror build --from upstream --release noble" in found.remedy
 
 
 def test_the_login_of_a_mirror(world):

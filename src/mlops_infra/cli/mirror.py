@@ -46,6 +46,13 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
         "", "--kubernetes", metavar="VERSION", help="Add this release beside those in the mirror, for an upgrade."
     ),
     addons: bool = typer.Option(False, "--addons", help="Add the releases that `upgrade apply addons` installs."),
+    releases: list[str] = typer.Option(
+        [],
+        "--release",
+        metavar="CODENAME",
+        help="Build only for hosts of this release (repeatable): bookworm, trixie, jammy, noble, resolute. "
+        "Default: bookworm, trixie, and those that the mirror has.",
+    ),
     extra: list[str] = typer.Option(
         [],
         "--with",
@@ -61,18 +68,25 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     `addons` are added.
 
     Examples:  mlops-infra mirror build --kubernetes 1.32.13
-    mlops-infra mirror build --from upstream --with monitoring /srv/mirror
+    mlops-infra mirror build --from upstream --release noble --with monitoring /srv/mirror
     """
     from mlops_infra.app.site.pinned_manifests import load_for_mirror
     from mlops_infra.app.user_addons.mirror import mirror_addons
     from mlops_infra.builds.mirror import build_mirror
     from mlops_infra.mirror import Homes, MirrorPlan, default_directory, facts_of
+    from mlops_infra.mirror.layout import MirrorLayout
     from mlops_infra.ui import mirror as ui
     from mlops_infra.ui.lab import progress
 
     options = options_of(ctx)
     cluster = load_for_mirror(options.config) if options.config.exists() else None
     plan = (MirrorPlan.of(cluster) if cluster else MirrorPlan()).with_components(*extra)
+    directory = directory or default_directory()
+    if releases:
+        plan = plan.for_releases(*releases)
+    elif source is not From.SOURCE:
+        # Or a build for an upgrade would leave the hosts of these releases without the new packages.
+        plan = plan.for_releases(*plan.codenames, *MirrorLayout(directory).note().get("codenames", ()))
     if kubernetes:
         plan = plan.with_kubernetes(kubernetes)
     if addons:
@@ -80,7 +94,7 @@ def build(  # noqa: PLR0917 - Typer reads options from parameters
     if wrong := [pair for pair in homes if "=" not in pair]:
         raise UsageError(f"--home {wrong[0]}: it is PUBLIC=URL")
     instead = Homes(dict(pair.split("=", 1) for pair in homes))
-    facts = build_mirror(directory or default_directory(), progress(), source.value, plan, instead)
+    facts = build_mirror(directory, progress(), source.value, plan, instead)
     if cluster and cluster.addons:
         mirror_addons(cluster, options.config, facts.directory, instead, progress())
     ui.show(facts_of(facts.directory), as_json=options.json)

@@ -45,7 +45,7 @@ class SigningKey:
         """
         with tempfile.TemporaryDirectory(prefix="gpg-") as directory:
             link = Path(directory) / "h"
-            link.symlink_to(self.home)
+            link.symlink_to(self.home.absolute())
             try:
                 yield link
             finally:

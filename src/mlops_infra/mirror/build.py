@@ -86,15 +86,17 @@ def facts_of(directory: Path) -> MirrorFacts:
 
 
 def _note(layout: MirrorLayout, plan: MirrorPlan, images: tuple[str, ...], origin: Origin) -> dict[str, object]:
-    """The contents of mirror.json: this plan, and earlier plans that were built in the same way."""
+    """The contents of mirror.json: all releases in the directory, this plan, and earlier plans that were built in the
+    same way."""
     before, source, made_by = layout.note(), origin.name, origin.made_by
     alike = before.get("made_by") == made_by and before.get("source") == source
-    held = [one for one in before.get("held", ()) if alike and one["versions"] != plan.describe()["versions"]]
+    held = [one for one in before.get("held", ()) if alike and not plan.includes(one)]
+    signed = [name for name in before.get("codenames", ()) if layout.repository(name).has()]
     return {
         "source": source,
         "fingerprint": layout.signing_key.ensure(),
         "made_by": made_by,
-        "codenames": list(plan.codenames),
+        "codenames": list(dict.fromkeys((*signed, *plan.codenames))),
         "held": [*held, {**plan.describe(), "images": list(images)}],
     }
 

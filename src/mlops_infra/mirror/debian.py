@@ -1,4 +1,5 @@
-"""Downloads Debian packages with all dependencies. apt resolves and verifies them, with a separate state directory."""
+"""Downloads packages of Debian or Ubuntu with all dependencies. apt resolves and verifies them, with a separate state
+directory."""
 
 from __future__ import annotations
 
@@ -17,6 +18,7 @@ from mlops_infra.mirror.cache import Cache, Recipe, sha256_file
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError, Say
 from mlops_infra.mirror.retries import PAUSES, RESUME
+from mlops_infra.phases.host.distribution import DISTRIBUTION_OF
 
 __all__ = [
     "BASE_CODENAME",
@@ -37,6 +39,7 @@ __all__ = [
 ]
 
 CODENAMES = ("trixie", "bookworm")
+"""The releases of a mirror unless others are named."""
 
 HOST_PACKAGES = (
     # packages of a minimal host
@@ -77,11 +80,12 @@ class DebianSource:
     uri: str
     suite: str
     signed_by: str
+    components: str = "main"
 
     def stanza(self, codename: str) -> str:
         return (
             f"Types: deb\nURIs: {self.uri}\nSuites: {self.suite.format(codename=codename)}\n"
-            f"Components: main\nSigned-By: {self.signed_by}\n"
+            f"Components: {self.components}\nSigned-By: {self.signed_by}\n"
         )
 
 
@@ -147,6 +151,10 @@ class Archive:
     home: Path
     codename: str
 
+    @property
+    def title(self) -> str:
+        return f"{DISTRIBUTION_OF[self.codename].capitalize()} {self.codename}"
+
     def options(self) -> list[str]:
         home = self.home
         settings = {
@@ -165,6 +173,10 @@ class Archive:
             "APT::Keep-Downloaded-Packages": "true",
             "APT::Update::Post-Invoke-Success::": "true",
         }
+        if DISTRIBUTION_OF[self.codename] == "ubuntu":
+            # Else apt would choose by the ID of this machine, and go on without a pocket that it cannot read.
+            settings["APT::Get::Always-Include-Phased-Updates"] = "true"
+            settings["APT::Update::Error-Mode"] = "any"
         return [word for key, value in settings.items() for word in ("-o", f"{key}={value}")]
 
     def prepare(self, sources: Iterable[DebianSource]) -> None:
@@ -178,7 +190,7 @@ class Archive:
         # Desktop packages configure more indices (icons, contents), which are larger than all others.
         run(
             ["apt-get", *self.options(), "-o", "Acquire::IndexTargets::deb::DEP-11::DefaultEnabled=false", "update"],
-            what=f"fetch the package lists of Debian {self.codename}", deadline=600,
+            what=f"fetch the package lists of {self.title}", deadline=600, remedy=RESUME,
         )  # fmt: skip
         digest = hashlib.sha256()
         for release in sorted((self.home / "state" / "lists").glob("*Release")):
@@ -192,7 +204,7 @@ class Archive:
         for group in ([name for name in wanted if name not in apart], *([name] for name in apart)):
             run(
                 ["apt-get", *self.options(), "install", "--no-install-recommends", "--download-only", "-yqq", *group],
-                what=f"download packages of Debian {self.codename}", deadline=1800, remedy=RESUME,
+                what=f"download packages of {self.title}", deadline=1800, remedy=RESUME,
             )  # fmt: skip
         for deb in (self.home / "cache" / "archives").glob("*.deb"):
             shutil.move(deb, into / deb.name)
@@ -200,7 +212,7 @@ class Archive:
     def fetch_alone(self, packages: Iterable[str], into: Path) -> None:
         run(
             ["apt-get", *self.options(), "download", "-qq", *packages],
-            cwd=into, what=f"download packages of Debian {self.codename}", deadline=600,
+            cwd=into, what=f"download packages of {self.title}", deadline=600,
         )  # fmt: skip
 
 
@@ -210,9 +222,36 @@ def _updated(archive: Archive) -> str:
     return archive.update()
 
 
-def _fetched(name: str, codename: str, packages: tuple[str, ...], cache: Cache, say: Say, *, alone: bool) -> Path:
-    archive = Archive(cache.root / f"apt-state-{codename}", codename)
-    archive.prepare(machine_sources())
+def _debian_sources(codename: str) -> tuple[DebianSource, ...]:
+    """The archives of this machine. Raises MirrorError if they cannot serve the release."""
+    if DISTRIBUTION_OF[codename] != "debian":
+        raise MirrorError(
+            f"a mirror for Ubuntu {codename} cannot be built from source",
+            remedy="on a machine that reaches the public sites: "
+            f"mlops-infra mirror build --from upstream --release {codename}",
+        )
+    sources = machine_sources()
+    if not KEYRING.exists() and any(source.signed_by == str(KEYRING) for source in sources):
+        raise MirrorError(
+            f"the packages of Debian {codename} cannot be verified: this machine lacks {KEYRING}",
+            remedy="apt-get install debian-archive-keyring; or, if all hosts run Ubuntu, name only their releases: "
+            "mlops-infra mirror build --from upstream --release noble",
+        )
+    return sources
+
+
+def _fetched(
+    name: str,
+    codename: str,
+    packages: tuple[str, ...],
+    cache: Cache,
+    say: Say,
+    *,
+    alone: bool,
+    sources: tuple[DebianSource, ...] = (),
+) -> Path:
+    archive = Archive(cache.root.absolute() / f"apt-state-{codename}", codename)
+    archive.prepare(sources or _debian_sources(codename))
     stem = f"{name}-{codename}"
     recipe: Recipe = {"kind": name, "codename": codename, "packages": sorted(packages)}
     say(f"reading the package lists of {codename}")
@@ -224,11 +263,11 @@ def _fetched(name: str, codename: str, packages: tuple[str, ...], cache: Cache, 
             cache.root.glob(f"{stem}-*/recipe.json"), key=lambda path: path.stat().st_mtime, reverse=True
         ):
             if f'"{codename}"' in path.read_text() and _same_packages(path, packages):
-                say.note(f"the Debian archive does not respond: using earlier downloaded packages of {codename}")
+                say.note(f"the archive of {archive.title} cannot be read: using packages that were downloaded earlier")
                 return path.parent
         raise
     if not cache.has(stem, recipe):
-        say(f"downloading Debian {codename}: {', '.join(packages[:4])} …")
+        say(f"downloading {archive.title}: {', '.join(packages[:4])} …")
     fetch = archive.fetch_alone if alone else archive.fetch
     return cache.product(stem, recipe, lambda into: fetch(packages, into))
 
@@ -238,10 +277,14 @@ def _same_packages(recipe: Path, packages: tuple[str, ...]) -> bool:
 
 
 def closure(
-    codename: str, cache: Cache, say: Say, packages: tuple[str, ...] = HOST_PACKAGES + HOST_ALTERNATIVES
+    codename: str,
+    cache: Cache,
+    say: Say,
+    packages: tuple[str, ...] = HOST_PACKAGES + HOST_ALTERNATIVES,
+    sources: tuple[DebianSource, ...] = (),
 ) -> Path:
-    """The directory with the .deb files for hosts of this release."""
-    return _fetched("debian", codename, packages, cache, say, alone=False)
+    """The directory with the .deb files for hosts of this release. Without `sources` they come from Debian."""
+    return _fetched(DISTRIBUTION_OF[codename], codename, packages, cache, say, alone=False, sources=sources)
 
 
 def base_packages(cache: Cache, say: Say) -> Path:

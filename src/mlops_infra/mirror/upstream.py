@@ -20,12 +20,13 @@ from mlops_infra.mirror.kubeadm_images import with_images_of
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.programs import missing_programs, run
 from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.mirror.ubuntu import ubuntu_sources
 from mlops_infra.mirror.upstream_apt import SignedRepository, pick
 from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.mirror.versions import PLATFORM_PACKAGES, MirrorPlan
 from mlops_infra.phases.addon.capabilities import RunsOnHosts
 from mlops_infra.phases.addon.registry import having
-from mlops_infra.phases.host.distribution import DOCKER_FINGERPRINT, KUBERNETES_FINGERPRINT
+from mlops_infra.phases.host.distribution import DISTRIBUTION_OF, DOCKER_FINGERPRINT, DOCKER_KEY, KUBERNETES_FINGERPRINT
 from mlops_infra.render.catalogue import HELM
 
 __all__ = ["docker_repository", "fill_from_upstream", "kubernetes_repository"]
@@ -39,9 +40,9 @@ def kubernetes_repository(version: str) -> SignedRepository:
 
 
 def docker_repository(codename: str) -> SignedRepository:
-    root = "https://download.docker.com/linux/debian"
+    root = f"https://download.docker.com/linux/{DISTRIBUTION_OF[codename]}"
     return SignedRepository(
-        root, f"{root}/gpg", DOCKER_FINGERPRINT, f"dists/{codename}", "stable/binary-amd64/Packages"
+        root, DOCKER_KEY.source, DOCKER_FINGERPRINT, f"dists/{codename}", "stable/binary-amd64/Packages"
     )
 
 
@@ -55,9 +56,18 @@ def fill_from_upstream(layout: MirrorLayout, plan: MirrorPlan, say: Say, homes: 
         site.fill_repository(codename)
     images = site.images()
     site.fill_registry(images)
-    with staged(layout.root / "lock.json") as file:
-        file.write(json.dumps(sorted(site.lock, key=lambda one: one["what"]), indent=1).encode() + b"\n")
+    _write_lock(layout, site.lock)
     return images
+
+
+def _write_lock(layout: MirrorLayout, entries: list[dict[str, str]]) -> None:
+    """Writes lock.json, with the entries of earlier builds: the mirror keeps their files."""
+    path = layout.root / "lock.json"
+    if path.exists() and layout.note().get("source") == "upstream":
+        entries = [*json.loads(path.read_bytes()), *entries]
+    newest = {(one["what"], one["url"]): one for one in entries}
+    with staged(path) as file:
+        file.write(json.dumps([newest[key] for key in sorted(newest)], indent=1).encode() + b"\n")
 
 
 @dataclass(slots=True)
@@ -90,7 +100,9 @@ class _Upstream:
             self.note(f"file {item.mirror_path}", item.url, item.sha256, "sha256 pinned in the catalogue")
 
     def fill_repository(self, codename: str) -> None:
-        debs = [*sorted(closure(codename, self.layout.products, self.say).glob("*.deb"))]
+        cache = self.layout.products
+        sources = ubuntu_sources(self.homes, cache) if DISTRIBUTION_OF[codename] == "ubuntu" else ()
+        debs = sorted(closure(codename, cache, self.say, sources=sources).glob("*.deb"))
         versions = self.plan.versions
         if "kubernetes" in self.plan.components:
             wanted = dict.fromkeys(("kubelet", "kubeadm", "kubectl"), versions.kubernetes)
@@ -112,7 +124,12 @@ class _Upstream:
         offered = repository.packages(self.homes)
         found = []
         for name, version in wanted.items():
-            package = pick(offered, name, version)
+            try:
+                package = pick(offered, name, version)
+            except MirrorError as error:
+                error.cause = f"{repository.root}/{repository.release} does not list it"
+                error.remedy = "set a version that it has under `versions` in cluster.yaml"
+                raise
             self.say(f"package {package.name} {package.version} from {owner}")
             path = repository.fetch(package, self.homes, self.downloads)
             url = f"{repository.root}/{package.filename.removeprefix('./')}"

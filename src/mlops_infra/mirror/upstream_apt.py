@@ -6,14 +6,13 @@ from __future__ import annotations
 import gzip
 import hashlib
 import re
-import tempfile
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
 from mlops_infra.mirror.homes import Homes
-from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.signatures import SignedText, verify
 
 __all__ = ["IndexedPackage", "SignedRepository", "parse_index", "pick", "version_key"]
 
@@ -70,20 +69,24 @@ class SignedRepository:
 
     def packages(self, homes: Homes) -> tuple[IndexedPackage, ...]:
         """All packages in the repository. Raises MirrorError if it is not signed with the pinned key."""
+        return tuple(parse_index(self.read_index(homes.document(self.key), homes.document).text))
+
+    def read_index(self, key: bytes, document: Callable[[str], bytes]) -> SignedText:
+        """The verified Packages file. `document` returns what is at a URL. Raises MirrorError."""
         base = f"{self.root}/{self.release}".rstrip("/")
-        signed = verified_text(homes.document(f"{base}/InRelease"), homes.document(self.key), self.fingerprint, base)
-        sums = dict(_sums(signed))
+        release = verify(document(f"{base}/InRelease"), key, self.fingerprint, base)
+        sums = dict(_sums(release.text))
         for suffix in (".gz", ""):
             name = self.index + suffix
             if name not in sums:
                 continue
-            content = homes.document(f"{base}/{name}")
+            content = document(f"{base}/{name}")
             if hashlib.sha256(content).hexdigest() != sums[name]:
                 raise MirrorError(
                     f"{base}/{name} does not have the digest in InRelease", remedy="run again in a minute"
                 )
             text = gzip.decompress(content) if suffix else content
-            return tuple(parse_index(text.decode()))
+            return SignedText(text.decode(), release.signed_at)
         raise MirrorError(f"{base}/InRelease has no {self.index}")
 
     def fetch(self, package: IndexedPackage, homes: Homes, downloads: Path) -> Path:
@@ -98,24 +101,3 @@ def _sums(release: str) -> Iterator[tuple[str, str]]:
     for line in section[1].splitlines() if section else ():
         digest, _, name = line.split()
         yield name.removeprefix("./"), digest
-
-
-def verified_text(signed: bytes, key: bytes, fingerprint: str, what: str) -> str:
-    """The text of a clear-signed document. Raises MirrorError if it is not signed with the key of this fingerprint."""
-    with tempfile.TemporaryDirectory(prefix="mlops-infra-gpg-") as home:
-        gpg = ["gpg", "--homedir", home, "--batch", "--no-tty", "--quiet", "--no-autostart"]
-        run([*gpg, "--import"], stdin=key, what=f"read the signing key of {what}")
-        out = Path(home) / "text"
-        status = run(
-            [*gpg, "--trust-model", "always", "--status-fd", "1", "--output", out, "--decrypt"],
-            stdin=signed, what=f"verify the signature of {what}/InRelease",
-        ).decode()  # fmt: skip
-        primary = {words[-1] for words in (line.split() for line in status.splitlines()) if "VALIDSIG" in words}
-        if fingerprint not in primary:
-            raise MirrorError(
-                f"{what} is not signed by the pinned key",
-                details=f"pinned {fingerprint}\nfound  {', '.join(sorted(primary)) or 'no valid signature'}",
-                cause="the project has a new key, or this is not its repository",
-                remedy="compare the fingerprint with the documentation of the project before you continue",
-            )
-        return out.read_text()

@@ -9,12 +9,13 @@ from typing import Any
 from mlops_infra.mirror.debian import CODENAMES
 from mlops_infra.mirror.progress import MirrorError
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.addons import addon_images, components, supported_addons
+from mlops_infra.model.releases.addons import addon_images, components, is_pinned, supported_addons
 from mlops_infra.model.releases.data import etcd_image, parse_version
-from mlops_infra.model.sections.versions import following, tested_with
+from mlops_infra.model.sections.versions import following
 from mlops_infra.phases.addon.capabilities import addon_packages
 from mlops_infra.phases.addon.declaration import Addon
 from mlops_infra.phases.addon.registry import addons
+from mlops_infra.phases.host.distribution import DISTRIBUTION_OF
 
 __all__ = [
     "ASKED_COMPONENTS",
@@ -100,6 +101,10 @@ class MirrorPlan:
             raise MirrorError(
                 f"unknown component: {', '.join(sorted(unknown))}", remedy=f"choose from {', '.join(sorted(known))}"
             )
+        if unsupported := set(self.codenames) - DISTRIBUTION_OF.keys():
+            raise MirrorError(
+                f"unknown release: {', '.join(sorted(unsupported))}", remedy=f"choose from {', '.join(DISTRIBUTION_OF)}"
+            )
 
     @classmethod
     def of(cls, cluster: Cluster) -> MirrorPlan:
@@ -114,6 +119,10 @@ class MirrorPlan:
     def with_components(self, *names: str) -> MirrorPlan:
         return MirrorPlan(self.versions, self.components | frozenset(names), self.codenames)
 
+    def for_releases(self, *codenames: str) -> MirrorPlan:
+        """This plan for hosts of these releases only. Raises MirrorError for an unknown one."""
+        return replace(self, codenames=tuple(dict.fromkeys(codenames)))
+
     def with_kubernetes(self, version: str) -> MirrorPlan:
         """This plan for another release of Kubernetes, with what follows it. Raises MirrorError for text that is no
         version."""
@@ -123,8 +132,12 @@ class MirrorPlan:
 
     def with_supported_addons(self) -> MirrorPlan:
         """This plan after `upgrade apply addons`: add-ons that are not pinned have their supported release."""
-        supported, defaults = supported_addons(self.versions.kubernetes), tested_with(self.versions.kubernetes)
-        changed = {name: new for name, new in supported.items() if getattr(self.versions, name) == defaults[name]}
+        kubernetes = self.versions.kubernetes
+        changed = {
+            name: new
+            for name, new in supported_addons(kubernetes).items()
+            if not is_pinned(name, getattr(self.versions, name), kubernetes)
+        }
         return replace(self, versions=replace(self.versions, **changed))
 
     def describe(self) -> dict[str, Any]:
@@ -136,10 +149,11 @@ class MirrorPlan:
 
     def is_within(self, held: Mapping[str, Any]) -> bool:
         """Whether a mirror with these contents includes everything in this plan."""
-        mine = self.describe()
-        return held["versions"] == mine["versions"] and all(
-            set(mine[part]) <= set(held[part]) for part in ("components", "codenames")
-        )
+        return _is_part(self.describe(), held)
+
+    def includes(self, held: Mapping[str, Any]) -> bool:
+        """Whether this plan has everything of a mirror with these contents."""
+        return _is_part(held, self.describe())
 
     @property
     def addons(self) -> tuple[Addon, ...]:
@@ -152,3 +166,9 @@ class MirrorPlan:
     @property
     def images(self) -> tuple[str, ...]:
         return self.versions.images(self.components)
+
+
+def _is_part(part: Mapping[str, Any], whole: Mapping[str, Any]) -> bool:
+    return part["versions"] == whole["versions"] and all(
+        set(part[key]) <= set(whole[key]) for key in ("components", "codenames")
+    )

@@ -11,7 +11,8 @@ import pytest
 from mlops_infra.mirror.apt_repository import FlatRepository, SigningKey, check_repository, packages_index
 from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.mirror.progress import MirrorError
-from mlops_infra.mirror.upstream_apt import parse_index, verified_text
+from mlops_infra.mirror.signatures import verify
+from mlops_infra.mirror.upstream_apt import parse_index
 
 pytestmark = pytest.mark.tools
 
@@ -47,7 +48,7 @@ def test_release_has_the_digests_of_the_indices_and_is_signed(tmp_path: Path, ke
     repository.fill([deb(tmp_path / "in", "one")])
     repository.sign(key)
     signed = (repository.directory / "InRelease").read_bytes()
-    text = verified_text(signed, key.armoured(), key.ensure(), "here")
+    text = verify(signed, key.armoured(), key.ensure(), "here").text
     for name in ("Packages", "Packages.gz"):
         digest = hashlib.sha256((repository.directory / name).read_bytes()).hexdigest()
         assert re.search(rf"^ {digest} +\d+ {re.escape(name)}$", text, re.M)
@@ -56,9 +57,9 @@ def test_release_has_the_digests_of_the_indices_and_is_signed(tmp_path: Path, ke
 def test_a_changed_release_or_another_key_is_refused(tmp_path: Path, key: SigningKey) -> None:
     signed = key.clearsign(b"Origin: here\n")
     with pytest.raises(MirrorError, match="could not verify the signature"):
-        verified_text(signed.replace(b"here", b"there"), key.armoured(), key.ensure(), "a")
+        verify(signed.replace(b"here", b"there"), key.armoured(), key.ensure(), "a")
     with pytest.raises(MirrorError, match="not signed by the pinned key"):
-        verified_text(signed, key.armoured(), "A" * 40, "a")
+        verify(signed, key.armoured(), "A" * 40, "a")
 
 
 def test_filling_again_removes_other_packages(tmp_path: Path, key: SigningKey) -> None:

@@ -104,6 +104,17 @@ def test_a_mirror_keeps_earlier_versions(filled: list[MirrorPlan], tmp_path: Pat
     assert len(filled) == 2
 
 
+def test_a_mirror_remembers_other_releases_and_components(filled: list[MirrorPlan], tmp_path: Path) -> None:
+    large = MirrorPlan().with_components("monitoring")
+    small = MirrorPlan(codenames=("trixie",)).with_components("storage")
+    for plan in (large, small):
+        facts = build_mirror(tmp_path / "m", None, "source", plan)
+    assert facts.codenames == ("trixie", "bookworm")
+    for plan in (large, small):
+        ensure_built(tmp_path / "m", None, "source", plan)
+    assert len(filled) == 2
+
+
 def test_a_build_from_upstream_removes_only_the_stand_ins_for_other_pythons(filled, tmp_path, monkeypatch):
     monkeypatch.setattr(building, "fill_from_upstream", lambda *given: building.fill_from_source(*given[:3]))
     plan, registry = MirrorPlan().with_components("workbench"), MirrorLayout(tmp_path / "m").registry

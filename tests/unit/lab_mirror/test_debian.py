@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from mlops_infra.mirror import debian
+from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.debian import machine_sources, sources_for
-from mlops_infra.mirror.progress import MirrorError
+from mlops_infra.mirror.progress import MirrorError, say_through
 
 DEB822 = """\
 Types: deb
@@ -73,3 +75,12 @@ def test_the_environment_variable_takes_precedence(etc: Path, monkeypatch: pytes
     monkeypatch.setenv("MLOPS_INFRA_DEBIAN_ARCHIVE", "http://mine.example/debian")
     (found,) = machine_sources(etc, "bookworm")
     assert found.stanza("trixie").splitlines()[1:3] == ["URIs: http://mine.example/debian", "Suites: trixie"]
+
+
+@pytest.mark.parametrize(("codename", "advice"), [("trixie", "debian-archive-keyring"), ("jammy", "--release jammy")])
+def test_what_debians_archive_cannot_serve_is_explained(tmp_path, monkeypatch, codename, advice):
+    monkeypatch.setenv("MLOPS_INFRA_DEBIAN_ARCHIVE", "http://127.0.0.1:1/debian")
+    monkeypatch.setattr(debian, "KEYRING", tmp_path / "not-installed.gpg")
+    with pytest.raises(MirrorError) as caught:
+        debian.closure(codename, Cache(tmp_path), say_through(None))
+    assert advice in caught.value.remedy

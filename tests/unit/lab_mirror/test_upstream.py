@@ -9,6 +9,7 @@ import json
 import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
@@ -16,7 +17,8 @@ import pytest
 
 from mlops_infra.app.user_addons.mirror import mirror_addons
 from mlops_infra.builds.mirror import build_mirror, ensure_built
-from mlops_infra.mirror import upstream
+from mlops_infra.cli.main import run
+from mlops_infra.mirror import debian, ubuntu, upstream
 from mlops_infra.mirror.apt_repository import SigningKey, packages_index
 from mlops_infra.mirror.deb import Deb, DebFile
 from mlops_infra.mirror.homes import Homes
@@ -28,11 +30,13 @@ from mlops_infra.mirror.upstream_registry import RegistryClient
 from mlops_infra.mirror.versions import MirrorPlan
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.render.catalogue import Artifact
+from openpgp_writer import Signer
 
 pytestmark = pytest.mark.tools
 
 LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
 MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
+UBUNTU = Signer()
 HOSTS = ("pkgs.k8s.io", "download.docker.com", "registry.k8s.io", "ghcr.io", "raw.githubusercontent.com")
 
 
@@ -58,7 +62,8 @@ class Upstream:
 
     @property
     def homes(self) -> Homes:
-        return Homes({f"https://{host}": f"{self.base}/{host}" for host in HOSTS})
+        instead = {f"https://{host}": f"{self.base}/{host}" for host in HOSTS}
+        return Homes({**instead, "http://archive.ubuntu.com": f"{self.base}/archive.ubuntu.com"})
 
     def image(self, registry: str, name: str, tag: str) -> bytes:
         """An image for two architectures; only linux/amd64 has layers."""
@@ -162,13 +167,29 @@ def debs(directory: Path, *named: str) -> Path:
     return directory
 
 
+def publish_docker(site: Upstream, key: SigningKey, system: str, codename: str, packages: Path) -> None:
+    root = f"/download.docker.com/linux/{system}"
+    where = f"dists/{codename}/pool/stable/amd64"
+    packed = gzip.compress(packages_index(packages).replace("Filename: ./", f"Filename: {where}/").encode())
+    site.put(f"{root}/gpg", key.armoured())
+    site.put(f"{root}/dists/{codename}/stable/binary-amd64/Packages.gz", packed)
+    signed = key.clearsign(release({"stable/binary-amd64/Packages.gz": packed}))
+    site.put(f"{root}/dists/{codename}/InRelease", signed)
+    for deb in packages.glob("*.deb"):
+        site.put(f"{root}/{where}/{deb.name}", deb.read_bytes())
+
+
 @pytest.fixture
 def world(site: Upstream, key: SigningKey, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Upstream:
     """The public sites for a small platform: kubernetes 1.31.4, containerd 1.7.27, flannel."""
     monkeypatch.setattr(upstream, "KUBERNETES_FINGERPRINT", key.ensure())
     monkeypatch.setattr(upstream, "DOCKER_FINGERPRINT", key.ensure())
-    debian = debs(tmp_path / "debian", "haproxy=3.0")
-    monkeypatch.setattr(upstream, "closure", lambda *_: debian)
+    of_debian = debs(tmp_path / "debian", "haproxy=3.0")
+
+    def closure(codename, cache, say, sources):
+        return debian.closure(codename, cache, say, ("haproxy", "age"), sources) if sources else of_debian
+
+    monkeypatch.setattr(upstream, "closure", closure)
     manifest = b"kind: DaemonSet\n"
     public = "https://raw.githubusercontent.com/x/v0.26.7/kube-flannel.yml"
     pinned = Artifact(
@@ -190,15 +211,7 @@ def world(site: Upstream, key: SigningKey, tmp_path: Path, monkeypatch: pytest.M
         site.put(f"{root}/amd64/{deb.name}", deb.read_bytes())
 
     docker = debs(tmp_path / "docker", "containerd.io=1.7.26-1", "containerd.io=1.7.27-1")
-    root = "/download.docker.com/linux/debian"
-    where = "dists/trixie/pool/stable/amd64"
-    packed = gzip.compress(packages_index(docker).replace("Filename: ./", f"Filename: {where}/").encode())
-    site.put(f"{root}/gpg", key.armoured())
-    site.put(f"{root}/dists/trixie/stable/binary-amd64/Packages.gz", packed)
-    signed = key.clearsign(release({"stable/binary-amd64/Packages.gz": packed}))
-    site.put(f"{root}/dists/trixie/InRelease", signed)
-    for deb in docker.glob("*.deb"):
-        site.put(f"{root}/{where}/{deb.name}", deb.read_bytes())
+    publish_docker(site, key, "debian", "trixie", docker)
     for reference in IMAGES:
         registry, _, rest = reference.partition("/")
         name, _, tag = rest.rpartition(":")
@@ -282,6 +295,109 @@ def test_a_repository_signed_by_another_key_is_refused(
     monkeypatch.setattr(upstream, "KUBERNETES_FINGERPRINT", "A" * 40)
     with pytest.raises(MirrorError, match="not signed by the pinned key"):
         build_mirror(tmp_path / "lab" / "mirror", None, "upstream", plan(), world.homes)
+
+
+@pytest.mark.parametrize(
+    ("published", "signed_in", "refusal"),
+    [
+        ("expired", 2023, ""),
+        ("expired", 2025, "signed after its key had expired"),
+        ("revoked", 2023, "is revoked"),
+        ("revoked and expired", 2023, "is revoked"),
+    ],
+)
+def test_an_expired_key_counts_if_it_signed_in_time_and_is_not_revoked(
+    world, monkeypatch, published, signed_in, refusal
+):
+    signer = Signer()
+    expires = datetime(2024, 1, 1, tzinfo=UTC) if "expired" in published else None
+    monkeypatch.setattr(upstream, "KUBERNETES_FINGERPRINT", signer.fingerprint)
+    root = "/pkgs.k8s.io/core:/stable:/v1.31/deb"
+    text = release({"Packages": world.documents[f"{root}/Packages"]}).decode()
+    world.put(f"{root}/InRelease", signer.clearsign(text, at=datetime(signed_in, 1, 1, tzinfo=UTC)))
+    world.put(
+        f"{root}/Release.key", signer.revoked_key(expires) if "revoked" in published else signer.public_key(expires)
+    )
+    repository = upstream.kubernetes_repository("1.31.4")
+    if refusal:
+        with pytest.raises(MirrorError, match=refusal):
+            repository.packages(world.homes)
+    else:
+        assert pick(repository.packages(world.homes), "kubeadm").version == "1.31.4-1.1"
+
+
+@pytest.fixture
+def archive(world: Upstream, key: SigningKey, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    """Returns a function that publishes a stand-in for Ubuntu's archive, whose keyring has a second key."""
+    monkeypatch.setattr(ubuntu, "FINGERPRINT", UBUNTU.fingerprint)
+    monkeypatch.setattr(debian, "PAUSES", ())
+    root = "/archive.ubuntu.com/ubuntu"
+    contents = {
+        "noble": {"main": ("haproxy=2.8.5-1ubuntu3", "libssl3t64=3.0.13-0ubuntu3"), "universe": ("age=1.1.1-1",)},
+        "noble-updates": {"main": ("haproxy=2.8.16-0ubuntu0.24.04.1",), "universe": ()},
+        "noble-security": {"main": ("libssl3t64=3.0.13-0ubuntu3.6",), "universe": ()},
+    }
+
+    def publish(signer: Signer = UBUNTU) -> None:
+        other = Signer() if signer is UBUNTU else signer
+        world.put(f"{root}/project/ubuntu-archive-keyring.gpg", other.public_packets() + UBUNTU.public_packets())
+        for suite, components in contents.items():
+            parts = {}
+            for component, named in components.items():
+                folder = debs(tmp_path / suite / component, *named)
+                index = packages_index(folder).replace("Filename: ./", f"Filename: pool/{component}/")
+                index = index.replace("Package: haproxy\n", "Package: haproxy\nDepends: libssl3t64\n")
+                parts[f"{component}/binary-amd64/Packages"] = index.encode()
+                parts[f"{component}/binary-amd64/Packages.gz"] = gzip.compress(index.encode())
+                for deb in folder.glob("*.deb"):
+                    world.put(f"{root}/pool/{component}/{deb.name}", deb.read_bytes())
+            for name, content in parts.items():
+                world.put(f"{root}/dists/{suite}/{name}", content)
+            head = f"Suite: {suite}\nCodename: noble\nDate: Thu, 25 Apr 2024 15:10:33 UTC\nComponents: main universe\n"
+            world.put(f"{root}/dists/{suite}/InRelease", signer.clearsign(head + release(parts).decode()))
+        docker = debs(tmp_path / "docker-noble", "containerd.io=1.7.27-1~ubuntu.24.04~noble")
+        publish_docker(world, key, "ubuntu", "noble", docker)
+
+    return publish
+
+
+def test_ubuntu_is_added_from_its_pockets_and_the_other_release_stays_listed(world, archive, tmp_path):
+    archive()
+    build_mirror(tmp_path / "mirror", None, "upstream", plan(), world.homes)
+    facts = build_mirror(tmp_path / "mirror", None, "upstream", plan().for_releases("noble"), world.homes)
+    assert facts.codenames == ("trixie", "noble")
+    assert {
+        "age_1.1.1-1_amd64.deb",
+        "haproxy_2.8.16-0ubuntu0.24.04.1_amd64.deb",
+        "libssl3t64_3.0.13-0ubuntu3.6_amd64.deb",
+        "containerd.io_1.7.27-1~ubuntu.24.04~noble_amd64.deb",
+        "kubelet_1.31.4-1.1_amd64.deb",
+    } <= set(facts.packages["noble"])
+    lock = (tmp_path / "mirror/lock.json").read_text()
+    assert "linux/ubuntu/dists/noble" in lock and "linux/debian/dists/trixie" in lock
+
+
+def test_an_ubuntu_archive_that_another_key_of_the_keyring_signed_is_refused(world, archive, tmp_path):
+    archive(Signer())
+    with pytest.raises(MirrorError, match="package lists of Ubuntu noble") as caught:
+        build_mirror(tmp_path / "mirror", None, "upstream", plan().for_releases("noble"), world.homes)
+    assert "is not signed" in caught.value.details
+
+
+def test_the_option_names_the_releases_and_a_later_build_keeps_them(world, archive, tmp_path, monkeypatch, capsys):
+    archive()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("mlops_infra.mirror.MirrorPlan", plan)
+    command = ["mirror", "build", "m", "--from=upstream", "--json"]
+    command += [f"--home={public}={url}" for public, url in world.homes.instead.items()]
+    assert run([*command, "--release=noble"]) == 0
+    assert json.loads(capsys.readouterr().out)["codenames"] == ["noble"]
+    (tmp_path / "m/apt/noble/kubelet_1.31.4-1.1_amd64.deb").unlink()
+    assert run(command) == 0
+    packages = json.loads(capsys.readouterr().out)["packages"]
+    assert packages.keys() == {"trixie", "noble"} and "kubelet_1.31.4-1.1_amd64.deb" in packages["noble"]
+    assert run([*command, "--release=24.04"]) == 1
+    assert "jammy, noble, resolute" in capsys.readouterr().err
 
 
 def test_an_image_keeps_the_digest_of_its_index(site: Upstream, tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 import pytest
 
 from mlops_infra.errors import InfraError
-from mlops_infra.mirror.upstream_apt import verified_text
+from mlops_infra.mirror.signatures import verify
 from mlops_infra.phases.host.openpgp import check_key, public_keys, signature_versions
 from openpgp_writer import CREATED, Signer, armour, packet
 
@@ -91,7 +91,7 @@ def test_a_mirror_can_be_built_from_what_apt_refuses(version: int, expires: date
     """The solution that errors recommend. gpg also proves that these tests write real keys and signatures."""
     key = check_key(SIGNER.public_key(expires), SIGNER.fingerprint, "here")
     signed = SIGNER.clearsign("Suite: stable\n", version, CREATED)
-    assert verified_text(signed, key, SIGNER.fingerprint, "here").strip() == "Suite: stable"
+    assert verify(signed, key, SIGNER.fingerprint, "here").text.strip() == "Suite: stable"
 
 
 def test_a_signature_over_the_key_that_names_no_expiry_does_not_change_it() -> None:

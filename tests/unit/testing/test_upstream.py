@@ -99,7 +99,7 @@ def test_sources_that_are_down_are_not_called_missing(site, capsys, monkeypatch)
 
 
 def test_packaged_releases_come_from_the_indexes(site, monkeypatch):
-    newest, noble = sources.kubernetes_repository(VERSION), upstream._docker("ubuntu", "noble", "amd64")
+    newest, noble = sources.kubernetes_repository(VERSION), upstream._docker("noble", "amd64")
     monkeypatch.setattr(upstream, "kubernetes_repository", lambda _: newest)
     monkeypatch.setattr(upstream, "_docker", lambda *_: noble)
     assert upstream.packaged(Homes({"https://": site.url})) == {"kubernetes": {VERSION}, "containerd": {CONTAINERD}}

@@ -11,6 +11,7 @@ from mlops_infra.core import Secret
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.capabilities import addon_packages
+from mlops_infra.phases.host.distribution import DISTRIBUTION_OF
 from mlops_infra.phases.host.mirror_logins import apt_logins
 from mlops_infra.phases.host.proxy import apt_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -97,6 +98,12 @@ def read_offer(
 def package_findings(cluster: Cluster, offer: Offer) -> Iterator[PreflightFinding]:
     """A refusal for each version that does not exist, and a warning where that is not known."""
     need = offer.need
+    if lacking := _lacking_release(cluster, offer):
+        brief = f"the mirror has no packages for {need.codename}, the release of this host"
+        remedy = f"add the release, with the mirror's directory as the last argument: {_mirror_command(need, '')}"
+        remedy += "; if the mirror has it, correct the URL in `mirrors.apt`"
+        yield from (PreflightFinding(host, "refuse", brief, lacking, remedy) for host in need.hosts)
+        return
     doubted: dict[str, list[str]] = {}
     missing: dict[tuple[str, str], list[str]] = {}
     for name in offer.lacking:
@@ -119,10 +126,28 @@ def package_findings(cluster: Cluster, offer: Offer) -> Iterator[PreflightFindin
             key = {CONTAINERD.name: "containerd", **addon_packages()}.get(names[0], "kubernetes")
             remedy = f"set `versions.{key}` in cluster.yaml to a version that exists"
         if cluster.mirrors.apt:
-            build = (
-                f"mlops-infra mirror build --kubernetes {version}" if "kubeadm" in names else "mlops-infra mirror build"
-            )
+            build = _mirror_command(need, version if "kubeadm" in names else "")
             remedy = f"add it to the mirror ({build}), or {remedy}"
         if any("401 " in one for one in offer.problems):
             remedy = "correct the login in `mirrors.credentials`"
         yield from (PreflightFinding(host, "refuse", brief, cause, remedy) for host in need.hosts)
+
+
+def _lacking_release(cluster: Cluster, offer: Offer) -> str:
+    """apt's message if a mirror has no repository under the codename of the hosts; else empty."""
+    by_release = {mirror.name for mirror in cluster.mirrors.apt if "{codename}" in mirror.url}
+    addresses = [one.uri.rstrip("/") for one in offer.need.repositories if one.name in by_release]
+    for problem in offer.problems:
+        if " 404 " in problem and any(address in problem for address in addresses):
+            return problem
+    return ""
+
+
+def _mirror_command(need: PackageNeed, kubernetes: str) -> str:
+    """The command that fills a mirror for these hosts. `kubernetes`: a version to add, or empty."""
+    command = "mlops-infra mirror build"
+    if DISTRIBUTION_OF.get(need.codename) == "ubuntu":
+        command += f" --from upstream --release {need.codename}"
+    if kubernetes:
+        command += f" --kubernetes {kubernetes}"
+    return command

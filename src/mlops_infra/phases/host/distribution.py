@@ -14,6 +14,7 @@ from mlops_infra.resources import AptRepository, File
 
 __all__ = [
     "ARCHITECTURES",
+    "DISTRIBUTION_OF",
     "DOCKER_KEY",
     "SUPPORTED",
     "TIME_SERVICES",
@@ -35,6 +36,8 @@ SUPPORTED: tuple[tuple[str, str, str], ...] = (
     ("ubuntu", "26.04", "resolute"),
 )
 """`ID`, `VERSION_ID` and `VERSION_CODENAME` of /etc/os-release."""
+
+DISTRIBUTION_OF = {codename: os_id for os_id, _, codename in SUPPORTED}
 
 ARCHITECTURES = ("x86_64", "amd64", "aarch64", "arm64")
 

@@ -33,12 +33,13 @@ Globs = Mapping[str, str | None]
 class PackageNeed:
     """Packages, each with a version glob or None, that hosts of one release and architecture install.
 
-    `repositories`: those that mlops-infra gives them.
+    `repositories`: those that mlops-infra gives them. `codename`: of their release.
     """
 
     hosts: tuple[str, ...]
     packages: Globs
     repositories: tuple[AptRepository, ...]
+    codename: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +158,7 @@ def _packages(
         if lacking and (system := known.value(System())) is not None:
             repositories = tuple(one.on(system) for one in declared[host])
             groups.setdefault((lacking, repositories, system.codename, system.arch), []).append(host)
-    return tuple(PackageNeed(tuple(hosts), dict(key[0]), key[1]) for key, hosts in groups.items())
+    return tuple(PackageNeed(tuple(hosts), dict(key[0]), key[1], key[2]) for key, hosts in groups.items())
 
 
 def _lacks(facts: Facts, name: str, glob: str | None) -> bool:
