@@ -53,6 +53,9 @@ class HostSettings(Section):
     """The proxy for https URLs. Default: `http_proxy`."""
     no_proxy: tuple[ProxyExclusion, ...] = ()
     """More names, domains (`.example.com`), addresses and networks that are reached without the proxy."""
+    proxy_for: Literal["downloads", "all"] = "downloads"
+    """`all`: alerts, backups to S3 and the workbench's mirrors also go through the proxy, unless `no_proxy` names their
+    server. `downloads`: these are reached directly."""
     unattended_upgrades: Literal["exclude", "leave"] = "exclude"
     """`exclude`: unattended upgrades skip the packages that this program installs. `leave`: not changed."""
 
