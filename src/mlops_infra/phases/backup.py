@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from shlex import quote
 from urllib.parse import quote as url_quote
@@ -13,6 +14,7 @@ from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.copy_commands import COMMIT, LIST, PUT, REMOVE
 from mlops_infra.operations.etcd_snapshot import snapshot_script
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
+from mlops_infra.phases.outbound import outbound_proxy
 from mlops_infra.render import render
 from mlops_infra.resources import Directory, File, Missing, Packages, UnitState, daemon_reload
 
@@ -87,7 +89,7 @@ def _resources(cluster: Cluster, host: Host, given: BackupInputs) -> tuple[Resou
         File(RECIPIENTS, "".join(f"{r}\n" for r in given.recipients), mode=0o644),
         File(f"{_SETTINGS}/snapshot.sh", snapshot, mode=0o600),
         File(f"{_SETTINGS}/site.tar", given.site, mode=0o600, sensitive=True),
-        *(resource for place in settings.copies for resource in _place(place, given)),
+        *(resource for place in settings.copies for resource in _place(cluster, place, given)),
         File(SCRIPT, script, mode=0o755),
         File(_SERVICE, render("backup/backup.service.j2", script=SCRIPT), notifies=reload),
         *backup_timer(cluster, UNIT),
@@ -119,13 +121,14 @@ def scheduled_script(
     )  # fmt: skip
 
 
-def _place(place: CopyDestination, given: BackupInputs) -> tuple[Resource, ...]:
+def _place(cluster: Cluster, place: CopyDestination, given: BackupInputs) -> tuple[Resource, ...]:
     where = f"{_SETTINGS}/places/{place.name}"
     if place.ssh is not None:
         return _ssh(where, place.ssh, given.secrets[f"{place.name}/identity"].reveal())
     if place.s3 is not None:
         keys = [given.secrets[f"{place.name}/{word}"].reveal() for word in ("access-key", "secret-key")]
-        return _s3(where, place.s3, keys[0], keys[1], given.texts.get(f"{place.name}/ca"))
+        proxy = outbound_proxy(cluster, bucket_url(place.s3))
+        return _s3(where, place.s3, keys[0], keys[1], given.texts.get(f"{place.name}/ca"), proxy=proxy)
     return ()
 
 
@@ -152,11 +155,16 @@ def ssh_settings(place: SshDestination) -> str:
     return assignments(kind="ssh", address=place.address, port=str(place.port), user=place.user, there=place.directory)
 
 
-def _s3(where: str, place: S3Destination, access: str, secret: str, ca: str | None) -> tuple[Resource, ...]:
+def _s3(
+    where: str, place: S3Destination, access: str, secret: str, ca: str | None, *, proxy: str
+) -> tuple[Resource, ...]:
     bucket = bucket_url(place)
     # Escaped as curl(1) describes for `--config`: a line break would start another option.
     escaped = f"{access}:{secret}".translate({ord(c): f"\\{e}" for c, e in zip('\\"\n\r', '\\"nr', strict=True)})
     options = f'user = "{escaped}"\n' + (f'cacert = "{where}/ca.crt"\n' if ca else "")
+    if proxy:
+        # Commands that come over SSH have no_proxy=* in their environment.
+        options += f'proxy = {json.dumps(proxy)}\nnoproxy = ""\n'
     return (
         Directory(where, mode=0o700),
         File(f"{where}/curl", options, mode=0o600, sensitive=True),

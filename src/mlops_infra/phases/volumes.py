@@ -14,6 +14,7 @@ from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.backup import assignments, backup_timer, bucket_url, known_host, window_of
 from mlops_infra.phases.context import TEXTFILES, BackupInputs, PhaseContext
 from mlops_infra.phases.kubeadm.first_master import seed_of
+from mlops_infra.phases.outbound import outbound_proxy
 from mlops_infra.render import render
 from mlops_infra.render.environment import render_objects
 from mlops_infra.resources import ApiObjects, Directory, File, Packages, daemon_reload
@@ -129,6 +130,9 @@ def volume_settings(cluster: Cluster, given: BackupInputs) -> dict[str, str]:
                 RESTIC_REPOSITORY=f"s3:{bucket_url(s3)}/{s3.prefix}{repository}", AWS_DEFAULT_REGION=s3.region,
                 AWS_ACCESS_KEY_ID=access, AWS_SECRET_ACCESS_KEY=secret,
             )  # fmt: skip
+            if proxy := outbound_proxy(cluster, bucket_url(s3)):
+                # Commands that come over SSH have no_proxy=* in their environment.
+                made["settings"] += assignments(HTTP_PROXY=proxy, HTTPS_PROXY=proxy, NO_PROXY="", no_proxy="")
         files |= {f"places/{place.name}/{name}": text for name, text in made.items()}
     return files
 

@@ -10,7 +10,7 @@ import hmac
 from typing import Any
 
 from mlops_infra.addons.ingress.names import ingress_for, until_ingresses_are_accepted
-from mlops_infra.addons.monitoring.alertmanager import alertmanager_config
+from mlops_infra.addons.monitoring.alertmanager import alertmanager_config, proxy_variables
 from mlops_infra.addons.monitoring.grafana import grafana_objects
 from mlops_infra.addons.monitoring.loaded_rules import LoadedRules
 from mlops_infra.addons.monitoring.login import login_secret, protected_url, with_login
@@ -56,7 +56,9 @@ def monitoring_objects(cluster: Cluster, context: PhaseContext) -> tuple[dict[st
     # Only Grafana needs a restart for a new login: the others read it from files.
     grafana = f"{cluster.monitoring.grafana.user}:{given.grafana_password.reveal()}{given.login.reveal()}"
     config, url = alertmanager_config(cluster, given.secrets), protected_url(cluster, "alertmanager")
-    alertmanager = manifests("monitoring/alertmanager", cluster, config=config, url=url, mark=_mark(context, config))
+    proxy = proxy_variables(cluster, given.secrets)
+    mark = _mark(context, config)
+    alertmanager = manifests("monitoring/alertmanager", cluster, config=config, url=url, mark=mark, proxy=proxy)
     objects = [namespace(NAMESPACE, privileged=True)]
     if has_login:
         objects.append(login_secret(cluster, given.login, context.stats_password))

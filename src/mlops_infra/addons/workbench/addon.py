@@ -29,6 +29,7 @@ from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.team_volumes import CACHE, free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
+from mlops_infra.phases.outbound import outbound_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod import contract
 from mlops_infra.resources import ApiObjects, ApiReady
@@ -93,8 +94,12 @@ def _variables(cluster: Cluster) -> dict[str, str]:
         found["NODE_EXTRA_CA_CERTS"] = f"{contract.SITE_FOLDER}/ca.crt"
         found["SYSTEM_WGETRC"] = f"{contract.SITE_FOLDER}/wgetrc"
     if proxy := proxy_environment(cluster):
-        mirrors = (urlsplit(url).hostname or "" for url in (index, own.conda_mirror, own.hf_endpoint) if url)
-        proxy["NO_PROXY"] = ",".join((proxy["NO_PROXY"], "127.0.0.1", mlflow, s3, *mirrors))
+        direct = [proxy["NO_PROXY"], "127.0.0.1", mlflow, s3]
+        for url in (index, own.conda_mirror, own.hf_endpoint):
+            # Named one by one, because pip and other Python programs do not understand networks in NO_PROXY.
+            if url and not outbound_proxy(cluster, url):
+                direct.append(urlsplit(url).hostname or "")
+        proxy["NO_PROXY"] = ",".join(direct)
         found |= proxy | {name.lower(): value for name, value in proxy.items()}
     return found
 

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterator
 
 from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.model.checks.proxy import check_proxy
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.loading.tree import Keys
@@ -26,6 +27,7 @@ _CHATS = {
 
 def check_addons(cluster: Cluster) -> Iterator[ConfigFinding]:
     """Checks of the add-ons that involve more than one key; disabled add-ons are skipped."""
+    yield from check_proxy(cluster)
     if cluster.lb.ingress.proxy_protocol and (not cluster.hosts.lb or cluster.ingress.controller == "none"):
         message = "the PROXY protocol needs a host in `hosts.lb` and an ingress controller of this program"
         yield ConfigFinding(("lb", "ingress", "proxy_protocol"), message, "remove it")
