@@ -1,7 +1,7 @@
 # The platform of the tests of the ML services. It has the default versions, which CI builds anyway, and ingress-nginx;
 # earlier releases can read it. test_init.py has the settings of a new file.
 name: ml
-versions: {kubernetes: "1.34.3"}
+versions: {kubernetes: "1.34.3", traefik: "3.7.23"}
 ssh: {user: ubuntu}
 hosts:
   lb:

@@ -117,7 +117,7 @@ def test_the_log_store_gets_a_name(site):
 
 
 def test_traefik_takes_over_and_keeps_both(site, tmp_path):
-    up(site, ingress={"controller": "traefik"})
+    up(site, ingress={"controller": "traefik"}, versions={"traefik": "3.7.23"})
     wait_for(lambda: "ingress-nginx-controller" not in site.kubectl("-n ingress-nginx get pods -o name"), 60, 2)
     assert_the_client_is_seen_and_cannot_lie(site)
     (tmp_path / "ca.crt").write_text(site("--lab", "ingress", "ca"))

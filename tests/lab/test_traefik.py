@@ -67,6 +67,7 @@ def steady(lab: PlatformLab, address: str, seconds: int) -> subprocess.Popen[str
 def choose(lab: PlatformLab, before: str, after: str) -> None:
     text = lab.config.read_text()
     assert f"  controller: {before} " in text
+    text = text.replace('traefik: "3.7.13"', 'traefik: "3.7.23"')  # what `init` writes
     lab.config.write_text(text.replace(f"  controller: {before} ", f"  controller: {after} "))
 
 
