@@ -230,6 +230,8 @@ host:
   modules: []                     # additional kernel modules
   sysctls: {}                     # additional kernel settings; they override the defaults
   extra_packages: []
+  # http_proxy: http://proxy.example.com:3128
+  # proxy_for: all                # all: also alerts and backups to S3 | downloads: only packages and images
   unattended_upgrades: exclude    # exclude: they skip packages of mlops-infra | leave: not changed
 
 # Additional configuration of the components, merged into the generated one. Values given here take precedence.

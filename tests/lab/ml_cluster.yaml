@@ -1,5 +1,5 @@
 # The platform of the tests of the ML services. It has the default versions, which CI builds anyway, and ingress-nginx;
-# earlier releases can read it. test_init.py has the settings of a new file.
+# earlier releases can read it. Tests that choose Traefik get that of a new file. test_init.py has all settings of a new file.
 name: ml
 versions: {kubernetes: "1.34.3", traefik: "3.7.23"}
 ssh: {user: ubuntu}

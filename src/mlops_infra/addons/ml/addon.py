@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Any
 
 from mlops_infra.addons.ml import garage_nodes
 from mlops_infra.addons.ml.database import OPERATOR, restart_warnings
+from mlops_infra.addons.ml.disks import disk_findings
 from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.guards import refusals
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.addons.ml.registry import REGISTRY
 from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, secret_sources
-from mlops_infra.addons.ml.stages import stages
+from mlops_infra.addons.ml.stages import STORES, stages
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, hosts_phase
 from mlops_infra.addons.ml.tracking import MLFLOW
 from mlops_infra.app.capabilities.data import ManagesCopies
@@ -30,6 +31,7 @@ from mlops_infra.model.site import Site
 from mlops_infra.phases.addon.capabilities import AddonData, HasInputs, HasWebPages, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.preflight.report import HostReport
 from mlops_infra.ui.capabilities import DrillsBackup
 
 if TYPE_CHECKING:
@@ -94,6 +96,12 @@ class MlServices(
 
     def upgrade_findings(self, site: SiteContext, parts: Mapping[str, tuple[str, str]]) -> Iterable[PreflightFinding]:
         return restart_warnings(site.cluster, parts)
+
+    def host_findings(
+        self, cluster: Cluster, plan: Plan, api: Facts, reports: Mapping[str, HostReport]
+    ) -> Iterable[PreflightFinding]:
+        changes_stores = any(change.resource == f"api:{STORES}" for step in plan.steps for change in step.changes)
+        return disk_findings(cluster, api, reports) if changes_stores else ()
 
     def findings_from(self, node: str, site: SiteContext, forward: Callable[..., Any]) -> Iterable[PreflightFinding]:
         if site.cluster.ml.database or site.cluster.ml.s3:
