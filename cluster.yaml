@@ -82,6 +82,7 @@ network:
 # HAProxy on the hosts of `hosts.lb`.
 lb:
   api_port: 6443
+  on_master: false                # true: HAProxy for HTTP and HTTPS on each master, for a platform without a load balancer
   stats:                          # http://lb-1:8404/stats
     port: 8404
     user: admin

@@ -104,6 +104,8 @@ def host_script(cluster: Cluster, host: Host, mark: str, *, minutes: int, limit:
         parts += [*_NODE, ("doctor", 10, scripts.machine()), ("doctor", 20, scripts.kubelet(cluster))]
     if role == "master":
         parts += [*_MASTER, ("doctor-control-plane", 30, scripts.control_plane(host))]
+        if cluster.lb.on_master:
+            parts += [*_BALANCER, ("doctor-haproxy", 20, scripts.balancer())]
     parts += list(_journal(role, minutes))
     bounds = {"lines": _LINES, "width": _WIDTH}
     text = _PRELUDE % bounds + "".join(_section(*part) for part in parts)

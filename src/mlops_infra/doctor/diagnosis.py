@@ -10,6 +10,7 @@ from mlops_infra.doctor.check import Check, Finding, Ok, Severity, Skipped, Verd
 from mlops_infra.doctor.view import View
 from mlops_infra.errors import ExitCode
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import roles_of
 
 __all__ = ["Diagnosed", "Diagnosis", "SkippedCheck", "closure", "diagnose", "wanted_checks"]
 
@@ -125,7 +126,7 @@ def diagnose(checks: Iterable[Check], view: View, wanted: frozenset[str] | None 
 def _subjects(check: Check, view: View) -> tuple[str, ...]:
     if check.scope == "cluster":
         return ("",)
-    return tuple(h for h in view.hosts if view.cluster.role(h) in check.roles)
+    return tuple(h for h in view.hosts if roles_of(view.cluster, h) & check.roles)
 
 
 def _verdict(check: Check, view: View, host: str) -> Verdict:
@@ -207,7 +208,7 @@ def _behind(table: Mapping[str, Check], one: Diagnosed, other: Diagnosed, cluste
     A finding about the platform can only be caused by hosts with a role that the checks in between name: a worker's
     containerd cannot cause a problem of the API server.
     """
-    roles = {cluster.role(host.name) for host in cluster.all_hosts if host.name in _about(other)}
+    roles = {role for host in cluster.all_hosts if host.name in _about(other) for role in roles_of(cluster, host.name)}
     start = table[one.check].depends_on
     if _about(one) or not roles:
         return closure(table, start)

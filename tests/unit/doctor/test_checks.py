@@ -31,7 +31,6 @@ from sick import (
     status_line,
 )
 
-from mlops_infra.addons.ingress.checks import INGRESS_LB
 from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
 from mlops_infra.addons.metallb.checks import METALLB_ENDPOINTS, METALLB_POOL, METALLB_WEBHOOK
 from mlops_infra.addons.ml.database import CLUSTER
@@ -47,6 +46,7 @@ from mlops_infra.doctor.diagnosis import diagnose
 from mlops_infra.doctor.outside import Reply, Target
 from mlops_infra.doctor.probes import API_ENDPOINTS, DNS_ENDPOINTS
 from mlops_infra.doctor.view import KnownBackup, Local
+from mlops_infra.kube.ingress_service import INGRESS_LB
 from mlops_infra.model.sections.ml import STORE_NAMES
 
 COPIED = {"copies": [{"name": "s3", "s3": {"bucket": "b", "access_key": {"env": "A"}, "secret_key": {"env": "B"}}}]}

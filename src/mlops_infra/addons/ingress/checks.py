@@ -20,13 +20,14 @@ from mlops_infra.doctor.evidence.objects import Item, name_of, of_objects
 from mlops_infra.doctor.evidence.workloads import NODE_CAUSES, api_objects, deployment_runs, if_installed
 from mlops_infra.doctor.probes import INGRESSES, OBJECTS, ingress
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.ingress_service import INGRESS_LB
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 
-__all__ = ["CHECKS", "INGRESS_LB"]
+__all__ = ["CHECKS"]
 
 INGRESS_CONFIG = ApiObject("v1", "ConfigMap", "ingress-nginx-controller", "ingress-nginx")
-INGRESS_LB = ApiObject("v1", "Service", "ingress-nginx-controller-lb", "ingress-nginx")
 _INGRESS = "ingress-nginx/ingress-nginx-controller"
 _RANGES = tuple(f"ingress.kubernetes.io/{kind}-source-range" for kind in ("whitelist", "allowlist", "denylist"))
 
@@ -62,7 +63,7 @@ def _proxy_protocol(view: View, _: str) -> Verdict:
     config = view.api(INGRESS_CONFIG)
     if config is None:
         return NO_API
-    if isinstance(config, Absent) or view.cluster.ingress.controller != "nginx" or not view.cluster.hosts.lb:
+    if isinstance(config, Absent) or view.cluster.ingress.controller != "nginx" or not haproxy_hosts(view.cluster):
         return Skipped("mlops-infra does not manage the ingress controller or the load balancer")
     if (config.get("data") or {}).get("use-proxy-protocol") != "true":
         return OK
@@ -80,7 +81,9 @@ def _proxy_protocol(view: View, _: str) -> Verdict:
 
 
 def _hides_clients(cluster: Cluster) -> bool:
-    return bool(cluster.hosts.lb) and cluster.ingress.controller != "none" and not cluster.lb.ingress.proxy_protocol
+    if cluster.ingress.controller == "none":
+        return False
+    return cluster.lb.on_master or (bool(cluster.hosts.lb) and not cluster.lb.ingress.proxy_protocol)
 
 
 @Check.named(
@@ -168,12 +171,15 @@ def _allow_lists(view: View, _: str) -> Verdict:
     names = [one.full_name for one in map(Object, listed) if any(k.endswith(_RANGES) for k in one.annotations)]
     if not names:
         return OK
+    remedy = "`lb.ingress.proxy_protocol: true` in cluster.yaml, then mlops-infra up"
+    if view.cluster.lb.on_master:
+        remedy = f"replace `lb.on_master` by a host in `hosts.lb` with {remedy}"
     return Finding(
         f"{names[0] if len(names) == 1 else f'{len(names)} Ingresses'}: allow-lists see the address of a node, not of "
         "the client",
         first_lines(names, 6),
         "through HAProxy allowed clients are refused, and a list of internal networks admits everybody",
-        "`lb.ingress.proxy_protocol: true` in cluster.yaml, then mlops-infra up",
+        remedy,
         is_root_cause=True,
     )
 

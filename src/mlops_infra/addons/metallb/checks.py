@@ -6,7 +6,6 @@ from datetime import timedelta
 from ipaddress import ip_address
 from shlex import quote
 
-from mlops_infra.addons.ingress.checks import INGRESS_LB
 from mlops_infra.addons.metallb.addon import METALLB_CONTROLLER, METALLB_SPEAKER
 from mlops_infra.core import Absent, ApiObject
 from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipped, Verdict, api_probes, kubectl
@@ -21,6 +20,7 @@ from mlops_infra.doctor.evidence.workloads import (
 )
 from mlops_infra.doctor.probes import NODES, OBJECTS
 from mlops_infra.doctor.view import View
+from mlops_infra.kube.ingress_service import INGRESS_LB
 from mlops_infra.model.sections.pool_ranges import count
 from mlops_infra.model.sections.ranges import Range
 from mlops_infra.phases.nodes import EXCLUDED

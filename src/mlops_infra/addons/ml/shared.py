@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from mlops_infra.addons.ingress.names import ingress_for
 from mlops_infra.core import ApiObject
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.sections.ml import GARAGE, OWN_BUCKETS, SINGLE_GARAGE
 from mlops_infra.model.sections.secret import SecretSource
 from mlops_infra.phases.addon.manifests import find_object, manifests
@@ -56,7 +57,7 @@ def instances_of(cluster: Cluster, store: str) -> int:
 def public_host(cluster: Cluster, name: str) -> str:
     """What clients outside connect to: with the port of the load balancer, unless it is the default."""
     port = cluster.lb.ingress.https_port
-    return f"{name}.{cluster.ingress.domain}" + (f":{port}" if cluster.hosts.lb and port != 443 else "")
+    return f"{name}.{cluster.ingress.domain}" + (f":{port}" if haproxy_hosts(cluster) and port != 443 else "")
 
 
 def secret_sources(cluster: Cluster) -> dict[str, SecretSource]:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from itertools import zip_longest
 
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.sections.units import seconds_of
 from mlops_infra.phases.addon.capabilities import IsMonitored
 from mlops_infra.phases.addon.registry import addons, having
@@ -26,7 +27,7 @@ def alert_rules(cluster: Cluster, own: Mapping[str, str]) -> dict[str, str]:
     shipped = shipped_rules()
     wanted = ["nodes", "workloads", "control-plane", "platform"]
     wanted += ["etcd", "exposed"] if cluster.security.expose_metrics else []
-    wanted += ["haproxy"] if cluster.hosts.lb else []
+    wanted += ["haproxy"] if haproxy_hosts(cluster) else []
     # The first file of each add-on, then the second: running platforms have this order in the digest of their pods.
     rounds = zip_longest(*(addon.alerts(cluster) for addon in having(IsMonitored, cluster)))
     wanted += [name for names in rounds for name in names if name]

@@ -14,6 +14,7 @@ from mlops_infra.addons.monitoring.scrape import scrape_config
 from mlops_infra.addons.monitoring.standby import entry_services, instances
 from mlops_infra.core import bracketed
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.releases.addons import traits
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.units import seconds_of, size_of
@@ -62,6 +63,7 @@ def prometheus_config(cluster: Cluster) -> str:
         timeout=f"{min(seconds_of(interval), _SCRAPE_TIMEOUT)}s",
         masters=[(_pattern(bracketed(h.node_address)), h.name) for h in cluster.hosts.masters],
         balancers=[(bracketed(h.node_address), h.name) for h in cluster.hosts.lb],
+        haproxy_hosts=[(bracketed(h.node_address), h.name) for h in haproxy_hosts(cluster)],
         stats_port=cluster.lb.stats.port,
         exposed=cluster.security.expose_metrics,
         adopted=cluster.is_adopted,

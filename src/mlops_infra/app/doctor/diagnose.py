@@ -22,6 +22,7 @@ from mlops_infra.doctor.view import KnownBackup, Local, View
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import roles_of
 
 __all__ = [
     "ComparedDiagnosis", "Examination", "chosen_checks", "diagnosis_shape", "examine", "examine_and_compare",
@@ -85,7 +86,7 @@ def probes_of(cluster: Cluster, checks: Iterable[Check]) -> dict[str, frozenset[
         host.name: frozenset(
             probe
             for check in found
-            if check.scope == "cluster" or cluster.role(host.name) in check.roles
+            if check.scope == "cluster" or roles_of(cluster, host.name) & check.roles
             for probe in check.needs(cluster, host)
         )
         for host in cluster.all_hosts

@@ -15,6 +15,7 @@ from mlops_infra.app.hosts import chosen, exit_code
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import roles_of
 from mlops_infra.phases.addon.registry import addons
 from mlops_infra.transport import Session, Target, Transport
 
@@ -212,7 +213,7 @@ def parse_time(text: str) -> datetime | None:
 
 def hosts_of(cluster: Cluster, source: Source, targets: Mapping[str, Target]) -> dict[str, Target]:
     """The hosts among `targets` that may have this log."""
-    return {name: target for name, target in targets.items() if cluster.role(name) in source.roles}
+    return {name: target for name, target in targets.items() if roles_of(cluster, name).intersection(source.roles)}
 
 
 def read(

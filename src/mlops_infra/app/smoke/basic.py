@@ -42,6 +42,7 @@ from mlops_infra.app.smoke.basic_checks import (
 from mlops_infra.app.smoke.from_workstation import can_reach, fetch, repeat
 from mlops_infra.app.smoke.hosts import PATIENCE, SmokeRun
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
+from mlops_infra.model.entrance import entrance_address
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.render import render
 from mlops_infra.resources import kubectl_prelude
@@ -117,7 +118,7 @@ def run_smoke(
             checks = _evaluate(run, deployed, probes, seconds)
             if more:
                 outside = "" if _from_this_machine(run) else next((b.name for b in cluster.hosts.lb), deployed_on[-1])
-                checks += more.checks(deployed, entrance=_entrance(run), outside=outside)
+                checks += more.checks(deployed, entrance=entrance_address(cluster), outside=outside)
         finally:
             if deployed_on:
                 report("cleaning up")
@@ -261,7 +262,7 @@ def _probe_all(run: SmokeRun, deployed: Deployed, master: str) -> tuple[list[Pro
     work = [partial(attempt, node, partial(inside, node)) for node in deployed.pods]
     if commands:
         work.append(partial(attempt, outside[0], host_outside))
-    if cluster.ingress.domain and deployed.ingress_class and _entrance(run):
+    if cluster.ingress.domain and deployed.ingress_class and entrance_address(cluster):
         work.append(partial(attempt, master, partial(_certificate, run, master)))
     if from_here:
         work += [partial(_one, probe) for probe in _from_here(run, deployed)]
@@ -274,7 +275,8 @@ def _probe_all(run: SmokeRun, deployed: Deployed, master: str) -> tuple[list[Pro
 
 
 def _certificate(run: SmokeRun, master: str) -> list[ProbeResult]:
-    cluster, entrance = run.context.cluster, _entrance(run)
+    cluster = run.context.cluster
+    entrance = entrance_address(cluster)
     served, *_ = addon_certificates(cluster)
     script = render(
         "smoke/certificate.sh.j2",
@@ -289,14 +291,6 @@ def _one(probe: Callable[[], ProbeResult]) -> list[ProbeResult]:
     return [probe()]
 
 
-def _entrance(run: SmokeRun) -> str:
-    """The address of HAProxy or an external load balancer; empty where there is none for web traffic: it may have the
-    API at port 443."""
-    cluster, lb = run.context.cluster, run.context.cluster.lb
-    has_web = lb.api_port not in (lb.ingress.http_port, lb.ingress.https_port)
-    return cluster.endpoint_address if cluster.hosts.lb or (lb.external and has_web) else ""
-
-
 def _http_probes(run: SmokeRun, deployed: Deployed) -> Iterable[tuple[str, str, int, str, bool]]:
     """Yields ID, address, port, HTTP host, TLS."""
     cluster = run.context.cluster
@@ -305,7 +299,7 @@ def _http_probes(run: SmokeRun, deployed: Deployed) -> Iterable[tuple[str, str, 
             yield f"nodeport:{node.name}", node.node_address, deployed.node_port, "smoke", False
     if deployed.balancer:
         yield "lb", deployed.balancer, 80, "smoke", False
-    if deployed.ingress_class and (entrance := _entrance(run)):
+    if deployed.ingress_class and (entrance := entrance_address(cluster)):
         yield "ingress-http", entrance, cluster.lb.ingress.http_port, run.host, False
         yield "ingress-https", entrance, cluster.lb.ingress.https_port, run.host, True
 
@@ -339,7 +333,7 @@ def _evaluate(run: SmokeRun, deployed: Deployed, probes: list[ProbeResult], seco
         check_service(probes),
         check_node_ports(probes, deployed.node_port),
         *check_balancer(deployed, probes),
-        *check_ingress(deployed, probes, _entrance(run)),
+        *check_ingress(deployed, probes, entrance_address(run.context.cluster)),
         *check_certificate(probes),
     )
     return with_missing_probes(checks, probes, deployed)

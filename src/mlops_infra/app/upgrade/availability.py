@@ -17,6 +17,7 @@ from mlops_infra.doctor.evidence.objects import name_of
 from mlops_infra.lab.cgroup import discover
 from mlops_infra.lab.paths import MIRROR_CGROUP
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import entrance_address, haproxy_hosts
 
 __all__ = ["INGRESSES", "PATIENCE", "Polled", "Targets", "polling", "settled", "unready", "urls_of"]
 
@@ -107,8 +108,8 @@ def unready(workloads: Iterable[Mapping[str, Any]]) -> frozenset[str]:
 def urls_of(cluster: Cluster, ingresses: Iterable[Mapping[str, Any]]) -> Targets:
     """One URL for each host name of an Ingress, at the load balancer; without one, at the address of the Ingresses."""
     ports = cluster.lb.ingress
-    http, https = (ports.http_port, ports.https_port) if cluster.hosts.lb else (80, 443)
-    addresses = [cluster.endpoint_address] if cluster.hosts.lb else []
+    http, https = (ports.http_port, ports.https_port) if haproxy_hosts(cluster) else (80, 443)
+    addresses = [entrance_address(cluster)] if haproxy_hosts(cluster) else []
     urls: dict[str, str] = {}
     for one in ingresses:
         spec = one.get("spec", {})

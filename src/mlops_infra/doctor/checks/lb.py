@@ -15,6 +15,7 @@ from mlops_infra.doctor.probes import BALANCER, KEEPALIVED, NODES, SYSTEM, Backe
 from mlops_infra.doctor.probes import HAPROXY as HAPROXY_UNIT
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 
 _PROCESSES = 10
 
@@ -94,7 +95,8 @@ def _haproxy(view: View, host: str) -> Verdict:
     finding = unit_finding("haproxy.service", view.answer(host, HAPROXY_UNIT), host)
     if finding is None:
         return OK
-    severity = Severity.ERROR if len(view.cluster.hosts.lb) > 1 else None
+    carries_the_api_alone = view.cluster.hosts.lb == (view.cluster.host_named(host),)
+    severity = None if carries_the_api_alone else Severity.ERROR
     remedy = finding.remedy or f"mlops-infra up --limit {host}"
     return Finding(finding.brief, finding.evidence, finding.cause, remedy, severity=severity)
 
@@ -242,7 +244,7 @@ def _ingress_backends(view: View, _: str) -> Verdict:
     if not isinstance(view.api(ingress(view.cluster)), dict):
         return Skipped("no ingress controller, or no API to ask")
     found = []
-    for host in view.cluster.hosts.lb:
+    for host in haproxy_hosts(view.cluster):
         servers = [s for s in servers_of(view, host.name) or () if s.backend != "api"]
         unused = [s for s in servers if not is_used(s)]
         alike: dict[str, list[Backend]] = {}

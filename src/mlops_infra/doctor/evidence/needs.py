@@ -24,6 +24,7 @@ from mlops_infra.doctor.probes import (
     kubelet,
 )
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.sections.hosts import Host
 
 __all__ = [
@@ -45,7 +46,7 @@ __all__ = [
 
 
 def balancer_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    return frozenset({BALANCER}) if cluster.role(host.name) == "lb" else frozenset()
+    return frozenset({BALANCER}) if host in haproxy_hosts(cluster) else frozenset()
 
 
 def network_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
@@ -77,7 +78,7 @@ def swap_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
 
 
 def haproxy_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:
-    return frozenset({HAPROXY, BALANCER, BACKENDS}) if cluster.role(host.name) == "lb" else frozenset()
+    return frozenset({HAPROXY, BALANCER, BACKENDS}) if host in haproxy_hosts(cluster) else frozenset()
 
 
 def master_needs(cluster: Cluster, host: Host) -> frozenset[Probe[Any]]:

@@ -23,8 +23,9 @@ from mlops_infra.model.checks.text import check_characters
 from mlops_infra.model.checks.user_addons import check_user_addons
 from mlops_infra.model.checks.versions import check_versions
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.loading.tree import Keys, spell
-from mlops_infra.model.sections.hosts import Host
+from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.model.sections.ranges import is_address
 
 __all__ = ["check"]
@@ -146,9 +147,18 @@ def check_ports(cluster: Cluster) -> Iterator[ConfigFinding]:
         (("lb", "ingress", "http_port"), lb.ingress.http_port),
         (("lb", "ingress", "https_port"), lb.ingress.https_port),
     )
-    if cluster.hosts.lb:
+    if haproxy_hosts(cluster):
         yield from _clashes(ports)
+    if lb.on_master:
+        yield from _ports_of_kubernetes(ports[1:])
     yield from _clashes(node_ports(cluster))
+
+
+def _ports_of_kubernetes(ports: tuple[tuple[Keys, int], ...]) -> Iterator[ConfigFinding]:
+    """HAProxy on a master cannot have a port of the API server, of etcd or of a Service."""
+    for keys, port in ports:
+        if port in (MASTER_PORT, 2379, 2380, 2381) or 10248 <= port <= 10259 or 30000 <= port <= 32767:
+            yield ConfigFinding(keys, f"Kubernetes uses port {port} on the masters", "choose another port")
 
 
 def _clashes(ports: tuple[tuple[Keys, int], ...]) -> Iterator[ConfigFinding]:

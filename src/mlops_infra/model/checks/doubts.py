@@ -8,6 +8,7 @@ from typing import Any
 
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.loading.tree import Keys, spell
 from mlops_infra.model.sections.base import Section
 from mlops_infra.model.sections.ranges import is_address
@@ -39,7 +40,7 @@ def _domain(cluster: Cluster) -> Iterator[tuple[Keys, str, str]]:
 
 
 def _times(cluster: Cluster) -> Iterator[tuple[Keys, str, str]]:
-    for name, text in cluster.lb.timeouts if cluster.hosts.lb else ():
+    for name, text in cluster.lb.timeouts if haproxy_hosts(cluster) else ():
         # The usual 5000 and 50000 are milliseconds; whole hours are seconds.
         is_short = text.isdecimal() and 0 < float(text) < (1000 if name in ("connect", "check") else 10_000)
         if is_short or (text.isdecimal() and 0 < float(text) <= 86400 and float(text) % 3600 == 0):

@@ -9,6 +9,7 @@ from ipaddress import ip_network
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.site_stores import check_site_stores
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import has_entrance
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
 
@@ -76,6 +77,10 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
     keys = ("ml", "tracking" if ml.tracking else "registry")
     if not cluster.ingress.domain:
         yield ConfigFinding(keys, f"`{'.'.join(keys)}` needs a domain for its HTTPS address", "set `ingress.domain`")
+    elif cluster.ingress.controller != "none" and not has_entrance(cluster):
+        message = "nobody can log in to the ML services: nothing listens on port 443 for their names"
+        hint = "set `lb.on_master: true`, or add a host to `hosts.lb` or an address to `metallb.pool`"
+        yield ConfigFinding(keys, message, hint, warning=True)
     if not ml.has_own_stores:
         return
     if not cluster.storage.claimed:

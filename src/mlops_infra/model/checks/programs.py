@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from mlops_infra.model.checks.calendar import from_cron, is_calendar
 from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.loading.tree import Keys
 from mlops_infra.model.releases.upgrade_path import is_older
@@ -43,7 +44,7 @@ _YEAR = seconds_of("1y")
 def check_programs(cluster: Cluster) -> Iterator[ConfigFinding]:
     yield from _systemd(cluster)
     yield from _kernel(cluster)
-    if cluster.hosts.lb:
+    if haproxy_hosts(cluster):
         yield from _haproxy(cluster)
     if cluster.monitoring.enabled:
         yield from _prometheus(cluster)

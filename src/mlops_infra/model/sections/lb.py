@@ -72,6 +72,9 @@ class LoadBalancer(Section):
     external: HostOrAddress | None = None
     """The address or DNS name of a load balancer outside this program's control; `hosts.lb` must then be empty. With a
     DNS name, DNS must know the endpoint on all nodes: nothing is written to /etc/hosts."""
+    on_master: bool = False
+    """True: HAProxy also runs on each master, for the HTTP and HTTPS ports of `ingress` but not for the API. A platform
+    then needs no load balancer and no spare address. `init --ml` sets it for one master without these."""
     stats: Stats = Stats()
     ingress: Ingress = Ingress()
     balance: Literal["roundrobin", "leastconn"] = "roundrobin"

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
 from mlops_infra.core import API, Command, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.sections.hosts import MASTER_PORT
+from mlops_infra.model.sections.hosts import MASTER_PORT, Host
 from mlops_infra.operations.service import Reason, ServingNode
 from mlops_infra.phases.addon.capabilities import added_to
 from mlops_infra.phases.context import PhaseContext
@@ -34,7 +37,7 @@ DISABLED = Command(
 
 
 def lb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    resources = _resources(cluster, context)
+    resources = _resources(cluster, haproxy_file(cluster, context), is_held=True)
     # A run that was interrupted while an API server restarted (`phases.lifecycle.restarts`) left it out of use.
     left = tuple(
         ServingNode(host.name, "", Reason.RESTART, ("api",)).rejoin_balancer() for host in cluster.hosts.masters
@@ -49,7 +52,17 @@ def lb_phase(cluster: Cluster, context: PhaseContext) -> Phase:
         )
         for host in cluster.hosts.lb
     )
+    if cluster.lb.on_master:
+        steps += tuple(_step_on_master(cluster, context, host) for host in cluster.hosts.masters)
     return Phase(NAME, "Load balancer", steps)
+
+
+def _step_on_master(cluster: Cluster, context: PhaseContext, host: Host) -> Step:
+    """HAProxy is not held here, because `hosts patch` leaves the held packages of a node alone."""
+    config = _config_file(_master_config(cluster, context, host))
+    resources = _resources(cluster, config, is_held=False)
+    # After `runtime`: two steps of one host must not wait for each other's lock on apt.
+    return Step(NAME, host.name, resources, needs=frozenset({StepId("runtime", host.name)}))
 
 
 def client_address_phase(cluster: Cluster, context: PhaseContext) -> Phase:
@@ -70,6 +83,23 @@ def client_address_phase(cluster: Cluster, context: PhaseContext) -> Phase:
 
 def haproxy_config(cluster: Cluster, context: PhaseContext, *, proxied: bool = False) -> str:
     """haproxy.cfg. It contains the password of the statistics page. `proxied`: with the PROXY protocol."""
+    ports = cluster.lb.ingress.proxy_node_ports if proxied else {}
+    return _render(cluster, context, cluster.hosts.masters, cluster.pod_nodes, ports)
+
+
+def _master_config(cluster: Cluster, context: PhaseContext, host: Host) -> str:
+    """haproxy.cfg of a master. Its own node ports lead to the ingress controller on any node, so the file does not
+    change when other nodes join, leave or are in maintenance."""
+    return _render(cluster, replace(context, maintenance=frozenset()), (), (host,), {})
+
+
+def _render(
+    cluster: Cluster,
+    context: PhaseContext,
+    api_servers: Sequence[Host],
+    web_servers: Sequence[Host],
+    proxy_ports: Mapping[str, int],
+) -> str:
     lb = cluster.lb
     return render(
         "haproxy/haproxy.cfg.j2",
@@ -80,14 +110,14 @@ def haproxy_config(cluster: Cluster, context: PhaseContext, *, proxied: bool = F
         master_port=MASTER_PORT,
         balance=lb.balance,
         endpoint_name=cluster.endpoint_name,
-        masters=cluster.hosts.masters,
+        masters=api_servers,
         maintenance=context.maintenance,
-        pod_nodes=cluster.pod_nodes,
+        pod_nodes=web_servers,
         ingress=(
             ("http", lb.ingress.http_port, lb.ingress.http_node_port),
             ("https", lb.ingress.https_port, lb.ingress.https_node_port),
         ),
-        proxied=lb.ingress.proxy_node_ports if proxied else {},
+        proxied=proxy_ports,
         ingress_health=cluster.ingress.health_path,
         stats_port=lb.stats.port,
         stats_user=lb.stats.user,
@@ -102,9 +132,13 @@ def haproxy_file(cluster: Cluster, context: PhaseContext) -> Resource:
 
 
 def _file(cluster: Cluster, context: PhaseContext, *, proxied: bool) -> File:
+    return _config_file(haproxy_config(cluster, context, proxied=proxied))
+
+
+def _config_file(text: str) -> File:
     return File(
         "/etc/haproxy/haproxy.cfg",
-        haproxy_config(cluster, context, proxied=proxied),
+        text,
         mode=0o640,
         group="haproxy",
         sensitive=True,
@@ -114,13 +148,13 @@ def _file(cluster: Cluster, context: PhaseContext, *, proxied: bool) -> File:
     )
 
 
-def _resources(cluster: Cluster, context: PhaseContext) -> tuple[Resource, ...]:
+def _resources(cluster: Cluster, config: Resource, *, is_held: bool) -> tuple[Resource, ...]:
     # Two file descriptors per connection, and some for listeners, checks and statistics. The drop-in is written before
     # the package is installed, because a reload does not change the limits of the running master process.
     limit = f"# Written by mlops-infra.\n[Service]\nLimitNOFILE={2 * cluster.lb.max_connections + 1000}\n"
     return (
         File("/etc/systemd/system/haproxy.service.d/mlops-infra.conf", limit, notifies=(daemon_reload(),)),
-        Packages("haproxy", {"haproxy": None}, hold=True),
-        haproxy_file(cluster, context),
+        Packages("haproxy", {"haproxy": None}, hold=is_held),
+        config,
         UnitState("haproxy.service", enabled=True, active=True),
     )

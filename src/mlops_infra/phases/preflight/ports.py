@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.sections.hosts import MASTER_PORT, Host, Role
 from mlops_infra.model.sections.ranges import is_address
 from mlops_infra.phases.addon.capabilities import HostPort, UsesPorts
@@ -86,8 +87,9 @@ def guarded_ports(cluster: Cluster, role: Role) -> Iterator[Guarded]:
     """The ports of a host of this role that are not open to all. SSH, the API and the ports of ingress are open."""
     of_addons = [port for addon in having(UsesPorts) for port in addon.ports(cluster, role)]
     metrics = [port.number for port in of_addons if port.use == "scraped"]
-    if role == "lb":
+    if role == "lb" or (role == "master" and cluster.lb.on_master):
         yield Guarded("statistics", (str(cluster.lb.stats.port),), ("hosts", "pods"))
+    if role == "lb":
         yield Guarded("metrics", tuple(map(str, metrics)), ("nodes", "pods"))
         return
     metrics.append(_PROXY_METRICS)
@@ -154,7 +156,8 @@ def services(cluster: Cluster) -> Iterator[Service]:
     if not serving:
         return
     if cluster.ingress.controller != "none":
-        yield Service(balancers, (CLIENTS,), (lb.ingress.http_port, lb.ingress.https_port))
+        entrances = tuple(host.node_address for host in haproxy_hosts(cluster))
+        yield Service(entrances, (CLIENTS,), (lb.ingress.http_port, lb.ingress.https_port))
         node_ports = (lb.ingress.http_node_port, lb.ingress.https_node_port, *lb.ingress.proxy_node_ports.values())
         yield Service(serving, balancers, node_ports)
     for port in _peer_ports(cluster):
@@ -200,6 +203,8 @@ def _metrics_targets(cluster: Cluster) -> Iterator[tuple[str, int]]:
 def metrics_ports(cluster: Cluster, role: str) -> Iterator[int]:
     """The ports at which a host of this role serves metrics."""
     yield cluster.lb.stats.port if role == "lb" else KUBELET_PORT
+    if role == "master" and cluster.lb.on_master:
+        yield cluster.lb.stats.port
     yield from (port.number for port in _addon_ports(cluster, role) if port.use == "scraped")
     if cluster.security.expose_metrics and role != "lb":
         yield from (_PROXY_METRICS, *((_ETCD_METRICS, _CONTROLLER_MANAGER, _SCHEDULER) if role == "master" else ()))

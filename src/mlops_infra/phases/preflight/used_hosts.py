@@ -8,6 +8,7 @@ from shlex import join, quote
 
 from mlops_infra.core import Facts
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.capabilities import host_needs
@@ -46,7 +47,7 @@ def used_script(cluster: Cluster, host: Host) -> str:
     of_addons = [name for one in host_needs(cluster, host) for name in one.packages]
     uses_curl = role == "master" or "curl" in of_addons
     wanted = {
-        "haproxy": role == "lb",
+        "haproxy": host in haproxy_hosts(cluster),
         "keepalived": role == "lb" and cluster.lb.vip is not None,
         **dict.fromkeys(of_addons, True),
         "nftables": cluster.security.firewall,
@@ -65,6 +66,7 @@ def used_script(cluster: Cluster, host: Host) -> str:
         root=root,
         directories=(*([root] if root else ()), *(["/var/lib/etcd"] if role == "master" else ())),
         uses_curl=uses_curl,
+        gets_haproxy=role == "master" and cluster.lb.on_master,
     )
 
 
@@ -73,6 +75,7 @@ def used_findings(cluster: Cluster, host: Host, report: HostReport, facts: Facts
     severity: Severity = "warn" if report.prepared and not report.is_new else "refuse"
     yield from _conflicts(cluster, host, report)
     yield from _removals(cluster, host, report)
+    yield from _web_servers(cluster, host, report)
     daemon, _ = time_service("auto", facts)
     if cluster.host.time_sync == "auto" and cluster.host.time_servers and daemon not in ("chrony", "systemd-timesyncd"):
         brief = f"{daemon} keeps its own time servers: `host.time_servers` does not apply"
@@ -101,6 +104,32 @@ def used_findings(cluster: Cluster, host: Host, report: HostReport, facts: Facts
             "AppArmor keeps curl from the files of mlops-infra",
             "the profile /etc/apparmor.d/curl is enforced; curl reads the API, and sends journals and backups",
             f"printf '%s\\n' {rules} >>/etc/apparmor.d/local/curl && apparmor_parser -r /etc/apparmor.d/curl",
+        )
+
+
+def _web_servers(cluster: Cluster, host: Host, report: HostReport) -> Iterator[PreflightFinding]:
+    """What is in the way of HAProxy on a master. A reload of HAProxy does not report a port that it cannot open."""
+    if report.has_other_haproxy:
+        yield PreflightFinding(
+            host.name,
+            "refuse",
+            "a HAProxy that mlops-infra did not set up runs here",
+            "`lb.on_master` would replace /etc/haproxy/haproxy.cfg",
+            "if nothing needs it: systemctl disable --now haproxy; otherwise remove `lb.on_master`",
+        )
+        return
+    keys = {
+        cluster.lb.ingress.http_port: "lb.ingress.http_port",
+        cluster.lb.ingress.https_port: "lb.ingress.https_port",
+        cluster.lb.stats.port: "lb.stats.port",
+    }
+    for port in sorted(keys.keys() & report.listening_before_haproxy):
+        yield PreflightFinding(
+            host.name,
+            "refuse",
+            f"port {port} is in use, and `lb.on_master` needs it for HAProxy",
+            "another program listens on it",
+            f"stop the program that `ss -ltnp 'sport = :{port}'` names, or set `{keys[port]}` to a free port",
         )
 
 

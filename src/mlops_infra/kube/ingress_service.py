@@ -1,0 +1,18 @@
+"""The Service through which the ingress controller gets an address from MetalLB's pool."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from mlops_infra.core import ApiObject
+
+__all__ = ["INGRESS_LB", "assigned_address"]
+
+INGRESS_LB = ApiObject("v1", "Service", "ingress-nginx-controller-lb", "ingress-nginx")
+
+
+def assigned_address(service: Mapping[str, Any] | None) -> str:
+    """The first address of a Service of type LoadBalancer; empty while it has none."""
+    entries = (service or {}).get("status", {}).get("loadBalancer", {}).get("ingress") or ()
+    return next((str(entry["ip"]) for entry in entries if "ip" in entry), "")
