@@ -33,6 +33,7 @@ def results_shape(results: Iterable[StepResult]) -> list[dict[str, Any]]:
 
 def status_shape(status: Status) -> dict[str, Any]:
     shape = asdict(status)
+    del shape["has_users"]  # `access list` has the grants
     shape["versions"] = dict(status.versions)
     urls = {f"{label}_url": url for label, (url, _) in shape.pop("links").items()}
     return shape | {"grafana_url": "", "prometheus_url": "", "logs_url": ""} | urls

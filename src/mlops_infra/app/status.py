@@ -24,10 +24,13 @@ from mlops_infra.core.facts import Absent
 from mlops_infra.doctor.probes import parse_backends
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube import node as kube
+from mlops_infra.kube.ingress_service import INGRESS_LB, assigned_address
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import haproxy_hosts, public_address, uses_pool_address
 from mlops_infra.model.site import Site
 from mlops_infra.phases.addon.capabilities import HasWebPages
 from mlops_infra.phases.addon.registry import addons, having
+from mlops_infra.phases.earlier_operators import IN_NAMESPACES
 from mlops_infra.phases.lb.phase import BACKENDS, DISABLED, PROXIED
 from mlops_infra.phases.lifecycle.outage import maintained
 
@@ -96,15 +99,25 @@ class Status:
     """The web pages of add-ons, as `HasWebPages.links` has them."""
     problems: tuple[HostProblem, ...] = ()
     notes: tuple[str, ...] = field(default=())
+    web_address: str = ""
+    """Where the names below `ingress.domain` must lead; empty if there is no such address, or it is not known."""
+    has_users: bool | None = None
+    """Whether anybody has a grant for the ML services; None without them, or if that could not be read."""
 
 
 def status_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
     """The probes by host, and for the API."""
     probes: dict[str, frozenset[Probe[Any]]] = {
-        h.name: frozenset({HAPROXY, BACKENDS, DISABLED}) for h in cluster.hosts.lb
+        h.name: frozenset({ETCD_MANIFEST, CLUSTER_CA, *RECORD_PROBES}) for h in cluster.hosts.masters
     }
-    probes |= {h.name: frozenset({ETCD_MANIFEST, CLUSTER_CA, *RECORD_PROBES}) for h in cluster.hosts.masters}
-    return {**probes, API: frozenset({kube.NODES})}
+    for host in haproxy_hosts(cluster):
+        probes[host.name] = probes.get(host.name, frozenset()) | {HAPROXY, BACKENDS, DISABLED}
+    at_api: set[Probe[Any]] = {kube.NODES}
+    if cluster.ml.has_stores:
+        at_api.add(IN_NAMESPACES)
+    if cluster.ingress.domain and uses_pool_address(cluster):
+        at_api.add(INGRESS_LB)
+    return {**probes, API: frozenset(at_api)}
 
 
 def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tuple[str, ...] = ()) -> Status:
@@ -118,16 +131,25 @@ def status_of(cluster: Cluster, observation: Observation, site: Site, notes: tup
         endpoint_address=cluster.endpoint_address,
         versions={name: getattr(cluster.versions, name) for name in ("kubernetes", "containerd", *network)},
         nodes=tuple(_node(host.name, cluster.role(host.name), host.node_address, by_name) for host in cluster.nodes),
-        lb=tuple(_balancer(cluster, h.name, h.node_address, observation.of(h.name)) for h in cluster.hosts.lb),
+        lb=tuple(_balancer(cluster, h.name, h.node_address, observation.of(h.name)) for h in haproxy_hosts(cluster)),
         etcd=tuple(Member(m.name, _is_member(observation.of(m.name))) for m in cluster.hosts.masters),
         orphans=tuple(orphans_of(cluster, observation.api)),
         kubeconfig=str(site.kubeconfig) if site.kubeconfig.is_file() else None,
-        stats_user=cluster.lb.stats.user if cluster.hosts.lb else "",
-        stats_password_in=_password_source(cluster, site, observation) if cluster.hosts.lb else "",
+        stats_user=cluster.lb.stats.user if haproxy_hosts(cluster) else "",
+        stats_password_in=_password_source(cluster, site, observation) if haproxy_hosts(cluster) else "",
         links={label: link for one in having(HasWebPages, cluster) for label, link in one.links(cluster).items()},
         problems=tuple(p for p in observation.problems if not (p.unreachable and p.host in away)),
         notes=(*notes, *_firewall_note(cluster)),
+        web_address=public_address(cluster) or assigned_address(observation.api.value(INGRESS_LB)),
+        has_users=_has_users(cluster, observation.api),
     )
+
+
+def _has_users(cluster: Cluster, api: Facts) -> bool | None:
+    bindings = api.value(IN_NAMESPACES)
+    if not cluster.ml.has_stores or bindings is None:
+        return None
+    return bool(bindings)
 
 
 def orphans_of(cluster: Cluster, api: Facts) -> dict[str, kube.Node]:

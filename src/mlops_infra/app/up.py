@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from mlops_infra import __version__
 from mlops_infra.app.change import Person, change
 from mlops_infra.app.kubeconfig import fetch_after
+from mlops_infra.app.next_steps import NextSteps, next_steps
 from mlops_infra.app.nodes.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal, Request, exit_code_of_plan, open_platform
 from mlops_infra.app.preflight_report import refuse
@@ -98,6 +99,7 @@ class UpResult:
 
     converged: Converged
     smoke: SmokeResult | InfraError | None = None
+    next_steps: NextSteps = field(default_factory=NextSteps)
 
     @property
     def exit_code(self) -> ExitCode:
@@ -110,11 +112,16 @@ def up(request: Request, person: Person, *, saved: Path | None = None, smoke: bo
     """Converges what `request` selects. `smoke`: a smoke test follows where the run went well and changed something."""
     with open_platform(request, person.ask_secret) as platform:
         done = change(platform, person, Converge(saved, "" if saved else "Continue?"))
-        if not smoke or done.exit_code is not ExitCode.DONE or not done.run.changed:
+        if done.exit_code is not ExitCode.DONE:
             return UpResult(done)
-        from mlops_infra.app.smoke.run import smoke_test
+        tested = None
+        if smoke and done.run.changed:
+            from mlops_infra.app.smoke.run import smoke_test
 
-        return UpResult(done, smoke_after(person, lambda: smoke_test(done.context, person, limit=request.limit)))
+            tested = smoke_after(person, lambda: smoke_test(done.context, person, limit=request.limit))
+        if request.phases is not None or request.limit:
+            return UpResult(done, tested)
+        return UpResult(done, tested, next_steps(platform.cluster, done.status, has_changed=bool(done.run.changed)))
 
 
 def smoke_after(person: Person, smoke: Callable[[], SmokeResult]) -> SmokeResult | InfraError:

@@ -52,12 +52,15 @@ def converge(
 ) -> int:
     """`up`, of everything or of one part and what it needs. `smoke`: a smoke test follows where anything changed."""
     from mlops_infra.app.up import up
+    from mlops_infra.ui.next_steps import next_steps_text
     from mlops_infra.ui.up import up_shape, up_views
 
     agreed = options.yes or saved is not None
     terminal = terminal_of(options, up_views(agreed=agreed, part=(part.shows, part.roles) if part else None))
     request = request_of(options, phases=part.phases if part else None, **asked)
     done = up(request, terminal, saved=saved, smoke=smoke)
+    if text := next_steps_text(done.next_steps, terminal.out.style, options.program):
+        terminal.out.text(text)
     terminal.out.answer(up_shape(done))
     return done.exit_code
 

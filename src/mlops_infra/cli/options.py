@@ -41,6 +41,16 @@ class Options:
     verbose: int = 0
     limit: tuple[str, ...] = ()
 
+    @property
+    def program(self) -> tuple[str, ...]:
+        """The first words of another command for the same platform."""
+        words = ["mlops-infra"]
+        if self.config != DEFAULT_CONFIG:
+            words += ["-c", str(self.config)]
+        if self.lab:
+            words.append("--lab")
+        return tuple(words)
+
 
 class AllHosts(TyperCommand):
     """A command that refuses `--limit`, so that its help does not offer it: `@app.command(cls=AllHosts)`."""

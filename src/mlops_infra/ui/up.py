@@ -15,6 +15,7 @@ from mlops_infra.core import Outcome
 from mlops_infra.engine.plan_json import plan_to_dict
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.errors import error_shape
+from mlops_infra.ui.next_steps import next_steps_shape
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.plan import overview_text, plan_text, problems_text, summary
 from mlops_infra.ui.report import PARTS, results_text, status_text
@@ -96,6 +97,7 @@ def up_shape(done: UpResult) -> dict[str, Any]:
         "plan": plan_to_dict(replace(run.plan, problems=problems, notes=planned.notes)),
         "results": results_shape(run.results),
         "status": status_shape(done.converged.status),
+        "next_steps": next_steps_shape(done.next_steps),
     }
     if done.smoke is None:
         return shape

@@ -23,6 +23,7 @@ from mlops_infra.core import Change, HostProblem, Kind, Outcome, Plan, PlannedSt
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import InfraError
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.host import phase as hosts
 from mlops_infra.phases.host import runtime
 from mlops_infra.phases.kubeadm import certificates, control_plane, workers
@@ -35,6 +36,7 @@ STATUS = Status("c", "api.c.internal:6443", "10.0.0.20", {"kubernetes": "1.31.4"
 STEP = StepId("hosts", "m1")
 FULL = Plan("c", (PlannedStep(STEP, (Change("file:/etc/a", "/etc/a", Kind.CREATE, "not there", ()),)),))
 EMPTY = Plan("c", ())
+ONE_MASTER = {"name": "c", "ssh": {"user": "me"}, "hosts": {"masters": [{"name": "m1", "address": "10.0.0.20"}]}}
 
 
 class FakePlatform:
@@ -47,6 +49,7 @@ class FakePlatform:
         self.asked: list[Request] = []
         self.agreed: list[Plan | None] = []
         self.context = None
+        self.cluster = Cluster.model_validate(ONE_MASTER)
         self.smoke: SmokeResult | InfraError = SmokeResult("ns", (SmokeCheck("dns", "DNS", Result.OK),), 1.0)
         self.smoked = 0
 
@@ -261,7 +264,7 @@ def test_up_in_json_is_one_object_with_the_documented_shape(
 ) -> None:
     assert cli.run(["up", "--yes", "--json"]) == 0
     answer = json.loads(capsys.readouterr().out)
-    assert set(answer) == {"run", "exit_code", "plan", "results", "status", "smoke"}
+    assert set(answer) == {"run", "exit_code", "plan", "results", "status", "smoke", "next_steps"}
     assert answer["results"] == [
         {"phase": "hosts", "host": "m1", "outcome": "changed", "changed": ["file:/etc/a"], "seconds": 0.0}
     ]
@@ -285,7 +288,7 @@ def test_a_parts_status_in_json_has_the_documented_shape(
     assert set(json.loads(capsys.readouterr().out)) == {
         *("cluster", "endpoint", "endpoint_address", "versions", "nodes", "lb", "etcd", "orphans"),
         *("kubeconfig", "stats_user", "stats_password_in", "grafana_url", "prometheus_url", "logs_url"),
-        *("problems", "notes"),
+        *("problems", "notes", "web_address"),
     }
 
 
