@@ -43,13 +43,18 @@ demo: fit $(VENV)/.done  ## Build the reference platform on this machine: seven 
 	mlops-infra --lab status
 	@printf '\n%s\n' 'To use mlops-infra in this shell:  eval "$$(make env)"' 'What to try next:  docs/tutorials/first-platform.md'
 
-demo-ml: export MLOPS_INFRA_CONFIG := $(CURDIR)/examples/train-and-serve/cluster.yaml
-demo-ml: fit $(VENV)/.done  ## A small platform with the ML services; train and serve a model on it (STEPS=no: do not). Needs root.
-	mlops-infra lab up --install --yes
+HOSTS ?= 1
+DEMO_ML_1 := examples/train-and-serve/cluster.yaml
+DEMO_ML_5 := examples/five-hosts/cluster.yaml
+demo-ml: DEMO = demo-ml HOSTS=$(HOSTS)
+demo-ml: export MLOPS_INFRA_CONFIG = $(CURDIR)/$(DEMO_ML_$(HOSTS))
+demo-ml: fit $(VENV)/.done  ## One server with the ML services (HOSTS=5: five); train and serve a model on it (STEPS=no: do not). Needs root.
+	mlops-infra lab up --install --yes --minimal-mirror
 	mlops-infra --lab up --yes
 	mlops-infra --lab ml status
 	[ "$(STEPS)" = no ] || examples/train-and-serve/demo.sh
-	@printf '\n%s\n' 'To go on:  eval "$$(make env)"; cd examples/train-and-serve' 'The steps:  docs/tutorials/train-and-serve.md'
+	@printf '\n%s\n' 'To continue:  eval "$$(make env)"; export MLOPS_INFRA_CONFIG=$(MLOPS_INFRA_CONFIG); cd examples/train-and-serve' \
+		'The steps:  docs/tutorials/train-and-serve.md'
 
 env:  ## Install the program, and print the line that puts it on PATH: eval "$(make env)"
 	@$(MAKE) --no-print-directory --silent $(VENV)/.done >&2
@@ -128,7 +133,7 @@ root:
 
 fit:
 	@$(NEED_PYTHON)
-	@cd src && $(PYTHON) -B -c 'from mlops_infra.lab.requirements import demo_report; print(demo_report())'
+	@cd src && $(PYTHON) -B -c 'from mlops_infra.lab.requirements import demo_report; print(demo_report("$(or $(DEMO),demo)"))'
 	@$(PYTHON) -c 'import ensurepip' 2>/dev/null || $(MAKE) --no-print-directory packages PACKAGES=python3-venv
 
 # Only what is missing is installed. The services that these packages bring are neither started nor enabled.

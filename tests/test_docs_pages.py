@@ -146,7 +146,9 @@ def complete_files():
     return found
 
 
-@pytest.mark.parametrize("text", [*complete_files(), (ROOT / "examples/train-and-serve/cluster.yaml").read_text()])
+@pytest.mark.parametrize(
+    "text", [*complete_files(), *(path.read_text() for path in sorted(ROOT.glob("examples/*/cluster.yaml")))]
+)
 def test_a_cluster_file_that_looks_complete_is_valid(text: str, tmp_path: Path) -> None:
     (config := tmp_path / "cluster.yaml").write_text(text)
     assert run(["--config", str(config), "validate", "--no-secrets"]) == 0

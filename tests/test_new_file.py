@@ -10,7 +10,8 @@ from mlops_infra.app.site.new_config import Answers, NewHost, write_cluster_file
 from mlops_infra.builds.prebuilt import CONDA_GARAGE
 from mlops_infra.model.load import load_cluster
 
-DEMO = Path(__file__).parents[1] / "examples/train-and-serve/cluster.yaml"
+DEMO = Path(__file__).parents[1] / "examples/five-hosts/cluster.yaml"
+ONE_SERVER = Path(__file__).parents[1] / "examples/train-and-serve/cluster.yaml"
 
 
 @pytest.fixture
@@ -26,6 +27,17 @@ def test_the_demo_differs_only_in_what_takes_long_to_compile(new_file):
     ready_made = {"versions": {"kubernetes", "prometheus", "alertmanager", "node_exporter"}}
     demo, new = (load_cluster(file).cluster.model_dump(exclude=ready_made) for file in (DEMO, new_file))
     assert demo == new
+
+
+def test_the_demo_of_one_server_only_leaves_parts_out(tmp_path):
+    demo = load_cluster(ONE_SERVER).cluster
+    masters = [NewHost(one.name, one.address) for one in demo.hosts.masters]
+    answers = Answers(demo.name, demo.ssh.user, masters, ml=demo.ingress.domain, store_size=demo.ml.volume)
+    write_cluster_file(tmp_path / "cluster.yaml", answers)
+    new = load_cluster(tmp_path / "cluster.yaml").cluster
+    left_out = {"versions": True, "monitoring": True, "metrics": True, "logging": True, "ml": {"registry", "queue"}}
+    assert demo.model_dump(exclude=left_out) == new.model_dump(exclude=left_out)
+    assert versions_of(demo).items() - versions_of(new).items() == {("kubernetes", "1.34.3")}
 
 
 def test_its_versions_have_passed_in_the_lab(new_file):

@@ -1,33 +1,23 @@
-# What `mlops-infra init --ml ml.example.test` writes, without its comments. `make demo-ml` builds it in the lab.
+# What `mlops-infra init --ml ml.example.test` writes for one server, without its comments and without the parts that the
+# tutorial does not use. `make demo-ml` builds it in the lab.
 name: ml
-# Kubernetes, Prometheus, Alertmanager and node-exporter are older than in a new file: the lab gets these ready-made.
+# Kubernetes is older than in a new file: a machine without internet gets this release ready-made.
 versions:
   kubernetes: "1.34.3"
   containerd: "2.3.6"
   flannel: "0.28.11"
-  metallb: "0.16.2"
-  grafana: "12.4.15"
   traefik: "3.7.23"
   cloudnative_pg: "1.31.0"
-  distribution: "3.1.5"
   local_path: "0.0.37"
-  metrics_server: "0.9.0"
-  kube_state_metrics: "2.20.0"
-  fluentd: "1.19"
 ssh: {user: ubuntu}
 hosts:
-  lb:
-    - {name: lb-1, address: 10.119.42.10}
   masters:
-    - {name: master-1, address: 10.119.42.11}
-  workers:
-    - {name: worker-1, address: 10.119.42.21}
-    - {name: worker-2, address: 10.119.42.22}
-    - {name: worker-3, address: 10.119.42.23}
+    - {name: server-1, address: 10.119.42.11, taints: []}
+compact: true
 network: {backend: vxlan-direct}
-lb: {ingress: {proxy_protocol: true}}
+lb: {on_master: true}
 ingress: {controller: traefik, domain: ml.example.test}
-ml: {tracking: true, registry: true, queue: true}
+ml: {tracking: true, volume: 10Gi}
 workbench: {enabled: true}
 kubelet:
   protect_platform: true
@@ -42,9 +32,11 @@ kubelet:
       imagefs.inodesFree: 5%
     imageGCHighThresholdPercent: 70
     imageGCLowThresholdPercent: 60
+    singleProcessOOMKill: true
 containerd: {max_open_files: 1048576}
-monitoring: {replicas: 2, login: {enabled: true}, grafana: {volume: 1Gi}}
 backup: {schedule: {enabled: true}, volumes: {enabled: true}}
-logging: {store: victorialogs}
 security: {encrypt_secrets: true}
-metallb: {pool: [10.119.42.100-10.119.42.110]}
+metallb: {enabled: false}
+# A new file enables these two, and also the registry, the queue and central logs.
+monitoring: {enabled: false}
+metrics: {enabled: false}

@@ -19,6 +19,7 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.progress import Say, say_through
 from mlops_infra.mirror.upstream import fill_from_upstream
 from mlops_infra.mirror.versions import MirrorPlan
+from mlops_infra.pod.tls import client_context
 
 __all__ = ["Source", "build_mirror", "ensure_built", "usable_source"]
 
@@ -32,7 +33,7 @@ def usable_source(probe: str = PROBE_URL, deadline: float = PROBE_SECONDS) -> Li
     """ "upstream" if the registry of Kubernetes is reachable from here, else "source"."""
     request = urllib.request.Request(probe, method="HEAD")  # noqa: S310  (a constant https URL)
     try:
-        with urllib.request.urlopen(request, timeout=deadline):  # noqa: S310
+        with urllib.request.urlopen(request, timeout=deadline, context=client_context()):  # noqa: S310
             return "upstream"
     except urllib.error.HTTPError as error:
         with error:
@@ -43,16 +44,25 @@ def usable_source(probe: str = PROBE_URL, deadline: float = PROBE_SECONDS) -> Li
 
 
 def ensure_built(
-    directory: Path, emit: Emit | None = None, source: Source = "auto", plan: MirrorPlan | None = None
+    directory: Path,
+    emit: Emit | None = None,
+    source: Source = "auto",
+    plan: MirrorPlan | None = None,
+    *,
+    keeps_others: bool = True,
 ) -> MirrorFacts:
-    """A mirror with at least the contents of the plan. It is built if necessary; else this takes milliseconds."""
+    """A mirror with at least the contents of the plan. It is built if necessary; else this takes milliseconds.
+
+    `keeps_others`: the components that the mirror has already are built too, in the versions of this plan.
+    """
     layout = MirrorLayout(directory)
     plan = plan or MirrorPlan()
     if _holds(layout, plan, source):
         return facts_of(directory)
-    # Keep components that the user added: the lab needs only the minimum.
-    there = {name for held in layout.note().get("held", ()) for name in held["components"]}
-    return build_mirror(directory, emit, source, plan.with_components(*there))
+    if keeps_others:
+        there = {name for held in layout.note().get("held", ()) for name in held["components"]}
+        plan = plan.with_components(*there)
+    return build_mirror(directory, emit, source, plan)
 
 
 def build_mirror(

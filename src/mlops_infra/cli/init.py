@@ -11,7 +11,7 @@ from mlops_infra.app.ansible.convert import convert
 from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.app.existing.login import Login
 from mlops_infra.app.site.new_config import Answers, NewHost, parse_host, refuse_existing, write_cluster_file
-from mlops_infra.cli.init_questions import ask_hosts, ask_name, ask_optional
+from mlops_infra.cli.init_questions import ask_hosts, ask_name, ask_optional, parse_size
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
 from mlops_infra.model.loading.problem import Problem
@@ -39,6 +39,9 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     kubernetes: str = typer.Option("", "--kubernetes", metavar="VERSION", help="The Kubernetes version."),
     ml: str = typer.Option("", "--ml", metavar="DOMAIN", help="Add MLflow, S3, a registry and a queue at this domain."),
     gpu: list[str] = typer.Option([], "--gpu", metavar="HOST", help="A node with NVIDIA's GPUs (repeatable)."),
+    store_size: str = typer.Option(
+        "", "--store-size", metavar="SIZE", help="With --ml: the size of the object store, such as 2Ti; default: 100Gi."
+    ),
     from_ansible: Path | None = typer.Option(None, "--from-ansible", metavar="FILE", help="An Ansible inventory."),
     from_cluster: str = typer.Option(
         "", "--from-cluster", metavar="ADDRESS", help="A master of a cluster that kubeadm has set up."
@@ -53,12 +56,15 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     From options, from an Ansible inventory, from a running cluster, or from questions at the terminal.
 
     Examples:  mlops-infra init  |  mlops-infra init --from-ansible hosts.ini --name mlops  |
+    mlops-infra init --user ubuntu --master gpu-1=10.0.0.3 --gpu gpu-1 --ml ml.example.com  |
     mlops-infra init --from-cluster 10.0.0.3 --user ubuntu  |
     mlops-infra init --name mlops --user ubuntu --lb lb-1=10.0.0.2 --master m1=10.0.0.3 --worker w1=10.0.0.4
     """
     options = options_of(ctx)
     may_ask = sys.stdin.isatty() and not options.yes
     ignored: list[str] = []
+    will_ask = not (master or from_cluster or from_ansible)
+    size = _store_size(store_size, may_have_ml=bool(ml) or will_ask)
     if from_cluster:
         hosts = {"--from-ansible": from_ansible, "--lb": lb, "--master": master, "--worker": worker}
         _refuse_beside("--from-cluster", {**hosts, "--external-lb": external_lb, "--pool": pool})
@@ -93,7 +99,8 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     answers.lb_settings = {"external": external_lb} if external_lb else answers.lb_settings
     answers.endpoint, answers.kubernetes = endpoint or answers.endpoint, kubernetes or answers.kubernetes
     answers.pool, answers.ml, answers.gpus = pool or answers.pool, ml.strip() or None, gpu
-    if not (master or from_cluster or from_ansible):
+    answers.store_size = size
+    if will_ask:
         ask_optional(answers)
     warnings = write_cluster_file(options.config, answers, force=force)
     if options.json:
@@ -101,6 +108,18 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
         show_json({"written": str(options.config), "ignored": ignored})
     else:
         show_written(str(options.config), warnings, plan="plan --adopt" if from_cluster else "plan")
+
+
+def _store_size(given: str, *, may_have_ml: bool) -> str | None:
+    """The value of --store-size. Raises UsageError."""
+    if not given:
+        return None
+    if not may_have_ml:
+        raise UsageError("--store-size needs the ML services", remedy="add --ml DOMAIN")
+    try:
+        return parse_size(given)
+    except ValueError as error:
+        raise UsageError(f"--store-size: {error}") from None
 
 
 def _from_cluster(options: Options, login: Login) -> tuple[Answers, list[Problem]]:
@@ -142,7 +161,7 @@ def _from_options(
     if not master:
         name = name or ask_name()
         user = user or _ask_user()
-        lb = lb or ask_hosts("Load balancers")
+        lb = lb or ask_hosts("Load balancers (none is needed with one master)")
         while not master:
             master = ask_hosts("Masters")
         worker = worker or ask_hosts("Workers")

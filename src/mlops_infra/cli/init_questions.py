@@ -14,10 +14,12 @@ from pydantic import TypeAdapter, ValidationError
 
 from mlops_infra.app.site.new_config import S3_KEYS, Answers
 from mlops_infra.model.sections.backup import S3Destination
+from mlops_infra.model.sections.ml import Ml
+from mlops_infra.model.sections.units import Size, size_of
 from mlops_infra.model.sections.values import ClusterName, HostOrAddress, NodeName, is_dns_name
 from mlops_infra.ui.console import write
 
-__all__ = ["ask_hosts", "ask_name", "ask_optional"]
+__all__ = ["ask_hosts", "ask_name", "ask_optional", "parse_size"]
 
 T = TypeVar("T")
 _CHANNELS = dict.fromkeys(("slack", "msteams", "discord", "webhook"), "url") | {"pagerduty": "routing_key"}
@@ -41,6 +43,16 @@ def ask_optional(answers: Answers) -> None:
     answers.ml = answers.ml or _ask("Domain for MLflow, S3 and the registry", _domain)
     answers.receiver = _ask(f"Send alerts to ({', '.join(_CHANNELS)})", _receiver)
     answers.backup_s3 = _ask("Copy backups to (https://HOST/BUCKET, or s3://BUCKET REGION)", _bucket)
+    if answers.ml and not answers.store_size:
+        answers.store_size = _ask(f"Size of the object store for data sets and results [{Ml().volume}]", parse_size)
+
+
+def parse_size(said: str) -> str:
+    """A size as cluster.yaml has it. Raises ValueError, also for one that is so small that its unit must be missing."""
+    size = _valid(Size, "size, such as 500Gi or 2Ti", said)
+    if size_of(size) < size_of("1Gi"):
+        raise ValueError(f"`{said}` is less than 1Gi: write the size with its unit, such as 500Gi")
+    return size
 
 
 def _ask(question: str, parse: Callable[[str], T]) -> T | None:

@@ -26,12 +26,16 @@ _PASS_ON = {"ignore_unknown_options": True, "allow_interspersed_args": False}
 @app.command()
 def up(
     ctx: typer.Context,
+    *,
     install: bool = typer.Option(False, "--install", help="Install missing packages on this machine, with apt-get."),
     debian12: list[str] = typer.Option(
         [], "--debian12", metavar="HOST", help="Run this host with Debian 12 (repeatable). Default: the last worker."
     ),
     no_debian12: bool = typer.Option(False, "--no-debian12", help="Run all hosts with Debian 13."),
     no_mirror: bool = typer.Option(False, "--no-mirror", help="Only boot the hosts; no mirror."),
+    minimal_mirror: bool = typer.Option(
+        False, "--minimal-mirror", help="Mirror only what cluster.yaml enables. After enabling more, run this again."
+    ),
 ) -> None:
     """Boot the hosts of cluster.yaml on this machine, and a mirror.
 
@@ -45,10 +49,20 @@ def up(
 
     if debian12 and no_debian12:
         raise UsageError("--debian12 and --no-debian12 exclude each other")
+    if minimal_mirror and no_mirror:
+        raise UsageError("--minimal-mirror and --no-mirror exclude each other")
     options = options_of(ctx)
     chosen: list[str] | None = [] if no_debian12 else (debian12 or None)
     cluster = load_for_mirror(options.config)
-    boot(cluster, options.config, ui.progress(), debian12=chosen, install=install, mirror=not no_mirror)
+    boot(
+        cluster,
+        options.config,
+        ui.progress(),
+        debian12=chosen,
+        install=install,
+        mirror=not no_mirror,
+        minimal_mirror=minimal_mirror,
+    )
     _show_status(options)
 
 
@@ -180,21 +194,22 @@ def run(
 ) -> None:
     """Run a program of this machine in the lab's network.
 
-    For it the API's name and the platform's names below ingress.domain lead to the load balancer. The exit code is that
-    of the program.
+    For it the API's name and the platform's names below ingress.domain resolve as they would at a site. The exit code
+    is that of the program.
 
     Example:  mlops-infra lab run --name shop -- curl -k https://shop.ml.example.com
     """
-    from mlops_infra.lab.clients import local_command
+    from mlops_infra.app.next_steps import platform_names
+    from mlops_infra.lab.clients import local_command, web_address
     from mlops_infra.lab.state import current
     from mlops_infra.model.load import load_cluster
-    from mlops_infra.phases.addon.capabilities import HasWebPages
-    from mlops_infra.phases.addon.registry import having
 
-    cluster = load_cluster(current(_named(options_of(ctx))).config, strict=False).cluster
-    own = (name for addon in having(HasWebPages, cluster) for name in addon.subdomains(cluster))
-    below = [f"{name}.{cluster.ingress.domain}" for name in (*own, *names) if cluster.ingress.domain]
-    _become(local_command(command, (cluster.endpoint_name, *below), cluster.endpoint_address))
+    lab = current(_named(options_of(ctx)))
+    cluster = load_cluster(lab.config, strict=False).cluster
+    addresses = {cluster.endpoint_name: cluster.endpoint_address}
+    if below := platform_names(cluster, names):
+        addresses |= dict.fromkeys(below, web_address(cluster, lab))
+    _become(local_command(command, addresses))
 
 
 def _named(options: Options) -> Path | None:

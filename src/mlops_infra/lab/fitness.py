@@ -1,4 +1,4 @@
-"""Whether a machine can run the reference platform in the lab: its system, permissions, kernel, memory and disk."""
+"""Whether a machine can run a demo in the lab: its system, permissions, kernel, memory and disk."""
 
 from __future__ import annotations
 
@@ -15,12 +15,27 @@ from pathlib import Path
 from mlops_infra.lab.paths import STATE, STATE_FILE, cache
 from mlops_infra.lab.shell import succeeds
 
-__all__ = ["Machine", "lacking_features", "obstacles"]
+__all__ = ["DEMOS", "Machine", "Needs", "lacking_features", "obstacles"]
 
 GIB = 1 << 30
-MEMORY = 4 * GIB
-DISK_OF_HOSTS = 8 * GIB
-DISK_OF_MIRROR = 8 * GIB
+
+
+@dataclass(frozen=True, slots=True)
+class Needs:
+    """What a platform in the lab needs of this machine, in bytes."""
+
+    memory: int = 4 * GIB
+    disk_of_hosts: int = 8 * GIB
+    disk_of_mirror: int = 8 * GIB
+
+
+REFERENCE = Needs()
+DEMOS = {
+    "demo": REFERENCE,
+    "demo-ml HOSTS=1": Needs(4 * GIB, 8 * GIB, 12 * GIB),
+    "demo-ml HOSTS=5": Needs(8 * GIB, 12 * GIB, 12 * GIB),
+}
+"""By the arguments of `make`."""
 _FEATURES = (
     "OVERLAY_FS", "VETH", "BRIDGE", "BRIDGE_NETFILTER", "VXLAN", "NF_CONNTRACK", "NF_NAT", "NF_TABLES", "NFT_COMPAT",
 )  # fmt: skip
@@ -39,22 +54,22 @@ class Machine:
     lacking: tuple[str, ...] = ()
     """Features that its kernel does not have."""
     cores: int = 2
-    memory: int = MEMORY
+    memory: int = REFERENCE.memory
     """What is available."""
     disks: tuple[tuple[Path, int, int], ...] = ()
     """For each file system: a directory on it, its free space, and the space that the lab still needs."""
     has_lab: bool = False
 
     @classmethod
-    def this(cls) -> Machine:
+    def this(cls, needs: Needs = REFERENCE) -> Machine:
         if platform.system() != "Linux":
             return cls(platform.system())
         available = re.search(r"^MemAvailable:\s+(\d+)", Path("/proc/meminfo").read_text(), re.MULTILINE)
         cgroups = next(Path("/sys/fs/cgroup").glob("**/cgroup.procs"), None)
         has_lab = os.access(STATE_FILE, os.F_OK)
-        needs = {
-            STATE: 0 if has_lab else DISK_OF_HOSTS,
-            cache(): 0 if (cache() / "mirror").is_dir() else DISK_OF_MIRROR,
+        disk_needs = {
+            STATE: 0 if has_lab else needs.disk_of_hosts,
+            cache(): 0 if (cache() / "mirror").is_dir() else needs.disk_of_mirror,
         }
         return cls(
             architecture=platform.machine(),
@@ -66,8 +81,8 @@ class Machine:
                 _kernel_configuration(), has_modules=Path("/lib/modules", platform.release()).is_dir()
             ),
             cores=len(os.sched_getaffinity(0)),
-            memory=int(available[1]) * 1024 if available else MEMORY,
-            disks=_disks(needs),
+            memory=int(available[1]) * 1024 if available else needs.memory,
+            disks=_disks(disk_needs),
             has_lab=has_lab,
         )
 
@@ -76,8 +91,8 @@ class Machine:
         return f"{self.cores} cores, {self.memory / GIB:.1f} GiB of free memory, {free / GIB:.0f} GiB of free disk"
 
 
-def obstacles(machine: Machine) -> Iterator[str]:
-    """Each reason why the reference platform cannot run in a lab on this machine, with its remedy."""
+def obstacles(machine: Machine, needs: Needs = REFERENCE) -> Iterator[str]:
+    """Each reason why a platform with these needs cannot run in a lab on this machine, with its remedy."""
     if (machine.system, machine.architecture) != ("Linux", "x86_64"):
         other = machine.architecture if machine.system == "Linux" else machine.system
         yield f"it needs Linux on x86_64, and this is {other}"
@@ -90,8 +105,8 @@ def obstacles(machine: Machine) -> Iterator[str]:
         yield f"the running kernel has no {', '.join(machine.lacking)}: after an update of the kernel, reboot"
     if machine.cores < 2:
         yield "kubeadm needs two processor cores, and this machine has one"
-    if machine.memory < MEMORY and not machine.has_lab:
-        yield f"it needs {MEMORY // GIB} GiB of free memory, and {machine.memory / GIB:.1f} GiB are free"
+    if machine.memory < needs.memory and not machine.has_lab:
+        yield f"it needs {needs.memory // GIB} GiB of free memory, and {machine.memory / GIB:.1f} GiB are free"
     for path, free, needed in machine.disks:
         if free < needed:
             yield f"it needs {needed // GIB} GiB on the disk of {path}, and {free / GIB:.1f} GiB are free"

@@ -31,6 +31,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.edit import remove_value
 from mlops_infra.model.releases.addons import components
 from mlops_infra.model.site import Site
+from mlops_infra.phases.addon.registry import addons
 from mlops_infra.phases.host.phase import MODULES
 
 __all__ = ["down", "mirror_plan", "power_on", "reset", "up"]
@@ -52,10 +53,12 @@ def up(
     debian12: Sequence[str] | None = None,
     install: bool = False,
     mirror: bool = True,
+    minimal_mirror: bool = False,
 ) -> LabState:
     """Boots all hosts of the cluster that are not running, also those that were added to cluster.yaml later.
 
     `debian12`: the hosts with the older Debian release; None: the last worker. Existing hosts keep their release.
+    `minimal_mirror`: see `mirror_plan`.
     Raises LabError if the lab of another cluster.yaml is running, a program is missing, or a host does not start.
     """
     need_root()
@@ -74,7 +77,10 @@ def up(
         with ThreadPoolExecutor(len(codenames)) as pool:
             list(pool.map(lambda codename: ensure_rootfs(codename, lambda text: _note(emit, text)), codenames))
         # The mirror comes first, because its source decides which versions the overlay asks for.
-        filled = ensure_built(default_directory(), emit, plan=mirror_plan(cluster)) if mirror else None
+        filled = None
+        if mirror:
+            plan = mirror_plan(cluster, lab.twin, minimal=minimal_mirror)
+            filled = ensure_built(default_directory(), emit, plan=plan, keeps_others=not minimal_mirror)
         state.save(lab)
         if changed := machine.Kernel().prepare((*MODULES, *cluster.host.modules)):
             _note(emit, f"set in this machine's kernel until `lab down`: {', '.join(changed)}")
@@ -91,9 +97,18 @@ def up(
     return lab
 
 
-def mirror_plan(cluster: Cluster) -> MirrorPlan:
-    """What the lab's mirror must hold. It includes disabled components, which may be enabled in the running lab."""
-    return MirrorPlan.of(cluster).with_components(*OPTIONAL_COMPONENTS)
+def mirror_plan(cluster: Cluster, twin: Twin, *, minimal: bool = False) -> MirrorPlan:
+    """What the lab's mirror must hold. It includes disabled components, which may be enabled in the running lab.
+
+    `minimal`: only what cluster.yaml enables, for the releases of Debian that the hosts have.
+    """
+    plan = MirrorPlan.of(cluster)
+    if not minimal:
+        return plan.with_components(*OPTIONAL_COMPONENTS)
+    enabled = {part for addon in addons() for part in addon.parts(cluster)}
+    disabled = {"ingress", "metallb"} - enabled
+    codenames = tuple(name for name in plan.codenames if any(one.codename == name for one in twin.hosts))
+    return replace(plan, components=plan.components - disabled, codenames=codenames)
 
 
 def _mirror_source() -> str:

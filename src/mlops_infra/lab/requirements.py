@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from mlops_infra.lab.errors import LabError
-from mlops_infra.lab.fitness import Machine, obstacles
+from mlops_infra.lab.fitness import DEMOS, Machine, obstacles
 from mlops_infra.lab.shell import run, succeeds
 
 __all__ = ["COMPILER", "PROGRAMS", "demo_report", "install_missing", "missing_packages", "need_programs", "need_root"]
@@ -92,10 +92,12 @@ def install_missing(say: Callable[[str], None], needed: Mapping[str, str] = PROG
         succeeds(["systemctl", "stop", "docker-registry"])
 
 
-def demo_report() -> str:
-    """What this machine has for `make demo`, and what will be installed. Exits with the reasons if it cannot run."""
-    machine = Machine.this()
-    found = list(obstacles(machine))
+def demo_report(demo: str = "demo") -> str:
+    """What this machine has for one of DEMOS, and what will be installed. Exits with the reasons if it cannot run."""
+    if demo not in DEMOS:
+        sys.exit(f"`make {demo}` is not a demo. Choose one of: {', '.join(f'`make {name}`' for name in DEMOS)}.")
+    machine = Machine.this(DEMOS[demo])
+    found = list(obstacles(machine, DEMOS[demo]))
     missing = missing_packages() if machine.system == "Linux" else ()
     if missing and shutil.which("apt-get") is None:
         found.append(f"these Debian packages are missing, and this machine has no apt: {', '.join(missing)}")

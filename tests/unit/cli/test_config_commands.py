@@ -134,6 +134,7 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
     os.write(keyboard, b"balancer=10.0.0.2\n\n10.0.0.3, 10.0.0.4 m3=10.0.0.5\n10.0.0.6\n")
     os.write(keyboard, b"worker-9\nworker-1\nhttps://ml\nml.example.org\nhttps://hooks.test/hush\nSlack\n")
     os.write(keyboard, b"/backups\nhttps://me:hush@s3.test/all\ns3://\nhttps://s3.test:9000/all/site eu-1\n")
+    os.write(keyboard, b"500\n500Gi\n")
     assert run(["init"]) == 0
     said = "".join(capsys.readouterr())
     questions = ["Name of the cluster", "User that SSH logs in as", "Load balancers", "Masters", "Masters", "Workers"]
@@ -143,6 +144,7 @@ def test_init_on_a_terminal_asks_and_writes_what_validate_accepts(
     cluster = load_cluster(here / "cluster.yaml").cluster
     assert (cluster.name, cluster.ssh.user) == ("demo", "ubuntu")
     assert cluster.ml.tracking and cluster.ingress.domain == "ml.example.org" and cluster.hosts.workers[0].gpu
+    assert cluster.ml.volume == "500Gi"
     assert cluster.monitoring.receivers[0].slack.url.env == "SLACK_URL" and "hush" not in said
     s3 = cluster.backup.copies[0].s3
     assert (s3.endpoint, s3.bucket, s3.prefix, s3.region) == ("https://s3.test:9000", "all", "site/", "eu-1")
@@ -210,3 +212,32 @@ def test_config_show_tells_which_versions_do_not_follow_kubernetes(
     out = capsys.readouterr().out
     assert "containerd: 2.2.10 # pinned; 2.3.6 was tested with this Kubernetes" in " ".join(out.split())
     assert out.count("pinned") == 1
+
+
+@pytest.mark.parametrize("workers", [[], ["--worker", "gpu-2=10.0.0.4", "--gpu", "gpu-2"]])
+def test_init_for_gpu_servers_alone_needs_no_edit(here, capsys, workers):
+    master = ["--master", "gpu-1=10.0.0.3", "--gpu", "gpu-1"]
+    assert run(["init", "--user", "me", "--ml", "ml.example.com", "--store-size", "2Ti", *master, *workers]) == 0
+    assert "nobody can log in" not in capsys.readouterr().err
+    cluster = load_cluster(here / "cluster.yaml").cluster
+    assert cluster.lb.on_master and not cluster.metallb.enabled
+    assert cluster.hosts.masters[0].taints == ()
+    assert cluster.ml.volume == "2Ti"
+    assert cluster.kubelet.config["singleProcessOOMKill"] is True
+
+
+@pytest.mark.parametrize(
+    "entrance", [["--lb", "10.0.0.2"], ["--pool", "10.0.0.100-110"], ["--external-lb", "10.0.0.2"]]
+)
+def test_init_puts_no_haproxy_on_a_master_that_has_another_way_in(here, entrance):
+    assert run(["init", "--user", "me", "--ml", "ml.example.com", "--master", "10.0.0.3", *entrance]) == 0
+    assert not load_cluster(here / "cluster.yaml").cluster.lb.on_master
+
+
+@pytest.mark.parametrize(
+    "options",
+    [["--store-size", "1Ti"], *(["--ml", "ml.example.com", "--store-size", size] for size in ("500", "much", "-1Gi"))],
+)
+def test_init_writes_nothing_with_a_wrong_size_of_the_store(here, options):
+    assert run(["init", "--user", "me", "--master", "10.0.0.3", *options]) == 64
+    assert not (here / "cluster.yaml").exists()

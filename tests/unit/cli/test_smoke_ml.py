@@ -41,7 +41,7 @@ def test_a_failed_login_is_reported_and_a_missing_gpu_check_is_named(tmp_path, m
 
 
 def test_the_report_has_the_versions_of_the_enabled_services_only():
-    cluster = load_cluster(Path(__file__).parents[3] / "examples/train-and-serve/cluster.yaml").cluster
+    cluster = load_cluster(Path(__file__).parents[3] / "examples/five-hosts/cluster.yaml").cluster
     report = "\n".join(_versions(cluster))
     for name in ("mlflow", "garage", "kueue", "traefik"):
         assert f"{name} {getattr(cluster.versions, name)}" in report

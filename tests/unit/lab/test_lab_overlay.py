@@ -18,6 +18,7 @@ from mlops_infra.model.load import load_cluster
 from mlops_infra.phases.addon.registry import addons
 
 ROOT = Path(__file__).parents[3]
+ONE_SERVER = "examples/train-and-serve/cluster.yaml"
 
 FILE = """\
 name: demo
@@ -115,15 +116,22 @@ def test_an_upgraded_lab_keeps_its_version(config: Path, tmp_path: Path) -> None
 
 
 @pytest.mark.parametrize("source", ["source", "upstream"])
-@pytest.mark.parametrize("file", ["cluster.yaml", "examples/train-and-serve/cluster.yaml"])
+@pytest.mark.parametrize("file", ["cluster.yaml", ONE_SERVER, "examples/five-hosts/cluster.yaml"])
 def test_the_mirror_of_a_demo_has_every_image_that_its_hosts_ask_for(file, source, tmp_path):
     plain = load_cluster(ROOT / file, strict=False).cluster
     overlay = tmp_path / "overlay.yaml"
     _write_overlay(plain, make_twin(plain), overlay, {}, source)
     lab = load_cluster(ROOT / file, overlay, strict=False).cluster
-    plan = mirror_plan(plain)
+    plan = mirror_plan(plain, make_twin(plain), minimal=file != "cluster.yaml")
     if source == "source":
         plan = buildable(plan)
     wanted = {image.partition("@")[0] for addon in addons(lab) for image in addon.images(lab)}
     assert len(wanted) > 5
     assert wanted - set(plan.images) == set()
+
+
+def test_the_demo_of_one_server_builds_only_what_its_file_enables():
+    cluster = load_cluster(ROOT / ONE_SERVER).cluster
+    plan = mirror_plan(cluster, make_twin(cluster), minimal=True)
+    assert plan.codenames == ("trixie",)
+    assert not plan.components & {"ingress", "metallb", "monitoring", "metrics", "queue", "registry", "victorialogs"}

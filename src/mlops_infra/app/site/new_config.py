@@ -18,6 +18,7 @@ from mlops_infra.model.loading.problem import ConfigProblems, Problem
 from mlops_infra.model.releases.addons import supported_addons
 from mlops_infra.model.releases.data import parse_version, releases, versions_with
 from mlops_infra.model.schema import schema_text
+from mlops_infra.model.sections.ml import Ml
 from mlops_infra.model.sections.network import Network
 from mlops_infra.model.sections.pool_ranges import completed, written
 from mlops_infra.model.sections.ranges import IP
@@ -110,9 +111,17 @@ class Answers:
     """The domain of the ML services."""
     gpus: list[str] = field(default_factory=list)
     """Names or addresses of the nodes with GPUs."""
+    store_size: str | None = None
+    """The size of the object store."""
     receiver: dict[str, Any] | None = None
     backup_s3: dict[str, Any] | None = None
     parts: list[Part] = field(default_factory=list)
+
+    @property
+    def needs_haproxy_on_master(self) -> bool:
+        """Whether the ML services would otherwise have no way in."""
+        has_entrance = self.lb or self.lb_settings or self.pool
+        return bool(self.ml) and len(self.masters) == 1 and not has_entrance
 
 
 def parse_host(text: str, role: str, number: int) -> NewHost:
@@ -177,14 +186,19 @@ def compose(answers: Answers) -> str:
     lines += ["  # sudo: auto                      # auto | root | nopasswd | password", ""]
     lines += ["# The name of a host becomes the name of its Kubernetes node.", "hosts:"]
     with_gpu = _with_gpu(a)
+    untainted = _untainted_masters(a, with_gpu)
     for role, hosts in (("lb", a.lb), ("masters", a.masters), ("workers", a.workers)):
-        # Without workers the masters run the applications.
-        runs_pods = role == "masters" and len(hosts) > 1 and not a.workers
-        entries = (_host_line(host, runs_pods=runs_pods, has_gpu=host in with_gpu) for host in hosts)
+        entries = (_host_line(host, runs_pods=host in untainted, has_gpu=host in with_gpu) for host in hosts)
         lines += [f"  {role}:", *entries] if hosts else []
     lines += (
         [] if with_gpu or a.parts else ["    # - {name: gpu-1, address: ADDRESS, gpu: nvidia}   # a worker with GPUs"]
     )
+    if len(a.masters) + len(a.workers) == 1 and not a.parts:
+        lines += [
+            "",
+            "# While there is one node: no second copies, and small CPU requests, so that two cores are enough.",
+        ]
+        lines += ["compact: true"]
     lines += [""] if a.parts else ["", *_network_lines(a), ""]
     for part in a.parts:
         comment = wrap(part.comment, 116, break_long_words=False, break_on_hyphens=False)
@@ -200,7 +214,7 @@ def compose(answers: Answers) -> str:
         "",
         *_ml_lines(a),
         "",
-        *_KUBELET.splitlines(),
+        *_kubelet_lines(a, kubernetes),
         "",
         "# With containerd 2, every pod could otherwise open only 1024 files.",
         "containerd:",
@@ -225,16 +239,7 @@ def compose(answers: Answers) -> str:
     lines += ["logging:", "  store: victorialogs", ""]
     lines += ["# Secrets are encrypted in etcd, with a key that is only on the masters and in backups."]
     lines += ["security:", "  encrypt_secrets: true", ""]
-    lines += ["# Addresses for Services of type LoadBalancer; without a pool these Services stay pending."]
-    lines += (
-        ["metallb:", "  pool:", *(f"    - {_text(one)}" for one in _pool(a))]
-        if a.pool
-        else ["# metallb:", "#   pool: [FIRST-LAST]"]
-    )
-    lines += [
-        f"{'  # ' if a.pool else '#   '}pools: {{public: {{addresses: [FIRST-LAST], auto_assign: false}}}}   "
-        "# for Services that request this pool",
-    ]
+    lines += _metallb_lines(a)
     return "\n".join(lines) + "\n"
 
 
@@ -255,15 +260,67 @@ def _with_gpu(a: Answers) -> list[NewHost]:
     return [nodes[word] for word in a.gpus]
 
 
+def _untainted_masters(a: Answers, with_gpu: list[NewHost]) -> list[NewHost]:
+    """The masters that get `taints: []`, so that they run applications.
+
+    A single master does so by default, but only until it gets a worker. The ML data on its disk would then be cut off.
+    """
+    if not a.workers and (len(a.masters) > 1 or a.ml):
+        return a.masters
+    return [host for host in a.masters if host in with_gpu]
+
+
 def _ml_lines(a: Answers) -> list[str]:
+    settings: dict[str, Any] = {"tracking": True, "registry": True, "queue": True}
+    if a.store_size:
+        settings["volume"] = a.store_size
+    prefix = "" if a.ml else "# "
     return [
         "# MLflow, S3, a registry and a queue for Jobs. They need `ingress.domain`, and three workers for a failover.",
-        f"{'' if a.ml else '# '}ml: {{tracking: true, registry: true, queue: true}}",
-        f"{'' if a.ml else '# '}workbench: {{enabled: true}}   # mlops run, notebook and serve",
+        f"# `volume` is the size of the object store, which holds data sets and results; the default is {Ml().volume}.",
+        f"{prefix}ml: {_flow(settings)}",
+        f"{prefix}workbench: {{enabled: true}}   # mlops run, notebook and serve",
+    ]
+
+
+def _kubelet_lines(a: Answers, kubernetes: str) -> list[str]:
+    lines = _KUBELET.splitlines()
+    # The kubelet has this setting from Kubernetes 1.32 on.
+    if a.ml and (parse_version(kubernetes) or ()) >= (1, 32):
+        lines += [
+            "    # When a notebook's cell runs out of memory, only its kernel is killed, and not the whole notebook.",
+            "    singleProcessOOMKill: true",
+        ]
+    return lines
+
+
+def _metallb_lines(a: Answers) -> list[str]:
+    if a.needs_haproxy_on_master:
+        return [
+            "# Addresses for Services of type LoadBalancer. If you have spare ones, replace `enabled: false` by",
+            "# `pool: [FIRST-LAST]`.",
+            "metallb:",
+            "  enabled: false",
+        ]
+    lines = ["# Addresses for Services of type LoadBalancer; without a pool these Services stay pending."]
+    if a.pool:
+        lines += ["metallb:", "  pool:", *(f"    - {_text(one)}" for one in _pool(a))]
+    else:
+        lines += ["# metallb:", "#   pool: [FIRST-LAST]"]
+    return [
+        *lines,
+        f"{'  # ' if a.pool else '#   '}pools: {{public: {{addresses: [FIRST-LAST], auto_assign: false}}}}   "
+        "# for Services that request this pool",
     ]
 
 
 def _lb_lines(a: Answers) -> list[str]:
+    if a.needs_haproxy_on_master:
+        return [
+            "# There is no load balancer, so HAProxy listens on the master's ports 80 and 443.",
+            "lb:",
+            "  on_master: true",
+        ]
     settings = dict(a.lb_settings)
     if a.lb:
         settings["ingress"] = {**settings.get("ingress", {}), "proxy_protocol": True}
