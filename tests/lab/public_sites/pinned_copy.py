@@ -1,6 +1,7 @@
 """Copies of the product that have the stand-in's keys and digests in place of the pinned ones."""
 
 import hashlib
+import shutil
 import zipfile
 from base64 import urlsafe_b64encode
 from pathlib import Path
@@ -12,6 +13,7 @@ ROOT = Path(__file__).parents[3]
 
 def pinned_wheel(pins, folder):
     """Builds a wheel of the checkout into the folder, with each pin replaced, and returns its path."""
+    folder.mkdir(exist_ok=True)
     path = Path(next(WheelBuilder(str(ROOT)).build(directory=str(folder), versions=["standard"])))
     with zipfile.ZipFile(path) as wheel:
         entries = wheel.infolist()
@@ -32,6 +34,7 @@ def pinned_wheel(pins, folder):
 
 def pinned_package(pins, folder):
     """Unpacks such a wheel, and returns the folder for PYTHONPATH."""
+    shutil.rmtree(folder / "unpacked", ignore_errors=True)
     with zipfile.ZipFile(pinned_wheel(pins, folder)) as wheel:
         wheel.extractall(folder / "unpacked")
     return folder / "unpacked"

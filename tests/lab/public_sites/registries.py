@@ -41,7 +41,11 @@ _REGISTRIES = {
         "https://quay.io/v2/auth",
         "quay.io",
     ),
-    "nvcr.io": Registry("nvcr.io", "https://layers.nvcr.io/sha256/{hex}", "https://nvcr.io/proxy_auth"),
+    "nvcr.io": Registry(
+        "nvcr.io",
+        "https://layers.nvcr.io/registry/docker/registry/v2/blobs/sha256/{hex:.2}/{hex}/data",
+        "https://nvcr.io/proxy_auth",
+    ),
 }
 _BY_REALM = {registry.realm: registry for registry in _REGISTRIES.values() if registry.realm}
 _BLOB_HOSTS = tuple(urlsplit(registry.blobs).hostname for registry in _REGISTRIES.values())

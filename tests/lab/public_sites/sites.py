@@ -114,8 +114,9 @@ class PublicSites:
         (self.home / "pins.json").write_text(json.dumps(pins, indent=1))
         self._write_client_settings()
 
-    def start(self):
-        """Starts the server, and returns its process once it listens."""
+    @contextmanager
+    def serving(self):
+        """Serves what `publish` has written, during the block."""
         certificate, key = self.ca.issue(HOSTS)
         names = dict.fromkeys(HOSTS, self.address) | dict(self.more_names)
         settings = {
@@ -130,21 +131,22 @@ class PublicSites:
         (self.home / "server.json").write_text(json.dumps(settings, indent=1))
         (self.home / "ready").unlink(missing_ok=True)
         (self.home / "requests.jsonl").touch()
-        command = ["nsenter", self._network, sys.executable, "-m", "public_sites.server", self.home]
-        environment = os.environ | {"PYTHONPATH": os.pathsep.join(sys.path)}
-        log = self.home / "server.log"
-        with log.open("w") as output:
-            process = subprocess.Popen(command, env=environment, stdout=output, stderr=output, start_new_session=True)
-        while not (self.home / "ready").exists():
-            assert process.poll() is None, log.read_text()
-            time.sleep(0.05)
-        return process
+        program = ["env", f"PYTHONPATH={os.pathsep.join(sys.path)}", sys.executable, "-m", "public_sites.server"]
+        with self.daemon("server", [*program, self.home], (self.home / "ready").exists):
+            yield self
 
     @contextmanager
-    def serving(self):
-        with self.start() as process:
+    def daemon(self, name, words, is_ready):
+        """Runs a server in the namespace during the block, with its output in NAME.log. It never outlives the test."""
+        log = self.home / f"{name}.log"
+        command = ["setpriv", "--pdeathsig=KILL", *self.command(*words)]
+        with log.open("a") as output, subprocess.Popen(command, stdout=output, stderr=output) as process:
             try:
-                yield self
+                deadline = time.monotonic() + 180
+                while not is_ready():
+                    assert process.poll() is None and time.monotonic() < deadline, log.read_text()[-3000:]
+                    time.sleep(0.1)
+                yield
             finally:
                 process.kill()
 
