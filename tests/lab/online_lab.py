@@ -12,8 +12,7 @@ from instances import free_instance
 from platform_lab import MAIN, PlatformLab
 
 from mlops_infra.builds.prebuilt import buildable
-from mlops_infra.lab.lifecycle import mirror_plan
-from mlops_infra.mirror import default_directory
+from mlops_infra.mirror import MirrorPlan, default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.oci import split_reference
 from mlops_infra.model.load import load_cluster
@@ -76,7 +75,7 @@ def resumable_lab(name, tmp_path_factory, config="cluster.yaml"):
 
 def substitutes(config):
     """Returns the lab's image for each that this cluster.yaml asks for in a version that the lab cannot build."""
-    plan = mirror_plan(load_cluster(config, strict=False).cluster)
+    plan = MirrorPlan.of(load_cluster(config, strict=False).cluster)
     stored = set(MirrorLayout(default_directory()).registry.references())
     instead = stored & set(buildable(plan).images) - set(plan.images)
     built = {split_reference(image).repository: image for image in instead}
