@@ -9,7 +9,11 @@ import pytest
 
 from mlops_infra.addons.ml.database import CLUSTER
 from mlops_infra.addons.ml.disks import disk_findings
-from mlops_infra.core import API, Command, Facts, Phase, Step, System
+from mlops_infra.app.preflight_report import _size_findings
+from mlops_infra.app.scope import Request
+from mlops_infra.core import API, Command, CommandFact, Facts, Phase, Plan, Step, System
+from mlops_infra.engine.observation import Observation
+from mlops_infra.engine.planner import plan_steps
 from mlops_infra.model.load import load_cluster
 from mlops_infra.phases.preflight.capacity import capacity_findings
 from mlops_infra.phases.preflight.checks import probes
@@ -125,3 +129,19 @@ def test_the_script_measures_the_disk_of_a_folder_that_does_not_exist_yet(tmp_pa
     sizes = os.statvfs(tmp_path)
     assert report.volume_disk_size == sizes.f_blocks * sizes.f_frsize * 1024 // GIB
     assert report.volume_disk <= report.volume_disk_size
+
+
+def test_a_plan_judges_a_new_platform_but_not_the_bare_hosts_of_a_restore():
+    cluster, phases = server(compact=False)
+    (command,) = (one for one in probes(cluster, cluster.nodes[0]) if isinstance(one, Command) and "df " in one.script)
+    answer = CommandFact(0, "prepared no\nkubeadm no\nvolume-disk 50000000\nvolume-disk-size 60000000\n")
+    seen = Observation({SERVER["name"]: Facts({System(): machine(), command: answer})})
+    plan = plan_steps(phases, seen, cluster=cluster.name)
+
+    def remedies(plan, **request):
+        return [one.remedy for one in _size_findings(cluster, Request(ROOT, **request), phases, plan, seen)]
+
+    for_cpus, for_disk = remedies(plan)
+    assert "`compact: true`" in for_cpus and "`storage.path`" in for_disk
+    assert remedies(Plan(cluster.name, ())) == [for_cpus]
+    assert remedies(plan, restores=True) == []

@@ -5,7 +5,6 @@ It reports only a shortage that no placement of the pods can avoid.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from decimal import Decimal
@@ -94,7 +93,8 @@ def _refusal(cluster: Cluster, shortage: _Shortage) -> PreflightFinding:
     by_name: dict[str, Decimal] = {}
     for demand in shortage.demands:
         by_name[demand.name] = by_name.get(demand.name, Decimal(0)) + demand.total(shortage.resource)
-    largest = ", ".join(f"{name} ({shortage.text(amount)})" for name, amount in Counter(by_name).most_common(3))
+    names = sorted(by_name, key=lambda name: by_name[name], reverse=True)[:3]
+    largest = ", ".join(f"{name} ({shortage.text(by_name[name])})" for name in names)
     return PreflightFinding(
         "",
         "refuse",
