@@ -19,6 +19,7 @@ from mlops_infra.client.kept_options import Earlier, lasting
 from mlops_infra.client.language_models import ENGINE_PORT, HEALTH, engine_for, is_language_model, with_own_defaults
 from mlops_infra.client.login import ca_copy
 from mlops_infra.client.model_files import model_files, name_in
+from mlops_infra.client.room import refuse_without_room
 from mlops_infra.client.run_options import EndpointOptions, Options, seconds_of
 from mlops_infra.client.runs import ENDPOINT_TAG, Run, run_of
 from mlops_infra.client.schedules import find_schedule
@@ -142,9 +143,10 @@ class NewVersion:
             remedy = f"Wait for it: mlops logs -f {others[0].id}"
             raise InfraError(f"{others[0].person} is releasing {name}", remedy=remedy)
         template = rollout.serving["deployments"]["spec"]["template"]
-        self.submission.refuse_impossible(template, self.serving.replicas)
+        own_pod = self.submission.own_pod(rollout)
+        self.submission.refuse_impossible(template, self.serving.replicas, own_pod)
         if running and not self.serving.replaces:
-            self._refuse_coexistence(template, running)
+            self._refuse_coexistence(template, running, own_pod)
         self._refuse_borrowing(running)
         self.submission.draft(rollout)
         return rollout
@@ -220,14 +222,15 @@ class NewVersion:
             if not is_ours and any(rule.get("host") == host for rule in ingress["spec"].get("rules", ())):
                 raise InfraError(f"{namespace}/{name} has {host} already", remedy="Choose another --name.")
 
-    def _refuse_coexistence(self, template: Json, running: Json) -> None:
+    def _refuse_coexistence(self, template: Json, running: Json, own_pod: Json) -> None:
         """Raises InfraError if the new version cannot answer beside the old one."""
         was_grpc = "GRPC" in running["spec"]["template"]["metadata"]["annotations"].get(ROUTING, "")
         if was_grpc != (self.serving.program == "grpc"):
             brief = "Only one of the two versions has --grpc, so they cannot share the requests"
             raise InfraError(brief, remedy=f"{_USE_REPLACE}, or choose another --name.")
         try:
-            self.submission.refuse_impossible(template, self.serving.replicas + 1)
+            refuse_without_room(template, self.serving.replicas + 1, self.submission.nodes, {})
+            self.submission.refuse_impossible(template, self.serving.replicas, own_pod, running["spec"]["template"])
         except InfraError as error:
             cause = "A new version starts before the old one ends."
             raise InfraError(error.brief, cause=cause, remedy=f"{_USE_REPLACE}, or use fewer --replicas.") from None

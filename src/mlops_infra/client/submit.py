@@ -26,6 +26,7 @@ from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.files import scripts_among
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
 from mlops_infra.client.project.wheels import PYPI, Index
+from mlops_infra.client.room import Taken, platform_requests, refuse_without_room, with_companions
 from mlops_infra.client.run_options import Options
 from mlops_infra.client.runs import RESUMES_TAG, Run, notes_by_run, own_jobs, run_in_mlflow, run_of, wait_until_saved
 from mlops_infra.client.saved import Kept, unsaved_error
@@ -35,8 +36,6 @@ from mlops_infra.client.typed_command import for_gpus, understood
 from mlops_infra.client.unsent import notices_about
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
-from mlops_infra.kube.pod import Pod
-from mlops_infra.kube.queue import why_no_room
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
 from mlops_infra.pod import objects
 from mlops_infra.pod.children import locks_of, record, recorded, without_origin
@@ -319,10 +318,18 @@ class Submission:
         needs_free_ones = bool(self.recipe.gpu_type) and self.recipe.nodes > 1
         return choose_gpus(self.recipe, gpu_types(self.nodes, used_on_nodes(self.session) if needs_free_ones else None))
 
-    def refuse_impossible(self, template: Json, count: int) -> None:
-        if why := why_no_room(Pod(template), count, self.nodes, {}):
-            brief = f"This could never start: it {why.removesuffix(', so lower its `parallelism`')}"
-            raise InfraError(brief, remedy="Ask for less with --gpus, --cpus or --memory, or for fewer copies.")
+    @cached_property
+    def _platform_requests(self) -> Taken:
+        return platform_requests(self.session)
+
+    def refuse_impossible(self, template: Json, count: int, *companions: Json) -> None:
+        """Raises InfraError unless the pods fit beside the platform's own, and beside those of `companions`."""
+        taken = with_companions(self._platform_requests, companions, self.nodes)
+        refuse_without_room(template, count, self.nodes, taken)
+
+    def own_pod(self, rollout: Rollout | None = None) -> Json:
+        """Returns the pod template of its Job."""
+        return dict(self._job(Identity(self.id, ""), rollout)["spec"]["template"])
 
     def secret_values(self) -> dict[str, str]:
         known = {**os.environ, **self.kept_secrets}
@@ -342,8 +349,12 @@ class Submission:
         self._check_data(first)
         if self.recipe.sweep or self.recipe.timetable:
             order = self._order(Identity(self.id, ""), None)
-            of_a_run = objects.job(replace(order, recipe=replace(first, kind="run")), self.session.settings)
-            self.refuse_impossible(of_a_run["spec"]["template"], first.nodes)
+            of_a_run = objects.job(
+                replace(order, recipe=replace(first, kind="run", cpus=order.recipe.cpus)), self.session.settings
+            )
+            # The pod of a sweep runs as long as its runs.
+            companions = [job["spec"]["template"]] if self.recipe.sweep else []
+            self.refuse_impossible(of_a_run["spec"]["template"], first.nodes, *companions)
         else:
             self.refuse_impossible(job["spec"]["template"], self.recipe.nodes)
         # This also tells a viewer, before anything is written.

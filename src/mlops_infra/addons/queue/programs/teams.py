@@ -28,6 +28,14 @@ def publish(api: Api, name: str, stored: Json | None, content: Json) -> None:
         api.call("PUT", f"{CONFIG_MAPS}/{name}", stored | {"data": data})
 
 
+def _is_of_platform(pod: Object) -> bool:
+    """Whether a pod holds its room for good: it belongs to a DaemonSet, or is critical and no Job."""
+    if "deletionTimestamp" in pod.metadata or pod.spec.get("restartPolicy", "Always") != "Always":
+        return False
+    is_daemon = any(owner["kind"] == "DaemonSet" for owner in pod.metadata.get("ownerReferences", ()))
+    return is_daemon or pod.spec.get("priorityClassName") in ("system-cluster-critical", "system-node-critical")
+
+
 class Teams:
     def __init__(self, settings: Json) -> None:
         self.settings = settings
@@ -51,6 +59,7 @@ class Teams:
             for consumer in listed
         ]
         board: Json = {"guarantees": shares.guarantees, "queue": queue, "used": used_on_nodes(pods)}
+        board["platform"] = used_on_nodes(filter(_is_of_platform, pods))
         board["due"] = [consumer.source.labels.get(JOB_UID, "") for consumer in due]
         publish(api, "mlops-queue", api.get(f"{CONFIG_MAPS}/mlops-queue"), board)
 
