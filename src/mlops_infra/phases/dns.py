@@ -27,6 +27,8 @@ class DnsReplicas:
     """CoreDNS has one pod while the platform is compact, and kubeadm's two afterwards. An upgrade keeps the number."""
 
     is_compact: bool
+    has_key: bool = False
+    """Whether cluster.yaml has `compact`, also without effect."""
     id = "command:scale-coredns"
 
     @property
@@ -46,7 +48,8 @@ class DnsReplicas:
         is_marked = _MARK in (found["metadata"].get("annotations") or {})
         if self.is_compact and replicas > 1:
             return self._patch(f"it has {replicas}, and the platform is compact", 1, mark="true")
-        if is_marked and not self.is_compact:
+        # `kubeadm upgrade` replaces the Deployment, and so drops the mark.
+        if not self.is_compact and (is_marked or (self.has_key and replicas == 1)):
             return self._patch("the platform is no longer compact", max(replicas, 2), mark=None)
         return None
 
@@ -90,6 +93,6 @@ def dns_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     resources: tuple[Resource, ...] = (SpreadDns(),) if is_wanted and is_ours else ()
     # `compact` may have left the file when the workers came.
     if cluster.compact or resources:
-        resources += (DnsReplicas(cluster.is_compact),)
+        resources += (DnsReplicas(cluster.is_compact, has_key=cluster.compact),)
     after = frozenset({StepId("ready", API)})
     return addon_phase(cluster, context, name="dns", title="Cluster DNS", resources=resources, after=after)

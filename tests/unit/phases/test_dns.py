@@ -63,3 +63,10 @@ def test_coredns_has_one_pod_only_while_the_platform_is_compact(is_compact, foun
     patch = json.loads(shlex.split(change.actions[0].script.splitlines()[-1])[-1])
     assert patch["spec"] == {"replicas": replicas}
     assert patch["metadata"]["annotations"] == (MARKED if is_compact else dict.fromkeys(MARKED))
+
+
+def test_the_second_pod_comes_with_workers_also_after_an_upgrade_has_dropped_the_mark(context):
+    (resource,) = dns_phase(cluster(workers=1, compact=True), context).steps[0].resources
+    (probe,) = resource.probes()
+    assert '"replicas": 2' in resource.diff(Facts({probe: coredns(1)})).actions[0].script
+    assert resource.diff(Facts({probe: coredns(2)})) is None
