@@ -234,6 +234,7 @@ host:
   # http_proxy: http://proxy.example.com:3128
   # proxy_for: all                # all: also alerts and backups to S3 | downloads: only packages and images
   unattended_upgrades: exclude    # exclude: they skip packages of mlops-infra | leave: not changed
+  accept_expired_keys: []         # [kubernetes]: install what pkgs.k8s.io signed before its key expired
 
 # Additional configuration of the components, merged into the generated one. Values given here take precedence.
 containerd:

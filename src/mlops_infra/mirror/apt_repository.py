@@ -11,6 +11,7 @@ import tempfile
 import time
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
+from datetime import datetime
 from email.utils import formatdate
 from pathlib import Path
 
@@ -24,14 +25,16 @@ __all__ = ["FlatRepository", "SigningKey", "packages_index"]
 
 @dataclass(frozen=True, slots=True)
 class SigningKey:
-    """The signing key of this mirror, in a separate GNUPGHOME."""
+    """The signing key of this mirror, in a separate GNUPGHOME. `at` replaces the clock for key and signatures."""
 
     home: Path
+    at: datetime | None = None
 
     def _gpg(self, *arguments: str, stdin: bytes = b"", what: str) -> bytes:
+        clock = ("--faked-system-time", f"{self.at.timestamp():.0f}!") if self.at else ()
         with self._short_home() as home:
             return run(
-                ["gpg", "--homedir", home, "--batch", "--no-tty", "--quiet", *arguments],
+                ["gpg", "--homedir", home, "--batch", "--no-tty", "--quiet", *clock, *arguments],
                 stdin=stdin,
                 what=what,
                 deadline=120,

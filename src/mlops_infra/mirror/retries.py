@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ssl
 import time
 from collections.abc import Callable
 from email.utils import mktime_tz, parsedate_tz
@@ -10,6 +9,7 @@ from http import HTTPStatus
 from typing import TypeVar
 
 from mlops_infra.mirror.progress import MirrorError, Say
+from mlops_infra.pod.tls import CA_REMEDY, is_certificate_refused
 
 __all__ = ["PAUSES", "RESUME", "connection_error", "status_error", "with_retries"]
 
@@ -66,23 +66,14 @@ def connection_error(url: str, error: BaseException) -> MirrorError:
     """The error for a connection that could not be made, or that broke."""
     brief = f"could not fetch {url}"
     details = str(getattr(error, "reason", None) or error) or type(error).__name__
-    if _is_refused_certificate(error):
+    if is_certificate_refused(error):
         return MirrorError(
             brief,
             details=details,
             cause="this machine does not trust the certificate of the site, or of a proxy in front of it",
-            remedy=f"if your company has its own CA, set SSL_CERT_FILE to a file that includes it; then {RESUME}",
+            remedy=f"{CA_REMEDY} Then {RESUME}.",
         )
     return _TemporaryError(brief, details=details, remedy=f"{RESUME}. If this site never responds, check HTTPS_PROXY")
-
-
-def _is_refused_certificate(error: BaseException | None) -> bool:
-    """urllib and httpx both wrap the error of the TLS library."""
-    while error is not None:
-        if isinstance(error, ssl.SSLCertVerificationError):
-            return True
-        error = error.__cause__ or error.__context__
-    return False
 
 
 def _seconds(retry_after: str) -> float:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 
 from mlops_infra.core import Secret
 from mlops_infra.phases.user_addons.inputs import Prepared
+from mlops_infra.resources import LocalIndex
 
 __all__ = ["TEXTFILES", "AptKey", "BackupInputs", "LoggingInputs", "MonitoringInputs", "PhaseContext"]
 
@@ -102,3 +103,5 @@ class PhaseContext:
     """The contents of files that add-ons need, by their keys in cluster.yaml."""
     cached: Callable[[bytes, Callable[[], bytes]], bytes] = lambda _, make: make()
     """The result of a slow function, by a key that names all that it depends on. Not for secrets."""
+    local_index: Callable[[str, AptKey], LocalIndex | None] = lambda _uri, _key: None
+    """The verified index of a flat repository whose key has expired; None while the key is valid."""

@@ -3,7 +3,7 @@
 from mlops_infra.resources.api_namespaces import ENFORCE, Namespaces
 from mlops_infra.resources.api_objects import ApiObjects
 from mlops_infra.resources.api_ready import ApiReady, kubectl_prelude
-from mlops_infra.resources.apt_repository import AptRepository
+from mlops_infra.resources.apt_repository import AptRepository, LocalIndex
 from mlops_infra.resources.download import Archive, Binary
 from mlops_infra.resources.file import Directory, File, Missing, Symlink
 from mlops_infra.resources.guarded import GuardedCommand
@@ -33,6 +33,7 @@ __all__ = [
     "HostsEntries",
     "KernelModules",
     "LeftAlone",
+    "LocalIndex",
     "Missing",
     "Namespaces",
     "Packages",

@@ -52,6 +52,7 @@ _PLACES: tuple[tuple[str, tuple[Handler, ...]], ...] = (
     (r"/etc/containerd/certs\.d/[^/]+/[^/]+", ()),
     (r"/etc/apt/(apt\.conf|auth\.conf|sources\.list)\.d/[^/]+", ()),
     (r"/etc/apt/keyrings/[^/]+", ()),
+    (r"/etc/apt/mlops-infra/[^/]+/[^/]+", ()),
     (r"/etc/needrestart/conf\.d/mlops-infra[^/]*", ()),
     (r"/etc/modules-load\.d/mlops-infra[^/]*", ()),
     (r"/etc/sysctl\.d/[^/]*mlops-infra[^/]*", (_SYSCTL,)),
@@ -65,7 +66,9 @@ _PLACES: tuple[tuple[str, tuple[Handler, ...]], ...] = (
 
 _OWN = re.compile(r".*/mlops-infra/.+|.*/[^/]*mlops-infra[^/]*")
 """Paths that belong to mlops-infra alone: `up` would overwrite what was edited there, so it is not kept."""
-_DIRECTORIES = re.compile(r"/etc/mlops-infra/.+|/etc/containerd/certs\.d/[^/]+|/etc/systemd/system/[^/]+\.d")
+_DIRECTORIES = re.compile(
+    r"/etc/mlops-infra/.+|/etc/apt/mlops-infra(/[^/]+)?|/etc/containerd/certs\.d/[^/]+|/etc/systemd/system/[^/]+\.d"
+)
 """Directories that are removed when they are empty."""
 
 _SCRIPT = f"""\

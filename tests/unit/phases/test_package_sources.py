@@ -66,3 +66,5 @@ def test_the_stored_copy_of_a_public_key_is_reported_when_it_has_expired(tmp_pat
     (found,) = warnings(tmp_path, "versions: {kubernetes: 1.34.1}\n")
     assert "expired on 2024-11-02" in found
     assert "mlops-infra plan fetches it again" in found
+    assert "host.accept_expired_keys" in found
+    assert warnings(tmp_path, "versions: {kubernetes: 1.34.1}\nhost: {accept_expired_keys: [kubernetes]}\n") == []

@@ -50,6 +50,7 @@ from mlops_infra.phases.host.openpgp import public_keys
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.repositories import APT_POLICY, repository_findings
 from mlops_infra.phases.programs import install_phases
+from mlops_infra.resources import LocalIndex
 from openpgp_writer import Signer
 
 SIGNER = Signer()
@@ -164,6 +165,9 @@ def test_findings_about_public_repositories_have_their_own_remedies(
     (docker,) = findings(cluster, docker_repository(SIGNER.public_key()))
     assert "a minor after 1.31" in signature.remedy
     assert "minor" not in expired.remedy, "their copies were tried"
+    assert expired.remedy.startswith("set `host.accept_expired_keys: [kubernetes]`")
+    local = LocalIndex(b"index", b"release", SIGNER.public_key())
+    assert findings(cluster, replace(kubernetes_repository("1.31", SIGNER.public_key(PAST)), index=local)) == []
     for found in (signature, expired, docker):
         assert "mlops-infra mirror build --from upstream" in found.remedy
     assert set(asked) == {

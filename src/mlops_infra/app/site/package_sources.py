@@ -32,6 +32,8 @@ def check_package_sources(cluster: Cluster, base: Path) -> Iterator[ConfigFindin
         minor = minor_of(cluster.versions.kubernetes)
         yield from _signature(minor)
         keys = {("versions", "kubernetes"): kubernetes_key(minor), ("versions", "containerd"): DOCKER_KEY}
+        if "kubernetes" in cluster.host.accept_expired_keys:
+            del keys["versions", "kubernetes"]
     for place, key in keys.items():
         yield from _expiry(place, key, base)
 
@@ -59,6 +61,8 @@ def _expiry(place: Keys, key: AptKey, base: Path) -> Iterator[ConfigFinding]:
         return
     if key.source.startswith("https://"):
         what, hint = f"the stored copy of {key.source}", "mlops-infra plan fetches it again"
+        if place == ("versions", "kubernetes"):
+            hint += "; while it is not renewed, set `host.accept_expired_keys: [kubernetes]`"
     else:
         what = f"the signing key {key.source}"
         hint = "extend the key at the mirror and replace this file, or build the mirror again: mlops-infra mirror build"

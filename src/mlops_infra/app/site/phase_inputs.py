@@ -19,7 +19,7 @@ from mlops_infra.app.site.generated import (
     secret_sources,
 )
 from mlops_infra.app.site.secrets import resolve
-from mlops_infra.app.site.signing_keys import signing_key
+from mlops_infra.app.site.signing_keys import is_expired, signing_key
 from mlops_infra.app.user_files.secrets_and_keys import image_digests
 from mlops_infra.cache import cache_directory
 from mlops_infra.core import Secret
@@ -36,6 +36,7 @@ from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.user_addons.inputs import Prepared
 from mlops_infra.render.catalogue import artifact, fetch, version_key
 from mlops_infra.render.parsed import as_json, cached
+from mlops_infra.resources import LocalIndex
 
 __all__ = ["config_copy", "phase_context"]
 
@@ -69,6 +70,14 @@ def phase_context(
     def apt_key(key: AptKey) -> bytes:
         return signing_key(key, site.config.parent)
 
+    @cache
+    def index_of(uri: str, key: AptKey) -> LocalIndex | None:
+        if key.fingerprint is None or not is_expired(apt_key(key)):
+            return None
+        from mlops_infra.app.site.local_index import local_index  # most platforms do not pay for the import
+
+        return local_index(uri, apt_key(key), key.fingerprint)
+
     known = {**secrets, **generated.secrets}
     kept = {name: one.reveal() for name, one in known.items() if name in RECORDED or name in generated.secrets}
     copies = {"cluster.yaml": Secret(config_copy(context)), "secrets.json": Secret(json.dumps(kept) + "\n")}
@@ -91,6 +100,7 @@ def phase_context(
         addons=_addons(context, logins) if with_addons else None,
         secrets=secrets,
         cached=lambda key, make: cached(parsed(), key, make),
+        local_index=index_of,
     )
     for addon in having(HasInputs, cluster):
         inputs = addon.with_inputs(cluster, inputs, site.config.parent)

@@ -17,7 +17,7 @@ from mlops_infra.model.sections.base import FileName
 from mlops_infra.phases.context import AptKey
 from mlops_infra.phases.host.openpgp import check_key, public_keys
 
-__all__ = ["fetch_document", "signing_key", "stored_key"]
+__all__ = ["fetch_document", "is_expired", "signing_key", "stored_key"]
 
 _DEADLINE, _SHORT_DEADLINE = 30.0, 5.0
 """Seconds without a byte after which a download is given up: of what is required, and of what is only useful."""
@@ -38,7 +38,7 @@ def signing_key(key: AptKey, base: Path) -> bytes:
         return check_key(_key_file(key, base), key.fingerprint, key.source)
     path = _stored_at(key)
     stored = check_key(path.read_bytes(), key.fingerprint, key.source) if path.is_file() else None
-    if stored and not _is_expired(stored) and time.time() - path.stat().st_mtime < _FRESH:
+    if stored and not is_expired(stored) and time.time() - path.stat().st_mtime < _FRESH:
         return stored
     newest = _newest(key, stored)
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -78,7 +78,7 @@ def _newest(key: AptKey, stored: bytes | None) -> bytes:
     except InfraError:
         if not copies:
             raise
-    if key.renewed_at and all(_is_expired(copy) for copy in copies):
+    if key.renewed_at and all(is_expired(copy) for copy in copies):
         # All at once: behind a firewall each would take its whole deadline, in every run.
         with ThreadPoolExecutor(len(key.renewed_at)) as pool:
             copies += filter(None, pool.map(partial(_other_copy, key), key.renewed_at))
@@ -112,17 +112,16 @@ def _expiry(armoured: bytes) -> datetime:
     return min(key.expires or datetime.max.replace(tzinfo=UTC) for key in public_keys(armoured))
 
 
-def _is_expired(armoured: bytes) -> bool:
+def is_expired(armoured: bytes) -> bool:
     return _expiry(armoured) <= datetime.now(UTC)
 
 
 def _download(url: str, deadline: float) -> bytes:
     # Slow to import, and seldom needed.
     import http.client
-    import ssl
     import urllib.request
 
-    from mlops_infra.pod.tls import client_context
+    from mlops_infra.pod.tls import CA_REMEDY, client_context, is_certificate_refused
 
     try:
         # The model admits http(s) URLs only.
@@ -130,9 +129,9 @@ def _download(url: str, deadline: float) -> bytes:
             return bytes(reply.read(_LARGEST))
     except (OSError, ValueError, http.client.HTTPException) as error:
         reason = getattr(error, "reason", error)
-        if isinstance(reason, ssl.SSLCertVerificationError):
+        if is_certificate_refused(error):
             cause = "This machine does not trust the certificate of the repository, or of a proxy in front of it."
-            remedy = "If your company has its own CA, set SSL_CERT_FILE to a file that includes it."
+            remedy = CA_REMEDY
         else:
             cause = "This network has no connection to the repository, or the repository is down."
             remedy = "Make the address reachable from here, or name a mirror under `mirrors.apt` in cluster.yaml."

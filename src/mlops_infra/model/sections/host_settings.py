@@ -58,6 +58,10 @@ class HostSettings(Section):
     server. `downloads`: these are reached directly."""
     unattended_upgrades: Literal["exclude", "leave"] = "exclude"
     """`exclude`: unattended upgrades skip the packages that this program installs. `leave`: not changed."""
+    accept_expired_keys: tuple[Literal["kubernetes"], ...] = ()
+    """Public repositories that are still used when their pinned signing key has expired. The workstation then verifies
+    the index with GnuPG, and requires a signature from before the expiry; apt verifies each package against that index.
+    It has no effect while the key is valid, or with `mirrors.apt`."""
 
 
 class Containerd(Section):

@@ -10,7 +10,7 @@ from typing import Any
 from mlops_infra.core import Change, Command, Facts, Kind, Package, Probe, System, SystemFact
 from mlops_infra.model.releases.data import releases
 from mlops_infra.phases.context import AptKey
-from mlops_infra.resources import AptRepository, File
+from mlops_infra.resources import AptRepository, File, LocalIndex
 
 __all__ = [
     "ARCHITECTURES",
@@ -119,6 +119,7 @@ class DistributionRepository:
     components: str = ""
     replaces: tuple[str, ...] = ()
     """Of `AptRepository`."""
+    index: LocalIndex | None = None
 
     @property
     def id(self) -> str:
@@ -130,9 +131,9 @@ class DistributionRepository:
 
     @property
     def files(self) -> tuple[File, ...]:
-        """The content of the second one depends on the host."""
-        key, source = self._general.files
-        return key, replace(source, content=b"")
+        """The content of the last one depends on the host."""
+        *others, source = self._general.files
+        return *others, replace(source, content=b"")
 
     def probes(self) -> frozenset[Probe[Any]]:
         return self._general.probes() | {System()}
@@ -148,7 +149,9 @@ class DistributionRepository:
 
     @property
     def _general(self) -> AptRepository:
-        return AptRepository(self.name, self.uri, self.key, self.suites, self.components, replaces=self._old_entries)
+        return AptRepository(
+            self.name, self.uri, self.key, self.suites, self.components, replaces=self._old_entries, index=self.index
+        )
 
     @property
     def _old_entries(self) -> tuple[str, ...]:
@@ -164,6 +167,7 @@ class DistributionRepository:
             self.suites.format_map(names),
             self.components,
             replaces=self._old_entries,
+            index=self.index,
         )
 
 

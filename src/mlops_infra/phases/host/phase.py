@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step
 from mlops_infra.model.cluster import AUDIT_POLICY, Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -101,10 +103,11 @@ def _repositories(cluster: Cluster, context: PhaseContext) -> tuple[Distribution
             for m in cluster.mirrors.apt
         )
     minor = f"1.{minor_of(cluster.versions.kubernetes)}"
-    return (
-        kubernetes_repository(minor, context.apt_key(kubernetes_key(minor))),
-        docker_repository(context.apt_key(DOCKER_KEY)),
-    )
+    key = kubernetes_key(minor)
+    kubernetes = kubernetes_repository(minor, context.apt_key(key))
+    if kubernetes.name in cluster.host.accept_expired_keys:
+        kubernetes = replace(kubernetes, index=context.local_index(kubernetes.uri, key))
+    return kubernetes, docker_repository(context.apt_key(DOCKER_KEY))
 
 
 def _resources(

@@ -47,16 +47,17 @@ def repository_findings(
         for resource in step.resources:
             if system is None or not isinstance(resource, DistributionRepository):
                 continue
-            if not _is_needed(resource, planned[step.host]):
+            # With a local index apt reads neither the key nor the signature of the repository.
+            if resource.index or not _is_needed(resource, planned[step.host]):
                 continue
             repository = resource.on(system)
             keys = public_keys(repository.key)
             if all(key.is_expired(now) for key in keys):
                 yield _expired(cluster, step.host, repository, keys[0])
-            elif all(key.is_expired(now + _SOON) for key in keys):
+            elif all(key.is_expired(now + _SOON) for key in keys) and not _accepts_expiry(cluster, repository):
                 brief = f"the signing key of {repository.uri} expires on {keys[0].expires:%Y-%m-%d}"
                 cause = "unless it is renewed, apt installs nothing from there afterwards"
-                yield PreflightFinding(step.host, "warn", brief, cause, _for_key(cluster))
+                yield PreflightFinding(step.host, "warn", brief, cause, _for_key(cluster, repository))
             if _refuses_version_3(system) and _is_signed_with_version_3(fetch(_release_url(repository))):
                 has_policy = facts[step.host].value(APT_POLICY) is not None
                 yield _version_3(cluster, step.host, repository, has_policy=has_policy)
@@ -75,6 +76,10 @@ def _is_needed(repository: DistributionRepository, steps: Iterable[PlannedStep])
         if change.resource == repository.id and any(path.endswith(".sources") for path in written):
             return True
     return False
+
+
+def _accepts_expiry(cluster: Cluster, repository: AptRepository) -> bool:
+    return not cluster.mirrors.apt and repository.name in cluster.host.accept_expired_keys
 
 
 def _refuses_version_3(system: SystemFact) -> bool:
@@ -96,20 +101,23 @@ def _is_signed_with_version_3(document: bytes | None) -> bool:
         return False
 
 
-def _for_key(cluster: Cluster) -> str:
+def _for_key(cluster: Cluster, repository: AptRepository) -> str:
     """The remedy for a key that expires. Another minor of Kubernetes is none: all have the same key."""
     if cluster.mirrors.apt:
         return "extend the key at the mirror and replace `key_file`, or build a new mirror: mlops-infra mirror build"
-    return _MIRROR
+    if repository.name != "kubernetes":
+        return _MIRROR
+    setting = "set `host.accept_expired_keys: [kubernetes]` in cluster.yaml, which still verifies each package"
+    return f"{setting}; or {_MIRROR}"
 
 
 def _expired(cluster: Cluster, host: str, repository: AptRepository, key: PublicKey) -> PreflightFinding:
     return PreflightFinding(
         host,
         "refuse",
-        f"apt refuses {repository.uri}: its signing key expired on {key.expires:%Y-%m-%d}",
-        "apt accepts no signature of an expired key, and no renewed copy of this key was found",
-        _for_key(cluster),
+        f"{repository.uri} is refused: its signing key expired on {key.expires:%Y-%m-%d}",
+        "no renewed copy of this key was found",
+        _for_key(cluster, repository),
     )
 
 
