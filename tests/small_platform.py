@@ -53,10 +53,12 @@ def _upstream(name):
 
 
 def one_server(**changes):
-    """With a destination for backups, which adds the pod `dump`."""
-    answers = Answers("ml", "ubuntu", [NewHost(SERVER["name"], SERVER["address"])], ml="ml.example.test")
+    """With a pool for MetalLB, and with a destination for backups, which adds the pod `dump`."""
+    answers = Answers(
+        "ml", "ubuntu", [NewHost(SERVER["name"], SERVER["address"])], ml="ml.example.test", pool="10.0.0.100-10.0.0.110"
+    )
     (document,) = parse_documents(compose(answers))
-    document |= {"compact": True, "hosts": {"masters": [SERVER]}}
+    document |= {"hosts": {"masters": [SERVER]}}
     document["backup"]["copies"] = BACKUP["copies"]
     return Cluster.model_validate(document | changes)
 

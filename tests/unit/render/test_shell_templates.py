@@ -70,7 +70,14 @@ def test_the_address_of_a_registry_is_not_run(tmp_path: Path) -> None:
     mark = tmp_path / "mark"
     address = f"$(touch${{IFS}}{mark})"
     text = render(
-        "hosts/preflight.sh.j2", address=address, tcp=[], outbound=[(address, 443)], udp=[], peers=[], resolved="/x"
+        "hosts/preflight.sh.j2",
+        volumes="",
+        address=address,
+        tcp=[],
+        outbound=[(address, 443)],
+        udp=[],
+        peers=[],
+        resolved="/x",
     )
     subprocess.run(["sh", "-s"], input=text, capture_output=True, text=True, check=False, timeout=30)
     assert not mark.exists()
