@@ -6,7 +6,7 @@ from mlops_infra.aliases import former_name
 from mlops_infra.core.address import bracketed, https_url
 from mlops_infra.core.change import Action, Change, Handler, Kind, PutFile, Resource, Shell
 from mlops_infra.core.closure import closure_of
-from mlops_infra.core.event import Emit, Event, EventKind, Outcome, StepResult
+from mlops_infra.core.event import Activity, Emit, Event, EventKind, Outcome, StepResult
 from mlops_infra.core.facts import ABSENT, UNKNOWN, Absent, Facts, Unknown, Unreadable
 from mlops_infra.core.operation import Input, Inputs, Operation, OperationState, OperationStatus, Script
 from mlops_infra.core.phase import API, FailurePolicy, Phase, Rollout, Step, StepId
@@ -47,6 +47,7 @@ __all__ = [
     "UNKNOWN",
     "Absent",
     "Action",
+    "Activity",
     "ApiList",
     "ApiObject",
     "Change",

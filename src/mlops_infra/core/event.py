@@ -8,7 +8,7 @@ from enum import StrEnum
 
 from mlops_infra.core.phase import StepId
 
-__all__ = ["Emit", "Event", "EventKind", "Outcome", "StepResult"]
+__all__ = ["Activity", "Emit", "Event", "EventKind", "Outcome", "StepResult"]
 
 
 class Outcome(StrEnum):
@@ -44,6 +44,20 @@ class Event:
     step: StepId | None = None
     text: str = ""
     outcome: Outcome | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Activity(Event):
+    """What is being done to a mirror at this moment. The next activity replaces it."""
+
+    counted: str = ""
+    """What `done` and `total` count, e.g. `images`."""
+    done: int = 0
+    total: int = 0
+    """0 if it is not known."""
+    received: int = 0
+    """Bytes that were downloaded since the work began."""
+    is_last: bool = False
 
 
 Emit = Callable[[Event], None]

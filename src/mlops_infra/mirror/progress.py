@@ -5,33 +5,19 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any, TypeVar
 
-from mlops_infra.core import Emit, Event, EventKind
+from mlops_infra.core import Activity, Emit, Event, EventKind
 from mlops_infra.errors import InfraError
 
-__all__ = ["Activity", "Compiling", "MirrorError", "Say", "say_through", "silent"]
+__all__ = ["Compiling", "MirrorError", "Say", "say_through", "silent"]
 
 _Item = TypeVar("_Item")
 
 
 class MirrorError(InfraError):
     """The mirror could not be built or served."""
-
-
-@dataclass(frozen=True, slots=True)
-class Activity(Event):
-    """What is being done at this moment. The next activity replaces it."""
-
-    counted: str = ""
-    """What `done` and `total` count, e.g. `images`."""
-    done: int = 0
-    total: int = 0
-    """0 if it is not known."""
-    received: int = 0
-    """Bytes that were downloaded since the work began."""
-    is_last: bool = False
 
 
 class Say:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import sys
 import threading
+import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TextIO
 
-from mlops_infra.core import Emit, Event
+from mlops_infra.core import Activity, Emit, Event, EventKind
 from mlops_infra.lab.host import HostStatus, Power
-from mlops_infra.mirror.progress import Activity, Say
 from mlops_infra.ui.console import Style, style_for, write, write_json
 from mlops_infra.ui.mirror_progress import MirrorProgress
 
@@ -42,7 +42,7 @@ def progress(out: TextIO | None = None) -> Emit:
             write(stream, f"{style.dim(f'{event.at - started:6.1f} s')}  {style.strong(where)}{event.text}\n")
             mirror.reveal()
 
-    mirror = MirrorProgress(stream, Say(emit).note)
+    mirror = MirrorProgress(stream, lambda text: emit(Event(time.time(), EventKind.NOTE, host="mirror", text=text)))
     return emit
 
 

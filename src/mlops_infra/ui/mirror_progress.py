@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable
 from typing import Any, TextIO
 
-from mlops_infra.mirror.progress import Activity
+from mlops_infra.core import Activity
 from mlops_infra.ui.console import is_terminal, one_line, printable, size_text
 from mlops_infra.ui.redact import redact
 
