@@ -112,7 +112,17 @@ def _made_by() -> str:
     """The digest of the code that fills mirrors: after a change the mirror is built again, mostly from the cache."""
     digest, builds = hashlib.sha256(), Path(__file__).parent
     # These do not affect the contents of a mirror.
-    ignored = {"httpd.py", "server.py", "__init__.py", "progress.py", "wheels.py", "models.py", "hub.py", "download.py"}
+    ignored = {
+        "httpd.py",
+        "server.py",
+        "__init__.py",
+        "progress.py",
+        "wheels.py",
+        "models.py",
+        "hub.py",
+        "download.py",
+        "retries.py",
+    }
     source = builds.parent
     for file in sorted((*builds.rglob("*"), *source.glob("mirror/*"), *source.glob("addons/*/release.toml"))):
         if file.is_file() and file.name not in ignored and file.parent.name != "__pycache__":

@@ -200,8 +200,9 @@ def run(
     Example:  mlops-infra lab run --name shop -- curl -k https://shop.ml.example.com
     """
     from mlops_infra.app.next_steps import platform_names
-    from mlops_infra.lab.clients import local_command, web_address
+    from mlops_infra.lab.clients import local_command
     from mlops_infra.lab.state import current
+    from mlops_infra.lab.web_address import web_address
     from mlops_infra.model.load import load_cluster
 
     lab = current(_named(options_of(ctx)))

@@ -2,22 +2,15 @@
 
 from __future__ import annotations
 
-import json
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from mlops_infra.kube.ingress_service import INGRESS_LB, assigned_address
-from mlops_infra.lab.errors import LabError
 from mlops_infra.lab.paths import NETWORK_NAMESPACE
-from mlops_infra.lab.shell import run
-from mlops_infra.lab.state import LabState
 from mlops_infra.lab.twin import TwinHost
-from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.entrance import entrance_address, uses_pool_address
 from mlops_infra.model.site import Site
 
-__all__ = ["curl_command", "local_command", "ssh_command", "web_address"]
+__all__ = ["curl_command", "local_command", "ssh_command"]
 
 _INSIDE = ("ip", "netns", "exec", NETWORK_NAMESPACE)
 
@@ -49,28 +42,6 @@ def ssh_command(one: TwinHost, config: Path, command: Sequence[str] = (), *, as_
 def _quoted(command: Sequence[str]) -> str:
     """A single word is a shell command line, as with ssh; several words are quoted separately."""
     return command[0] if len(command) == 1 else shlex.join(command)
-
-
-def web_address(cluster: Cluster, lab: LabState) -> str:
-    """Where the names below `ingress.domain` lead. Raises LabError if MetalLB should have assigned it, and has not."""
-    if not uses_pool_address(cluster):
-        return entrance_address(cluster) or cluster.endpoint_address
-    master = lab.twin.host(cluster.hosts.masters[0].name)
-    query = ["kubectl", "--kubeconfig=/etc/kubernetes/admin.conf", "--request-timeout=20s", "--output=json"]
-    query += ["--namespace", INGRESS_LB.namespace, "get", "service", INGRESS_LB.name]
-    try:
-        answer = run(ssh_command(master, lab.config, query, as_root=True))
-    except LabError as error:
-        raise LabError(
-            "the address of the ingress controller could not be read",
-            host=master.name,
-            details=error.details,
-            remedy="mlops-infra --lab up",
-        ) from error
-    address = assigned_address(json.loads(answer))
-    if not address:
-        raise LabError("the ingress controller has no address yet", remedy="mlops-infra --lab doctor")
-    return address
 
 
 def local_command(command: Sequence[str], addresses: Mapping[str, str]) -> list[str]:

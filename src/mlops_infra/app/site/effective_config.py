@@ -8,7 +8,7 @@ from typing import Any
 
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.model.releases.addons import supported_addons
+from mlops_infra.model.releases.addons import components, is_pinned
 from mlops_infra.model.sections.base import Section
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.model.sections.secret import MASK, SecretSource
@@ -39,9 +39,9 @@ def effective_yaml(config: Path, lab: bool = False) -> tuple[str, SiteContext]: 
     out = io.StringIO()
     shown = effective(site.cluster)
     versions = shown["versions"] = CommentedMap(shown["versions"])
-    supported = supported_addons(versions["kubernetes"])
-    for name, version in tested_with(versions["kubernetes"]).items():
-        if versions[name] not in (version, supported.get(name)):
+    kubernetes = versions["kubernetes"]
+    for name, version in tested_with(kubernetes).items():
+        if versions[name] != version and (name not in components() or is_pinned(name, versions[name], kubernetes)):
             versions.yaml_add_eol_comment(f"pinned; {version} was tested with this Kubernetes", name)
     yaml.dump(shown, out)
     return out.getvalue(), site
