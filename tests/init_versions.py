@@ -1,4 +1,4 @@
-"""The versions that ran when `make test-init` last passed."""
+"""The versions that ran when a lab test of a file from `init` last passed: test_init.py, or test_one_server.py."""
 
 import json
 from pathlib import Path
@@ -18,5 +18,7 @@ def versions_of(cluster):
 
 
 def record_pass(config):
+    """A component that this platform does not have keeps the version with which it last passed."""
     with_overlay = open_site(config, lab=True).cluster
-    RECORD.write_text(json.dumps(versions_of(with_overlay), indent=2) + "\n")
+    versions = json.loads(RECORD.read_text()) | versions_of(with_overlay)
+    RECORD.write_text(json.dumps(versions, indent=2) + "\n")

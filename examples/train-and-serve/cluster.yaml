@@ -12,7 +12,7 @@ versions:
 ssh: {user: ubuntu}
 hosts:
   masters:
-    - {name: server-1, address: 10.119.42.11, taints: []}
+    - {name: master-1, address: 10.119.42.11, taints: []}
 compact: true
 network: {backend: vxlan-direct}
 lb: {on_master: true}
