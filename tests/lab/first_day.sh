@@ -3,4 +3,4 @@
 set -euxo pipefail
 mlops run --gpus 1 -- python train.py
 mlops serve models:/wine@champion
-./ask.sh | tee /dev/stderr | grep -q predictions
+./ask.sh | grep predictions

@@ -75,7 +75,7 @@ class Registries:
         if registry := _BY_REALM.get(f"https://{host}{path}"):
             return self._new_token(registry, query)
         if host in _BLOB_HOSTS:
-            return self._blob(path, headers)
+            return self._blob(host, path, headers)
         if host == _KUBERNETES_BACKEND:
             return self._content(_REGISTRIES["registry.k8s.io"], path.replace(_KUBERNETES_IMAGES, "/v2/"), headers)
         registry = _REGISTRIES.get(host)
@@ -147,8 +147,9 @@ class Registries:
             return _error(404, "MANIFEST_UNKNOWN")
         return Answer(200, blob, {"Content-Type": media_type, "Docker-Content-Digest": digest})
 
-    def _blob(self, path, headers):
-        if "Authorization" in headers:
+    def _blob(self, host, path, headers):
+        # Go's clients pass a token on to a subdomain of the registry, so such a host has to accept it.
+        if "Authorization" in headers and host.partition(".")[2] not in _REGISTRIES:
             # Amazon S3 answers so to a signed URL with a second kind of authentication.
             return Answer(400, b"Only one auth mechanism allowed")
         return file_below(self._folder / "blobs", f"sha256:{''.join(re.findall('[0-9a-f]{64}', path))}")
