@@ -11,7 +11,10 @@ from pathlib import Path
 from instances import free_instance
 from platform_lab import MAIN, PlatformLab
 
+from mlops_infra.builds.mirror import ensure_built
 from mlops_infra.builds.prebuilt import buildable
+from mlops_infra.lab.lifecycle import mirror_plan
+from mlops_infra.lab.twin import make_twin
 from mlops_infra.mirror import MirrorPlan, default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.oci import split_reference
@@ -71,6 +74,13 @@ def resumable_lab(name, tmp_path_factory, config="cluster.yaml"):
         folder.mkdir(parents=True)
     yield folder, lab
     say(f"the lab stays. To remove it: MLOPS_INFRA_LAB_INSTANCE={KEPT_INSTANCE} mlops-infra -c {lab.config} lab down")
+
+
+def build_shared_mirror(config, *components):
+    """Makes the lab's mirror, which the stand-in serves, hold what this cluster.yaml enables, and these components."""
+    cluster = load_cluster(config, strict=False).cluster
+    plan = mirror_plan(cluster, make_twin(cluster), minimal=True).with_components(*components)
+    ensure_built(default_directory(), lambda event: say(f"  {event.text}"), plan=plan, keeps_others=False)
 
 
 def substitutes(config):

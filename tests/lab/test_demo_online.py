@@ -8,12 +8,10 @@ import shutil
 import sys
 
 import pytest
-from online_lab import PROGRAM, ROOT, resumable_lab, say, shown, substitutes
+from online_lab import PROGRAM, ROOT, build_shared_mirror, resumable_lab, say, shown, substitutes
 from public_sites.pinned_copy import pinned_package
 from public_sites.sites import PublicSites
 
-from mlops_infra.builds.mirror import ensure_built
-from mlops_infra.lab.lifecycle import mirror_plan
 from mlops_infra.lab.rootfs import rootfs_path
 from mlops_infra.lab.twin import make_twin
 from mlops_infra.mirror import default_directory
@@ -27,10 +25,9 @@ CONFIG = "examples/train-and-serve/cluster.yaml"
 """The file that `make demo-ml` builds."""
 
 
-def fill_shared_mirror(lab, cluster):
+def fill_shared_mirror(lab):
     """Puts all that the demo will download into the mirror that the stand-in serves."""
-    plan = mirror_plan(cluster, make_twin(cluster), minimal=True)
-    ensure_built(default_directory(), lambda event: say(event.text), plan=plan)
+    build_shared_mirror(lab.config)
     uv = addon_images("workbench", None)["uv"].partition(":")[2].partition("-")[0]
     shown(*PROGRAM, "mirror", "add", f"--package=uv=={uv}", f"--project={(ROOT / CONFIG).parent}", env=lab.environment)
 
@@ -52,7 +49,7 @@ def test_the_demo_downloads_its_mirror_and_ends_with_a_prediction(tmp_path_facto
             shutil.copy(ROOT / name, folder)
         cluster = load_cluster(lab.config, strict=False).cluster
         say("filling the lab's mirror")
-        fill_shared_mirror(lab, cluster)
+        fill_shared_mirror(lab)
         # The stand-in listens in the lab's network, so the hosts are booted before the demo starts.
         shown(*PROGRAM, "lab", "up", "--install", "--no-mirror", "--yes", env=lab.environment)
         cache = folder / "cache/mlops-infra/lab"

@@ -19,13 +19,14 @@ from pathlib import Path
 
 import company_network as company
 import pytest
-from online_lab import PROGRAM, ROOT, resumable_lab, say, shown, substitutes
+from online_lab import PROGRAM, ROOT, build_shared_mirror, resumable_lab, say, shown, substitutes
 from platform_lab import PlatformLab, wait_for
 from public_sites.pinned_copy import pinned_wheel
 from public_sites.server import WEBHOOKS
 from public_sites.sites import PublicSites, debian_sources
 from ruamel.yaml import YAML
 
+from init_versions import record_pass
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.debian import image_packages
 from mlops_infra.mirror.layout import MirrorLayout
@@ -93,12 +94,9 @@ def fill_mirror(lab, extra):
     """Puts all that the server and its runs will download into the lab's mirror, which the stand-in serves."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     packages = (*project["dependencies"], *project["optional-dependencies"]["s3"])
-    for words in (
-        ("build", *(f"--with={component}" for component in extra)),
-        ("add", *(f"--package={package}" for package in packages)),
-        ("add", "--package=six", f"--project={PROJECT}"),
-    ):
-        shown(*PROGRAM, "mirror", *words, env=lab.environment)
+    build_shared_mirror(lab.config, *extra)
+    shown(*PROGRAM, "mirror", "add", *(f"--package={package}" for package in packages), env=lab.environment)
+    shown(*PROGRAM, "mirror", "add", "--package=six", f"--project={PROJECT}", env=lab.environment)
 
 
 def set_up_like_a_provider(server):
@@ -258,3 +256,11 @@ def test_backups_leave_through_the_proxy(server):
         send()
         assert [name for name in stored() - before if re.fullmatch(mark, name)]
     assert f"CONNECT {company.CLOUD_NAME}:443" in company.proxy_log(server.sites)
+
+
+def test_the_pass_is_recorded(server, request):
+    selected = {item.name for item in request.session.items}
+    if f"{test_the_proof_passes.__name__}[{request.node.callspec.id}]" not in selected:
+        pytest.skip("only a run with the proof is recorded")
+    assert not request.session.testsfailed
+    record_pass(server.lab.config)
