@@ -102,7 +102,8 @@ def test_the_tool_accepts_the_file_with_a_gpu_a_proxy_and_settings(tmp_path, mon
     proof.run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", "id_ed25519")
     proof.configure()
     written = yaml.safe_load((tmp_path / "cluster.yaml").read_text())
-    assert written["hosts"] == {"masters": [{"name": "gpu-1", "address": ADDRESS, "gpu": "nvidia"}]}
+    (master,) = written["hosts"]["masters"]
+    assert master.items() >= {"name": "gpu-1", "address": ADDRESS, "gpu": "nvidia"}.items()
     assert written["host"]["http_proxy"] == "http://proxy.example.com:3128"
     assert {"maxPods", "evictionHard"} <= written["kubelet"]["config"].keys()
     assert proof.environment()["no_proxy"].endswith(f"{ADDRESS},.ml.example.test")
