@@ -6,10 +6,11 @@ from dataclasses import replace
 import pytest
 
 from mlops_infra.addons.ml.shared import public_host
-from mlops_infra.core import Facts
+from mlops_infra.core import Facts, PutFile, ReadText, Shell
 from mlops_infra.model.entrance import entrance_address, has_entrance, public_address
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems
+from mlops_infra.phases.host.phase import hosts_phase
 from mlops_infra.phases.lb.phase import lb_phase
 from mlops_infra.phases.preflight.ports import CLIENTS, guarded_ports, services
 from mlops_infra.phases.preflight.report import parse_report
@@ -125,3 +126,12 @@ def test_another_web_server_is_refused_also_on_a_running_master(load, said, brie
     (finding,) = used_findings(cluster, master, parse_report(state + said), Facts())
     assert finding.severity == "refuse"
     assert finding.brief.startswith(brief)
+
+
+@pytest.mark.parametrize(("known", "waits"), [("", False), ("10.0.0.11 api.ml.internal\n", True)])
+def test_the_api_moves_to_a_new_load_balancer_only_when_that_listens(load, context, known, waits):
+    steps = hosts_phase(load(ON_MASTER, BALANCER).cluster, context).steps
+    (step,) = (one for one in steps if one.host == "gpu-1")
+    (entry,) = (one for one in step.resources if one.id == "hosts-entries:/etc/hosts")
+    change = entry.diff(Facts({ReadText("/etc/hosts"): f"127.0.0.1 localhost\n{known}"}))
+    assert [type(action) for action in change.actions] == ([Shell, PutFile] if waits else [PutFile])

@@ -21,6 +21,7 @@ from mlops_infra.phases.host.distribution import (
     kubernetes_repository,
 )
 from mlops_infra.phases.host.mirror_logins import apt_logins
+from mlops_infra.phases.host.moved_endpoint import EndpointEntry
 from mlops_infra.phases.host.node_packages import later_packages
 from mlops_infra.phases.host.proxy import apt_proxy
 from mlops_infra.phases.host.time_sync import time_resources
@@ -91,9 +92,17 @@ def endpoint_entries(cluster: Cluster) -> tuple[tuple[str, tuple[str, ...]], ...
     return ((cluster.endpoint_address, (cluster.endpoint_name,)),)
 
 
-def host_names(entries: tuple[tuple[str, tuple[str, ...]], ...]) -> tuple[Resource, ...]:
+def host_names(entries: tuple[tuple[str, tuple[str, ...]], ...]) -> tuple[HostsEntries, HostsEntries]:
     """These lines in /etc/hosts, also after cloud-init has written it again."""
     return HostsEntries(entries), HostsEntries(entries, _CLOUD_INIT_HOSTS, is_optional=True)
+
+
+def _endpoint_names(cluster: Cluster) -> tuple[Resource, ...]:
+    entries = endpoint_entries(cluster)
+    own, of_cloud_init = host_names(entries)
+    if not entries or not cluster.hosts.lb:
+        return own, of_cloud_init
+    return EndpointEntry(own, cluster.endpoint_name, cluster.endpoint_address, cluster.endpoint_port), of_cloud_init
 
 
 def _repositories(cluster: Cluster, context: PhaseContext) -> tuple[DistributionRepository, ...]:
@@ -122,7 +131,7 @@ def _resources(
         *kept(
             host,
             (
-                *host_names(endpoint_entries(cluster)),
+                *_endpoint_names(cluster),
                 apt_logins(cluster.mirrors.apt, context.mirror_logins),
                 *apt_proxy(cluster),
                 *([Packages("certificates", {"ca-certificates": None})] if has_https else ()),
