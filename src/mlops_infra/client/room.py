@@ -6,11 +6,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from copy import deepcopy
 from decimal import Decimal
 
-from mlops_infra.client.session import Session
+from mlops_infra.client.session import ForbiddenError, Session
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.fit import Amounts, matches, requests_of
+from mlops_infra.kube.fit import Amounts, is_of_platform, matches, requests_of, used_on_nodes
 from mlops_infra.kube.node import Node
-from mlops_infra.kube.objects import quantity
+from mlops_infra.kube.objects import Object, quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import why_no_room
 from mlops_infra.pod.web import Json
@@ -22,13 +22,22 @@ _STEPS = {"cpu": Decimal("0.01"), "memory": Decimal(16 * 2**20)}
 _ASK_FOR_LESS = "Ask for less with --gpus, --cpus or --memory, or for fewer copies."
 
 
-def platform_requests(session: Session) -> Taken:
-    """Returns what the platform's own pods request on each node, as far as the queue publishes it.
+def platform_requests(session: Session, nodes: Sequence[Node]) -> Taken:
+    """Returns what the platform's own pods request on each node. Where that is unknown, a run that is too large waits.
 
-    A platform without a queue, or of an earlier release, does not. A run that is too large then waits.
+    The queue publishes it for all. Without a queue the pods are listed, which is cheap only on a single node, and which
+    the members of a team may not do.
     """
-    published = session.published("mlops-queue").get("platform", {}) if session.settings.has_queue else {}
-    return {node: {name: Decimal(amount) for name, amount in amounts.items()} for node, amounts in published.items()}
+    if session.settings.has_queue:
+        published = session.published("mlops-queue").get("platform", {})
+        return {node: {name: Decimal(amount) for name, amount in used.items()} for node, used in published.items()}
+    if len(nodes) > 1:
+        return {}
+    try:
+        pods = session.items("pods", namespace="")
+    except ForbiddenError:
+        return {}
+    return used_on_nodes(filter(is_of_platform, map(Object, pods)))
 
 
 def with_companions(taken: Taken, companions: Iterable[Json], nodes: Sequence[Node]) -> Taken:

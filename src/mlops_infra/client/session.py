@@ -30,6 +30,10 @@ UPGRADE = "Install the release of mlops-infra that the platform has: `mlops` is 
 _Result = TypeVar("_Result")
 
 
+class ForbiddenError(InfraError):
+    """The grant does not allow a request."""
+
+
 class ExistsError(InfraError):
     """An object with this name exists already."""
 
@@ -100,7 +104,7 @@ class Session:
             raise self._unreachable(message)
         if answer.status_code == 401 or (" cannot " in message and answer.status_code == 403):
             cause = "The grant was revoked, is that of a viewer, or is for other namespaces."
-            raise InfraError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
+            raise ForbiddenError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
         if answer.status_code == 409:
             raise ExistsError("The platform refuses this", details=message)
         raise InfraError("The platform refuses this", details=message)

@@ -320,7 +320,7 @@ class Submission:
 
     @cached_property
     def _platform_requests(self) -> Taken:
-        return platform_requests(self.session)
+        return platform_requests(self.session, self.nodes)
 
     def refuse_impossible(self, template: Json, count: int, *companions: Json) -> None:
         """Raises InfraError unless the pods fit beside the platform's own, and beside those of `companions`."""

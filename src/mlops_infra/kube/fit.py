@@ -9,7 +9,16 @@ from typing import Any
 
 from mlops_infra.kube.objects import Object, all_hold, quantity
 
-__all__ = ["Amounts", "holds", "matches", "requests_of", "required_affinity", "reserved_nodes", "used_on_nodes"]
+__all__ = [
+    "Amounts",
+    "holds",
+    "is_of_platform",
+    "matches",
+    "requests_of",
+    "required_affinity",
+    "reserved_nodes",
+    "used_on_nodes",
+]
 
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
@@ -72,6 +81,14 @@ def reserved_nodes(workload: Object) -> Iterator[tuple[int, str]]:
 
 def holds(workload: Object, condition: str) -> bool:
     return bool(workload.conditions.get(condition, {}).get("status") == "True")
+
+
+def is_of_platform(pod: Object) -> bool:
+    """Whether a pod holds its room for good: it belongs to a DaemonSet, or is critical and no Job."""
+    if "deletionTimestamp" in pod.metadata or pod.spec.get("restartPolicy", "Always") != "Always":
+        return False
+    is_daemon = any(owner["kind"] == "DaemonSet" for owner in pod.metadata.get("ownerReferences", ()))
+    return is_daemon or pod.spec.get("priorityClassName") in ("system-cluster-critical", "system-node-critical")
 
 
 def used_on_nodes(pods: Iterable[Object]) -> dict[str, Amounts]:

@@ -98,3 +98,10 @@ def test_on_an_earlier_platform_such_a_run_waits(platform, client):
     board = {"used": json.loads(platform.kubernetes[BOARD]["data"]["json"])["used"]}
     platform.kubernetes[BOARD] = manifest("ConfigMap", "mlops-queue", data={"json": json.dumps(board)})
     assert client.run(["train"], Options(image="debian", cpus=4)).state == "waiting"
+
+
+def test_one_node_without_a_queue_is_judged_by_its_pods(platform, client):
+    platform.tell(SETTINGS.to_json())
+    database = pod("6", priorityClassName="system-cluster-critical")
+    platform.kubernetes["pods/database"] = {"kind": "Pod", "metadata": database.metadata, "spec": database.spec}
+    assert refusal(lambda given: client.run(["train"], given), cpus=2).remedy == "It fits with --cpus 1.95."

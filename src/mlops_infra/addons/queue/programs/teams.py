@@ -6,7 +6,7 @@ import time
 from itertools import islice
 
 from mlops_infra.addons.queue.programs.placement import KUEUE
-from mlops_infra.kube.fit import used_on_nodes
+from mlops_infra.kube.fit import is_of_platform, used_on_nodes
 from mlops_infra.kube.guarantees import JOB_UID, Consumer, Shares, person_of
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.api import Api
@@ -26,14 +26,6 @@ def publish(api: Api, name: str, stored: Json | None, content: Json) -> None:
         api.call("POST", CONFIG_MAPS, {"metadata": {"name": name}, "data": data})
     elif stored.get("data") != data:
         api.call("PUT", f"{CONFIG_MAPS}/{name}", stored | {"data": data})
-
-
-def _is_of_platform(pod: Object) -> bool:
-    """Whether a pod holds its room for good: it belongs to a DaemonSet, or is critical and no Job."""
-    if "deletionTimestamp" in pod.metadata or pod.spec.get("restartPolicy", "Always") != "Always":
-        return False
-    is_daemon = any(owner["kind"] == "DaemonSet" for owner in pod.metadata.get("ownerReferences", ()))
-    return is_daemon or pod.spec.get("priorityClassName") in ("system-cluster-critical", "system-node-critical")
 
 
 class Teams:
@@ -59,7 +51,7 @@ class Teams:
             for consumer in listed
         ]
         board: Json = {"guarantees": shares.guarantees, "queue": queue, "used": used_on_nodes(pods)}
-        board["platform"] = used_on_nodes(filter(_is_of_platform, pods))
+        board["platform"] = used_on_nodes(filter(is_of_platform, pods))
         board["due"] = [consumer.source.labels.get(JOB_UID, "") for consumer in due]
         publish(api, "mlops-queue", api.get(f"{CONFIG_MAPS}/mlops-queue"), board)
 
