@@ -10,13 +10,12 @@ from mlops_infra.model.checks.finding import ConfigFinding
 from mlops_infra.model.checks.site_stores import check_site_stores
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.entrance import has_entrance
+from mlops_infra.model.releases.addons import traits
 from mlops_infra.model.releases.data import minor_of
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS, SINGLE_GARAGE
 
 __all__ = ["BUCKET", "check_ml", "check_store", "outdated_store"]
 
-_SUPPORTED = ("1.34", "1.35", "1.36")
-"""The Kubernetes of CloudNativePG 1.30 (its page "Supported releases")."""
 _IMAGE_GC = "imageGCHighThresholdPercent"
 BUCKET = re.compile(r"(?!xn--|.*\.\.|.*-s3alias$|(\d+\.){3}\d+$)[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 """The rules of Amazon S3, which Garage follows. Buckets of a site's own store may be older than these."""
@@ -99,8 +98,10 @@ def _check_stores(cluster: Cluster) -> Iterator[ConfigFinding]:
         message = "cached images may fill 85% of a node's disk, and the object store refuses uploads from 80% on"
         hint = f"set `{_IMAGE_GC}: 70` and `imageGCLowThresholdPercent: 60` in `kubelet.config`"
         yield ConfigFinding(keys, message, hint, warning=True)
-    if ml.has_database and minor_of(cluster.versions.kubernetes) not in _SUPPORTED:
-        message = f"CloudNativePG 1.30 is supported on Kubernetes {_SUPPORTED[0]} to {_SUPPORTED[-1]}"
+    operator = cluster.versions.cloudnative_pg
+    supported = traits("cloudnative_pg", operator).get("kubernetes_minors")
+    if ml.has_database and supported and minor_of(cluster.versions.kubernetes) not in supported:
+        message = f"CloudNativePG {minor_of(operator)} is supported on Kubernetes {supported[0]} to {supported[-1]}"
         hint = "use one of these, or the site's own PostgreSQL (`ml.database`)"
         yield ConfigFinding(("versions", "kubernetes"), message, hint, warning=True)
 
