@@ -209,7 +209,10 @@ def run(
     cluster = load_cluster(lab.config, strict=False).cluster
     addresses = {cluster.endpoint_name: cluster.endpoint_address}
     if below := platform_names(cluster, names):
-        addresses |= dict.fromkeys(below, web_address(cluster, lab))
+        if address := web_address(cluster, lab):
+            addresses |= dict.fromkeys(below, address)
+        else:
+            ui.show_unknown_address(cluster.ingress.domain or "")
     _become(local_command(command, addresses))
 
 

@@ -12,6 +12,7 @@ from shlex import quote
 
 from mlops_infra.doctor import scripts
 from mlops_infra.model.cluster import Cluster
+from mlops_infra.model.entrance import roles_of
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.addon.registry import addons
 
@@ -106,7 +107,7 @@ def host_script(cluster: Cluster, host: Host, mark: str, *, minutes: int, limit:
         parts += [*_MASTER, ("doctor-control-plane", 30, scripts.control_plane(host))]
         if cluster.lb.on_master:
             parts += [*_BALANCER, ("doctor-haproxy", 20, scripts.balancer())]
-    parts += list(_journal(role, minutes))
+    parts += list(_journal(roles_of(cluster, host.name), minutes))
     bounds = {"lines": _LINES, "width": _WIDTH}
     text = _PRELUDE % bounds + "".join(_section(*part) for part in parts)
     if role != "lb":
@@ -114,9 +115,9 @@ def host_script(cluster: Cluster, host: Host, mark: str, *, minutes: int, limit:
     return f"mark={quote(mark)}\n{_bounded(text, limit)}"
 
 
-def _journal(role: str, minutes: int) -> Iterator[tuple[str, int, str]]:
+def _journal(roles: frozenset[str], minutes: int) -> Iterator[tuple[str, int, str]]:
     common = f"journalctl -q --no-pager -o short-iso --since=-{minutes}min -n {_LINES}"
-    for unit in _UNITS[role]:
+    for unit in (unit for role in sorted(roles) for unit in _UNITS[role]):
         yield f"journal-{unit}", 10, f"systemctl show {unit} -p {_STATE}; {common} -u {unit}"
     yield "journal-kernel", 10, f"{common} -k -p warning"
     yield "journal-errors", 10, f"{common} -p err"

@@ -16,7 +16,7 @@ __all__ = ["web_address"]
 
 
 def web_address(cluster: Cluster, lab: LabState) -> str:
-    """Where the names below `ingress.domain` lead. Raises LabError if MetalLB should have assigned it, and has not."""
+    """Where the names below `ingress.domain` lead; empty if no master names an address that MetalLB has assigned."""
     if not uses_pool_address(cluster):
         return entrance_address(cluster) or cluster.endpoint_address
     master = lab.twin.host(cluster.hosts.masters[0].name)
@@ -24,14 +24,6 @@ def web_address(cluster: Cluster, lab: LabState) -> str:
     query += ["--namespace", INGRESS_LB.namespace, "get", "service", INGRESS_LB.name]
     try:
         answer = run(ssh_command(master, lab.config, query, as_root=True))
-    except LabError as error:
-        raise LabError(
-            "the address of the ingress controller could not be read",
-            host=master.name,
-            details=error.details,
-            remedy="mlops-infra --lab up",
-        ) from error
-    address = assigned_address(json.loads(answer))
-    if not address:
-        raise LabError("the ingress controller has no address yet", remedy="mlops-infra --lab doctor")
-    return address
+    except LabError:
+        return ""
+    return assigned_address(json.loads(answer))

@@ -91,8 +91,8 @@ def dns_phase(cluster: Cluster, context: PhaseContext) -> Phase:
     # With the site's own pod network nothing waits for the nodes, and CoreDNS may not be able to start yet.
     is_ours = cluster.network.is_ours and not cluster.is_adopted
     resources: tuple[Resource, ...] = (SpreadDns(),) if is_wanted and is_ours else ()
-    # `compact` may have left the file when the workers came.
-    if cluster.compact or resources:
+    # Also without `compact`, which may have been removed from the file since.
+    if cluster.compact or resources or (is_ours and len(cluster.nodes) == 1):
         resources += (DnsReplicas(cluster.is_compact, has_key=cluster.compact),)
     after = frozenset({StepId("ready", API)})
     return addon_phase(cluster, context, name="dns", title="Cluster DNS", resources=resources, after=after)

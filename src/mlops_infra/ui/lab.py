@@ -16,7 +16,7 @@ from mlops_infra.ui.mirror_progress import MirrorProgress
 if TYPE_CHECKING:
     from mlops_infra.lab.status import LabStatus
 
-__all__ = ["is_healthy", "progress", "show_status", "table"]
+__all__ = ["is_healthy", "progress", "show_status", "show_unknown_address", "table"]
 
 _RELEASES = {"bookworm": "Debian 12", "trixie": "Debian 13"}
 
@@ -69,6 +69,13 @@ def show_status(status: LabStatus, *, as_json: bool, out: TextIO | None = None) 
     mirror = style.good("serving") if status.mirror else style.warn("not running")
     head = f"The lab of {status.config} ({status.name}); bridge {status.bridge}, mirror {mirror}\n"
     write(stream, head + table(status, style))
+
+
+def show_unknown_address(domain: str) -> None:
+    """The warning of `lab run` that the platform's names will not resolve."""
+    label = style_for(sys.stderr).warn("warning:")
+    text = f"the names below {domain} do not resolve, because the address of the ingress controller could not be read"
+    write(sys.stderr, f"{label} {text} (`mlops-infra --lab doctor`)\n")
 
 
 def table(status: LabStatus, style: Style) -> str:
