@@ -52,6 +52,8 @@ def _why_not_recorded(config):
         return "CI changes no file"
     if os.environ.get("MLOPS_INFRA_TEST_PLATFORM"):
         return "another commit may have built the platform of MLOPS_INFRA_TEST_PLATFORM"
+    if os.environ.get("MLOPS_INFRA_TEST_KEEP"):
+        return "another commit may have built the lab of MLOPS_INFRA_TEST_KEEP"
     if config.getoption("lf", default=False):
         return "--last-failed runs only some tests"
     if config.getoption("setuponly") or config.getoption("setupplan"):
