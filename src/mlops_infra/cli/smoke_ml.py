@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import platform
 import re
+import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -41,6 +42,8 @@ def smoke_test_of_ml(options: Options, cluster: Cluster, note: Callable[[str], N
         remedy = "Set `workbench: {enabled: true}` in cluster.yaml, and run: mlops-infra up"
         raise UsageError("--ml tests the command mlops, which this platform does not offer", remedy=remedy)
     gpu_hosts = _gpu_hosts(cluster, options.limit)
+    if shutil.which("git") is None:
+        raise UsageError("--ml runs the command mlops, which needs git", remedy="Install git on this machine.")
     began, checks, left_behind = time.monotonic(), list[SmokeCheck](), list[str]()
     try:
         with (
