@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from mlops_infra.client.compact import is_compact
 from mlops_infra.client.defaults import with_defaults
 from mlops_infra.client.endpoint_keys import Keys
 from mlops_infra.client.endpoints import NAME, releases_under_way, url_of
@@ -88,7 +87,7 @@ class NewVersion:
         running, kept_secrets = _running(session, name), {}
         if is_language_model(words) and not (running and endpoint.keep):
             endpoint = with_own_defaults(endpoint)
-        has_one_node = is_compact(session)
+        has_one_node = session.is_compact
         if has_one_node and not (running and endpoint.keep):
             endpoint = replace(endpoint, replicas=endpoint.replicas or 1)
         if running:

@@ -22,16 +22,16 @@ _STEPS = {"cpu": Decimal("0.01"), "memory": Decimal(16 * 2**20)}
 _ASK_FOR_LESS = "Ask for less with --gpus, --cpus or --memory, or for fewer copies."
 
 
-def platform_requests(session: Session, nodes: Sequence[Node]) -> Taken:
+def platform_requests(session: Session) -> Taken:
     """Returns what the platform's own pods request on each node. Where that is unknown, a run that is too large waits.
 
-    The queue publishes it for all. Without a queue the pods are listed, which is cheap only on a single node, and which
-    the members of a team may not do.
+    The queue publishes it for all. Without a queue the pods are listed, which is cheap only on a compact platform, and
+    which the members of a team may not do.
     """
     if session.settings.has_queue:
         published = session.published("mlops-queue").get("platform", {})
         return {node: {name: Decimal(amount) for name, amount in used.items()} for node, used in published.items()}
-    if len(nodes) > 1:
+    if not session.is_compact:
         return {}
     try:
         pods = session.items("pods", namespace="")

@@ -21,6 +21,7 @@ import kr8s.asyncio
 
 from mlops_infra.client.login import NEW_GRANT, Login
 from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.kube.sizes import COMPACT
 from mlops_infra.pod.api import content_type, path_of
 from mlops_infra.pod.contract import SETTINGS_FILE, SETTINGS_MAP, NewerFormatError, Settings
 from mlops_infra.pod.tracking import Tracking
@@ -59,6 +60,15 @@ class Session:
     @cached_property
     def settings(self) -> Settings:
         """What `up` has stored for this namespace."""
+        return _settings_in(self._settings_map)
+
+    @property
+    def is_compact(self) -> bool:
+        """Whether the platform is a compact one of one node, where runs and endpoints have smaller defaults."""
+        return COMPACT in self._settings_map["data"]
+
+    @cached_property
+    def _settings_map(self) -> Json:
         found = self.api("GET", f"configmaps/{SETTINGS_MAP}") if self.namespace else None
         if found is None or not self._is_for_login(found):
             spaces = ", ".join(self._namespaces())
@@ -70,7 +80,7 @@ class Session:
                 f"{brief} for `mlops` with this grant",
                 remedy=f"Log in with --namespace: {spaces}" if spaces else enable,
             )
-        return _settings_in(found)
+        return dict(found)
 
     def verified(self) -> Login:
         """Returns the login with its namespace. Raises an error unless both servers accept it."""

@@ -17,7 +17,6 @@ from functools import cached_property
 from pathlib import Path
 
 from mlops_infra.client.code import Code
-from mlops_infra.client.compact import is_compact
 from mlops_infra.client.gpu_types import choose_gpus, gpu_types
 from mlops_infra.client.gpus import refuse_without_queue, used_on_nodes
 from mlops_infra.client.inside import ClientArchive, calls_mlops, works_with
@@ -320,7 +319,7 @@ class Submission:
 
     @cached_property
     def _platform_requests(self) -> Taken:
-        return platform_requests(self.session, self.nodes)
+        return platform_requests(self.session)
 
     def refuse_impossible(self, template: Json, count: int, *companions: Json) -> None:
         """Raises InfraError unless the pods fit beside the platform's own, and beside those of `companions`."""
@@ -434,14 +433,10 @@ class Submission:
             when = f"{expires:%Y-%m-%d at %H:%M} UTC"
             self.say(f"{GRANT_EXPIRES} {when}; `mlops login` with a new one hands that to your runs")
 
-    @cached_property
-    def _is_compact(self) -> bool:
-        return len(self.nodes) == 1 and is_compact(self.session)
-
     def _order(self, identity: Identity, rollout: Rollout | None) -> Order:
         settings = self.session.settings
         recipe = self.recipe
-        if not recipe.cpus and not rollout and self._is_compact:
+        if not recipe.cpus and not rollout and self.session.is_compact:
             # The runs of a sweep or a schedule inherit this from the order.
             recipe = replace(recipe, cpus=COMPACT_RUN_CPUS)
         return Order(

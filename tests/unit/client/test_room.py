@@ -9,7 +9,7 @@ from stand_in_platform import SETTINGS
 from mlops_infra.addons.queue.programs.teams import Teams
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.contract import ORDER, Order
+from mlops_infra.pod.contract import ORDER, SETTINGS_MAP, Order
 from mlops_infra.pod.objects import manifest
 
 BOARD = "configmaps/mlops-queue"
@@ -102,6 +102,7 @@ def test_on_an_earlier_platform_such_a_run_waits(platform, client):
 
 def test_one_node_without_a_queue_is_judged_by_its_pods(platform, client):
     platform.tell(SETTINGS.to_json())
+    platform.kubernetes[f"configmaps/{SETTINGS_MAP}"]["data"]["compact"] = "true"
     database = pod("6", priorityClassName="system-cluster-critical")
     platform.kubernetes["pods/database"] = {"kind": "Pod", "metadata": database.metadata, "spec": database.spec}
     assert refusal(lambda given: client.run(["train"], given), cpus=2).remedy == "It fits with --cpus 1.95."

@@ -110,7 +110,7 @@ def test_a_submission_needs_few_round_trips_and_shows_no_secret(platform, client
     monkeypatch.setenv("TOKEN", "s3cr3t")
     platform.kubernetes.requests.clear()
     run = start(client, "true", Options(secrets=["TOKEN"]))
-    assert (len(platform.kubernetes.requests), platform.mlflow.requests.total()) == (8, 4)
+    assert (len(platform.kubernetes.requests), platform.mlflow.requests.total()) == (7, 4)
     secret = platform.kubernetes.pop(f"secrets/{run.job}")
     assert secret["stringData"]["TOKEN"] == "s3cr3t" and secret["metadata"]["ownerReferences"][0]["name"] == run.job
     assert not any(text in f"{platform.kubernetes}{platform.mlflow}" for text in ("s3cr3t", "the password"))
