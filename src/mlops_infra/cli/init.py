@@ -10,7 +10,8 @@ import typer
 from mlops_infra.app.ansible.convert import convert
 from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.app.existing.login import Login
-from mlops_infra.app.site.new_config import Answers, NewHost, parse_host, refuse_existing, write_cluster_file
+from mlops_infra.app.site.answers import Answers, NewHost, parse_host
+from mlops_infra.app.site.new_config import refuse_existing, write_cluster_file
 from mlops_infra.cli.init_questions import ask_hosts, ask_name, ask_optional, parse_size
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError

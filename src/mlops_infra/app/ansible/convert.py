@@ -13,7 +13,7 @@ from mlops_infra.app.ansible.inventory import Inventory
 from mlops_infra.app.ansible.roles import Roles, find_roles
 from mlops_infra.app.ansible.ssh_options import Jump
 from mlops_infra.app.ansible.variables import HostVariables, Notes
-from mlops_infra.app.site.new_config import Answers, NewHost, address_of, tidy_name
+from mlops_infra.app.site.answers import Answers, NewHost, address_of, tidy_name
 from mlops_infra.model.loading.problem import Problem
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, MASTER_PORT
 from mlops_infra.model.sections.values import DNS_LABEL, is_dns_name

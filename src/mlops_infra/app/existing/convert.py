@@ -10,7 +10,7 @@ from typing import Any
 from mlops_infra.app.existing.haproxy import entrances
 from mlops_infra.app.existing.login import Login
 from mlops_infra.app.existing.read import CLASSES, INGRESS, METRICS, MONITORING, POOLS, SERVICE, WORKLOADS, Existing
-from mlops_infra.app.site.new_config import Answers, NewHost, Part
+from mlops_infra.app.site.answers import Answers, NewHost, Part
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import NODES, Node
 from mlops_infra.model.loading.problem import Mark, Problem
