@@ -33,6 +33,8 @@ from mlops_infra.render.parsed import cached
 from mlops_infra.resources import ApiObjects
 from pinned import ARTIFACTS, all_images
 
+WAY_IN = {"on_master": True}
+
 
 def resources(made, addon=ML, manifest=None):
     secrets = {name: Secret(f"secret-{name}") for name in ML.secrets(made)}
@@ -79,11 +81,14 @@ def test_validate_names_mistakes_and_risks(made, words, is_warning):
     ],
 )
 def test_the_hint_about_backups_names_what_is_missing(more, hint):
-    assert [one.hint for one in check_ml(cluster(**more))] == [hint]
+    assert [one.hint for one in check_ml(cluster(lb=WAY_IN, **more))] == [hint]
 
 
 def test_good_files_have_no_findings():
-    assert not [*check_ml(cluster()), *check_ml(cluster(1, {"database": DATABASE, "s3": S3}, backup={}))]
+    assert not [
+        *check_ml(cluster(lb=WAY_IN)),
+        *check_ml(cluster(1, {"database": DATABASE, "s3": S3}, backup={}, lb=WAY_IN)),
+    ]
 
 
 def test_the_stores_of_the_site_replace_ours():

@@ -14,6 +14,7 @@ import pytest
 
 from mlops_infra.app.ansible.inventory import read_inventory
 from mlops_infra.cli.main import run
+from mlops_infra.model.load import load_cluster
 from mlops_infra.model.releases.addons import supported_addons
 from mlops_infra.model.releases.data import releases
 from mlops_infra.render.foreign import evaluate
@@ -494,6 +495,8 @@ def test_an_inventory_becomes_a_valid_cluster(
     always |= {"      nodefs.inodesFree: 5%", "      imagefs.available: 15%", "      imagefs.inodesFree: 5%"}
     always |= {'  flannel: "0.28.11"', '  metallb: "0.16.2"', "  protect_platform: true"}
     always |= {f'  {name}: "{version}"' for name, version in supported_addons(releases().newest_platform).items()}
+    assert ("compact: true" in lines) == (len(load_cluster(site / "cluster.yaml").cluster.nodes) == 1)
+    always.add("compact: true")
     written = [line for line in lines if line.strip() and not line.lstrip().startswith("#") and line not in always]
     expected = [line for line in dedent(case.written).splitlines() if line != "network:"]
     if "  lb:" in expected:

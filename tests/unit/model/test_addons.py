@@ -121,7 +121,8 @@ def test_times_and_sizes_are_converted() -> None:
 
 def test_unsupported_versions_of_traefik_are_errors() -> None:
     chosen = {"ingress": {"controller": "traefik"}}
-    assert "raefik" not in said(**chosen) and "ingress-nginx" not in said(**chosen)
+    assert "cannot replace" not in said(**chosen) and "ingress-nginx" not in said(**chosen)
+    assert "raefik" not in said(**chosen, versions={"traefik": "3.7.23"})
     for version in ("3.6.1", "4.0.0"):
         assert f"Traefik {version} cannot replace ingress-nginx" in said(**chosen, versions={"traefik": version})
         assert "Traefik" not in said(versions={"traefik": version})

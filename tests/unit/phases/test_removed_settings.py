@@ -62,6 +62,7 @@ SETTINGS: Mapping[str, dict[str, Any]] = {
     "host.modules": {"host": {"modules": ["dm_crypt"]}},
     "host.sysctls": {"host": {"sysctls": {"vm.swappiness": "1"}}},
     "host.time_servers": {"host": {"time_sync": "timesyncd", "time_servers": ["10.0.0.9"]}},
+    "lb.on_master": {"lb": {"on_master": True}},
     "lb.vip": {"lb": {"vip": {"address": "10.0.0.5"}}},
     "metallb.pools": {"metallb": {"pools": {"a": ["10.0.1.1-10.0.1.9"]}}},
     "mirrors.apt": {"mirrors": {"apt": APT}},
@@ -143,7 +144,7 @@ MERGED = ("kubeadm", "kubelet")
 
 CONTENT = (
     "backup.directory", "backup.recipients", "containerd.config", "control_plane_endpoint", "host.no_proxy",
-    "host.skip_sysctls",
+    "host.skip_sysctls", "compact", "host.accept_expired_keys",
     "hosts", "ingress", "lb.external", "lb.stats", "metallb.pool", "mirrors.files", "mirrors.image_digests",
     "monitoring.allow_from", "monitoring.grafana", "network", "security.allow_from", "ssh",
 )  # fmt: skip
