@@ -201,7 +201,8 @@ def test_the_pinned_manifests_give_the_declared_images_and_keep_the_data(addon, 
     go, made = Toolchain(Path(shutil.which("go")), ""), cluster()
 
     def manifest(name):
-        (item,) = (one for one in ARTIFACTS if one.name == name)
+        version = getattr(made.versions, version_key(name))
+        (item,) = (one for one in ARTIFACTS if (one.name, one.version) == (name, version))
         source = go.module(MODULES[version_key(name)], f"v{item.version}", tmp_path)
         return fetch(replace(item, url=(source / item.url.partition(f"/v{item.version}/")[2]).as_uri()), None, tmp_path)
 
