@@ -15,7 +15,7 @@ from mlops_infra.ui.redact import redact
 if TYPE_CHECKING:
     from types import TracebackType
 
-__all__ = ["FRAMES_PER_SECOND", "ROWS", "Board", "Progress"]
+__all__ = ["FRAMES_PER_SECOND", "NOT_RUN", "ROWS", "Board", "Progress"]
 
 FRAMES_PER_SECOND = 4
 ROWS = 20
@@ -23,6 +23,7 @@ _SLOWEST = 5
 _REMINDER = 30.0
 """Seconds between two reports of what is still running, without a terminal."""
 _BAD = (Outcome.FAILED, Outcome.UNREACHABLE, Outcome.IN_DOUBT)
+NOT_RUN = (Outcome.BLOCKED, Outcome.SKIPPED, Outcome.CANCELLED)
 
 
 @dataclass(slots=True)
@@ -32,6 +33,7 @@ class _PhaseState:
     finished: int = 0
     changed: int = 0
     bad: int = 0
+    not_run: int = 0
 
 
 @dataclass(slots=True)
@@ -63,6 +65,8 @@ class Board:
         state = self.phases.setdefault(step.phase, _PhaseState(step.phase, 1))
         state.finished += 1
         state.changed += event.outcome is Outcome.CHANGED
+        if event.outcome in NOT_RUN:
+            state.not_run += 1
         if event.outcome in _BAD:
             state.bad += 1
             self.failures.append(f"{where(step)}: {event.text or event.outcome}")
@@ -98,13 +102,14 @@ class Board:
         total = max(state.total, state.finished)
         if state.bad:
             sign = style.bad("✗")
-        elif state.finished >= total:
+        elif state.finished >= total and not state.not_run:
             sign = style.good("✓")
         else:
             sign = style.note("▸") if running else style.dim("·")
         busy = f", {running} running" if running else ""
         failed = style.bad(f", {state.bad} failed") if state.bad else ""
-        return f"{sign} {state.title:<44.44} {state.finished:>3}/{total}{busy}{failed}"
+        not_run = f", {state.not_run} not run" if state.not_run else ""
+        return f"{sign} {state.title:<44.44} {state.finished - state.not_run:>3}/{total}{busy}{failed}{not_run}"
 
 
 class Progress:

@@ -9,6 +9,7 @@ from mlops_infra.app.status import Backend, Balancer, Node, Status
 from mlops_infra.core import API, Outcome, StepId, StepResult
 from mlops_infra.ui.console import Style, count_of, joined, lines_of, table
 from mlops_infra.ui.plan import hosts_text, problems_text
+from mlops_infra.ui.progress import NOT_RUN
 
 __all__ = [
     "PARTS",
@@ -20,7 +21,6 @@ __all__ = [
 PARTS = ("nodes", "lb", "etcd", "access")
 _GOOD = (Outcome.OK, Outcome.CHANGED)
 _PHASES_SHOWN = 4
-_NOT_RUN = (Outcome.BLOCKED, Outcome.SKIPPED, Outcome.CANCELLED)
 
 
 def status_text(status: Status, style: Style, parts: Iterable[str] = PARTS, roles: Iterable[str] = ()) -> str:
@@ -97,7 +97,7 @@ def results_text(results: Sequence[StepResult], style: Style) -> str:
     unreachable: dict[tuple[str, ...], list[str]] = {}
     not_run: dict[str, list[StepId]] = {}
     for r in results:
-        if r.outcome in _NOT_RUN:
+        if r.outcome in NOT_RUN:
             not_run.setdefault(f"{r.outcome}: {r.brief}", []).append(r.id)
         elif r.outcome is Outcome.UNREACHABLE:
             unreachable.setdefault((r.brief or "unreachable", "", r.cause, r.remedy), []).append(r.id.host)

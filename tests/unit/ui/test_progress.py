@@ -94,3 +94,10 @@ def test_without_a_terminal_what_takes_long_is_reported_with_what_it_waits_for(m
     with progress:
         assert written.wait(30)
     assert {line[9:] for line in stream.getvalue().splitlines()} == {"runtime h0: 61 s so far: install containerd"}
+
+
+def test_a_phase_that_was_cancelled_gets_no_tick():
+    board = Board.of([phase("ml", 1)])
+    board.take(ended("ml", "h0", Outcome.CANCELLED))
+    (row,) = board.rows(0.0, Style())
+    assert row.startswith("·") and row.endswith("0/1, 1 not run")
