@@ -18,7 +18,10 @@ def next_steps_text(steps: NextSteps, style: Style, program: tuple[str, ...]) ->
     """Empty if nothing is left to do. `program`: `mlops-infra` with the options that select this platform."""
     paragraphs = []
     if steps.dns:
-        paragraphs.append(_dns_lines(steps.dns))
+        lines = _dns_lines(steps.dns)
+        if "--lab" in program:
+            lines.append("In the lab neither is needed: `mlops-infra lab run -- COMMAND` resolves these names.")
+        paragraphs.append(lines)
     if steps.grant:
         command = join((*program, *steps.grant, *_GRANT))
         paragraphs.append(["Give the first person access, here under the name ada:", f"    {command}"])

@@ -77,6 +77,8 @@ class Metallb(UsesPorts, GuardsPlans, IsMonitored, Reports):
         pools, services = state.pools, state.services
         line = "; ".join(f"{p.name} {', '.join(p.ranges)} ({p.used} of {p.size} used)" for p in pools)
         rows = [(s.full_name, ", ".join(s.addresses) or "pending", ", ".join(map(str, s.ports))) for s in services]
+        if not cluster.metallb.enabled and not any(s.addresses for s in services):
+            rows = []  # Nothing is going to assign an address, so "pending" would look like a fault.
         fields = {
             "pools": [{"name": p.name, "ranges": list(p.ranges), "size": p.size, "used": p.used} for p in pools],
             "addresses": [{"service": s.full_name, "addresses": [*s.addresses], "ports": [*s.ports]} for s in services],

@@ -15,7 +15,7 @@ from mlops_infra.addons.ml.dump import DUMP
 from mlops_infra.addons.ml.guards import refusals
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.addons.ml.registry import REGISTRY
-from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, secret_sources
+from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, public_host, secret_sources
 from mlops_infra.addons.ml.stages import STORES, stages
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, hosts_phase
 from mlops_infra.addons.ml.tracking import MLFLOW
@@ -177,6 +177,11 @@ class MlServices(
     def subdomains(self, cluster: Cluster) -> Iterable[str]:
         is_on = {"mlflow": cluster.ml.tracking, "registry": cluster.ml.registry, "s3": cluster.ml.has_object_store}
         return filter(is_on.get, is_on)
+
+    def links(self, cluster: Cluster) -> Mapping[str, tuple[str, str]]:
+        if not cluster.ml.tracking:
+            return {}
+        return {"mlflow": (f"https://{public_host(cluster, 'mlflow')}", "")}
 
     def self_checked(self, cluster: Cluster) -> Iterable[str]:
         # CloudNativePG moves the primary away from a cordoned node. Earlier releases have the operator's own budget.
