@@ -73,7 +73,10 @@ def test_doctor_finds_and_repairs_a_stopped_haproxy(lab):
 
 def test_an_address_of_a_pool_can_take_the_place_of_haproxy(lab, ada):
     add_to_the_lab(
-        lab, lb={"on_master": False}, metallb={"enabled": True, "pool": [f"{POOL}/32"]}, versions={"metallb": "0.16.2"}
+        lab,
+        lb={"on_master": False},
+        metallb={"enabled": True, "pool": [f"{POOL}-10.119.42.110"]},
+        versions={"metallb": "0.16.2"},
     )
     assert lab.json("up", "--yes", "--no-smoke", timeout=900)["next_steps"]["dns_record"].endswith(POOL)
     assert status_at(lab, MASTER) == "000"
