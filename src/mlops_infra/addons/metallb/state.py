@@ -9,6 +9,7 @@ from typing import Any
 
 from mlops_infra.addons.metallb.objects import POOLS_INVENTORY
 from mlops_infra.core import API, ApiList, ApiObject, Facts, Probe
+from mlops_infra.kube.ingress_service import assigned_addresses
 from mlops_infra.kube.pod import Pod
 from mlops_infra.model.sections.pool_ranges import count
 from mlops_infra.model.sections.ranges import Range
@@ -159,13 +160,12 @@ def _advertised(item: Item) -> tuple[str, ...]:
 
 def _balanced_service(item: Item, nodes: Mapping[tuple[str, str], str]) -> BalancedService:
     meta, spec = item["metadata"], item["spec"]
-    given = item.get("status", {}).get("loadBalancer", {}).get("ingress") or ()
     notes = meta.get("annotations", {})
     requested = _key("address-pool", notes)
     return BalancedService(
         meta["namespace"],
         meta["name"],
-        tuple(one["ip"] for one in given if one.get("ip")),
+        assigned_addresses(item),
         tuple(p["port"] for p in spec.get("ports", ()) if p.get("protocol", "TCP") == "TCP"),
         notes.get(_key("ip-allocated-from-pool", notes), ""),
         nodes.get((meta["namespace"], meta["name"]), ""),

@@ -14,6 +14,7 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.app.wait import attempts
 from mlops_infra.core import API, ApiList
 from mlops_infra.doctor.evidence.objects import name_of
+from mlops_infra.kube.ingress_service import assigned_addresses
 from mlops_infra.lab.cgroup import discover
 from mlops_infra.lab.paths import MIRROR_CGROUP
 from mlops_infra.model.cluster import Cluster
@@ -114,7 +115,7 @@ def urls_of(cluster: Cluster, ingresses: Iterable[Mapping[str, Any]]) -> Targets
     for one in ingresses:
         spec = one.get("spec", {})
         secure = {name for tls in spec.get("tls") or () for name in tls.get("hosts") or ()}
-        addresses += [a["ip"] for a in one.get("status", {}).get("loadBalancer", {}).get("ingress") or () if "ip" in a]
+        addresses += assigned_addresses(one)
         for rule in spec.get("rules") or ():
             name, (first, *_) = rule.get("host", ""), rule.get("http", {}).get("paths") or [{}]
             scheme, port = ("https", https) if name in secure else ("http", http)
