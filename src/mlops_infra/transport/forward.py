@@ -38,4 +38,6 @@ def _copy(source: Any, sink: Any) -> None:
             sink.sendall(data)
     with suppress(OSError, EOFError, SSHException):
         sink.shutdown(socket.SHUT_RDWR)
-    source.close()
+    # Closing a channel sends a message, which fails if the SSH connection has just ended.
+    with suppress(OSError, EOFError, SSHException):
+        source.close()
