@@ -24,6 +24,19 @@ WITHOUT = {
 }  # fmt: skip
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _timer_slack() -> Iterator[None]:
+    """Lets the kernel delay timers by up to 4 ms, to fire them together. The hosts inherit this from pytest.
+
+    The Go programs of a few nodes wake up thousands of times a second, which saturates two slow virtual cores.
+    """
+    setting = Path("/proc/self/timerslack_ns")
+    before = setting.read_text()
+    setting.write_text("4000000")
+    yield
+    setting.write_text(before)
+
+
 @pytest.fixture(scope="session")
 def can_have_a_lab() -> None:
     """For tests that start labs of their own."""

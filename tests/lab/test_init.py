@@ -48,20 +48,7 @@ def by_init(lab):
 
 
 @pytest.fixture(scope="module")
-def timer_slack():
-    """Lets the kernel delay timers by up to 4 ms, to fire them together. The hosts inherit this from pytest.
-
-    The Go programs of six nodes wake up thousands of times a second, which saturates two slow virtual cores.
-    """
-    setting = Path("/proc/self/timerslack_ns")
-    before = setting.read_text()
-    setting.write_text("4000000")
-    yield
-    setting.write_text(before)
-
-
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory, can_have_a_lab, timer_slack):
+def lab(tmp_path_factory, can_have_a_lab):
     with ml_platform(tmp_path_factory.mktemp("init"), write=by_init) as made:
         configure(made.config, backup={"copies": [vault(made.on, address=LB)]})
         made("lab", "up", "--yes", timeout=900)  # the mirror gets rclone
