@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: demo demo-ml test-ml test-init env test test-lab test-vm test-full test-oldest lint help setup packages dist docs releases upstream root fit
+.PHONY: demo demo-ml test-ml test-init env test test-lab test-vm test-full test-changed changed lint help setup packages dist docs releases upstream root fit
 export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -71,12 +71,13 @@ test-lab: root packages setup $(VENV)/.go  ## The tests that need root, without 
 	$(IN_LAB) -m "not long" tests/lab
 	$(PARALLEL) -m "not long" tests/shell tests/ssh
 	$(PARALLEL) $(NO_SKIPS) -m "tools and not long" $(UNIT)
-	@$(RUN) maintenance.oldest
 
-test-oldest: MINUTES ?= 60
-test-oldest: root packages $(VENV)/.go setup  ## The lab and VM tests whose last pass is the oldest, for MINUTES=60. Needs root.
-	$(MAKE) --no-print-directory packages PACKAGES='$(ML_PACKAGES) qemu-system-x86'
-	$(RUN) maintenance.oldest $(MINUTES)
+test-changed: root packages $(VENV)/.go setup  ## The lab tests that have no pass with today's code; MINUTES=30 limits them. Needs root.
+	$(MAKE) --no-print-directory packages PACKAGES='$(ML_PACKAGES)'
+	$(IN_LAB) --changed $(if $(MINUTES),--minutes '$(MINUTES)') tests/lab
+
+changed: setup  ## List the lab and VM test files that have no pass with today's code, and their minutes.
+	@pytest --list-changed --quiet tests/lab tests/vm
 
 test-vm: root setup  ## The lab and `up` on a Debian guest with its own kernel, in QEMU. Needs root.
 	$(MAKE) --no-print-directory packages PACKAGES=qemu-system-x86

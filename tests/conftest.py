@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 from hypothesis import settings
 
-from passes import Recorder
+from record.changed import Changed
+from record.recorder import Recorder
 
 # Times are measured in bench/, never asserted: a busy machine is no failure.
 settings.register_profile("unhurried", deadline=None)
@@ -18,10 +19,15 @@ ROOT = Path(__file__).resolve().parent.parent
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--no-skips", action="store_true", help="fail the run if a test or a module is skipped")
+    parser.addoption("--changed", action="store_true", help="run only lab and VM tests without a pass with this code")
+    parser.addoption("--list-changed", action="store_true", help="list the files of --changed, and run nothing")
+    parser.addoption("--minutes", type=float, help="with --changed: leave out the files that would take longer")
 
 
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.register(Recorder(config))
+    if config.getoption("--changed") or config.getoption("--list-changed"):
+        config.pluginmanager.register(Changed(config, config.getoption("--minutes")))
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:

@@ -17,8 +17,8 @@ import pytest
     ],
 )
 def test_a_skip_fails_the_run_only_with_the_option(root, tmp_path, second, options, status):
-    for name in ("conftest.py", "passes.py"):
-        shutil.copy(root / "tests" / name, tmp_path)
+    shutil.copy(root / "tests/conftest.py", tmp_path)
+    shutil.copytree(root / "tests/record", tmp_path / "record")
     (tmp_path / "test_a.py").write_text("def test_a(): pass\n")
     (tmp_path / "test_b.py").write_text(f"import pytest\n{second}\n")
     command = [sys.executable, "-m", "pytest", f"--basetemp={tmp_path / 'tmp'}", *options]

@@ -1,4 +1,4 @@
-"""Only a whole pass at a commit gets into the record. Real runs of pytest in a small repository show that."""
+"""The record of passes and `--changed`. Real runs of pytest in a small repository show their rules."""
 
 import json
 import os
@@ -8,17 +8,27 @@ import sys
 
 import pytest
 
-from maintenance.oldest import listing, run_for
-from passes import RECORD, ROOT, behind_the_pod_programs, read_passes, recorded_files
+from record.fingerprints import fingerprint
+from record.passes import RECORD, ROOT, last_passes, read_passes, recorded_files
 
+STORY = "tests/lab/test_story.py"
+APART = "tests/lab/test_apart.py"
+AGENT = "src/mlops_infra/pod/agent.py"
+TESTS = """
+def test_a(record_property): record_property("versions", ["etcd:3.5"])
+def test_b(): assert not os.environ.get("FAIL")
+def test_c(): pass
+"""
 FILES = {
-    "lab/test_good": "def test_a(): pass\ndef test_b(): pass\n@pytest.mark.xfail(reason='known')\ndef test_c(): 1 / 0",
-    "lab/test_fails": "def test_a(): pass\ndef test_b(): 1 / 0",
-    "lab/test_skips": "def test_a(): pass\ndef test_b(): pytest.skip()",
-    "vm/test_bad_end": "@pytest.fixture\ndef lab(): yield; 1 / 0\n@pytest.mark.xfail\ndef test_a(lab): pass",
-    "unit/test_unit": "def test_a(): pass",
+    STORY: f"import os, pytest\npytestmark = pytest.mark.covers('pod')\n{TESTS}",
+    APART: f"import os, pytest\npytestmark = [pytest.mark.covers('client'), pytest.mark.independent]\n{TESTS}",
+    "tests/unit/test_unit.py": "def test_a(): pass",
+    AGENT: "def start():\n    return 1\n",
+    "src/mlops_infra/client/main.py": "",
+    RECORD: "{}",
+    "pytest.ini": "[pytest]\nmarkers =\n covers\n independent\n",
+    ".gitignore": "__pycache__\n.hypothesis\n",
 }
-GOOD = "tests/lab/test_good.py"
 
 
 def git(checkout, *words):
@@ -26,19 +36,20 @@ def git(checkout, *words):
     return subprocess.check_output(["git", *identity, *words], cwd=checkout, text=True).strip()
 
 
+def write(checkout, name, text):
+    (checkout / name).parent.mkdir(parents=True, exist_ok=True)
+    (checkout / name).write_text(text)
+
+
 @pytest.fixture
 def checkout(tmp_path, monkeypatch):
-    for name in ("CI", "MLOPS_INFRA_TEST_PLATFORM"):
+    for name in ("CI", "MLOPS_INFRA_TEST_PLATFORM", "MLOPS_INFRA_TEST_KEEP"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     for name, text in FILES.items():
-        (file := tmp_path / f"tests/{name}.py").parent.mkdir(parents=True, exist_ok=True)
-        file.write_text(f"import pytest\n{text}\n")
-    for name in ("conftest.py", "passes.py"):
-        shutil.copy(ROOT / "tests" / name, tmp_path / "tests")
-    (tmp_path / RECORD).write_text("{}")
-    (tmp_path / "pytest.ini").write_text("[pytest]\n")
-    (tmp_path / ".gitignore").write_text("__pycache__\n.hypothesis\n")
+        write(tmp_path, name, text)
+    shutil.copy(ROOT / "tests/conftest.py", tmp_path / "tests")
+    shutil.copytree(ROOT / "tests/record", tmp_path / "tests/record")
     for words in (("init", "-q"), ("add", "."), ("commit", "-qm", "first")):
         git(tmp_path, *words)
     return tmp_path
@@ -51,53 +62,115 @@ def pytest_in(checkout, *words, **variables):
     )
 
 
-def test_only_a_file_whose_tests_have_all_passed_is_recorded(checkout):
-    pytest_in(checkout, "tests")
-    passes = read_passes(checkout)
-    assert list(passes) == [GOOD] and passes[GOOD]["commit"] == git(checkout, "rev-parse", "--short=8", "HEAD")
+def recorded(checkout):
+    return {file: sorted(last_passes(runs)) for file, runs in read_passes(checkout).items()}
 
 
-@pytest.mark.parametrize(
-    "words", [(f"{GOOD}::test_a",), (GOOD, "-k", "test_a"), (GOOD, "--collect-only"), (GOOD, "--setup-plan")]
-)
-def test_a_part_of_a_file_is_no_pass(checkout, words):
-    assert pytest_in(checkout, *words).returncode == 0
-    assert read_passes(checkout) == {}
+def selected(checkout, *words):
+    done = pytest_in(checkout, "--changed", "--collect-only", "-q", "tests", *words)
+    assert done.returncode == 0, done.stdout
+    return [line.removeprefix("tests/lab/") for line in done.stdout.splitlines() if "::" in line]
 
 
-def test_neither_ci_nor_uncommitted_code_records_a_pass(checkout):
-    assert "CI changes no file" in pytest_in(checkout, GOOD, CI="true").stdout
-    (checkout / "new.py").touch()
-    assert "not that of a commit" in pytest_in(checkout, GOOD).stdout
+def test_a_pass_has_its_commit_cpu_versions_and_times_and_lasts_until_covered_code_changes(checkout):
+    pytest_in(checkout, "--changed", "tests")
+    (run,) = read_passes(checkout)[STORY]
+    assert run["commit"] == git(checkout, "rev-parse", "--short=8", "HEAD")
+    assert run["cpu"].startswith(f"{os.cpu_count()} cores, ") and run["versions"] == ["etcd:3.5"]
+    assert run["tests"]["test_a"].keys() == {"fingerprint", "setup", "call", "teardown"}
+    write(checkout, AGENT, '"""The agent."""\n\n\ndef start():\n    """Starts it."""\n    return 1  # always\n')
+    assert selected(checkout) == []
+    write(checkout, AGENT, "def start():\n    return 2\n")
+    assert selected(checkout) == [f"test_story.py::test_{name}" for name in "abc"]
+    pytest_in(checkout, "--changed", "tests")
+    (run,) = read_passes(checkout)[STORY]
+    assert run["commit"].endswith(" with changes")
+
+
+def test_a_failure_voids_the_tests_that_continue_from_it_but_not_independent_ones(checkout):
+    pytest_in(checkout, "tests", FAIL="1")
+    assert recorded(checkout) == {APART: ["test_a", "test_c"], STORY: ["test_a"]}
+    write(checkout, APART, FILES[APART].replace('assert not os.environ.get("FAIL")', "pass"))
+    assert selected(checkout) == ["test_apart.py::test_b", *(f"test_story.py::test_{name}" for name in "abc")]
+
+
+def test_a_failure_removes_an_earlier_pass(checkout):
+    pytest_in(checkout, APART)
+    pytest_in(checkout, APART, "-k", "test_b", FAIL="1")
+    assert recorded(checkout) == {APART: ["test_a", "test_c"]}
+
+
+def test_only_an_expected_failure_counts_like_a_pass(checkout):
+    tests = """
+@pytest.fixture
+def bad_end(): yield; 1 / 0
+@pytest.mark.xfail(reason='known')
+def test_known(): 1 / 0
+def test_skips(): pytest.skip()
+@pytest.mark.xfail
+def test_ends_badly(bad_end): pass
+"""
+    write(checkout, APART, FILES[APART].replace(TESTS, tests))
+    pytest_in(checkout, APART)
+    assert recorded(checkout) == {APART: ["test_known"]}
+
+
+@pytest.mark.parametrize("words", [(f"{STORY}::test_c", f"{APART}::test_c"), ("tests", "-k", "test_c")])
+def test_only_an_independent_test_can_pass_alone(checkout, words):
+    assert "is not marked `independent`" in pytest_in(checkout, *words).stdout
+    assert recorded(checkout) == {APART: ["test_c"]}
+
+
+def test_neither_ci_nor_a_run_without_calls_records_a_pass(checkout):
+    assert "CI changes no file" in pytest_in(checkout, STORY, CI="true").stdout
+    assert "no test was called" in pytest_in(checkout, STORY, "--setup-plan").stdout
     assert read_passes(checkout) == {}
 
 
 def test_an_edit_during_the_run_keeps_it_from_being_recorded(checkout):
-    (checkout / GOOD).write_text("def test_a(): open('edited.py', 'w').close()")
-    git(checkout, "commit", "-qam", "second")
-    assert "has changed during the run" in pytest_in(checkout, GOOD).stdout and read_passes(checkout) == {}
+    write(checkout, STORY, FILES[STORY].replace(TESTS, f"def test_a(): open({AGENT!r}, 'w').close()"))
+    assert "has changed during the run" in pytest_in(checkout, STORY).stdout
+    assert read_passes(checkout) == {}
 
 
-def test_the_oldest_run_first_unless_they_would_not_fit(checkout):
-    earlier = {"commit": "0" * 8, "date": "2020-01-01T00:00Z", "seconds": 7200}
-    slow = dict.fromkeys(("tests/lab/test_fails.py", "tests/vm/test_bad_end.py"), earlier)
-    (checkout / RECORD).write_text(json.dumps(slow))
-    assert listing(checkout).splitlines()[2] == f"  {GOOD}: no recorded pass"
-    assert run_for(60, checkout) == ["tests/lab/test_skips.py"]
-    assert read_passes(checkout).keys() == {GOOD, *slow}
+def test_a_file_that_would_take_too_long_is_left_out(checkout):
+    slow = [{"date": "2020-01-01T00:00Z", "commit": "0" * 8, "seconds": 7200, "tests": {}}]
+    write(checkout, RECORD, json.dumps({STORY: slow}))
+    assert selected(checkout, "--minutes", "30") == [f"test_apart.py::test_{name}" for name in "abc"]
 
 
-def test_a_change_of_the_pod_programs_outdates_the_passes_of_the_ml_files(checkout):
-    (checkout / (ml := "tests/lab/test_ml_run.py")).write_text("def test_a(): pass")
-    (agent := checkout / "src/mlops_infra/pod/agent.py").parent.mkdir(parents=True)
-    agent.touch()
-    git(checkout, "add", ".")
-    git(checkout, "commit", "-qm", "second")
-    assert behind_the_pod_programs(checkout) == [ml]
-    pytest_in(checkout, ml, GOOD)
-    assert behind_the_pod_programs(checkout) == []
-    agent.write_text("changed = True")
-    assert behind_the_pod_programs(checkout) == [ml] and ml in listing(checkout).splitlines()[-1]
+@pytest.mark.parametrize(
+    ("name", "before", "commented", "changed"),
+    [
+        ("a.sh", "#!/bin/sh\nls\n", "#!/bin/sh\n# Why.\n\nls\n", "#!/bin/bash\nls\n"),
+        (
+            "a.yaml.j2",
+            "a: 1\n# {{ mark }}\n",
+            "{# Why,\nand how. #}\na: 1\n  # Why.\n# {{ mark }}\n",
+            "a: 1\n# {{ b }}\n",
+        ),
+        ("a.md", "Run:\n```sh\nls\n```\n", "Type this:\n```sh\nls\n```\n", "Run:\n```sh\nls -l\n```\n"),
+        ("a.py", "A = 0\n", 'A = 0\n"""Why."""\n', "A = False\n"),
+    ],
+)
+def test_only_code_changes_a_fingerprint(tmp_path, name, before, commented, changed):
+    def fingerprint_with(text):
+        write(tmp_path, f"room/{name}", text)
+        return fingerprint(tmp_path, tmp_path / STORY, ["room"], ["test_a"])
+
+    write(tmp_path, STORY, "def test_a(): pass")
+    assert fingerprint_with(before) == fingerprint_with(commented) != fingerprint_with(changed)
+
+
+def test_a_fingerprint_has_the_helpers_of_a_test_but_not_the_harness(tmp_path):
+    def fingerprint_with(name, text):
+        write(tmp_path, f"tests/lab/{name}", text)
+        return fingerprint(tmp_path, tmp_path / STORY, [], ["test_a"])
+
+    write(tmp_path, STORY, "import platform_lab\nfrom site_of_shop import build")
+    write(tmp_path, "tests/lab/site_of_shop.py", "SCRIPT = 'shop.sh'")
+    first = fingerprint_with("shop.sh", "ls")
+    assert fingerprint_with("platform_lab.py", "CHANGED = True") == first != fingerprint_with("shop.sh", "ls -l")
 
 
 def test_the_record_names_only_present_files():

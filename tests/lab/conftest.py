@@ -10,6 +10,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import what_ran
 from ml_site import ml_platform
 from platform_lab import UPGRADES, PlatformLab, verbose_sshd
 from small_lab import SmallLab
@@ -66,10 +67,10 @@ def small_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SmallLab]:
 
 
 @pytest.fixture(scope="session")
-def lab(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[PlatformLab]:
-    """The seven bare hosts of the reference platform and their mirror; always removed at the end.
+def seven_hosts(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest) -> Iterator[PlatformLab]:
+    """The seven bare hosts of the reference platform and their mirror; removed after their last test.
 
-    All test modules share this lab. Each module can also run alone.
+    Many test modules share this lab. Each module can also run alone.
     """
     _skip_where_no_lab_can_be()
     config = tmp_path_factory.mktemp("platform") / "cluster.yaml"
@@ -87,6 +88,12 @@ def lab(tmp_path_factory: pytest.TempPathFactory, request: pytest.FixtureRequest
         yield lab
     finally:
         lab.run("lab", "down")
+
+
+@pytest.fixture(scope="session")
+def lab(seven_hosts: PlatformLab) -> PlatformLab:
+    """The lab of a module that has no fixture of this name."""
+    return seven_hosts
 
 
 @pytest.fixture(scope="module")
@@ -170,16 +177,57 @@ def _skip_where_no_lab_can_be() -> None:
         pytest.skip(f"not installed: {', '.join(missing)} (mlops-infra lab up --install)")
 
 
-ORDER = {"test_lab_hosts.py": 0, "test_ml_one_worker.py": 0, "test_platform.py": 1}
+SHARED_LABS = ("seven_hosts", "workbench")
+"""The session's fixtures that run a lab. A file uses at most one of them."""
+_ON_SEVEN_HOSTS = ("platform", "shipped", "minimal")
+"""In this order each platform is built once: `shipped` adds to `platform`, and `minimal` starts from bare hosts."""
+_SHARED_LAB = pytest.StashKey[str]()
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Sorts the tests. Those that need bare hosts come first, and `workbench` last, because it stays until the end."""
-    on_workbench = {item.path for item in items if "workbench" in getattr(item, "fixturenames", ())}
+    """Sorts the files by the lab that they share, after the files with labs of their own."""
+    fixtures: dict[Path, set[str]] = {}
+    for item in items:
+        if item.path.parent == HERE:
+            fixtures.setdefault(item.path, set()).update(item.fixturenames)
 
-    def place(item: pytest.Item) -> int:
-        if item.path.parent != HERE:
-            return -1
-        return 3 if item.path in on_workbench else ORDER.get(item.path.name, 2)
+    def last_used(names: tuple[str, ...], path: Path) -> int:
+        return max((number for number, name in enumerate(names) if name in fixtures[path]), default=-1)
 
+    def place(item: pytest.Item) -> tuple[int, int]:
+        if item.path not in fixtures:
+            return -2, 0
+        # test_platform.py needs bare hosts.
+        if item.path.name == "test_platform.py":
+            return 0, -2
+        return last_used(SHARED_LABS, item.path), last_used(_ON_SEVEN_HOSTS, item.path)
+
+    for item in items:
+        shared = [name for name in SHARED_LABS if name in fixtures.get(item.path, ())]
+        if len(shared) > 1:
+            raise pytest.UsageError(f"{item.path.name} uses {' and '.join(shared)}: give each lab a file of its own")
+        item.stash[_SHARED_LAB] = "".join(shared)
     items.sort(key=place)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item, nextitem: pytest.Item | None) -> bool | None:
+    """Takes a shared lab down after its last test, because two labs at once are too much for two cores.
+
+    pytest ends the fixtures of the session after a test that has no next one.
+    """
+    shared = item.stash.get(_SHARED_LAB, "")
+    if shared and nextitem is not None and nextitem.stash.get(_SHARED_LAB, "") != shared:
+        return item.config.hook.pytest_runtest_protocol(item=item, nextitem=None)
+    return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_call(item: pytest.Item) -> Iterator[None]:
+    """Tells the record of passes which versions ran."""
+    if os.environ.get("CI"):
+        return (yield)
+    with what_ran.watching() as versions:
+        result = yield
+    item.user_properties.append(("versions", sorted(versions)))
+    return result

@@ -14,7 +14,8 @@ from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
-from instances import free_instance
+import what_ran
+from instances import free_instance, ssh_to
 
 from mlops_infra.model.releases.data import releases
 from mlops_infra.model.releases.upgrade_path import upgrade_path
@@ -61,6 +62,7 @@ class PlatformLab:
         return {**inherited, **named, "NO_COLOR": "1", "PYTHONFAULTHANDLER": "1"}
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
+        what_ran.instances.add(self.instance)
         # Tests started in the background ignore SIGINT, and child processes inherit that.
         return subprocess.Popen(
             ["env", "--default-signal=INT", sys.executable, "-c", MAIN, *arguments],
@@ -72,6 +74,8 @@ class PlatformLab:
         )
 
     def run(self, *arguments: str, timeout: float = 600) -> subprocess.CompletedProcess[str]:
+        if arguments[:2] in (("lab", "down"), ("lab", "reset")):
+            what_ran.note(self.instance)
         child = self.start(*arguments)
         try:
             out, err = child.communicate(timeout=timeout)
@@ -122,14 +126,8 @@ class PlatformLab:
 
     def on(self, host: str, script: str, *, check: bool = True) -> str:
         """Runs a script on a host as root, with the SSH key of the lab."""
-        child = subprocess.run(
-            [sys.executable, "-c", MAIN, "lab", "exec", host, "--", script],
-            env=self.environment,
-            capture_output=True,
-            text=True,
-            check=False,
-            timeout=300,
-        )
+        command = ssh_to(self.instance, host, script)
+        child = subprocess.run(command, capture_output=True, text=True, check=False, timeout=300)
         assert not check or child.returncode == 0, f"{host}: {script}: exit {child.returncode}\n{child.stderr}"
         return child.stdout
 

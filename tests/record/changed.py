@@ -1,0 +1,83 @@
+"""The plugin of pytest for `--changed`, which selects the lab and VM tests that have no pass with today's code."""
+
+import pytest
+
+from record.passes import last_passes, read_passes
+from record.recorded_tests import recorded_tests
+
+_UNKNOWN_SECONDS = 900
+"""The guess for a file that has never passed."""
+
+
+class Changed:
+    """`minutes`: leaves out the files that would not end in this time, those with the newest pass first."""
+
+    def __init__(self, config, minutes):
+        self.config = config
+        self.minutes = minutes
+        self.passes = read_passes(config.rootpath)
+        self.lines = []
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_collection_modifyitems(self, items):
+        tests = recorded_tests(self.config, items)
+        result = yield
+        candidates = [tests[item.nodeid] for item in items if item.nodeid in tests]
+        wanted = self._within_time(self._outdated_by_file(candidates, tests))
+        if self.config.getoption("--list-changed"):
+            wanted = set()
+        self.config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in wanted])
+        items[:] = [item for item in items if item.nodeid in wanted]
+        return result
+
+    def pytest_report_collectionfinish(self):
+        return self.lines
+
+    def pytest_sessionfinish(self, session):
+        if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+            session.exitstatus = pytest.ExitCode.OK
+
+    def _outdated_by_file(self, candidates, tests):
+        """Returns the outdated tests of each file, with the tests that must run before them."""
+        by_file = {}
+        for test in candidates:
+            passed = last_passes(self.passes.get(test.file, [])).get(test.name, {})
+            if passed.get("fingerprint") != test.fingerprint():
+                needed = by_file.setdefault(test.file, {})
+                needed.update({item.nodeid: tests[item.nodeid] for item in (*test.earlier, test.item)})
+        return by_file
+
+    def _within_time(self, by_file):
+        wanted = set()
+        total = 0
+        for file in sorted(by_file, key=self._date_of):
+            minutes = self._expected_seconds(file, by_file[file].values()) / 60
+            last = f"last pass on {self._date_of(file)[:10]}" if file in self.passes else "no recorded pass"
+            line = f"  {file}: {len(by_file[file])} of its tests, about {minutes:.0f} min, {last}"
+            if self.minutes is not None and total + minutes > self.minutes:
+                self.lines.append(f"{line}; left out for lack of time")
+                continue
+            self.lines.append(line)
+            wanted.update(by_file[file])
+            total += minutes
+        if by_file:
+            self.lines.insert(0, "These files have tests without a pass with today's code:")
+            self.lines.append(f"The selected tests need about {total:.0f} min, judging by their last passes.")
+        else:
+            self.lines.append("Each of these tests has a pass with today's code.")
+        return wanted
+
+    def _date_of(self, file):
+        return self.passes[file][-1]["date"] if file in self.passes else ""
+
+    def _expected_seconds(self, file, tests):
+        runs = self.passes.get(file, [])
+        passes = last_passes(runs)
+        if any(test.name not in passes for test in tests):
+            # A run without tests is from a record that had only the time of the whole file.
+            return max([run["seconds"] for run in runs if "seconds" in run], default=_UNKNOWN_SECONDS)
+        # The setup of one test builds the platform, whichever is the first.
+        build = max(passed["setup"] for passed in passes.values())
+        setups = [passes[test.name]["setup"] for test in tests]
+        calls = [passes[test.name]["call"] + passes[test.name]["teardown"] for test in tests]
+        return build + sum(setups) - max(setups) + sum(calls)

@@ -1,0 +1,47 @@
+"""The collected lab and VM tests, each with the tests that must run before it and its fingerprint."""
+
+from dataclasses import dataclass
+
+import pytest
+
+from record.fingerprints import fingerprint
+from record.passes import recorded_files
+
+
+@dataclass(frozen=True)
+class RecordedTest:
+    item: pytest.Item
+    earlier: tuple[pytest.Item, ...]
+    """The tests whose platform this one continues with. It has none if it is marked `independent`."""
+
+    @property
+    def file(self):
+        return self.item.nodeid.partition("::")[0]
+
+    @property
+    def name(self):
+        return self.item.nodeid.partition("::")[2]
+
+    @property
+    def is_independent(self):
+        return self.item.get_closest_marker("independent") is not None
+
+    def fingerprint(self):
+        """Returns the fingerprint that the test has now."""
+        covers = [name for mark in self.item.iter_markers("covers") for name in mark.args]
+        functions = [item.originalname for item in (*self.earlier, self.item)]
+        return fingerprint(self.item.config.rootpath, self.item.path, covers, functions)
+
+
+def recorded_tests(config, items):
+    """Returns the tests of `items` that have a place in the record, by node id. None of them may be deselected yet."""
+    files = set(recorded_files(config.rootpath))
+    tests = {}
+    seen = {}
+    for item in items:
+        if item.nodeid.partition("::")[0] in files:
+            earlier = seen.setdefault(item.path, [])
+            is_independent = item.get_closest_marker("independent")
+            tests[item.nodeid] = RecordedTest(item, () if is_independent else tuple(earlier))
+            earlier.append(item)
+    return tests
