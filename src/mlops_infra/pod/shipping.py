@@ -5,13 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from functools import cache
+from importlib.util import resolve_name
 from pathlib import Path
 from typing import Any
 
 FOLDER = "/etc/mlops/programs"
 """Where a container mounts the ConfigMap. This folder has to be on Python's path."""
-_SOURCES = Path(__file__).parents[2]
-_IMPORT = re.compile(r"^ *from (\.\w*|mlops_infra[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
+_SOURCES = Path(__file__).parents[__name__.count(".")]
+_IMPORT = re.compile(r"^ *from (\.[\w.]*|mlops_infra[\w.]*) import (\([^)]*\)|.*)", re.MULTILINE)
 
 
 class Programs:
@@ -84,9 +85,7 @@ def _source_of(module: str) -> str:
 def _imported_by(module: str) -> Iterator[str]:
     """Yields the modules of ours that this one imports. Parsing them all would delay each `mlops run`."""
     for written, names in _IMPORT.findall(_source_of(module)):
-        origin = written
-        if written.startswith("."):
-            origin = f"{module.rpartition('.')[0]}{written}".rstrip(".")
+        origin = resolve_name(written, module.rpartition(".")[0])
         if (_SOURCES / _path_of(origin)).is_file():
             yield origin
         else:
