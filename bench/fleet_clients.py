@@ -24,8 +24,8 @@ AT_ONCE = 16
 def controller(config: Path, count: int) -> int:
     """Runs the phases without changes; the process must be in the lab's network."""
     began = time.monotonic()
+    from mlops_infra.app.inputs.phase_inputs import phase_context
     from mlops_infra.app.site.context import open_site
-    from mlops_infra.app.site.phase_inputs import phase_context
     from mlops_infra.app.site.ssh_targets import targets, transport_of
     from mlops_infra.engine.run import Engine, Settings
     from mlops_infra.phases.host.phase import hosts_phase

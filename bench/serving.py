@@ -19,8 +19,8 @@ from pathlib import Path
 
 from results import publish
 
-from mlops_infra.client.served_model import SERVER_PACKAGES
-from mlops_infra.pod.web import RequestError, request
+from mlops_infra.client.serving.served_model import SERVER_PACKAGES
+from mlops_infra.pod.common.web import RequestError, request
 
 sys.path.append(str(Path(__file__).parents[1] / "tests"))
 from local_replica import environment, free_port, local_gateway, model_server, process, until

@@ -7,8 +7,8 @@ import json
 from collections import defaultdict
 
 from ml_cluster import BACKUP
-from mlops_infra.app.site.answers import Answers, NewHost
-from mlops_infra.app.site.new_config import compose
+from mlops_infra.app.init.answers import Answers, NewHost
+from mlops_infra.app.init.new_config import compose
 from mlops_infra.core import Secret, SystemFact
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import BackupInputs, PhaseContext

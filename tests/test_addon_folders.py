@@ -98,7 +98,8 @@ def test_a_declaration_can_be_imported_first_and_loads_only_capabilities_from_hi
     code = f"import sys, mlops_infra.addons.{folder}.addon; print(*sys.modules)"
     loaded = subprocess.check_output([sys.executable, "-c", code], text=True)
     higher = re.findall(r"mlops_infra\.(?:app|builds|cli|doctor|lab|mirror|ui)\b\S*", loaded)
-    assert [name for name in higher if not re.fullmatch(r"mlops_infra\.(app|ui)(\.capabilities\S*)?", name)] == []
+    capabilities = r"mlops_infra\.((app|ui)(\.capabilities\S*)?|app\.guards(\.capability)?)"
+    assert [name for name in higher if not re.fullmatch(capabilities, name)] == []
 
 
 def test_the_architecture_page_shows_the_real_tree():

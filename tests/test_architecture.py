@@ -84,7 +84,7 @@ def test_text_reaches_the_terminal_only_through_ui_console(module: Path) -> None
     if name == "ui/console.py":
         return
     # Their output is the log of their pod.
-    if (name.startswith("addons/") and "/programs/" in name) or name == "pod/text.py":
+    if (name.startswith("addons/") and "/programs/" in name) or name == "pod/common/text.py":
         return
     shows = name.startswith(("ui/", "cli/"))
     calls = {

@@ -15,7 +15,7 @@ import pytest
 import typer
 
 from mlops_infra.cli.main import COMMANDS, command_tree, load
-from mlops_infra.client.commands import app
+from mlops_infra.client.cli.commands import app
 from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS
 
 ROOT = Path(__file__).resolve().parent.parent

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from init_versions import RECORD, versions_of
-from mlops_infra.app.site.answers import Answers, NewHost
-from mlops_infra.app.site.new_config import write_cluster_file
+from mlops_infra.app.init.answers import Answers, NewHost
+from mlops_infra.app.init.new_config import write_cluster_file
 from mlops_infra.builds.prebuilt import CONDA_GARAGE
 from mlops_infra.model.load import load_cluster
 

@@ -12,7 +12,7 @@ from urllib.parse import quote, urlsplit
 import mlflow
 import requests
 
-from mlops_infra.pod.snapshot import FILE, FOLDER, LINK, PACK_SIZE, Entry, Piece, Snapshot
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, PACK_SIZE, Entry, Piece, Snapshot
 
 E = os.environ
 FILES = "/api/2.0/mlflow-artifacts/artifacts"

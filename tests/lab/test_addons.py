@@ -12,7 +12,7 @@ from addon_site import BRIDGE, CHARTS, LOGIN, chart_servers, small_platform
 from failure_site import configure
 from platform_lab import MAIN, wait_for
 
-from mlops_infra.app.backup.site_files import site_files
+from mlops_infra.app.inputs.site_files import site_files
 from mlops_infra.app.site.context import open_site
 from mlops_infra.cache import cache_directory
 from mlops_infra.mirror import default_directory

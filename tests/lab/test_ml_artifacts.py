@@ -11,7 +11,7 @@ from unittest.mock import ANY
 import pytest
 from ml_site import User, install
 
-from mlops_infra.pod.snapshot import PACK_SIZE
+from mlops_infra.pod.snapshots.snapshot import PACK_SIZE
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(6000)]
 

@@ -19,7 +19,7 @@ from platform_lab import wait_for
 from webhook import PORT, Webhook
 from workbench_site import WITH_GPUS, Member
 
-from mlops_infra.client.language_models import CPU_ENGINE, LLAMA_CPP
+from mlops_infra.client.serving.language_models import CPU_ENGINE, LLAMA_CPP
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 

@@ -10,7 +10,7 @@ import typer
 
 from mlops_infra.cli.main import COMMANDS, PROGRAM, command_tree, load
 from mlops_infra.cli.options import common_parameters
-from mlops_infra.client.commands import command_line
+from mlops_infra.client.cli.commands import command_line
 
 __all__ = ["reference"]
 

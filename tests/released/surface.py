@@ -80,12 +80,12 @@ def client_lines():
     """The commands, options and variables of `mlops`. The first releases do not have that command."""
     if importlib.util.find_spec("mlops_infra.client") is None:
         return
-    commands = importlib.import_module("mlops_infra.client.commands")
+    commands = importlib.import_module("mlops_infra.client.cli.commands")
     yield from command_lines("mlops", typer.main.get_command(commands.app))
     if importlib.util.find_spec("mlops_infra.client.api"):
         yield from (line for line in python_lines("client.api") if not line.endswith(ONLY_FOR_COMMANDS))
     package = Path(mlops_infra.__file__).parent
-    for file in (*package.glob("client/**/*.py"), *package.glob("pod/*.py")):
+    for file in (*package.glob("client/**/*.py"), *package.glob("pod/**/*.py")):
         yield from (f"variable {name}" for name in re.findall(r'"(MLOPS_\w+)"', file.read_text("utf-8")))
 
 

@@ -12,9 +12,9 @@ import pytest
 from sandbox import needs_root
 
 from mlops_infra.app.downloads.packages import read_offer
+from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.site import local_index, signing_keys
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.engine.manifest import manifest_change
 from mlops_infra.errors import InfraError
 from mlops_infra.mirror.apt_repository import packages_index

@@ -13,7 +13,7 @@ import pytest
 from products import ETCD, ETCDCTL
 from sandbox import Sandbox, needs_root
 
-from mlops_infra.app.backup.data_loss import compare
+from mlops_infra.app.restore.data_loss import compare
 from mlops_infra.operations.restore import STATE, Master, Restore
 
 pytestmark = [needs_root, pytest.mark.skipif(not (ETCD and ETCDCTL), reason="the lab has built no etcd here yet")]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from fnmatch import fnmatchcase
 
 from mlops_infra.app.capabilities.data import ManagesCopies
-from mlops_infra.app.nodes.situation import Situation
+from mlops_infra.app.outage.situation import Situation
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.addon.registry import having

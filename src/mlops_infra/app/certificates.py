@@ -9,7 +9,7 @@ from typing import Any
 
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.kubeconfig import Fetched, fetch_kubeconfig
-from mlops_infra.app.nodes.rollout import apply_with_restarts
+from mlops_infra.app.outage.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, ProbesByHost, Proposal
 from mlops_infra.app.site.kubeconfig import end_of
 from mlops_infra.core import API, ApiObject, HostProblem

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from mlops_infra.app.change import Person, change
-from mlops_infra.app.object_guards import deletions
+from mlops_infra.app.guards.objects import deletions
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import remarks_of
 from mlops_infra.app.up import Converge, Converged

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
-from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
@@ -17,7 +18,6 @@ from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
 from mlops_infra.app.site.guards import format_findings, unknown_secrets
 from mlops_infra.app.site.notes import notes_of
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
 from mlops_infra.app.site.record import Record, record_of
 from mlops_infra.app.site.ssh_targets import targets, transport_of

@@ -7,9 +7,9 @@ from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
 
-from mlops_infra.app.access.guards import access_findings, access_probes
-from mlops_infra.app.capabilities.guards import GuardsPlans
-from mlops_infra.app.object_guards import object_findings
+from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.app.guards.namespaces import access_findings, access_probes
+from mlops_infra.app.guards.objects import object_findings
 from mlops_infra.app.scope import Request, selected_phases
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.guards import downgrade_findings

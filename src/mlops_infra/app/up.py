@@ -9,13 +9,13 @@ from pathlib import Path
 
 from mlops_infra import __version__
 from mlops_infra.app.change import Person, change
+from mlops_infra.app.inputs.phase_inputs import config_copy, phase_context
 from mlops_infra.app.kubeconfig import fetch_after
 from mlops_infra.app.next_steps import NextSteps, next_steps
-from mlops_infra.app.nodes.rollout import apply_with_restarts
+from mlops_infra.app.outage.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal, Request, exit_code_of_plan, open_platform
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.phase_inputs import config_copy, phase_context
 from mlops_infra.app.site.record import digest_of
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied

@@ -19,7 +19,7 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.progress import Say, say_through
 from mlops_infra.mirror.upstream import fill_from_upstream
 from mlops_infra.mirror.versions import MirrorPlan
-from mlops_infra.pod.tls import client_context
+from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["Source", "build_mirror", "ensure_built", "usable_source"]
 

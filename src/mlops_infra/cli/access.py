@@ -37,11 +37,11 @@ def kubeconfig(
     services do not know the logins yet. With `workbench` the wheel of `mlops` is written beside FILE.
     """
     from mlops_infra.app.access.grant import Granted
-    from mlops_infra.app.access.grant_record import Grant
     from mlops_infra.app.access.kubeconfig import GrantAccess
     from mlops_infra.app.access.listing import parse_span
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import Request, open_platform
+    from mlops_infra.app.site.grant_record import Grant
     from mlops_infra.client.own_wheel import write_client_wheel
     from mlops_infra.ui.access import client_shape, client_text, granted_shape, granted_text
     from mlops_infra.ui.terminal import as_text, silent

@@ -148,7 +148,7 @@ app.command()(drill)
 @key.command("path")
 def key_path_(ctx: typer.Context) -> None:
     """Print the path of the private key, and the public key."""
-    from mlops_infra.app.backup.keys import key_state
+    from mlops_infra.app.site.backup_keys import key_state
     from mlops_infra.ui.backup import key_shape, key_text
 
     out, context = _opened(ctx)
@@ -167,7 +167,7 @@ def key_export(
 
     Examples:  mlops-infra backup key export /media/usb/mlops-key.txt  |  mlops-infra backup key export | lpr
     """
-    from mlops_infra.app.backup.keys import export_key, key_state
+    from mlops_infra.app.site.backup_keys import export_key, key_state
     from mlops_infra.ui.backup import key_shape
     from mlops_infra.ui.console import write
 

@@ -57,10 +57,10 @@ def put_back(
 
     Examples:  mlops-infra backup put-back -n shop  |  mlops-infra backup put-back --object shop/ConfigMap/prices
     """
-    from mlops_infra.app.backup.put_back import ObjectChanges, PutBack, PutBackResult
     from mlops_infra.app.backup.resources import Selection
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import open_platform
+    from mlops_infra.app.restore.put_back import ObjectChanges, PutBack, PutBackResult
     from mlops_infra.ui.backup_resources import changes_text, put_back_shape, put_back_text
     from mlops_infra.ui.terminal import as_text
 

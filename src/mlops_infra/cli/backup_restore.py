@@ -35,9 +35,9 @@ def restore(
 
     Examples:  mlops-infra backup restore  |  mlops-infra backup restore x.tar.age --key /media/usb/mlops-key.txt
     """
-    from mlops_infra.app.backup.run_restore import RestoreCluster, recover_missing_site
     from mlops_infra.app.change import change
     from mlops_infra.app.platform import open_platform
+    from mlops_infra.app.restore.run_restore import RestoreCluster, recover_missing_site
     from mlops_infra.ui.backup import steps_of
     from mlops_infra.ui.backup_restore import restore_views, restored_shape
 

@@ -41,7 +41,7 @@ def pull(ctx: typer.Context) -> None:
 
     Example:  mlops-infra config pull
     """
-    from mlops_infra.app.site.pull import pull_config
+    from mlops_infra.app.config_pull import pull_config
     from mlops_infra.cli import flow
     from mlops_infra.lab.enter import enter_lab_network
 

@@ -22,8 +22,8 @@ def events(
 
     Events with the same cause are one line. With --limit only events that name these hosts.
     """
-    from mlops_infra.app import events as use
     from mlops_infra.app.platform import Request, open_platform
+    from mlops_infra.app.report import events as use
     from mlops_infra.ui.output import Output
     from mlops_infra.ui.stream import events_text
 

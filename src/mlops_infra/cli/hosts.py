@@ -164,8 +164,8 @@ def patch(
     from dataclasses import replace
 
     from mlops_infra.app.change import change
-    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.nodes.patch import Patch
+    from mlops_infra.app.outage.leaving import Allowed
     from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.patch import patch_views, patched_shape
 

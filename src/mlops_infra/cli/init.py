@@ -7,11 +7,11 @@ from pathlib import Path
 
 import typer
 
-from mlops_infra.app.ansible.convert import convert
-from mlops_infra.app.ansible.inventory import read_inventory
-from mlops_infra.app.existing.login import Login
-from mlops_infra.app.site.answers import Answers, NewHost, parse_host
-from mlops_infra.app.site.new_config import refuse_existing, write_cluster_file
+from mlops_infra.app.init.ansible.convert import convert
+from mlops_infra.app.init.ansible.inventory import read_inventory
+from mlops_infra.app.init.answers import Answers, NewHost, parse_host
+from mlops_infra.app.init.existing.login import Login
+from mlops_infra.app.init.new_config import refuse_existing, write_cluster_file
 from mlops_infra.cli.init_questions import ask_hosts, ask_name, ask_optional, parse_size
 from mlops_infra.cli.options import Options, options_of
 from mlops_infra.errors import UsageError
@@ -124,8 +124,8 @@ def _store_size(given: str, *, may_have_ml: bool) -> str | None:
 
 
 def _from_cluster(options: Options, login: Login) -> tuple[Answers, list[Problem]]:
-    from mlops_infra.app.existing.convert import convert as convert_cluster
-    from mlops_infra.app.existing.read import read_cluster
+    from mlops_infra.app.init.existing.convert import convert as convert_cluster
+    from mlops_infra.app.init.existing.read import read_cluster
     from mlops_infra.app.trust import HostKeys
     from mlops_infra.cli.flow import terminal_of
     from mlops_infra.lab.enter import enter_lab_network

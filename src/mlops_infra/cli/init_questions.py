@@ -12,8 +12,8 @@ from typing import Any, TypeVar
 import typer
 from pydantic import TypeAdapter, ValidationError
 
-from mlops_infra.app.site.answers import Answers
-from mlops_infra.app.site.new_config import S3_KEYS
+from mlops_infra.app.init.answers import Answers
+from mlops_infra.app.init.new_config import S3_KEYS
 from mlops_infra.model.sections.backup import S3Destination
 from mlops_infra.model.sections.ml import Ml
 from mlops_infra.model.sections.units import Size, size_of

@@ -32,8 +32,8 @@ def on(ctx: typer.Context, host: str = _NODE, allow_pod_loss: bool = POD_LOSS, e
 
     Exit codes: 0 in maintenance, 1 refused or failed.
     """
-    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.nodes.maintenance import StartMaintenance
+    from mlops_infra.app.outage.leaving import Allowed
 
     return _change(ctx, StartMaintenance(host, Allowed(pods=allow_pod_loss, jobs=evict_jobs)))
 

@@ -71,8 +71,8 @@ def replace(
     Exit codes: as `up`.
     """
     from mlops_infra.app.change import change
-    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.nodes.replace import ReplaceMaster
+    from mlops_infra.app.outage.leaving import Allowed
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.trust import HostKeys, trust
     from mlops_infra.ui.departure import departed_shape, departure_views

@@ -11,15 +11,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from mlops_infra.client import inside, notebook
-from mlops_infra.client.code import Code
-from mlops_infra.client.defaults import with_defaults
+from mlops_infra.client.base.run_options import Options
+from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.defaults import with_defaults
 from mlops_infra.client.project.plan import CONDA, plan_environment, with_python
 from mlops_infra.client.project.python import DEFAULT
+from mlops_infra.client.project.tree import read_tree
 from mlops_infra.client.project.wheels import PYPI, Index
-from mlops_infra.client.run_options import Options
-from mlops_infra.client.served_model import SERVER_PACKAGES
-from mlops_infra.client.tree import read_tree
+from mlops_infra.client.runs import inside, notebook
+from mlops_infra.client.serving.served_model import SERVER_PACKAGES
 from mlops_infra.mirror import MirrorError
 from mlops_infra.mirror.conda_channels import add_conda_packages
 from mlops_infra.mirror.layout import MirrorLayout
@@ -27,12 +27,12 @@ from mlops_infra.mirror.progress import Say
 from mlops_infra.mirror.uv import uv_program
 from mlops_infra.mirror.wheels import Wheels
 from mlops_infra.model.releases.addons import addon_images
-from mlops_infra.pod import conda
-from mlops_infra.pod.contract import Needs
-from mlops_infra.pod.cuda import USUAL_CUDA
-from mlops_infra.pod.environment import headless, resolve, shared_part
-from mlops_infra.pod.job import RunError
-from mlops_infra.pod.objects import with_python_of
+from mlops_infra.pod.common.contract import Needs
+from mlops_infra.pod.common.environment import headless, resolve, shared_part
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.install import conda
+from mlops_infra.pod.install.cuda import USUAL_CUDA
+from mlops_infra.pod.jobs.objects import with_python_of
 
 
 @dataclass(frozen=True)

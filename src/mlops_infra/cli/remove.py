@@ -38,8 +38,8 @@ def remove(
 ) -> int:
     """Removes a node and returns the exit code."""
     from mlops_infra.app.change import change
-    from mlops_infra.app.nodes.leaving import Allowed
     from mlops_infra.app.nodes.remove import RemoveNode
+    from mlops_infra.app.outage.leaving import Allowed
     from mlops_infra.app.platform import open_platform
     from mlops_infra.ui.departure import departed_shape, departure_views
 

@@ -17,12 +17,12 @@ from tempfile import TemporaryDirectory
 
 from mlops_infra import __version__
 from mlops_infra.app.access.grant import Granted, Revoked
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.access.kubeconfig import GrantAccess
 from mlops_infra.app.access.revoke import Revocation, Revoke
 from mlops_infra.app.change import change
 from mlops_infra.app.platform import Request, check_names, open_platform
 from mlops_infra.app.sigterm import ended_by_sigterm
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.app.smoke.result import Result, SmokeCheck
 from mlops_infra.cli import flow

@@ -13,7 +13,7 @@ from mlops_infra.cli.parts import PARTS, part_named
 from mlops_infra.errors import ExitCode, UsageError
 
 if TYPE_CHECKING:
-    from mlops_infra.app.overview import Overview
+    from mlops_infra.app.report.overview import Overview
 
 app = typer.Typer()
 
@@ -32,8 +32,8 @@ def status(
     Exit codes: 0, also with findings (`doctor` reports those by its exit code); 3 some hosts did not respond, 4 none
     did. A part whose group has a `status`, such as `ml status`, has the output and the exit codes of that command.
     """
-    from mlops_infra.app.overview import overview_of, overview_shape
     from mlops_infra.app.platform import open_platform
+    from mlops_infra.app.report.overview import overview_of, overview_shape
     from mlops_infra.ui.status_screen import screen_text, watched_text
 
     options = options_of(ctx)
@@ -60,7 +60,7 @@ def status(
 
 
 def _of_part(ctx: typer.Context, name: str) -> int:
-    from mlops_infra.app.part_status import part_shape, part_status
+    from mlops_infra.app.report.part_status import part_shape, part_status
     from mlops_infra.ui.status_screen import part_text
 
     part = part_named(name)

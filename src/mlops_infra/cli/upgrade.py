@@ -40,7 +40,7 @@ def plan(
 
     Changes nothing. Exit codes: 0 nothing to upgrade, 2 an upgrade is possible, 4 no host was reachable.
     """
-    from mlops_infra.app.nodes.leaving import Allowed
+    from mlops_infra.app.outage.leaving import Allowed
     from mlops_infra.app.upgrade.plan import plan_upgrade
     from mlops_infra.ui.upgrade import plan_shape, upgrade_plan_text
 
@@ -113,7 +113,7 @@ def apply(
     Exit codes: 0 done, 1 failed, 2 done but the smoke test fails, 3 done on some hosts.
     """
     from mlops_infra.app.change import change
-    from mlops_infra.app.nodes.leaving import Allowed
+    from mlops_infra.app.outage.leaving import Allowed
     from mlops_infra.app.platform import open_platform
     from mlops_infra.app.upgrade.apply import Upgrade
     from mlops_infra.ui.backup import steps_of

@@ -9,28 +9,29 @@ from dataclasses import replace
 from pathlib import Path
 from queue import SimpleQueue
 
-from mlops_infra.client import endpoints, runs, schedules
-from mlops_infra.client.defaults import with_defaults
-from mlops_infra.client.endpoint_keys import Caller, Keys
-from mlops_infra.client.endpoints import Endpoint
-from mlops_infra.client.failures import explaining
-from mlops_infra.client.follow import Follower
-from mlops_infra.client.inside import next_child_id
-from mlops_infra.client.log_decoder import LogDecoder
-from mlops_infra.client.login import current, outer_run
-from mlops_infra.client.pull import Pulled, pull
-from mlops_infra.client.releases import NewVersion, check_version
-from mlops_infra.client.run_options import EndpointOptions, Options, check_type, check_words
-from mlops_infra.client.runs import Run
-from mlops_infra.client.saved import after_stop, final_state
-from mlops_infra.client.schedules import Schedule
-from mlops_infra.client.session import Session
-from mlops_infra.client.submit import Submission, check_request, trials_of
-from mlops_infra.client.sweeps import USUAL_AT_MOST, check_at_most, sweep_of
-from mlops_infra.client.timetable import timetable_of
+from mlops_infra.client.base.failures import explaining
+from mlops_infra.client.base.log_decoder import LogDecoder
+from mlops_infra.client.base.login import current, outer_run
+from mlops_infra.client.base.run_options import EndpointOptions, Options, check_type, check_words
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.project.defaults import with_defaults
+from mlops_infra.client.runs import runs, schedules
+from mlops_infra.client.runs.follow import Follower
+from mlops_infra.client.runs.inside import next_child_id
+from mlops_infra.client.runs.pull import Pulled, pull
+from mlops_infra.client.runs.runs import Run
+from mlops_infra.client.runs.save_status import after_stop, final_state
+from mlops_infra.client.runs.schedules import Schedule
+from mlops_infra.client.runs.submit import Submission, check_request, trials_of
+from mlops_infra.client.runs.sweeps import USUAL_AT_MOST, check_at_most, sweep_of
+from mlops_infra.client.runs.timetable import timetable_of
+from mlops_infra.client.serving import endpoints
+from mlops_infra.client.serving.endpoint_keys import Caller, Keys
+from mlops_infra.client.serving.endpoints import Endpoint
+from mlops_infra.client.serving.releases import NewVersion, check_version
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.keys import DEFAULT_CALLER
-from mlops_infra.pod.trials import Trial
+from mlops_infra.pod.jobs.trials import Trial
+from mlops_infra.pod.serving.keys import DEFAULT_CALLER
 
 __all__ = [
     "Caller",

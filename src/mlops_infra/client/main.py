@@ -12,7 +12,7 @@ from typing import NoReturn
 import typer
 
 from mlops_infra import __version__
-from mlops_infra.client.commands import command_line
+from mlops_infra.client.cli.commands import command_line
 from mlops_infra.errors import Declined, ExitCode, InfraError, UsageError
 from mlops_infra.ui.console import write
 
@@ -47,7 +47,7 @@ def run(arguments: list[str]) -> int:
 
 
 def _explained(error: Exception) -> InfraError:
-    from mlops_infra.client.failures import explained
+    from mlops_infra.client.base.failures import explained
     from mlops_infra.ui.errors import unexpected
 
     if isinstance(error, InfraError):

@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from mlops_infra import __version__
-from mlops_infra.client.inside import PACKAGES, client_files, zip_files
+from mlops_infra.client.runs.inside import PACKAGES, client_files, zip_files
 from mlops_infra.errors import InfraError
 
 REQUIREMENTS = (

@@ -8,16 +8,16 @@ from dataclasses import replace
 from pathlib import Path
 
 from mlops_infra.client.api import Client, EndpointOptions, Options, Run
-from mlops_infra.client.endpoints import releases_under_way
-from mlops_infra.client.failures import explaining
-from mlops_infra.client.gpu_types import SHARED, WHOLE, affinity_for_node
-from mlops_infra.client.login import log_in
-from mlops_infra.client.runs import own_jobs, run_of, stop
-from mlops_infra.client.session import Session
-from mlops_infra.client.submit import GRANT_EXPIRES
+from mlops_infra.client.base.failures import explaining
+from mlops_infra.client.base.gpu_types import SHARED, WHOLE, affinity_for_node
+from mlops_infra.client.base.login import log_in
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.runs import own_jobs, run_of, stop
+from mlops_infra.client.runs.submit import GRANT_EXPIRES
+from mlops_infra.client.serving.endpoints import releases_under_way
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node
-from mlops_infra.pod.web import RequestError, repeated, unavailable
+from mlops_infra.pod.common.web import RequestError, repeated, unavailable
 
 NAME = "mlops-infra-smoke"
 """The name of the grant, the experiment and the endpoint."""

@@ -15,7 +15,7 @@ from typing import Literal
 
 from mlops_infra.kube.fit import Amounts, holds, matches, requests_of, reserved_nodes
 from mlops_infra.kube.objects import Object, quantity
-from mlops_infra.pod.contract import PERSON
+from mlops_infra.pod.common.contract import PERSON
 
 __all__ = ["JOB_UID", "PAUSED_UNTIL", "PERSON", "WORKLOAD", "Consumer", "Shares", "person_of"]
 

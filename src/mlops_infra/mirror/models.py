@@ -20,7 +20,7 @@ from mlops_infra.mirror.cache import sha256_file
 from mlops_infra.mirror.download import download, read_document, staged
 from mlops_infra.mirror.hub import MODEL_NAME
 from mlops_infra.mirror.progress import MirrorError, Say
-from mlops_infra.pod.tls import client_context
+from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["add_model"]
 

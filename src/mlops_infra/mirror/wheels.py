@@ -24,7 +24,7 @@ from packaging.utils import canonicalize_name
 from mlops_infra.mirror.download import download, staged
 from mlops_infra.mirror.programs import run
 from mlops_infra.mirror.progress import MirrorError, Say
-from mlops_infra.pod.tls import client_context
+from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["Wheels", "pip_settings"]
 

@@ -20,16 +20,9 @@ from dataclasses import replace
 from pathlib import Path
 from threading import Thread
 
-from . import cache
-from .children import stop_children
-from .contract import ORDER_FILE, Needs, Order, Result, Rollout
-from .data import DataSets
-from .disk import Home, watch_disk
-from .environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
-from .idle import IdleWatch
-from .inner_client import ACTIVATION, install_client, note_sent_files
-from .installation import Installation, Installed
-from .job import (
+from mlops_infra.pod.common.contract import ORDER_FILE, Needs, Order, Result, Rollout
+from mlops_infra.pod.common.environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
+from mlops_infra.pod.common.job import (
     DISK_REMEDY,
     MEMORY_REMEDY,
     WAITS,
@@ -40,19 +33,26 @@ from .job import (
     is_leaving,
     state_of,
 )
-from .keeping import Keeping
-from .log import Log
-from .program import Program
-from .release import Release
-from .restore import fetch_code
-from .schedule import set_up_schedule
-from .snapshot import SNAPSHOTS, FormatError
-from .sweep import RunningSweep
-from .tracking import DAMAGED_CODE, EXIT_CODE, Tracking, tags_of
-from .waiting import Waiting
-from .watch import Ending
-from .web import Json, RequestError
-from .weights import copy_weights
+from mlops_infra.pod.common.log import Log
+from mlops_infra.pod.common.program import Program
+from mlops_infra.pod.common.tracking import DAMAGED_CODE, EXIT_CODE, Tracking, tags_of
+from mlops_infra.pod.common.wait_for_platform import Waiting
+from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.install.inner_client import ACTIVATION, install_client, note_sent_files
+from mlops_infra.pod.install.installation import Installation, Installed
+from mlops_infra.pod.jobs.children import stop_children
+from mlops_infra.pod.jobs.schedule import set_up_schedule
+from mlops_infra.pod.jobs.sweep import RunningSweep
+from mlops_infra.pod.node_cache import cache
+from mlops_infra.pod.node_cache.data import DataSets
+from mlops_infra.pod.node_cache.weights import copy_weights
+from mlops_infra.pod.saving.results_lifecycle import Keeping
+from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.serving.release import Release
+from mlops_infra.pod.snapshots.restore import fetch_code
+from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
+from mlops_infra.pod.watchdogs.disk import Home, watch_disk
+from mlops_infra.pod.watchdogs.idle import IdleWatch
 
 _LOG_SAVED_EVERY = 15
 _DISK_IS_FULL = b"No space left on device"

@@ -12,14 +12,14 @@ import tarfile
 import time
 from threading import Event
 
-from . import cache
-from .contract import OWN_LOGIN
-from .data import DataSets
-from .environment import WORK
-from .job import RunError
-from .restore import digest_of_file
-from .text import say
-from .tracking import Tracking
+from mlops_infra.pod.common.contract import OWN_LOGIN
+from mlops_infra.pod.common.environment import WORK
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.text import say
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.node_cache import cache
+from mlops_infra.pod.node_cache.data import DataSets
+from mlops_infra.pod.snapshots.restore import digest_of_file
 
 _LONGEST_PULL = 3 * 3600
 

@@ -17,13 +17,14 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from threading import Thread
 
-from . import cache, keys
-from .contract import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT, Gateway
-from .counts import LONGEST_WAIT, Counts
-from .metrics import MetricsServer, UnavailableError, as_text
-from .request_log import Ended, RequestLog
-from .text import say
-from .web import RequestError, request
+from mlops_infra.pod.common.contract import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT, Gateway
+from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_text
+from mlops_infra.pod.common.text import say
+from mlops_infra.pod.common.web import RequestError, request
+from mlops_infra.pod.node_cache import cache
+from mlops_infra.pod.serving import keys
+from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
+from mlops_infra.pod.serving.request_log import Ended, RequestLog
 
 _LEAVING = 8
 """The seconds until all ingress controllers have dropped a replica that ends."""

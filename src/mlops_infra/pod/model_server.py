@@ -19,13 +19,13 @@ from typing import NoReturn
 
 import uvicorn
 
-from . import model_predictor
-from .contract import ServedModel
-from .model_calls import Answer, Request
-from .model_predictor import Loaded, StartError
-from .model_queue import Queue
-from .text import say
-from .web import Json
+from mlops_infra.pod.common.contract import ServedModel
+from mlops_infra.pod.common.text import say
+from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.inference import model_predictor
+from mlops_infra.pod.inference.model_calls import Answer, Request
+from mlops_infra.pod.inference.model_predictor import Loaded, StartError
+from mlops_infra.pod.inference.model_queue import Queue
 
 _Receive = Callable[[], Awaitable[Json]]
 _Send = Callable[[Json], Awaitable[None]]

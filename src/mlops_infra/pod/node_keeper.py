@@ -14,11 +14,11 @@ from functools import partial
 from pathlib import Path
 from threading import Thread
 
-from .cache_contents import Contents, Kind
-from .pruning import Disk, keep_within, restore_reserve
-from .text import size_text, some_of
-from .tracking import Tracking
-from .web import Json
+from mlops_infra.pod.common.text import size_text, some_of
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.node_cache.cache_contents import Contents, Kind
+from mlops_infra.pod.node_cache.pruning import Disk, keep_within, restore_reserve
 
 _LOGINS = Path("/etc/mlops/logins")
 _WATCHED_EVERY, _RESCUED_EVERY, _MEASURED_EVERY = 2, 15, 300
@@ -154,8 +154,8 @@ def _disk_report(disk: Disk, caches: Mapping[str, Contents]) -> Json:
 
 def save_results(namespace: str, cache: Path) -> None:
     # Here, so that not even a fault in these modules stops the pruning.
-    from .api import Api
-    from .rescue import rescue
+    from mlops_infra.pod.common.api import Api
+    from mlops_infra.pod.saving.rescue import rescue
 
     variables = json.loads((_LOGINS / namespace).read_bytes())
     rescue(cache, Tracking(variables, retry_seconds=0), Api(namespace), os.environ["NODE"], say)

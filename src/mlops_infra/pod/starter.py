@@ -10,10 +10,9 @@ from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
 
-from .api import Api
-from .children import Launcher, recorded, stop_jobs, without_origin
-from .contract import ORDER_FILE, RESULT, SCHEDULE_LOGIN, Order, Result
-from .job import (
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.contract import ORDER_FILE, RESULT, SCHEDULE_LOGIN, Order, Result
+from mlops_infra.pod.common.job import (
     ID,
     IS_SEEN,
     PARENT,
@@ -25,10 +24,20 @@ from .job import (
     has_ended,
     refuse_missing_images,
 )
-from .schedule import BY_HAND, HAS_STARTED, STARTS, age_order, cron_job_name, order_in, run_id_of, secret_name
-from .text import say
-from .tracking import EXIT_CODE, Tracking, tags_of
-from .web import Json, RequestError
+from mlops_infra.pod.common.text import say
+from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, tags_of
+from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.jobs.children import Launcher, recorded, stop_jobs, without_origin
+from mlops_infra.pod.jobs.schedule import (
+    BY_HAND,
+    HAS_STARTED,
+    STARTS,
+    age_order,
+    cron_job_name,
+    order_in,
+    run_id_of,
+    secret_name,
+)
 
 _PAUSE = 3
 

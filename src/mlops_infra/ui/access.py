@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.app.access.grant import Granted, Revoked
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.access.leftovers import Leftovers
 from mlops_infra.app.access.listing import Register
 from mlops_infra.app.access.revoke import Revocation
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.ui.console import Style, table
 
 __all__ = [

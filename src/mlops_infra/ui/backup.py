@@ -7,8 +7,8 @@ from typing import Any
 
 from mlops_infra.app.backup.bundle import Manifest
 from mlops_infra.app.backup.create import NewBundle, StepTimer
-from mlops_infra.app.backup.keys import KeyState
 from mlops_infra.app.backup.listing import BackupList
+from mlops_infra.app.site.backup_keys import KeyState
 from mlops_infra.ui.console import Style, joined, size_text, table
 from mlops_infra.ui.errors import error_shape
 from mlops_infra.ui.output import Output

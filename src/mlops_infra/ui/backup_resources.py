@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from mlops_infra.app.backup.put_back import ObjectChanges, PutBackResult
 from mlops_infra.app.backup.resources import Difference, SaveResult
+from mlops_infra.app.restore.put_back import ObjectChanges, PutBackResult
 from mlops_infra.ui.console import Style, joined, size_text
 
 __all__ = [

@@ -6,11 +6,11 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import Any
 
-from mlops_infra.app.access.grant_record import Grant
-from mlops_infra.app.backup.data_loss import DataLoss
-from mlops_infra.app.backup.restore import RestorePlan
-from mlops_infra.app.backup.run_restore import Restored, Uploaded
 from mlops_infra.app.doctor.diagnose import diagnosis_shape
+from mlops_infra.app.restore.data_loss import DataLoss
+from mlops_infra.app.restore.restore import RestorePlan
+from mlops_infra.app.restore.run_restore import Restored, Uploaded
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.app.smoke.basic import SmokeResult
 from mlops_infra.doctor.diagnosis import Diagnosis
 from mlops_infra.engine.result import RunResult

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from mlops_infra.app.backup.restore import RestorePlan
+from mlops_infra.app.restore.restore import RestorePlan
 from mlops_infra.app.upgrade.rehearse import Rehearsed
 from mlops_infra.errors import ExitCode
 from mlops_infra.ui.backup_restore import restore_views

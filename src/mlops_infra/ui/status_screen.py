@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from datetime import datetime
 
-from mlops_infra.app.overview import HostUpdates, Overview, Workload
-from mlops_infra.app.part_status import PartStatus
+from mlops_infra.app.report.overview import HostUpdates, Overview, Workload
+from mlops_infra.app.report.part_status import PartStatus
 from mlops_infra.doctor.check import Severity
 from mlops_infra.ui.console import Style, count_of, one_line, table
 from mlops_infra.ui.plan import hosts_text

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import Any
 
-from mlops_infra.app.events import EventGroup
 from mlops_infra.app.logs.from_hosts import Line, is_part
+from mlops_infra.app.report.events import EventGroup
 from mlops_infra.ui.console import Style, joined, lines_of
 
 __all__ = ["events_text", "line_text", "lines_shape", "no_lines_text"]

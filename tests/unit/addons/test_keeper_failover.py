@@ -9,8 +9,8 @@ from itertools import count
 import pytest
 
 from mlops_infra.addons.ml.programs.keeper import nodes, postgres
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import RequestError
 
 SPACE = "cnpg_keeper_space_written 6\n"
 FULL = (

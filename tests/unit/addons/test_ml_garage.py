@@ -35,9 +35,9 @@ from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.toml import to_toml
-from mlops_infra.pod.s3 import Bucket
-from mlops_infra.pod.snapshot import Snapshot, list_name, packs_name
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.s3 import Bucket
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.snapshots.snapshot import Snapshot, list_name, packs_name
 from mlops_infra.render import render
 
 pytestmark = pytest.mark.tools

@@ -25,9 +25,9 @@ from mlops_infra.addons.monitoring.objects import monitoring_objects
 from mlops_infra.addons.queue import kueue
 from mlops_infra.core import Secret
 from mlops_infra.phases.context import LoggingInputs, MonitoringInputs, PhaseContext
-from mlops_infra.pod import shipping
-from mlops_infra.pod.metrics import QuietHandler
-from mlops_infra.pod.web import RequestError, Server, request
+from mlops_infra.pod.common import shipping
+from mlops_infra.pod.common.metrics import QuietHandler
+from mlops_infra.pod.common.web import RequestError, Server, request
 from shipped import write_volume
 
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"

@@ -17,7 +17,7 @@ from mlops_infra.core import ABSENT, Facts, Unknown
 from mlops_infra.errors import UnreachableError
 from mlops_infra.kube.node import NODES
 from mlops_infra.kube.pod import PODS
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.web import RequestError
 from mlops_infra.ui.console import Style
 
 GPU, HOST = "nvidia.com/gpu", "kubernetes.io/hostname"

@@ -8,7 +8,7 @@ import pytest
 from mlops_infra.addons.queue.programs import placement, teams, usage
 from mlops_infra.kube.guarantees import Shares
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.web import RequestError
 
 GPU, CLOCK = "nvidia.com/gpu", itertools.count(10**6)
 GUARANTEES = {"vision": 2, "speech": 2}

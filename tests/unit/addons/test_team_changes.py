@@ -17,7 +17,7 @@ from mlops_infra.addons.ml.tool import tool
 from mlops_infra.addons.workbench import guards
 from mlops_infra.addons.workbench.shared_secrets import Endpoint, Namespace
 from mlops_infra.app.access import leftovers
-from mlops_infra.app.access.guards import access_findings
+from mlops_infra.app.guards.namespaces import access_findings
 from mlops_infra.app.site.guards import format_findings
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.truth import Truth
@@ -27,8 +27,8 @@ from mlops_infra.phases.access import VIEWER, team_record, team_record_probe, te
 from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL, EarlierOperators
 from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.user_pods import POLICY, user_pods_policy
-from mlops_infra.pod import contract
-from mlops_infra.pod.switching import ENDPOINT, PREVIOUS, SERVES, STORED
+from mlops_infra.pod.common import contract
+from mlops_infra.pod.serving.switching import ENDPOINT, PREVIOUS, SERVES, STORED
 from mlops_infra.resources import ENFORCE
 
 VISION = [{"name": "vision"}]

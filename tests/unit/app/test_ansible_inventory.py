@@ -12,7 +12,7 @@ from textwrap import dedent
 
 import pytest
 
-from mlops_infra.app.ansible.inventory import read_inventory
+from mlops_infra.app.init.ansible.inventory import read_inventory
 from mlops_infra.cli.main import run
 from mlops_infra.model.load import load_cluster
 from mlops_infra.model.releases.addons import supported_addons

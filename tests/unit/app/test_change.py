@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 
 import mlops_infra
-from mlops_infra.app.backup import run_restore
 from mlops_infra.app.change import change
 from mlops_infra.app.platform import Proposal
+from mlops_infra.app.restore import run_restore
 from mlops_infra.cli import main as cli
 from mlops_infra.core import Change, Kind, Plan, PlannedStep, StepId
 from mlops_infra.engine.observation import Observation
@@ -33,9 +33,9 @@ WRITES = {
     "mlops_infra.app.access.kubeconfig.GrantAccess": ["access", "kubeconfig", "--for", "ada"],
     "mlops_infra.app.access.revoke.Revoke": ["access", "revoke", "ada"],
     "mlops_infra.addons.workbench.rotation.Rotate": ["access", "rotate"],
-    "mlops_infra.app.backup.put_back.PutBack": ["backup", "put-back", "--all"],
+    "mlops_infra.app.restore.put_back.PutBack": ["backup", "put-back", "--all"],
     "mlops_infra.app.backup.prune.Prune": ["backup", "prune"],
-    "mlops_infra.app.backup.run_restore.RestoreCluster": ["backup", "restore"],
+    "mlops_infra.app.restore.run_restore.RestoreCluster": ["backup", "restore"],
     "mlops_infra.app.volumes.restore.RestoreVolume": ["backup", "restore-volume", "shop/db"],
     "mlops_infra.addons.ml.restore.RestoreMl": ["ml", "restore"],
     "mlops_infra.addons.ml.migrate.Migrate": ["ml", "migrate"],
@@ -58,14 +58,14 @@ PARTS = {"mlops_infra.app.follow_up._Confirmed", "mlops_infra.addons.metallb.set
 """Kinds without a command: parts of a larger change, to which the person has agreed."""
 NOT_ASKED = {"mlops_infra.app.access.kubeconfig.GrantAccess"}
 """The command line names all that they do."""
-WITH_A_STALE_FILE = {"mlops_infra.app.access.revoke.Revoke", "mlops_infra.app.backup.put_back.PutBack"}
+WITH_A_STALE_FILE = {"mlops_infra.app.access.revoke.Revoke", "mlops_infra.app.restore.put_back.PutBack"}
 """They apply nothing of cluster.yaml."""
 WRITERS = {
     "mlops_infra.app.access.grant.grant",
     "mlops_infra.app.access.grant.revoke",
     "mlops_infra.app.backup.resources.put_back",
-    "mlops_infra.app.backup.restore.apply_restore",
-    "mlops_infra.app.backup.schedules.pause_schedules",
+    "mlops_infra.app.restore.restore.apply_restore",
+    "mlops_infra.app.restore.schedules.pause_schedules",
     "mlops_infra.app.volumes.restore.put_volume",
 }
 """Functions that change a platform by scripts of their own."""
@@ -80,8 +80,8 @@ RUN_SCRIPTS = {
     "mlops_infra.app.backup.age_metric": "the time of the last backup, for monitoring",
     "mlops_infra.app.backup.copies": "bundles on hosts that are not of the platform",
     "mlops_infra.app.volumes.restic": "snapshots at the destinations; restored data for the kinds of change above",
-    "mlops_infra.app.backup.restore_preflight": "nothing",
-    "mlops_infra.app.backup.restore_key": "nothing",
+    "mlops_infra.app.restore.restore_preflight": "nothing",
+    "mlops_infra.app.restore.restore_key": "nothing",
     "mlops_infra.app.backup.shared_key": "the public key of the site",
     "mlops_infra.app.doctor.support_bundle": "nothing",
     "mlops_infra.app.logs.from_hosts": "nothing",
@@ -206,12 +206,12 @@ def test_nobody_else_asks_for_a_yes_or_applies_a_plan() -> None:
         "app/change.py",
         "ui/terminal.py",
         "app/trust.py",
-        "app/site/pull.py",
+        "app/config_pull.py",
         "cli/lab.py",
         "app/backup/age_question.py",
     }
     # Inside a change of their own, a restore makes its own engine, and a partial `up` brings its record to all masters.
-    assert applies == {"app/change.py", "app/backup/restore.py", "app/up.py"}
+    assert applies == {"app/change.py", "app/restore/restore.py", "app/up.py"}
 
 
 def test_whoever_runs_scripts_on_hosts_is_a_kind_of_change_or_changes_no_platform() -> None:
@@ -231,7 +231,7 @@ def test_whoever_runs_scripts_on_hosts_is_a_kind_of_change_or_changes_no_platfor
         and {f"{node.module}.{name.name}" for name in node.names} & (WRITERS | theirs)
     }
     # Parts of a removal and of a restore.
-    parts = {f"mlops_infra.app.{name}" for name in ("nodes.departure", "volumes.move", "volumes.missing")}
+    parts = {f"mlops_infra.app.{name}" for name in ("nodes.departure", "volumes.move", "restore.missing_volumes")}
     assert callers <= {kind.rpartition(".")[0] for kind in kinds()} | parts
 
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mlops_infra.app.site.answers import Answers, NewHost, parse_host
-from mlops_infra.app.site.new_config import compose, write_cluster_file
+from mlops_infra.app.init.answers import Answers, NewHost, parse_host
+from mlops_infra.app.init.new_config import compose, write_cluster_file
 from mlops_infra.errors import ConfigError, UsageError
 from mlops_infra.model.load import load_cluster, load_text
 from mlops_infra.model.loading.problem import ConfigProblems

@@ -3,8 +3,8 @@
 import pytest
 from world import CONFIG, MASTER_FILES, Killed, Person, without
 
-from mlops_infra.app.nodes.leaving import Allowed
 from mlops_infra.app.nodes.remove import RemoveNode
+from mlops_infra.app.outage.leaving import Allowed
 from mlops_infra.errors import ExitCode, InfraError, UsageError
 
 NEW = "192.0.2.42"

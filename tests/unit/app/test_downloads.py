@@ -9,10 +9,10 @@ import pytest
 from mlops_infra.app import platform as module
 from mlops_infra.app import up
 from mlops_infra.app.downloads.containerd import nearest_containerd
-from mlops_infra.app.downloads.upgrade import download_findings
+from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.phase_inputs import phase_context
+from mlops_infra.app.upgrade.downloads import download_findings
 from mlops_infra.core import ABSENT, Facts, Package, PackageFact, Plan, StatFact, System, SystemFact
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps

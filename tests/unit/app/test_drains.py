@@ -7,7 +7,7 @@ import time
 import pytest
 from world import Person, budget, pod
 
-from mlops_infra.app.nodes.leaving import Allowed
+from mlops_infra.app.outage.leaving import Allowed
 from mlops_infra.errors import ExitCode, InfraError
 
 pytestmark = pytest.mark.parametrize("command", ["upgrade", "patch", "maintenance", "remove"])

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app.events import EVENTS, events_shape, fold, watch
+from mlops_infra.app.report.events import EVENTS, events_shape, fold, watch
 from mlops_infra.core import Facts
 from mlops_infra.errors import InfraError
 from mlops_infra.ui.console import Style

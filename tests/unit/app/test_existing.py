@@ -11,11 +11,11 @@ import pytest
 
 from kubeadm_manifests import manifest
 from mlops_infra.addons.metallb.state import POOLS
-from mlops_infra.app.existing import read
-from mlops_infra.app.existing.convert import convert
-from mlops_infra.app.existing.haproxy import Entrance, entrances
-from mlops_infra.app.existing.login import Login
-from mlops_infra.app.existing.read import (
+from mlops_infra.app.init.existing import read
+from mlops_infra.app.init.existing.convert import convert
+from mlops_infra.app.init.existing.haproxy import Entrance, entrances
+from mlops_infra.app.init.existing.login import Login
+from mlops_infra.app.init.existing.read import (
     CLASSES,
     INGRESS,
     METRICS,
@@ -25,7 +25,7 @@ from mlops_infra.app.existing.read import (
     Existing,
     read_cluster,
 )
-from mlops_infra.app.site.new_config import compose
+from mlops_infra.app.init.new_config import compose
 from mlops_infra.core import ABSENT, Command, CommandFact, Facts
 from mlops_infra.engine.connect import Master
 from mlops_infra.errors import InfraError

@@ -3,8 +3,8 @@
 import pytest
 from world import CONFIG, TWO_BALANCERS, Person, budget, pod, without
 
-from mlops_infra.app.nodes import guards
-from mlops_infra.app.nodes.leaving import Allowed
+from mlops_infra.app.outage import guards
+from mlops_infra.app.outage.leaving import Allowed
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.core import UnitFact
 from mlops_infra.doctor.probes import KEEPALIVED

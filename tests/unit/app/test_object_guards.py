@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mlops_infra.addons.ml.dump import DUMP_PODS
-from mlops_infra.app.object_guards import deletions, object_findings
+from mlops_infra.app.guards.objects import deletions, object_findings
 from mlops_infra.app.platform import Request
 from mlops_infra.core import ABSENT, API, Facts, Phase, Plan, PlannedStep, Secret
 from mlops_infra.model.cluster import Cluster

@@ -15,7 +15,7 @@ from backup_site import CLUSTER, bundle_tar, open_demo, snapshot
 
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import ensure_key, key_path, recipients
+from mlops_infra.app.site.backup_keys import ensure_key, key_path, recipients
 from mlops_infra.app.upgrade import rehearse
 from mlops_infra.app.upgrade.apply import Upgraded
 from mlops_infra.app.upgrade.availability import Polled, settled, unready, urls_of

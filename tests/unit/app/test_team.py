@@ -15,18 +15,18 @@ import pyrage
 import pytest
 
 from mlops_infra.app import platform as platform_module
-from mlops_infra.app.backup.keys import ensure_key, identities, key_path, key_state, new_key
-from mlops_infra.app.backup.recover_site import is_config_of, recover_generated
-from mlops_infra.app.backup.run_restore import RestoreCluster
 from mlops_infra.app.backup.shared_key import shared_recipients
 from mlops_infra.app.change import change
+from mlops_infra.app.config_pull import pull_config
 from mlops_infra.app.doctor import fix
 from mlops_infra.app.nodes.reset import Reset
 from mlops_infra.app.platform import Request, open_platform
+from mlops_infra.app.restore.recover_site import is_config_of, recover_generated
+from mlops_infra.app.restore.run_restore import RestoreCluster
+from mlops_infra.app.site.backup_keys import ensure_key, identities, key_path, key_state, new_key
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.difference import difference
 from mlops_infra.app.site.guards import downgrade_findings
-from mlops_infra.app.site.pull import pull_config
 from mlops_infra.app.site.record import PROBES, ask_masters
 from mlops_infra.app.site.staleness import why_not_prune
 from mlops_infra.app.up import Converge
@@ -362,7 +362,7 @@ def test_a_restore_without_masters_takes_secrets_and_public_key_from_the_bundle(
     second = world.desk("second")
     listed = {name: (len(data), hashlib.sha256(data).hexdigest()) for name, data in files.items()}
     manifest = SimpleNamespace(host="m2", files=listed)
-    monkeypatch.setattr("mlops_infra.app.backup.recover_site.extract", lambda *_: files)
+    monkeypatch.setattr("mlops_infra.app.restore.recover_site.extract", lambda *_: files)
     recover_generated(world.root / "bundle", [], manifest, second.site)
     second.up()
     assert (world.text(HAPROXY, "lb"), world.text(RECIPIENTS)) == (

@@ -14,15 +14,15 @@ import pytest
 from world import CONFIG, Person, Wire, World
 
 from mlops_infra.addons.ml.addon import MlServices
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.access.listing import bindings
-from mlops_infra.app.backup import run_restore
 from mlops_infra.app.backup.bundle import KEYS
 from mlops_infra.app.backup.create import StepTimer
-from mlops_infra.app.backup.data_loss import DataLoss
-from mlops_infra.app.nodes.leaving import Allowed
 from mlops_infra.app.nodes.remove import RemoveNode
+from mlops_infra.app.outage.leaving import Allowed
 from mlops_infra.app.platform import Request, open_platform
+from mlops_infra.app.restore import run_restore
+from mlops_infra.app.restore.data_loss import DataLoss
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.app.site.record import digest_of
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.app.volumes.restore import RestoreVolume
@@ -273,7 +273,7 @@ def lost_disks(make_site, monkeypatch):
         keys = "".join(
             f"/registry/persistentvolumes/{one['metadata']['name']}\n" for one in site.objects["persistentvolumes"]
         )
-        monkeypatch.setattr("mlops_infra.app.volumes.missing.extract", lambda *_: {KEYS: keys.encode()})
+        monkeypatch.setattr("mlops_infra.app.restore.missing_volumes.extract", lambda *_: {KEYS: keys.encode()})
         monkeypatch.setattr(run_restore, "apply_restore", restore_etcd)
         monkeypatch.setattr(run_restore, "recover_generated", lambda *_: None)
         monkeypatch.setattr(run_restore, "recover", lambda _, empty: (empty, ()))

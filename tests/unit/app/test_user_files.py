@@ -8,9 +8,9 @@ import pytest
 
 from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.addons.monitoring.objects import monitoring_objects
-from mlops_infra.app.backup.site_files import site_files
+from mlops_infra.app.inputs.phase_inputs import phase_context
+from mlops_infra.app.inputs.site_files import site_files
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.user_files.validate import validate_site
 from mlops_infra.cli.main import run
 from mlops_infra.core import CommandFact, Facts

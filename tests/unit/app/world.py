@@ -17,12 +17,12 @@ from types import SimpleNamespace
 from kubeadm_manifests import manifest
 from mlops_infra.app import wait
 from mlops_infra.app.change import change
-from mlops_infra.app.nodes.leaving import Allowed
 from mlops_infra.app.nodes.maintenance import EndMaintenance, StartMaintenance
 from mlops_infra.app.nodes.patch import Patch
 from mlops_infra.app.nodes.remove import RemoveNode
 from mlops_infra.app.nodes.replace import ReplaceMaster
 from mlops_infra.app.nodes.reset import Reset
+from mlops_infra.app.outage.leaving import Allowed
 from mlops_infra.app.platform import Request, open_platform
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA

@@ -16,8 +16,8 @@ from backup_site import CA, Hosts, bundle_tar, open_demo, status, tar_of
 from mlops_infra.app.backup import encrypt as backup_stream
 from mlops_infra.app.backup.bundle import verify
 from mlops_infra.app.backup.create import NewBundle, StepTimer, back_up_etcd, take_backup
-from mlops_infra.app.backup.keys import export_key, identities, key_path, key_state
 from mlops_infra.app.backup.store import bundles, new_name, staged
+from mlops_infra.app.site.backup_keys import export_key, identities, key_path, key_state
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import PROBES, digest_of
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError, UsageError

@@ -25,9 +25,9 @@ from mlops_infra.app.backup.copies import (
     open_copy_store,
 )
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import ensure_key, identities, key_path, recipients
 from mlops_infra.app.backup.prune import plan_pruning, prune
 from mlops_infra.app.scope import Request
+from mlops_infra.app.site.backup_keys import ensure_key, identities, key_path, recipients
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.errors import ConfigError, Declined, ExitCode, InfraError, UsageError
 from mlops_infra.operations import copy_commands

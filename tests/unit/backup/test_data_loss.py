@@ -8,7 +8,7 @@ import json
 
 import pytest
 
-from mlops_infra.app.backup.data_loss import compare
+from mlops_infra.app.restore.data_loss import compare
 
 REVISION = 100
 

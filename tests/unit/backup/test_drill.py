@@ -18,7 +18,7 @@ from backup_site import bundle_tar, open_demo, snapshot
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.drill import DRILL_COMMAND, DrillResult, expected_counts, run_drill
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import ensure_key, identities, key_path, recipients
+from mlops_infra.app.site.backup_keys import ensure_key, identities, key_path, recipients
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.testing import FakeTransport

@@ -13,9 +13,7 @@ import pytest
 from backup_site import CA, open_demo
 
 from mlops_infra.app.access.listing import LABEL
-from mlops_infra.app.backup import put_back as putting_back
 from mlops_infra.app.backup.bundle import BundleError
-from mlops_infra.app.backup.keys import identities, key_path
 from mlops_infra.app.backup.object_files import (
     ObjectReference,
     SavedObject,
@@ -23,8 +21,10 @@ from mlops_infra.app.backup.object_files import (
     path_of,
     without_generated_fields,
 )
-from mlops_infra.app.backup.put_back import PutBack
 from mlops_infra.app.backup.resources import APPLY_COMMAND, Selection, differences, put_back, read_objects, save
+from mlops_infra.app.restore import put_back as putting_back
+from mlops_infra.app.restore.put_back import PutBack
+from mlops_infra.app.site.backup_keys import identities, key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND

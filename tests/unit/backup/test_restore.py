@@ -12,15 +12,15 @@ from typing import Any
 import pytest
 from backup_site import CA, bundle_tar, open_demo, snapshot, status
 
-from mlops_infra.app.backup import run_restore
 from mlops_infra.app.backup.bundle import BundleError
 from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import ensure_key, identities, key_path, recipients
-from mlops_infra.app.backup.recover_site import recover_site
-from mlops_infra.app.backup.restore import RestorePlan, _contents, phases_of, plan_restore
-from mlops_infra.app.backup.restore_preflight import parse_host_state, wait_for_leader
 from mlops_infra.app.backup.upload import COMMIT_COMMAND, PIECE_COMMAND, upload
+from mlops_infra.app.restore import run_restore
+from mlops_infra.app.restore.recover_site import recover_site
+from mlops_infra.app.restore.restore import RestorePlan, _contents, phases_of, plan_restore
+from mlops_infra.app.restore.restore_preflight import parse_host_state, wait_for_leader
+from mlops_infra.app.site.backup_keys import ensure_key, identities, key_path, recipients
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.core import ABSENT, Facts, OperationState, Stat, StatFact
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
@@ -282,7 +282,7 @@ def test_an_interrupted_restore_continues_with_its_token(context: SiteContext, h
 @pytest.fixture
 def no_election(monkeypatch):
     """Members that do not respond are not waited for."""
-    monkeypatch.setattr("mlops_infra.app.backup.restore_preflight.attempts", lambda *_: [0.0])
+    monkeypatch.setattr("mlops_infra.app.restore.restore_preflight.attempts", lambda *_: [0.0])
 
 
 @pytest.mark.usefixtures("no_election")

@@ -11,8 +11,8 @@ import pytest
 from backup_site import CA, bundle_tar, open_demo
 
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import ensure_key, key_path, recipients
-from mlops_infra.app.backup.run_restore import retried
+from mlops_infra.app.restore.run_restore import retried
+from mlops_infra.app.site.backup_keys import ensure_key, key_path, recipients
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.cli import main as cli
 from mlops_infra.errors import ExitCode

@@ -12,13 +12,13 @@ from backup_site import Hosts, bundle_tar, open_demo, snapshot
 
 from mlops_infra.app.backup.create import StepTimer, take_backup
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import ensure_key, identities, key_path, recipients
-from mlops_infra.app.backup.recover_site import recover_site
-from mlops_infra.app.backup.restore import plan_restore
-from mlops_infra.app.backup.site_files import check_named, site_archive, site_files
+from mlops_infra.app.inputs.phase_inputs import phase_context
+from mlops_infra.app.inputs.site_files import check_named, site_archive, site_files
+from mlops_infra.app.restore.recover_site import recover_site
+from mlops_infra.app.restore.restore import plan_restore
+from mlops_infra.app.site.backup_keys import ensure_key, identities, key_path, recipients
 from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import SecretGenerator, generated_for
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.core import Secret
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.site import Site

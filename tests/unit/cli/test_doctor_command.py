@@ -12,14 +12,14 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app import overview as picture_module
 from mlops_infra.app import platform as platform_module
 from mlops_infra.app.doctor import diagnose as use
 from mlops_infra.app.doctor import fix as fix_module
 from mlops_infra.app.doctor.diagnose import Examination
 from mlops_infra.app.doctor.fix import FixPlan, Repairs
-from mlops_infra.app.overview import Overview
 from mlops_infra.app.platform import Proposal
+from mlops_infra.app.report import overview as picture_module
+from mlops_infra.app.report.overview import Overview
 from mlops_infra.app.status import Status
 from mlops_infra.cli import main as cli
 from mlops_infra.core import Change, Kind, Outcome, Plan, PlannedStep, Shell, StepId, StepResult

@@ -53,7 +53,7 @@ def write(tmp_path):
 def roomy_node(monkeypatch):
     """A disk whose free space the test sets, and a process that survives a broken lease."""
     disk = SimpleNamespace(total=100 * 2**30, free=80 * 2**30)
-    monkeypatch.setattr("mlops_infra.pod.results.shutil", SimpleNamespace(disk_usage=lambda _: disk))
+    monkeypatch.setattr("mlops_infra.pod.saving.results.shutil", SimpleNamespace(disk_usage=lambda _: disk))
     before = signal.signal(signal.SIGIO, signal.SIG_IGN)
     yield disk
     signal.signal(signal.SIGIO, before)

@@ -16,14 +16,16 @@ from types import SimpleNamespace
 
 from stand_in_store import StandInStore
 
-from mlops_infra.client.login import Login
-from mlops_infra.client.session import ExistsError, Session
-from mlops_infra.pod import agent, cache, contract
-from mlops_infra.pod.contract import Inside, Order, Settings
-from mlops_infra.pod.job import ID
-from mlops_infra.pod.objects import manifest
-from mlops_infra.pod.tracking import tags_of
-from mlops_infra.pod.web import RequestError
+from mlops_infra.client.base.login import Login
+from mlops_infra.client.base.session import ExistsError, Session
+from mlops_infra.pod import agent
+from mlops_infra.pod.common import contract
+from mlops_infra.pod.common.contract import Inside, Order, Settings
+from mlops_infra.pod.common.job import ID
+from mlops_infra.pod.common.tracking import tags_of
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.jobs.objects import manifest
+from mlops_infra.pod.node_cache import cache
 
 SETTINGS = Settings(
     image="uv:1-python3.13",

@@ -6,18 +6,18 @@ from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
 
-from mlops_infra.pod.contract import DEFAULT_SAVE_LIMIT
-from mlops_infra.pod.ignore import Ignored
-from mlops_infra.pod.notes import Origin
-from mlops_infra.pod.results import Results
-from mlops_infra.pod.resume import restore_run, watch_after
-from mlops_infra.pod.saver import Saver
-from mlops_infra.pod.scan import Scanner
-from mlops_infra.pod.snapshot import Snapshot
-from mlops_infra.pod.spool import UNSAVED, Spool
-from mlops_infra.pod.tracking import Tracking
-from mlops_infra.pod.watch import Ending
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.contract import DEFAULT_SAVE_LIMIT
+from mlops_infra.pod.common.notes import Origin
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.saving.results import Results
+from mlops_infra.pod.saving.resume import restore_run, watch_after
+from mlops_infra.pod.saving.save_loop import Saver
+from mlops_infra.pod.saving.scan import Scanner
+from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.snapshots.ignore import Ignored
+from mlops_infra.pod.snapshots.snapshot import Snapshot
+from mlops_infra.pod.snapshots.spool import UNSAVED, Spool
 
 RUN = "a" * 32
 ARTIFACTS = f"1/{RUN}/artifacts"

@@ -16,11 +16,12 @@ import pytest
 
 from mlops_infra.addons.ml.programs.keeper import garage
 from mlops_infra.addons.workbench.report import Report
-from mlops_infra.pod import cache, cache_contents, guarded_walk, node_keeper
-from mlops_infra.pod.cache_contents import Contents
-from mlops_infra.pod.job import RunError
-from mlops_infra.pod.pruning import Disk, keep_within
-from mlops_infra.pod.spool import UNSAVED
+from mlops_infra.pod import node_keeper
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.node_cache import cache, cache_contents, guarded_walk
+from mlops_infra.pod.node_cache.cache_contents import Contents
+from mlops_infra.pod.node_cache.pruning import Disk, keep_within
+from mlops_infra.pod.snapshots.spool import UNSAVED
 
 SIZE, GIB = 2**20, 2**30
 DAY_AGO = time.time() - 86400
@@ -259,7 +260,7 @@ def test_unreadable_and_read_only_folders_are_measured_and_deleted(tmp_path):
     for name, mode in modes.items():
         (tmp_path / name).chmod(mode)
     program = (
-        "import os, pathlib; from mlops_infra.pod.pruning import Contents, keep_within; "
+        "import os, pathlib; from mlops_infra.pod.node_cache.pruning import Contents, keep_within; "
         f"os.chdir({str(tmp_path)!r}); os.setuid({user}); contents = Contents.measured(pathlib.Path()); "
         f"print(contents.size // {SIZE}); keep_within(0, contents); print(contents.spared)"
     )
@@ -404,8 +405,8 @@ def test_results_are_saved_with_the_login_of_their_namespace(tmp_path, monkeypat
     calls = []
     monkeypatch.setenv("NODE", "w1")
     monkeypatch.setattr(node_keeper, "_LOGINS", tmp_path)
-    monkeypatch.setattr("mlops_infra.pod.api.Api", str.upper)
-    monkeypatch.setattr("mlops_infra.pod.rescue.rescue", lambda *arguments: calls.append(arguments))
+    monkeypatch.setattr("mlops_infra.pod.common.api.Api", str.upper)
+    monkeypatch.setattr("mlops_infra.pod.saving.rescue.rescue", lambda *arguments: calls.append(arguments))
     node_keeper.save_results("vision", Path("/caches/vision"))
     ((root, tracking, api, name, _),) = calls
     assert (root, tracking.server.url, api, name) == (Path("/caches/vision"), "http://mlflow", "VISION", "w1")

@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from mlops_infra.pod.canary import Comparison
-from mlops_infra.pod.counts import Counts
-from mlops_infra.pod.request_log import Ended
+from mlops_infra.pod.serving.canary import Comparison
+from mlops_infra.pod.serving.counts import Counts
+from mlops_infra.pod.serving.request_log import Ended
 
 
 def counts(statuses, milliseconds=10, **more):

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.pod.cloning import clone, keep_compiled
+from mlops_infra.pod.install.cloning import clone, keep_compiled
 
 PACKAGE = "lib/python3.13/site-packages/a"
 

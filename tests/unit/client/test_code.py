@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from stand_in_store import contents
 
-from mlops_infra.client import tree_files
-from mlops_infra.client.code import Code
-from mlops_infra.client.tree import read_tree
+from mlops_infra.client.project import tree_files
+from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.tree import read_tree
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.restore import fetch_code
-from mlops_infra.pod.snapshot import FormatError
+from mlops_infra.pod.snapshots.restore import fetch_code
+from mlops_infra.pod.snapshots.snapshot import FormatError
 
 
 @pytest.fixture

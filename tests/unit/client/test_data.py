@@ -4,13 +4,13 @@ from threading import Event
 
 import pytest
 
-from mlops_infra.client.run_options import data_sets
+from mlops_infra.client.base.run_options import data_sets
 from mlops_infra.errors import UsageError
-from mlops_infra.pod import data
-from mlops_infra.pod.job import RunError
-from mlops_infra.pod.s3 import Entry
-from mlops_infra.pod.source import Source
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.s3 import Entry
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.node_cache import data
+from mlops_infra.pod.node_cache.source import Source
 
 
 class StandInBucket(dict):

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 from local_replica import free_port, local_gateway, until
-from mlops_infra.pod.counts import Counts
+from mlops_infra.pod.serving.counts import Counts
 
 pytestmark = pytest.mark.tools
 

@@ -13,11 +13,11 @@ from stand_in_platform import SETTINGS
 
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
 from mlops_infra.mirror import hub as mirror
-from mlops_infra.pod import source, weights
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.s3 import Entry
+from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.gateway_helper import engine_samples
-from mlops_infra.pod.job import RunError
-from mlops_infra.pod.s3 import Entry
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.node_cache import source, weights
 
 COMMIT, GIB = "c" * 40, 2**30
 SAFETENSORS = {"config.json": 9, "model.safetensors": 2 * GIB, "pytorch_model.bin": 2 * GIB, "onnx/model.onnx": GIB}

@@ -12,19 +12,21 @@ from io import BytesIO
 import pytest
 from stand_in_platform import SETTINGS, enter, stored_recipe
 
-from mlops_infra.client import inside, schedules
 from mlops_infra.client.api import InfraError, Options
 from mlops_infra.client.main import run as mlops
-from mlops_infra.client.runs import run_of, under_way
-from mlops_infra.client.sweeps import parse_each
-from mlops_infra.client.timetable import timetable_of
-from mlops_infra.client.tree import read_tree
+from mlops_infra.client.project.tree import read_tree
+from mlops_infra.client.runs import inside, schedules
+from mlops_infra.client.runs.runs import run_of, under_way
+from mlops_infra.client.runs.sweeps import parse_each
+from mlops_infra.client.runs.timetable import timetable_of
 from mlops_infra.errors import UsageError
-from mlops_infra.pod import children, contract, schedule, starter
-from mlops_infra.pod.contract import RESULT, Result
-from mlops_infra.pod.job import PARENT, Job, exit_code_of
-from mlops_infra.pod.objects import manifest
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod import starter
+from mlops_infra.pod.common import contract
+from mlops_infra.pod.common.contract import RESULT, Result
+from mlops_infra.pod.common.job import PARENT, Job, exit_code_of
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.jobs import children, schedule
+from mlops_infra.pod.jobs.objects import manifest
 
 PLAIN = Options(image="debian")
 NIGHTLY = Options(image="debian", name="nightly")
@@ -174,7 +176,7 @@ def lose_the_image(platform, job):
 def test_a_sweep_and_a_schedule_fail_if_their_run_is_stopped_or_has_no_image(
     platform, client, monkeypatch, action, reason
 ):
-    monkeypatch.setattr("mlops_infra.pod.sweep._IMAGES_CHECKED_EVERY", 0)
+    monkeypatch.setattr("mlops_infra.pod.jobs.sweep._IMAGES_CHECKED_EVERY", 0)
     sweep = client.sweep(["exit", "{n}"], {"n": [0]}, PLAIN)
     at_its_second_look(platform, action)
     assert platform.run_pod(sweep) == 1 and reason in client.get(sweep).reason and not runs_under_way(platform)

@@ -10,7 +10,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
-from mlops_infra.client.login import current, home, log_in
+from mlops_infra.client.base.login import current, home, log_in
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.render.yaml import to_yaml
 

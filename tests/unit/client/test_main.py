@@ -6,10 +6,10 @@ import sys
 
 import pytest
 
-from mlops_infra.client import options
+from mlops_infra.client.base.run_options import Options
+from mlops_infra.client.cli import options
 from mlops_infra.client.main import run
-from mlops_infra.client.run_options import Options
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.web import RequestError
 
 
 @pytest.mark.parametrize(
@@ -81,5 +81,5 @@ def test_the_help_imports_no_client_library():
 
 
 def test_the_commands_need_no_module_that_windows_lacks():
-    modules = ", ".join(f"mlops_infra.client.{name}" for name in ("api", "attached", "ssh"))
+    modules = ", ".join(f"mlops_infra.client.{name}" for name in ("api", "cli.attached", "runs.ssh"))
     subprocess.run([sys.executable, "-c", f"import sys; sys.modules['fcntl'] = None; import {modules}"], check=True)

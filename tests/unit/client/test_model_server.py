@@ -14,7 +14,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from local_replica import SOURCE, environment, free_port, model_server, process, until
-from mlops_infra.client.served_model import SERVER_PACKAGES
+from mlops_infra.client.serving.served_model import SERVER_PACKAGES
 
 pytestmark = pytest.mark.tools
 

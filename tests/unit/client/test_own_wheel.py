@@ -32,14 +32,14 @@ LAPTOPS = (
 USE_EVERYTHING = """
 import importlib, pkgutil, types
 from mlops_infra import client, pod
-from mlops_infra.client.inside import ClientArchive
-from mlops_infra.client.screen import Screen
-from mlops_infra.client.serving_objects import gateway_image
-from mlops_infra.pod.shipping import Programs
+from mlops_infra.client.runs.inside import ClientArchive
+from mlops_infra.client.cli.screen import Screen
+from mlops_infra.client.serving.serving_objects import gateway_image
+from mlops_infra.pod.common.shipping import Programs
 
 for module in pkgutil.walk_packages(client.__path__, "mlops_infra.client."):
     importlib.import_module(module.name)
-Programs(*(module.name for module in pkgutil.iter_modules(pod.__path__, "mlops_infra.pod.")))
+Programs(*(module.name for module in pkgutil.walk_packages(pod.__path__, "mlops_infra.pod.") if not module.ispkg))
 assert "haproxy" in gateway_image(types.SimpleNamespace(gateway_image=""))
 Screen(as_json=False).objects({"kind": "Job"})
 print(client.__file__)

@@ -9,13 +9,16 @@ from threading import Thread
 
 import pytest
 
-from mlops_infra.pod import disk, log
-from mlops_infra.pod.cuda import check_driver, check_torch
-from mlops_infra.pod.environment import headless, shared_part
-from mlops_infra.pod.job import RunError, refuse_another_eviction
+from mlops_infra.pod.common import log
+from mlops_infra.pod.common.environment import headless, shared_part
+from mlops_infra.pod.common.job import RunError, refuse_another_eviction
+from mlops_infra.pod.install.cuda import check_driver, check_torch
+from mlops_infra.pod.watchdogs import disk
+
+POD = Path(log.__file__).parents[1]
 
 
-@pytest.mark.parametrize("file", sorted(Path(log.__file__).parent.glob("*.py")), ids=lambda file: file.name)
+@pytest.mark.parametrize("file", sorted(POD.rglob("*.py")), ids=lambda file: str(file.relative_to(POD)))
 def test_it_needs_only_python_3_10(file):
     allowed = sys.stdlib_module_names - {"tomllib"}
     allowed |= {"mlflow", "numpy", "pandas", "uvicorn"} if file.stem.startswith("model_") else set()
@@ -25,7 +28,7 @@ def test_it_needs_only_python_3_10(file):
         if isinstance(node, ast.Import):
             assert {one.name.partition(".")[0] for one in node.names} <= allowed
         elif isinstance(node, ast.ImportFrom):
-            assert node.level == 1 or (not node.level and node.module.partition(".")[0] in allowed)
+            assert node.module.startswith("mlops_infra.pod.") or node.module.partition(".")[0] in allowed
             assert not {one.name for one in node.names} & {"UTC", "Self", "StrEnum", "Never", "chdir", "file_digest"}
 
 

@@ -10,11 +10,11 @@ from contextlib import suppress
 
 import pytest
 
-from mlops_infra.pod.program import Program, shell_script
+from mlops_infra.pod.common.program import Program, shell_script
 
 DYING_AGENT = """
 import pathlib, sys
-from mlops_infra.pod.program import Program
+from mlops_infra.pod.common.program import Program
 program = Program(pathlib.Path(sys.argv[1]))
 if sys.argv[2] == "after the start":
     program.start("", lambda _: None)

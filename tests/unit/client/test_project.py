@@ -10,12 +10,12 @@ import pytest
 
 from mlops_infra.client.project.experiment import own_experiment
 from mlops_infra.client.project.plan import name_missing_imports, plan_environment
-from mlops_infra.client.tree import Tree
+from mlops_infra.client.project.tree import Tree
 from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
-from mlops_infra.pod import environment
-from mlops_infra.pod.job import RunError
+from mlops_infra.pod.common import environment
+from mlops_infra.pod.common.job import RunError
 
 TOML, LIST, URL = "pyproject.toml", "requirements.txt", "https://example.org/simple"
 NAMED = '[project]\nname = "my-app"\nversion = "1"\n'

@@ -8,13 +8,13 @@ from types import SimpleNamespace
 import pytest
 from stand_in_store import ARTIFACTS, AWAY, Pod, StandInApi, contents
 
-from mlops_infra.client.code import Code
-from mlops_infra.client.pull import pull
-from mlops_infra.client.saved import Kept
-from mlops_infra.client.tree import read_tree
+from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.tree import read_tree
+from mlops_infra.client.runs.pull import pull
+from mlops_infra.client.runs.save_status import Kept
 from mlops_infra.errors import InfraError
-from mlops_infra.pod.restore import last_snapshots
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.snapshots.restore import last_snapshots
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 

@@ -8,10 +8,10 @@ import pytest
 
 from mlops_infra.client.project.python import DEFAULT, choose_python
 from mlops_infra.client.project.sources import Source
+from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.wheels import Index
-from mlops_infra.client.tree import Tree
 from mlops_infra.mirror.httpd import MirrorHandler, MirrorHttpServer
-from mlops_infra.pod.contract import Needs
+from mlops_infra.pod.common.contract import Needs
 
 
 def built_for(*minors):

@@ -9,15 +9,16 @@ from dataclasses import replace
 import pytest
 from stand_in_platform import SETTINGS, enter
 
-from mlops_infra.client import attached, endpoint_keys, endpoints
 from mlops_infra.client.api import Client, EndpointOptions, InfraError, Options
+from mlops_infra.client.cli import attached
 from mlops_infra.client.main import run as mlops
-from mlops_infra.client.runs import run_of
-from mlops_infra.pod import release, replicas
-from mlops_infra.pod.contract import ABOUT
-from mlops_infra.pod.counts import Counts
-from mlops_infra.pod.job import Job
-from mlops_infra.pod.objects import manifest
+from mlops_infra.client.runs.runs import run_of
+from mlops_infra.client.serving import endpoint_keys, endpoints
+from mlops_infra.pod.common.contract import ABOUT
+from mlops_infra.pod.common.job import Job
+from mlops_infra.pod.jobs.objects import manifest
+from mlops_infra.pod.serving import release, replicas
+from mlops_infra.pod.serving.counts import Counts
 
 SHOP = EndpointOptions(name="shop", port=8000)
 DEPLOYMENT = "deployments/serve-shop"

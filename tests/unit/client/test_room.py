@@ -9,8 +9,8 @@ from stand_in_platform import SETTINGS
 from mlops_infra.addons.queue.programs.teams import Teams
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.contract import ORDER, SETTINGS_MAP, Order
-from mlops_infra.pod.objects import manifest
+from mlops_infra.pod.common.contract import ORDER, SETTINGS_MAP, Order
+from mlops_infra.pod.jobs.objects import manifest
 
 BOARD = "configmaps/mlops-queue"
 SHOP = EndpointOptions(name="shop", port=8000, replicas=1)

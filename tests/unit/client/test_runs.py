@@ -11,12 +11,12 @@ import pytest
 from stand_in_platform import SETTINGS, stored_recipe
 from stand_in_store import AWAY
 
-from mlops_infra.client import follow
 from mlops_infra.client.api import Client, InfraError, Options
-from mlops_infra.client.follow import Follower
-from mlops_infra.client.submit import renew_logins
+from mlops_infra.client.runs import follow
+from mlops_infra.client.runs.follow import Follower
+from mlops_infra.client.runs.submit import renew_logins
 from mlops_infra.errors import UnreachableError, UsageError
-from mlops_infra.pod import contract
+from mlops_infra.pod.common import contract
 
 IN_IMAGE = Options(image="debian")
 """Then the agent installs nothing."""

@@ -11,16 +11,17 @@ from pathlib import Path
 import pytest
 from stand_in_store import ARTIFACTS, AWAY, FULL, RUN, Pod, StandInApi, contents
 
-from mlops_infra.pod import results, scan, spool
-from mlops_infra.pod.contract import Earlier
-from mlops_infra.pod.ignore import Ignored
-from mlops_infra.pod.packs import remove
-from mlops_infra.pod.rescue import rescue
-from mlops_infra.pod.restore import last_snapshots
-from mlops_infra.pod.resume import OutdatedError
-from mlops_infra.pod.snapshot import FILE, LINK, Entry, FormatError, Snapshot
-from mlops_infra.pod.watch import Ending
-from mlops_infra.pod.web import RequestError
+from mlops_infra.pod.common.contract import Earlier
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.saving import results, scan
+from mlops_infra.pod.saving.rescue import rescue
+from mlops_infra.pod.saving.resume import OutdatedError
+from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.snapshots import spool
+from mlops_infra.pod.snapshots.ignore import Ignored
+from mlops_infra.pod.snapshots.packs import remove
+from mlops_infra.pod.snapshots.restore import last_snapshots
+from mlops_infra.pod.snapshots.snapshot import FILE, LINK, Entry, FormatError, Snapshot
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 MIB = 2**20
@@ -392,7 +393,7 @@ def test_the_budget_cuts_no_checkpoint_in_half(new_pod, name):
 
 
 def test_the_keeper_renews_the_notes_of_spools_that_wait_for_their_turn(new_pod, store, tmp_path, monkeypatch):
-    monkeypatch.setattr("mlops_infra.pod.rescue._SIGN_OF_LIFE", -1)
+    monkeypatch.setattr("mlops_infra.pod.saving.rescue._SIGN_OF_LIFE", -1)
     pods, api, noted = [new_pod(artifacts=f"{number}/{RUN}/artifacts") for number in (1, 2)], StandInApi(), []
     store.fail(AWAY)
     for pod in pods:

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from mlops_infra.pod.shipping import Programs
+from mlops_infra.pod.common.shipping import Programs
 from shipped import mounted
 
 
@@ -20,5 +20,5 @@ def test_a_program_needs_only_its_files_and_the_standard_library(name, tmp_path)
 
 def test_what_a_function_imports_is_sent_and_what_nothing_imports_is_not():
     files = Programs("mlops_infra.pod.node_keeper").files
-    assert "mlops_infra.pod.rescue.py" in files and "mlops_infra.pod.gateway_helper.py" not in files
+    assert "mlops_infra.pod.saving.rescue.py" in files and "mlops_infra.pod.gateway_helper.py" not in files
     assert files["mlops_infra.__init__.py"] == "\n"

@@ -12,10 +12,11 @@ from dataclasses import dataclass, field
 import pytest
 from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInApi, StandInStore
 
-from mlops_infra.pod import packs, results, spool
-from mlops_infra.pod.rescue import rescue
-from mlops_infra.pod.restore import last_snapshots
-from mlops_infra.pod.watch import Ending
+from mlops_infra.pod.saving import results
+from mlops_infra.pod.saving.rescue import rescue
+from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.snapshots import packs, spool
+from mlops_infra.pod.snapshots.restore import last_snapshots
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 CODE = {"train.py": "code", "conf/settings": "code"}
@@ -218,7 +219,7 @@ SEEDS = [*range(30), 145, 162, 228]
 
 @pytest.mark.parametrize("seed", [*SEEDS, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1000, 1500))])
 def test_a_restart_gets_the_last_committed_snapshot_whole(tmp_path, seed, monkeypatch):
-    monkeypatch.setattr("mlops_infra.pod.watch._SETTLING", 0)
+    monkeypatch.setattr("mlops_infra.pod.saving.watch._SETTLING", 0)
     dice, store, history = random.Random(seed), StandInStore(), History()
     has_checkpoint, left = False, None
     for number in range(4):

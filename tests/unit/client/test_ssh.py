@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from mlops_infra.client.ssh import include
+from mlops_infra.client.runs.ssh import include
 
 
 @pytest.mark.skipif(not shutil.which("ssh"), reason="OpenSSH's client reads the result")

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from mlops_infra.client.code import Code
-from mlops_infra.client.tree import LARGEST, read_tree
-from mlops_infra.client.unsent import ignored_among, notices_about
+from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.tree import LARGEST, read_tree
+from mlops_infra.client.project.unsent import ignored_among, notices_about
 from mlops_infra.errors import InfraError
 
 

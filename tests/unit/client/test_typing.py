@@ -13,11 +13,11 @@ import pytest
 from stand_in_platform import stored_recipe
 
 from mlops_infra.client.api import InfraError, Options
-from mlops_infra.client.commands import command_line
+from mlops_infra.client.cli.commands import command_line
 from mlops_infra.client.main import run as mlops
 from mlops_infra.errors import ConfigError
-from mlops_infra.pod.objects import manifest
-from mlops_infra.pod.tracking import tags_of
+from mlops_infra.pod.common.tracking import tags_of
+from mlops_infra.pod.jobs.objects import manifest
 
 IN_IMAGE = Options(image="debian")
 TASKS = '[tasks]\nprepare = "echo 1"\ntrain = {cmd = "python train.py", depends-on = ["prepare"], cwd = "src"}\n'

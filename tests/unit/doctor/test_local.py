@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 from sick import Platform, cluster_of
 
-from mlops_infra.app.backup.keys import ensure_key, export_key
 from mlops_infra.app.doctor.diagnose import workstation_state
+from mlops_infra.app.site.backup_keys import ensure_key, export_key
 from mlops_infra.model.site import Site
 
 

@@ -12,8 +12,8 @@ from sick import ABSENT, NOW, STOPPED, Platform
 
 from mlops_infra.addons.metallb.addon import ADDON as METALLB
 from mlops_infra.addons.metallb.state import POOLS, SERVICES
-from mlops_infra.app.overview import Overview, addons_of, first_to_expire, overview_shape, pending_updates
-from mlops_infra.app.part_status import part_shape, part_status
+from mlops_infra.app.report.overview import Overview, addons_of, first_to_expire, overview_shape, pending_updates
+from mlops_infra.app.report.part_status import part_shape, part_status
 from mlops_infra.app.scope import Request
 from mlops_infra.app.status import status_of
 from mlops_infra.core import API, Change, CommandFact, Facts, HostProblem, Kind, Phase, Plan, PlannedStep, Step, StepId
@@ -62,7 +62,7 @@ def test_a_part_shows_its_own_workloads_and_changes(sick, tmp_path, monkeypatch,
     whole = replace(
         overview(sick, tmp_path), plan=Plan("c", (step,), problems), phases=(Phase(phase, "", (Step(phase, API),)),)
     )
-    monkeypatch.setattr("mlops_infra.app.part_status.overview_of", lambda _: whole)
+    monkeypatch.setattr("mlops_infra.app.report.part_status.overview_of", lambda _: whole)
     platform = SimpleNamespace(cluster=sick.cluster, request=Request(tmp_path))
     assert "does not enable gpu" in part_text(part_status(platform, "gpu", frozenset({"gpu"})), Style())
     found = part_status(platform, "network", frozenset({"network"}))

@@ -4,8 +4,8 @@ import tomllib
 from datetime import date
 from importlib.resources import files
 
-from mlops_infra.app.site.answers import Answers, NewHost
-from mlops_infra.app.site.new_config import compose
+from mlops_infra.app.init.answers import Answers, NewHost
+from mlops_infra.app.init.new_config import compose
 from mlops_infra.model.checks.versions import check_versions
 from mlops_infra.model.load import load_text
 from mlops_infra.model.releases.addons import components

@@ -14,8 +14,8 @@ from mlops_infra.addons.monitoring.alert_delivery import counted, run_alert_test
 from mlops_infra.addons.monitoring.queries import parse_responses, prometheus_path, query_script, samples
 from mlops_infra.addons.monitoring.state import CLAIMS, DAEMON_SETS, DEPLOYMENTS, SERVICES, grafana_password, state_of
 from mlops_infra.addons.monitoring.view import alert_test_shape, alert_test_text, state_shape, state_text
+from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.site.record import PROBES, SECRETS
 from mlops_infra.app.storage import CLAIMS as ALL_CLAIMS
 from mlops_infra.app.storage import CLASSES, VOLUMES

@@ -6,7 +6,7 @@ import json
 import pytest
 
 from mlops_infra.addons.monitoring.programs import events as program
-from mlops_infra.pod.metrics import UnavailableError
+from mlops_infra.pod.common.metrics import UnavailableError
 
 
 def event(uid, reason="BackOff", **more):

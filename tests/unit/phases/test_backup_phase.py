@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from mlops_infra.app.backup.keys import key_path
+from mlops_infra.app.inputs.phase_inputs import phase_context
+from mlops_infra.app.site.backup_keys import key_path
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.generated import SecretGenerator, generated_for
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.errors import ConfigError
 from mlops_infra.phases.backup import backup_phase
 

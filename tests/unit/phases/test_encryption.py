@@ -3,9 +3,9 @@
 import pytest
 
 from kubeadm_manifests import manifest
-from mlops_infra.app.backup.restore_key import key_for_restore
-from mlops_infra.app.site.answers import Answers, NewHost
-from mlops_infra.app.site.new_config import compose
+from mlops_infra.app.init.answers import Answers, NewHost
+from mlops_infra.app.init.new_config import compose
+from mlops_infra.app.restore.restore_key import key_for_restore
 from mlops_infra.core import API, CommandFact, Facts, Secret, StepId, closure_of
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import ENCRYPTION_FILE, ENCRYPTION_FLAG

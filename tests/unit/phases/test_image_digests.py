@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.site.context import open_site
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import pinned_digests

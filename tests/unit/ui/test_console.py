@@ -18,8 +18,8 @@ from hypothesis import strategies as st
 
 from mlops_infra.app.backup.object_files import ObjectReference, SavedObject
 from mlops_infra.app.backup.resources import Difference
-from mlops_infra.app.events import EventGroup
 from mlops_infra.app.logs.from_hosts import Line
+from mlops_infra.app.report.events import EventGroup
 from mlops_infra.core import (
     MASK,
     Change,

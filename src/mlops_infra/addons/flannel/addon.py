@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from mlops_infra.addons.flannel.direct_routes import direct_routes
 from mlops_infra.addons.flannel.manifest import BACKEND, patched
 from mlops_infra.addons.flannel.pod_interfaces import pod_interfaces
-from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.addons import traits

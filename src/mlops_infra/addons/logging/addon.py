@@ -11,7 +11,7 @@ from mlops_infra.addons.ingress.names import node_url, web_url
 from mlops_infra.addons.logging.journals import journals_phase
 from mlops_infra.addons.logging.shared import LOG_PASSWORD, NAMES, NAMESPACE
 from mlops_infra.addons.logging.store import NAME, TITLE, before_store, log_loss_findings, logging_objects
-from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import ApiObject, Facts, Phase, Plan, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text

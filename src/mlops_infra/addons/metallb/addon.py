@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from mlops_infra.addons.metallb.address_guard import address_findings
 from mlops_infra.addons.metallb.objects import NAMESPACE, metallb_resources
 from mlops_infra.addons.metallb.state import ASSIGNMENTS, POOLS, SERVICES, state_of
-from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import ApiObject, Facts, Plan, Probe, Resource
 from mlops_infra.engine.observation import Observation
 from mlops_infra.model.cluster import Cluster

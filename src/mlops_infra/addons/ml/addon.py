@@ -20,8 +20,8 @@ from mlops_infra.addons.ml.stages import STORES, stages
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, hosts_phase
 from mlops_infra.addons.ml.tracking import MLFLOW
 from mlops_infra.app.capabilities.data import ManagesCopies
-from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.capabilities.logins import GrantsLogins, LoginStore
+from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import ApiObject, Facts, Phase, Plan, Probe, Resource
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
@@ -35,7 +35,7 @@ from mlops_infra.phases.preflight.report import HostReport
 from mlops_infra.ui.capabilities import DrillsBackup
 
 if TYPE_CHECKING:
-    from mlops_infra.app.nodes.situation import Situation
+    from mlops_infra.app.outage.situation import Situation
     from mlops_infra.app.platform import Platform
     from mlops_infra.app.scope import Request
     from mlops_infra.app.site.context import SiteContext
@@ -106,7 +106,7 @@ class MlServices(
     def findings_from(self, node: str, site: SiteContext, forward: Callable[..., Any]) -> Iterable[PreflightFinding]:
         if site.cluster.ml.database or site.cluster.ml.s3:
             from mlops_infra.addons.ml.site_stores import login_findings
-            from mlops_infra.app.site.phase_inputs import phase_context
+            from mlops_infra.app.inputs.phase_inputs import phase_context
 
             yield from login_findings(Stores(site.cluster, phase_context(site)), node, forward)
 

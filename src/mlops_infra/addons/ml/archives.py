@@ -10,7 +10,7 @@ from typing import Any
 from mlops_infra.core import ApiList
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.pod.switching import ENDPOINT, SERVES, STORED, previous_of
+from mlops_infra.pod.serving.switching import ENDPOINT, SERVES, STORED, previous_of
 
 __all__ = ["ENDPOINTS", "Lost", "Served", "archives_of", "lost_endpoints"]
 

@@ -11,8 +11,8 @@ from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
-from mlops_infra.pod.job import SCHEDULE
-from mlops_infra.pod.switching import ENDPOINT
+from mlops_infra.pod.common.job import SCHEDULE
+from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["Amount", "Collect", "Collected", "Garbage"]
 

@@ -16,7 +16,7 @@ from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.core.left_out import LeftOut
 from mlops_infra.kube.objects import Object
 from mlops_infra.phases.addon.objects import NAME_LABEL
-from mlops_infra.pod.switching import ENDPOINT
+from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["MlDrill", "drill_ml", "missing_models"]
 

@@ -16,10 +16,10 @@ from mlops_infra.addons.ml.registry import password_hash
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, STATE, public_host
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, LOGINS_SCRIPT
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.capabilities.logins import Logins
 from mlops_infra.app.masters import at_api
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.app.site.kubeconfig import store
 from mlops_infra.errors import InfraError
 from mlops_infra.model.cluster import Cluster

@@ -19,7 +19,7 @@ from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin, StoreState
 from mlops_infra.addons.ml.tool import tool
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import Followed, FollowUp, plan_follow_up
-from mlops_infra.app.nodes.situation import look
+from mlops_infra.app.outage.situation import look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse, refuse_problems
 from mlops_infra.errors import ConfigError, ExitCode, InfraError

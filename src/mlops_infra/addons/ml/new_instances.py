@@ -10,7 +10,7 @@ from mlops_infra.addons.ml.object_store import store_of_claim
 from mlops_infra.addons.ml.room import parse_space, space_of
 from mlops_infra.addons.ml.shared import NAMESPACE
 from mlops_infra.addons.ml.stores import StoreAdmin
-from mlops_infra.app.nodes.situation import Situation
+from mlops_infra.app.outage.situation import Situation
 from mlops_infra.core import Command
 from mlops_infra.errors import InfraError
 from mlops_infra.model.sections.ml import GARAGE

@@ -20,7 +20,7 @@ from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
 from mlops_infra.phases.access import team_record
-from mlops_infra.pod.switching import ENDPOINT
+from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["MlRestore", "RestoreMl"]
 

@@ -16,8 +16,8 @@ import pg8000.native
 from mlops_infra.addons.ml.shared import Stores
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod.s3 import signed
-from mlops_infra.pod.tls import client_context
+from mlops_infra.pod.common.s3 import signed
+from mlops_infra.pod.common.tls import client_context
 
 __all__ = ["login_findings"]
 

@@ -7,7 +7,7 @@ from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores
 from mlops_infra.core import ApiObject
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
-from mlops_infra.pod import shipping
+from mlops_infra.pod.common import shipping
 
 __all__ = ["MLFLOW", "tracking_objects"]
 

@@ -20,7 +20,7 @@ from mlops_infra.addons.monitoring.login import (
 )
 from mlops_infra.addons.monitoring.objects import monitoring_resources
 from mlops_infra.addons.monitoring.scrape import scrape_secret
-from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import ApiObject, Facts, Plan, Resource, Secret
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import references_in

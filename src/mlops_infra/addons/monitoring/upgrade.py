@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 
+from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.core import Facts
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.releases.upgrade_path import is_older

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from mlops_infra.addons.gpu.host import resource_of
 from mlops_infra.addons.queue.kueue import KUEUE, QUOTA, WORKLOADS, guaranteed_resource, kueue_objects
 from mlops_infra.addons.queue.stuck import JobsWithoutRequests, StuckJobs
-from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import Facts, Plan, Probe, Resource
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.node import NODES

@@ -15,7 +15,7 @@ from mlops_infra.addons.workbench import guards
 from mlops_infra.addons.workbench.host import HOSTS_PHASE, TOOLS, hosts_phase
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
 from mlops_infra.addons.workbench.report import REPORT, Report
-from mlops_infra.app.capabilities.guards import GuardsPlans
+from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
@@ -31,7 +31,7 @@ from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
 from mlops_infra.phases.outbound import outbound_proxy
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod import contract
+from mlops_infra.pod.common import contract
 from mlops_infra.resources import ApiObjects, ApiReady
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipp
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.pod.switching import ENDPOINT
+from mlops_infra.pod.serving.switching import ENDPOINT
 from mlops_infra.resources import kubectl_prelude
 
 __all__ = ["archives"]

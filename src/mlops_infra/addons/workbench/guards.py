@@ -11,8 +11,8 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import team_role
 from mlops_infra.phases.preflight.finding import PreflightFinding
-from mlops_infra.pod import contract
-from mlops_infra.pod.job import ID, SCHEDULE, exit_code_of
+from mlops_infra.pod.common import contract
+from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of
 from mlops_infra.resources.api_inventory import Inventory
 
 __all__ = ["PROBES", "refusals"]

@@ -14,7 +14,7 @@ from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
 from mlops_infra.phases.addon.team_volumes import CACHE
-from mlops_infra.pod import contract, shipping
+from mlops_infra.pod.common import contract, shipping
 
 __all__ = ["NODE_KEEPER", "TRACKING_URI", "UNSAVED_RULE", "node_keeper_objects"]
 

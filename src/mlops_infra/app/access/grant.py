@@ -13,12 +13,12 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.access.leftovers import Leftovers
 from mlops_infra.app.access.listing import LABEL, Role, bindings, valid_name
 from mlops_infra.app.capabilities.logins import Logins
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.app.site.kubeconfig import certified_name, server_url, store
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError, UnreachableError, UsageError

@@ -7,11 +7,11 @@ from datetime import timedelta
 from pathlib import Path
 
 from mlops_infra.app.access.grant import Granted, grant, new_grant
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.access.listing import Role
 from mlops_infra.app.capabilities.logins import GrantsLogins
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.errors import InfraError, UnreachableError
 from mlops_infra.model.checks.cluster import check_access
 from mlops_infra.phases.addon.registry import having

@@ -8,16 +8,16 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.core import API, ApiList, Facts
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.contract import ABOUT, ORDER, SERVING_LOGIN
-from mlops_infra.pod.job import ID, SCHEDULE
-from mlops_infra.pod.switching import ENDPOINT
+from mlops_infra.pod.common.contract import ABOUT, ORDER, SERVING_LOGIN
+from mlops_infra.pod.common.job import ID, SCHEDULE
+from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["Leftovers", "bound_accounts", "is_unfinished", "leftovers_in", "leftovers_of"]
 

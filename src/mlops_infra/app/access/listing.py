@@ -14,10 +14,10 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from typing import Any, Literal
 
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.capabilities.logins import GrantsLogins
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.core import API, Absent, ApiList, ApiObject, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.errors import UsageError

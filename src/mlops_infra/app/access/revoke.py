@@ -6,13 +6,13 @@ from dataclasses import dataclass, replace
 from datetime import datetime
 
 from mlops_infra.app.access.grant import Revoked, revoke
-from mlops_infra.app.access.grant_record import Grant
 from mlops_infra.app.access.leftovers import leftovers_of
 from mlops_infra.app.access.listing import read_register, select_grants
 from mlops_infra.app.access.revocations import note_revoked, share_revocations
 from mlops_infra.app.capabilities.logins import GrantsLogins
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
+from mlops_infra.app.site.grant_record import Grant
 
 __all__ = ["Revocation", "Revoke", "end_grants"]
 

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from mlops_infra.app.backup.keys import identities, key_path
 from mlops_infra.app.backup.store import OBJECTS, bundles, directory_of, newest
+from mlops_infra.app.site.backup_keys import identities, key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.errors import ExitCode, UsageError
 

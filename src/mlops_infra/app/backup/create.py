@@ -19,12 +19,12 @@ from mlops_infra.app.backup.age_metric import write_age_metric
 from mlops_infra.app.backup.bundle import Identity, Manifest, identity_of, verify
 from mlops_infra.app.backup.copies import CopyResult, copy_to_all
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import KeyState, ensure_key, identities, key_path, key_state
 from mlops_infra.app.backup.retention import RetentionRule, clocks_differ
 from mlops_infra.app.backup.shared_key import shared_recipients
-from mlops_infra.app.backup.site_files import site_files
 from mlops_infra.app.backup.store import SUFFIX, bundles, directory_of, new_name, remove, staged
+from mlops_infra.app.inputs.site_files import site_files
 from mlops_infra.app.sigterm import ended_by_sigterm
+from mlops_infra.app.site.backup_keys import KeyState, ensure_key, identities, key_path, key_state
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import Record, ask_masters
 from mlops_infra.app.site.ssh_targets import targets

@@ -14,11 +14,11 @@ from mlops_infra import __version__
 from mlops_infra.app.backup.bundle import BundleError, Identity, extract, identity_of
 from mlops_infra.app.backup.create import publish
 from mlops_infra.app.backup.encrypt import Encryptor
-from mlops_infra.app.backup.keys import ensure_key
 from mlops_infra.app.backup.object_files import Dump, ObjectReference, SavedObject, parse_dump, path_of, yaml_of
 from mlops_infra.app.backup.shared_key import shared_recipients
 from mlops_infra.app.backup.store import OBJECTS, directory_of, staged
 from mlops_infra.app.masters import on_first_master
+from mlops_infra.app.site.backup_keys import ensure_key
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import ask_masters
 from mlops_infra.errors import InfraError, UnreachableError, UsageError

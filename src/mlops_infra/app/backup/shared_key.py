@@ -6,7 +6,7 @@ from contextlib import closing, suppress
 from shlex import quote
 from typing import Any
 
-from mlops_infra.app.backup.keys import recipients
+from mlops_infra.app.site.backup_keys import recipients
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import RECIPIENT, Record
 from mlops_infra.app.site.ssh_targets import targets_of

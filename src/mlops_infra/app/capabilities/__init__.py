@@ -1,5 +1,5 @@
 """These capabilities of add-ons name types of `app`; the others are in `phases.addon.capabilities`.
 
-Every command loads them with the declarations of the add-ons, so they import those types only for annotations. Each has
-a module of its own, because `Platform` asks for one of them and the others take a `Platform`.
+Every command loads them with the declarations of the add-ons, so they import those types only for annotations. They
+take a `Platform`. The one that `Platform` itself asks for is therefore lower, in `app.guards.capability`.
 """

@@ -10,7 +10,7 @@ from mlops_infra.phases.addon.capabilities import KeepsData
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
 if TYPE_CHECKING:
-    from mlops_infra.app.nodes.situation import Situation
+    from mlops_infra.app.outage.situation import Situation
     from mlops_infra.app.platform import Platform
 
 __all__ = ["ManagesCopies"]

@@ -13,8 +13,8 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.declaration import Addon
 
 if TYPE_CHECKING:
-    from mlops_infra.app.access.grant_record import Grant
     from mlops_infra.app.platform import Platform
+    from mlops_infra.app.site.grant_record import Grant
 
 __all__ = ["GrantsLogins", "LoginStore", "Logins"]
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from mlops_infra.app.change import Person
 from mlops_infra.app.doctor.diagnose import examine
-from mlops_infra.app.nodes.rollout import apply_with_restarts
+from mlops_infra.app.outage.rollout import apply_with_restarts
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.user_files.before_apply import refuse_new_values

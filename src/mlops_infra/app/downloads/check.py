@@ -7,12 +7,12 @@ from contextlib import closing
 from dataclasses import replace
 from functools import cached_property, partial
 
-from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.downloads.containerd import other_containerd
 from mlops_infra.app.downloads.images import image_findings
 from mlops_infra.app.downloads.packages import Offer, package_findings, read_offer
+from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.phase_inputs import phase_context
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import Facts, Phase, Plan, Secret
 from mlops_infra.engine.connect import Connections, in_threads

@@ -9,10 +9,10 @@ from pathlib import Path
 from mlops_infra.app.addon_data import copies_on
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
-from mlops_infra.app.nodes.guards import foreign_hosts, obstacles, refuse_obstacles
-from mlops_infra.app.nodes.leaving import Allowed, Leaving
-from mlops_infra.app.nodes.rollout import Rollout
-from mlops_infra.app.nodes.situation import Situation
+from mlops_infra.app.outage.guards import foreign_hosts, obstacles, refuse_obstacles
+from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.rollout import Rollout
+from mlops_infra.app.outage.situation import Situation
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.preflight_report import refuse, remarks_of
 from mlops_infra.app.up import Converged

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from mlops_infra.app.change import Person, apply_proposal
-from mlops_infra.app.nodes.guards import obstacles, refuse_obstacles
-from mlops_infra.app.nodes.leaving import Allowed, Leaving
-from mlops_infra.app.nodes.rollout import Rollout, outages
-from mlops_infra.app.nodes.situation import look
+from mlops_infra.app.outage.guards import obstacles, refuse_obstacles
+from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.rollout import Rollout, outages
+from mlops_infra.app.outage.situation import look
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import refuse_problems, remarks_of
 from mlops_infra.engine.result import RunResult

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
 from mlops_infra.app.change import Person
-from mlops_infra.app.nodes.guards import obstacles, refuse_obstacles
-from mlops_infra.app.nodes.leaving import Allowed, Leaving
-from mlops_infra.app.nodes.rollout import Rollout
-from mlops_infra.app.nodes.rounds import in_order, leader_probes
-from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.outage.guards import obstacles, refuse_obstacles
+from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.rollout import Rollout
+from mlops_infra.app.outage.rounds import in_order, leader_probes
+from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform, ProbesByHost, Proposal, check_names, merged
 from mlops_infra.app.preflight_report import refuse_problems, remarks_of
 from mlops_infra.app.wait import attempts

@@ -16,9 +16,9 @@ from mlops_infra.app.nodes.departure import (
     plan_departure,
     with_left_claims,
 )
-from mlops_infra.app.nodes.guards import foreign_platform, obstacles, refuse_obstacles
-from mlops_infra.app.nodes.leaving import Allowed, Leaving
-from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.outage.guards import foreign_platform, obstacles, refuse_obstacles
+from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
 from mlops_infra.kube.node import Node

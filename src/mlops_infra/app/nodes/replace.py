@@ -15,9 +15,9 @@ from mlops_infra.app.nodes.departure import (
     concerns,
     plan_departure,
 )
-from mlops_infra.app.nodes.guards import foreign_platform
-from mlops_infra.app.nodes.leaving import Allowed
-from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.outage.guards import foreign_platform
+from mlops_infra.app.outage.leaving import Allowed
+from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.trust import Trusted

@@ -11,7 +11,7 @@ from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.no_api import no_api
-from mlops_infra.app.nodes.guards import balances, foreign_platform
+from mlops_infra.app.outage.guards import balances, foreign_platform
 from mlops_infra.app.platform import Platform, Proposal, check_names
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.core import API, HostProblem

@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 
-from mlops_infra.app.backup.keys import ensure_key, key_path, key_state, new_key
+from mlops_infra.app.site.backup_keys import ensure_key, key_path, key_state, new_key
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.record import Record, ask_masters
 from mlops_infra.app.site.secrets import keep, resolve

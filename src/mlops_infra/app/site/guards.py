@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from mlops_infra import __version__
-from mlops_infra.app.backup.keys import key_path
 from mlops_infra.app.scope import Request
+from mlops_infra.app.site.backup_keys import key_path
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import NEW_KEY, RECORDED, Generated, secret_sources
 from mlops_infra.app.site.record import Record

@@ -12,10 +12,10 @@ from dataclasses import dataclass, replace
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.change import Person
 from mlops_infra.app.follow_up import FollowUp
-from mlops_infra.app.nodes.leaving import Allowed, Leaving
-from mlops_infra.app.nodes.rollout import Rollout
-from mlops_infra.app.nodes.rounds import in_order, leader_probes
-from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.rollout import Rollout
+from mlops_infra.app.outage.rounds import in_order, leader_probes
+from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform, merged
 from mlops_infra.app.preflight_report import refuse
 from mlops_infra.app.site.context import SiteContext

@@ -8,17 +8,17 @@ from dataclasses import dataclass, field, replace
 from datetime import datetime
 
 from mlops_infra.app.backup.store import newest
-from mlops_infra.app.capabilities.guards import GuardsPlans
 from mlops_infra.app.doctor.diagnose import examine
-from mlops_infra.app.downloads.upgrade import download_findings
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
-from mlops_infra.app.nodes.guards import obstacles
-from mlops_infra.app.nodes.leaving import Allowed, Leaving
-from mlops_infra.app.nodes.rounds import Concurrency, workers_at_once
-from mlops_infra.app.nodes.situation import Situation, situation_probes
+from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.app.outage.guards import obstacles
+from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.rounds import Concurrency, workers_at_once
+from mlops_infra.app.outage.situation import Situation, situation_probes
 from mlops_infra.app.platform import Platform, ProbesByHost, merged
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.upgrade.addons import unsupported_parts
+from mlops_infra.app.upgrade.downloads import download_findings
 from mlops_infra.app.upgrade.state import UpgradeState, lost_hosts, state_of
 from mlops_infra.app.upgrade.times import seconds_away
 from mlops_infra.core import API, Facts

@@ -17,13 +17,13 @@ from typing import Any
 from mlops_infra.app.backup.bundle import read_manifest
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
-from mlops_infra.app.backup.keys import key_path
-from mlops_infra.app.backup.recover_site import recover_site
-from mlops_infra.app.backup.run_restore import RestoreCluster, Restored
 from mlops_infra.app.change import Person, change
-from mlops_infra.app.nodes.leaving import Allowed
+from mlops_infra.app.outage.leaving import Allowed
 from mlops_infra.app.platform import Platform, Request, open_platform
+from mlops_infra.app.restore.recover_site import recover_site
+from mlops_infra.app.restore.run_restore import RestoreCluster, Restored
 from mlops_infra.app.sigterm import ended_by_sigterm
+from mlops_infra.app.site.backup_keys import key_path
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.pinned_manifests import check_pinned
 from mlops_infra.app.site.ssh_targets import targets

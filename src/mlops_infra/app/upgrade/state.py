@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
-from mlops_infra.app.nodes.situation import Situation
+from mlops_infra.app.outage.situation import Situation
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Facts

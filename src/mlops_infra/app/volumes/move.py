@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
 from mlops_infra.app.masters import at_api
-from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.app.volumes.restore import VolumeRestore, new_home, put_volume

@@ -10,7 +10,7 @@ from typing import Any
 
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.masters import at_api
-from mlops_infra.app.nodes.situation import Situation, look
+from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform
 from mlops_infra.app.storage import CLAIMS, VOLUMES, Claim
 from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure

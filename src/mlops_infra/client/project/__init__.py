@@ -1,1 +1,1 @@
-"""What a project needs, read from its files and its command: Python, packages, and its experiment in MLflow."""
+"""The user's project: its files, its command, and the Python, packages and experiment in MLflow that it needs."""

@@ -9,9 +9,9 @@ from pathlib import PurePosixPath
 
 from mlops_infra.client.project.files import table_of, text_of, tool
 from mlops_infra.client.project.poetry import poetry_lines
-from mlops_infra.client.tree import Tree
+from mlops_infra.client.project.tree import Tree
 from mlops_infra.errors import ConfigError
-from mlops_infra.pod.web import Json
+from mlops_infra.pod.common.web import Json
 
 FORGE = "conda-forge"
 _NAMES = ("pixi.toml", "environment.yml", "environment.yaml", "conda.yaml", "conda.yml")

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 
 from mlops_infra.client.project.files import path_of
-from mlops_infra.client.tree import Tree
+from mlops_infra.client.project.tree import Tree
 
 
 def own_experiment(tree: Tree, command: Sequence[str]) -> str | None:

@@ -9,10 +9,10 @@ import tomllib
 from collections.abc import Iterator, Sequence
 from pathlib import PurePosixPath
 
-from mlops_infra.client.tree import Tree
+from mlops_infra.client.project.tree import Tree
 from mlops_infra.errors import ConfigError
 from mlops_infra.model.loading.files import Unreadable, decoded
-from mlops_infra.pod.web import Json
+from mlops_infra.pod.common.web import Json
 
 
 def upwards(folder: str) -> Iterator[PurePosixPath]:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import PurePosixPath
 
 from mlops_infra.client.project.files import scripts_among
-from mlops_infra.client.tree import Tree
+from mlops_infra.client.project.tree import Tree
 
 _PACKAGES = {
     "attr": "attrs", "bs4": "beautifulsoup4", "Bio": "biopython", "Crypto": "pycryptodome", "cv2": "opencv-python",

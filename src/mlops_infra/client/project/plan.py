@@ -15,10 +15,10 @@ from mlops_infra.client.project.files import path_of, scripts_among
 from mlops_infra.client.project.imports import imports_from_above, imports_of, package_of
 from mlops_infra.client.project.python import DEFAULT, WITH_IMAGE, choose_python, python_named
 from mlops_infra.client.project.sources import find_source
+from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.wheels import Index
-from mlops_infra.client.tree import Tree
 from mlops_infra.errors import InfraError, UsageError
-from mlops_infra.pod.contract import Needs
+from mlops_infra.pod.common.contract import Needs
 
 CONDA = "conda:"
 """The start of a value of --with that names a package of conda."""

@@ -6,7 +6,7 @@ import posixpath
 import re
 from collections.abc import Iterator
 
-from mlops_infra.pod.web import Json
+from mlops_infra.pod.common.web import Json
 
 
 def poetry_lines(packages: Json) -> Iterator[str]:

@@ -10,7 +10,7 @@ from pathlib import PurePosixPath
 from packaging.requirements import InvalidRequirement, Requirement
 
 from mlops_infra.client.project.files import text_of
-from mlops_infra.client.tree import Tree
+from mlops_infra.client.project.tree import Tree
 
 _INDEX = re.compile(r"(-i|--index-url|--extra-index-url|-f|--find-links)[ \t=]*(\S+)")
 _INCLUDE = re.compile(r"(-r|--requirement|-c|--constraint)[ \t=]*(\S+)")

@@ -12,10 +12,10 @@ from mlops_infra.client.project import requirements, uv_project
 from mlops_infra.client.project.conda_files import CondaFile, conda_file_in, read_conda_file
 from mlops_infra.client.project.files import path_of, scripts_among, table_of, text_of, toml, tool, upwards
 from mlops_infra.client.project.poetry import poetry_lines, poetry_range
-from mlops_infra.client.tree import Tree
+from mlops_infra.client.project.tree import Tree
 from mlops_infra.errors import ConfigError, UsageError
-from mlops_infra.pod.contract import Needs
-from mlops_infra.pod.web import Json
+from mlops_infra.pod.common.contract import Needs
+from mlops_infra.pod.common.web import Json
 
 _HEADER = re.compile(r"(?m)^# /// script[ \t]*\n((?:(?:#.*)?\n)+?)# ///[ \t]*$")
 _INSTALLS_ITSELF = re.compile(r"""pip3? install (-\S+ +)*["']?\.(?![\w./-])|setup\.py (install|develop)""")

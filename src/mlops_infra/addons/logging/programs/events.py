@@ -3,8 +3,8 @@
 import json
 
 from mlops_infra.addons.logging.programs.output import say
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.web import Json
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import Json
 
 
 class Events:

@@ -9,7 +9,7 @@ from typing import ClassVar
 from mlops_infra.addons.logging.programs.search import Search
 from mlops_infra.addons.logging.programs.senders import SENDERS
 from mlops_infra.addons.logging.programs.store import COUNTS, Store
-from mlops_infra.pod.metrics import MetricsHandler, MetricsServer, UnavailableError, as_text
+from mlops_infra.pod.common.metrics import MetricsHandler, MetricsServer, UnavailableError, as_text
 
 MOST_BYTES = 64 * 2**20
 

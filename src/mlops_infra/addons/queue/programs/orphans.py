@@ -9,7 +9,7 @@ import logging
 from mlops_infra.addons.queue.programs.placement import KUEUE, QUEUED_CLASS
 from mlops_infra.kube.guarantees import JOB_UID, WORKLOAD
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.api import Api
+from mlops_infra.pod.common.api import Api
 
 log = logging.getLogger("sidecar")
 

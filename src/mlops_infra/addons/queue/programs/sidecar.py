@@ -22,9 +22,9 @@ from mlops_infra.addons.queue.programs.teams import Teams
 from mlops_infra.addons.queue.programs.usage import Usage
 from mlops_infra.addons.queue.programs.webhooks import WebhookServer
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.metrics import MetricsHandler, MetricsServer, as_text
-from mlops_infra.pod.web import Json, RequestError
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.metrics import MetricsHandler, MetricsServer, as_text
+from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/kueue/settings.json")
 _PODS = "/api/v1/pods?fieldSelector=status.phase!=Succeeded,status.phase!=Failed"

@@ -11,8 +11,8 @@ from mlops_infra.addons.queue.programs.teams import CONFIG_MAPS, publish
 from mlops_infra.kube.fit import requests_of
 from mlops_infra.kube.guarantees import person_of
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.web import Json, RequestError, address, request
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import Json, RequestError, address, request
 
 _PERIOD, _LONGEST = 15, 120
 """Seconds between two samples. After a longer gap it is not known who held what."""

@@ -15,8 +15,8 @@ from typing import Any
 from urllib.parse import urlencode
 
 from mlops_infra.addons.ml.programs.keeper.objects import path_of
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.web import Json, RequestError, address, request, unavailable
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import Json, RequestError, address, request, unavailable
 
 RPC_PORT, ADMIN_PORT = 3901, 3903
 PEERS = "mlops-infra/peers"

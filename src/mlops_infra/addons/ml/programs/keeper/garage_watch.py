@@ -4,8 +4,8 @@ import time
 
 from mlops_infra.addons.ml.programs.keeper import logins
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, arrange, bytes_in, caps_of, is_full, limit_buckets
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.web import Json, RequestError
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import Json, RequestError
 
 QUIET_SECONDS = 45
 """The longest time between two full checks of a store."""

@@ -17,8 +17,8 @@ from urllib.parse import quote
 
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, create_buckets, is_full, working
 from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE, is_ready, path_of
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.web import Json, RequestError, address, request, unavailable
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import Json, RequestError, address, request, unavailable
 
 LABEL = "mlops-infra-login"
 MLFLOW = f"http://mlflow.{NAMESPACE}:5000"

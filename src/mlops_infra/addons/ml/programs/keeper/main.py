@@ -14,9 +14,9 @@ from collections.abc import Callable
 from pathlib import Path
 
 from mlops_infra.addons.ml.programs.keeper import buckets, dump, garage, garage_watch, logins, nodes, postgres
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.metrics import MetricsServer, as_text
-from mlops_infra.pod.web import Json, RequestError
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.metrics import MetricsServer, as_text
+from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
 PERIOD = 2

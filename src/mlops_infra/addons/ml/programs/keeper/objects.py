@@ -1,7 +1,7 @@
 """What the keeper's modules share about the objects of the ML services in the Kubernetes API."""
 
-from mlops_infra.pod import api
-from mlops_infra.pod.web import Json
+from mlops_infra.pod.common import api
+from mlops_infra.pod.common.web import Json
 
 NAMESPACE = "mlops-ml"
 

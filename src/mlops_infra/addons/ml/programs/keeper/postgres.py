@@ -11,8 +11,8 @@ from dataclasses import dataclass
 
 from mlops_infra.addons.ml.programs.keeper.nodes import heartbeats
 from mlops_infra.addons.ml.programs.keeper.objects import holds, is_ready, path_of
-from mlops_infra.pod.api import Api
-from mlops_infra.pod.web import Json, RequestError, address, request
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.web import Json, RequestError, address, request
 
 CLUSTER = path_of("clusters/postgres")
 BEHIND = "mlops-infra/behind"

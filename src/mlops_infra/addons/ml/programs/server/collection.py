@@ -16,7 +16,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
-from mlops_infra.pod.snapshot import FormatError
+from mlops_infra.pod.snapshots.snapshot import FormatError
 
 _MEMORY = 2**30
 """Users write the lists of code, and the server runs in the same pod."""

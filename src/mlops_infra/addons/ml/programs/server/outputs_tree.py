@@ -11,7 +11,16 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 from typing import cast
 
-from mlops_infra.pod.snapshot import FILE, FOLDER, FormatError, Snapshot, Stored, packs_name, shown, stored_name
+from mlops_infra.pod.snapshots.snapshot import (
+    FILE,
+    FOLDER,
+    FormatError,
+    Snapshot,
+    Stored,
+    packs_name,
+    shown,
+    stored_name,
+)
 
 File = tuple[tuple[str, int, int], ...]
 """The ranges with a file's content: the path of a pack below `snapshots`, the start, and the size."""

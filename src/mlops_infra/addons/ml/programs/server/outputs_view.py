@@ -15,7 +15,7 @@ from typing import NamedTuple
 from mlops_infra.addons.ml.programs.server import outputs_tree
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.outputs_tree import File, Folder
-from mlops_infra.pod.snapshot import SNAPSHOTS, generations, list_name
+from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, generations, list_name
 
 OUTPUTS = "outputs"
 _PATH = re.compile(r"((?:workspaces/[^/]+/)?[0-9]+/[0-9a-f]{32}/artifacts)(?:/(outputs(?:/.*)?)?)?")

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from mlops_infra.addons.ml.programs.server.bucket import Bucket
-from mlops_infra.pod.snapshot import SNAPSHOTS
+from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS
 
 _RECIPE = "mlops.json"
 _ALWAYS = re.compile(

@@ -6,7 +6,7 @@ from typing import Any
 from mlflow.store.artifact.s3_artifact_repo import S3ArtifactRepository
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from mlops_infra.pod.snapshot import PACK_SIZE
+from mlops_infra.pod.snapshots.snapshot import PACK_SIZE
 
 _GATHERED = 2**21
 

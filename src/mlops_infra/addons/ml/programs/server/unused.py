@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.protected import location_of
-from mlops_infra.pod.snapshot import LIST_SUFFIX, FormatError, Snapshot
+from mlops_infra.pod.snapshots.snapshot import LIST_SUFFIX, FormatError, Snapshot
 
 SPARED_SECONDS = 86400
 """A submission stores its files before anything refers to them."""

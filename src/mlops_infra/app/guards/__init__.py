@@ -1,0 +1,1 @@
+"""The guards that judge a plan's objects and namespaces, and the capability by which an add-on adds its own."""

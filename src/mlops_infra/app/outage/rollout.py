@@ -1,0 +1,183 @@
+"""The roll-out: hosts leave service round by round, under one run lock. The first failure stops the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from itertools import chain
+
+from mlops_infra.app.change import Person, apply_proposal
+from mlops_infra.app.outage.guards import foreign_hosts, obstacles, refuse_obstacles
+from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.rounds import next_workers
+from mlops_infra.app.outage.situation import Situation, look
+from mlops_infra.app.outage.workloads import wait_for_jobs, wait_for_workloads
+from mlops_infra.app.platform import Platform, Proposal
+from mlops_infra.app.sigterm import ended_by_sigterm
+from mlops_infra.app.wait import attempts
+from mlops_infra.core import Outcome, Phase, Plan, StepId
+from mlops_infra.engine.errors import PlanMoved
+from mlops_infra.engine.quorum import PATIENCE
+from mlops_infra.engine.result import RunResult
+from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.kube.node import nodes_in
+from mlops_infra.model.sections.hosts import Host
+from mlops_infra.operations.service import Reason
+from mlops_infra.phases.lifecycle.outage import Outage, ids_of
+
+__all__ = ["Rollout", "apply_with_restarts", "outages"]
+
+Work = Callable[[Outage, frozenset[StepId]], Iterable[Phase]]
+"""The phases for a host that is out of service, from the steps that they have to wait for."""
+_BEGUN = (Outcome.CHANGED, Outcome.FAILED, Outcome.IN_DOUBT, Outcome.UNREACHABLE)
+
+
+class _StoppedError(Exception):
+    """A run has failed or was interrupted; its result says why."""
+
+
+@dataclass(slots=True)
+class Rollout:
+    """One command's way through its hosts. `runs`: what has happened so far."""
+
+    platform: Platform
+    person: Person
+    reason: Reason
+    allowed: Allowed = field(default_factory=Allowed)
+    runs: list[RunResult] = field(default_factory=list)
+    _is_aborted: bool = False
+
+    @contextmanager
+    def locked(self, planned: Situation) -> Iterator[None]:
+        """Holds the run lock. The block ends early after a run that did not succeed."""
+        masters = planned.responding(self.platform.cluster.hosts.masters)
+        with self.platform.locked([master.name for master in masters]), suppress(_StoppedError):
+            yield
+
+    @property
+    def failed(self) -> RunResult | None:
+        return next((run for run in self.runs if run.exit_code is not ExitCode.DONE), None)
+
+    def rounds(self, hosts: Sequence[Host], begun: Collection[str] = ()) -> Iterator[tuple[Host, ...]]:
+        """Each host alone up to the first worker, which shows whether the work succeeds; then several workers.
+
+        `begun`: the hosts that an interrupted run left out of service. No other one leaves before they are back.
+        """
+        yield from ((host,) for host in hosts if host.name in begun)
+        waiting, is_tried = [host for host in hosts if host.name not in begun], False
+        while waiting:
+            chosen = next_workers(self.platform, waiting) if is_tried else (waiting[0],)
+            yield chosen
+            waiting = [host for host in waiting if host not in chosen]
+            is_tried = chosen[0] in self.platform.cluster.hosts.workers
+
+    def renew_lock(self) -> None:
+        """A master loses its part of the lock in a reboot. Raises NoMajority."""
+        if self.platform.lock is not None:
+            self.platform.lock.renew()
+
+    def look(self, hosts: Sequence[Host], platform: Platform | None = None) -> Leaving:
+        self.renew_lock()
+        # A machine may be off before its maintenance begins.
+        now = look(platform or self.platform, () if self.reason is Reason.MAINTENANCE else hosts)
+        return Leaving(now, hosts, self.reason, self.allowed)
+
+    def ask(self, hosts: Sequence[Host], platform: Platform | None = None) -> Leaving:
+        """Raises InfraError if these hosts must not leave service now. `platform`: has them, where the runs do not."""
+        # A master that has just returned, or a busy one, can miss a query.
+        for _ in attempts(PATIENCE * self.platform.cluster.timeouts.scale, 3):
+            try:
+                leaving = self.look(hosts, platform)
+                refuse_obstacles(obstacles(leaving))
+                return leaving
+            except InfraError as error:
+                refusal = error
+        raise refusal
+
+    def take_out(self, leaving: Leaving, work: Work | None = None, confirmed: Plan | None = None) -> None:
+        """Waits for the Jobs on these hosts, takes them out of service, and does the work.
+
+        After a failure or Ctrl-C, a host whose work has not begun is given back. Without work the hosts stay out, so
+        their workloads must be ready elsewhere. Raises InfraError.
+        """
+        with self.else_given_back(leaving):
+            if not self.allowed.jobs and any(map(leaving.jobs, leaving.hosts)):
+                self.apply(outage.cordon() for outage in outages(leaving))
+                wait_for_jobs(leaving, self.person.note)
+                leaving = self.ask(leaving.hosts)
+            leaves = [(outage, outage.leave()) for outage in outages(leaving)]
+            works = [tuple(work(outage, ids_of(out))) if work else () for outage, out in leaves]
+            run = self._run(chain(*(out for _, out in leaves), *works), confirmed)
+            if work is None and run.exit_code is ExitCode.DONE:
+                wait_for_workloads(leaving, self.person.note, is_back=False)
+        if run.exit_code is not ExitCode.DONE:
+            begun = {one.id for one in run.results if one.outcome in _BEGUN}
+            hosts = [host for host, phases in zip(leaving.hosts, works, strict=True) if not ids_of(phases) & begun]
+            self._give_back(leaving, hosts)
+            raise _StoppedError
+
+    def settle(self, leaving: Leaving) -> None:
+        """Waits for the workloads of hosts that are in service again. Raises InfraError."""
+        wait_for_workloads(leaving, self.person.note, is_back=True)
+
+    def apply(self, phases: Iterable[Phase], confirmed: Plan | None = None) -> None:
+        """One run. Ends the block of `locked` unless it succeeds. Raises PlanMoved for changes beyond `confirmed`."""
+        if (made := tuple(phases)) and self._run(made, confirmed).exit_code is not ExitCode.DONE:
+            raise _StoppedError
+
+    @contextmanager
+    def else_given_back(self, leaving: Leaving) -> Iterator[None]:
+        """Returns the hosts to service if the block fails or is interrupted."""
+        try:
+            with ended_by_sigterm():
+                yield
+        except (InfraError, KeyboardInterrupt, _StoppedError):
+            with suppress(_StoppedError):
+                self._give_back(leaving, leaving.hosts if self.runs else ())
+            raise
+
+    def _give_back(self, leaving: Leaving, hosts: Sequence[Host]) -> None:
+        """One that was drained before this command stays so: it may be switched off, or half upgraded."""
+        for outage in outages(leaving):
+            if outage.host in hosts and not leaving.was_drained(outage.host) and not self._is_aborted:
+                self.renew_lock()
+                self.person.note(f"{outage.host.name} returns to service")
+                self.apply(outage.back())
+
+    def _run(self, phases: Iterable[Phase], confirmed: Plan | None = None) -> RunResult:
+        proposal = self.platform.plan_only(phases)
+        with proposal.engine:
+            refuse_obstacles(foreign_hosts(self.platform.cluster, proposal.observation))
+            if confirmed is not None and (more := _lines(proposal.plan) - _lines(confirmed)):
+                details = "\n".join(sorted(more))
+                raise PlanMoved("There is more to change than was confirmed", details=details, remedy="Run it again.")
+            self.runs.append(apply_proposal(self.platform, self.person, proposal, exactly=False))
+        self._is_aborted = proposal.engine.is_aborted
+        return self.runs[-1]
+
+
+def _lines(plan: Plan) -> set[str]:
+    changes = ((step.id.host, change) for step in plan.steps for change in step.changes)
+    return {f"{host}: {line}" for host, change in changes for line in change.diff.splitlines() or [change.title]}
+
+
+def outages(leaving: Leaving) -> list[Outage]:
+    inputs = None
+    if leaving.reason is Reason.MAINTENANCE:
+        inputs = replace(leaving.now.platform.phase_inputs(), maintenance=frozenset(leaving.now.maintenance))
+    return [replace(leaving.outage(host), inputs=inputs) for host in leaving.hosts]
+
+
+def apply_with_restarts(person: Person, proposal: Proposal, *, exactly: bool) -> RunResult:
+    """Like `apply_proposal`, for a plan that may restart masters. Raises InfraError if they must not leave now."""
+    platform, seen = proposal.platform, proposal.observation
+    names = proposal.plan.disrupted & nodes_in(seen.api).keys()
+    masters = [master for master in platform.cluster.hosts.masters if master.name in names]
+    if not masters:
+        return apply_proposal(platform, person, proposal, exactly=exactly)
+    whole, silent = platform.with_context(platform.context, limit=(), phases=None), {one.host for one in seen.problems}
+    with whole.locked([master.name for master in platform.cluster.hosts.masters if master.name not in silent]):
+        now = look(whole)
+        refuse_obstacles(one for master in masters for one in obstacles(Leaving(now, (master,), Reason.RESTART)))
+        return apply_proposal(platform, person, proposal, exactly=exactly)

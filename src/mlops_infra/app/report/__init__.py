@@ -1,0 +1,1 @@
+"""`status` and `events`: what a running platform looks like."""

@@ -1,0 +1,1 @@
+"""Restores a cluster, saved objects or the site's directory from a backup."""

@@ -1,0 +1,110 @@
+"""Restores cluster.yaml and the files of the workstation from a bundle and a private key."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from mlops_infra.app.backup.bundle import Manifest, extract, verify
+from mlops_infra.app.site.backup_keys import key_path
+from mlops_infra.app.site.record import RECIPIENT, SECRETS, digest_of, secrets_in
+from mlops_infra.app.site.secrets import keep
+from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.model.site import Site
+
+__all__ = ["Recovered", "is_config_of", "recover_generated", "recover_site"]
+
+
+@dataclass(frozen=True, slots=True)
+class Recovered:
+    """`files`: in the order in which they were written."""
+
+    cluster: str
+    files: tuple[Path, ...]
+
+
+def recover_site(bundle: Path, key_files: Sequence[Path], identities: Sequence[Any], site: Site) -> Recovered:
+    """Writes cluster.yaml, the files that it names, secrets, known host keys and the private key.
+
+    Never replaces a file. Raises UsageError where there is a cluster.yaml, BundleError, InfraError.
+    """
+    if site.config.exists():
+        raise UsageError(f"{site.config} exists already: only a missing one is restored from a bundle")
+    manifest = verify(bundle, identities)
+    found = extract(bundle, identities, lambda name: name.startswith("cluster/"))
+    if "cluster/cluster.yaml" not in found:
+        raise InfraError(
+            f"{bundle} has no cluster.yaml",
+            cause="A master created it before it had a copy of the configuration.",
+            remedy="Write cluster.yaml with `mlops-infra init`, then restore.",
+        )
+    site.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+    written = []
+    for name, content in sorted(found.items(), key=lambda item: item[0] == "cluster/cluster.yaml"):
+        target = _target(name, site)
+        if target is not None and not target.exists():
+            target.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+            _write(target, content)
+            written.append(target)
+    own = key_path(site)
+    if key_files and not own.exists():
+        _write(own, key_files[0].read_bytes())
+        written.append(own)
+    return Recovered(manifest.cluster.name, tuple(written))
+
+
+def recover_generated(bundle: Path, identities: Sequence[Any], manifest: Manifest, site: Site) -> None:
+    """Gives this workstation the generated secrets and the platform's public backup key, where it lacks them: the
+    masters that had them may be lost."""
+    secrets, recipient = (f"hosts/{manifest.host}{one.path}" for one in (SECRETS, RECIPIENT))
+    found = extract(bundle, identities, lambda name: name in (secrets, recipient))
+    texts = {
+        site.secrets / name: secret.reveal() + "\n"
+        for name, secret in secrets_in(found.get(secrets, b"").decode("utf-8", "replace")).items()
+        if f"cluster/secrets/{name}" in manifest.files and "/" not in name
+    }
+    texts[site.recipient] = found.get(recipient, b"").decode("utf-8", "replace")
+    for path, text in texts.items():
+        if text and not path.exists():
+            keep(site, path, text)
+
+
+def is_config_of(manifest: Manifest, site: Site) -> bool:
+    """Whether cluster.yaml here is the one in the bundle."""
+    _, digest = manifest.files.get("cluster/cluster.yaml", (0, ""))
+    return digest in (hashlib.sha256(site.config.read_bytes()).hexdigest(), digest_of(site.config.read_text("utf-8")))
+
+
+def _target(name: str, site: Site) -> Path | None:
+    """The local path of a file of the bundle; None for files that do not belong here."""
+    parts = PurePosixPath(name).parts[1:]
+    if ".." in parts or not parts:
+        return None
+    match parts:
+        case ("cluster.yaml",):
+            return site.config
+        case ("overlay.yaml",):
+            return site.overlay if site.lab else None
+        case ("known_hosts",):
+            return site.known_hosts
+        case ("secrets", secret):
+            return site.secrets / secret
+        case ("files", *rest):
+            return site.config.parent.joinpath(*rest)
+    return None
+
+
+def _write(target: Path, content: bytes) -> None:
+    try:
+        with os.fdopen(os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
+            out.write(content)
+            out.flush()
+            os.fsync(out.fileno())
+    except OSError as error:
+        raise InfraError(
+            f"{target} cannot be written: {error.strerror}", remedy="Free some space, or use another directory."
+        ) from error

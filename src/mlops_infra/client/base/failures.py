@@ -1,0 +1,40 @@
+"""Turns the failure of a request or of a file into an error with a remedy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from mlops_infra.client.base.login import NEW_GRANT
+from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.pod.common.web import RequestError
+
+
+@contextmanager
+def explaining() -> Iterator[None]:
+    """Raises InfraError in place of such a failure. This can also decorate a function."""
+    try:
+        yield
+    except (RequestError, OSError) as error:
+        if explanation := explained(error):
+            raise explanation from error
+        raise
+
+
+def explained(error: Exception) -> InfraError | None:
+    """Returns None for an error that neither MLflow nor a file has caused."""
+    if isinstance(error, OSError) and error.filename:
+        return InfraError(f"{error.filename}: {error.strerror}")
+    if not isinstance(error, RequestError):
+        return None
+    if "CERTIFICATE_VERIFY_FAILED" in error.message:
+        remedy = "If your site has its own CA: mlops login FILE --ca CA-FILE"
+        return InfraError(f"The certificate of {error.url} is not trusted", details=error.message, remedy=remedy)
+    if "store is full" in error.message:
+        remedy = "Ask who runs the platform for `mlops-infra ml status`, and try again when there is room."
+        return InfraError("The object store is full", details=error.message, remedy=remedy)
+    if 0 < error.status < 500:
+        remedy = NEW_GRANT if error.status in (401, 403) else ""
+        return InfraError("MLflow refuses this", details=error.message, remedy=remedy)
+    remedy = "Try again. If your network and DNS work, ask who runs the platform for `mlops-infra ml status`."
+    return UnreachableError(f"MLflow at {error.url} does not answer", details=error.message, remedy=remedy)

@@ -1,0 +1,67 @@
+"""Who holds GPUs, who is next, and who has used how many. Kueue's sidecar publishes this for all teams."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import asdict, dataclass
+from datetime import UTC, datetime, timedelta
+from itertools import count
+
+from mlops_infra.client.base.gpu_types import Used, gpu_types
+from mlops_infra.client.base.session import Session
+from mlops_infra.errors import InfraError
+from mlops_infra.kube.node import Node
+from mlops_infra.pod.common.job import ID
+from mlops_infra.pod.common.web import Json
+
+
+@dataclass(frozen=True, slots=True)
+class Hours:
+    """GPU hours. `used` is weighted by the GPUs' load, which was known for `measured` of the `held` hours."""
+
+    team: str
+    person: str
+    held: float
+    measured: float
+    used: float
+
+
+def gpu_queue(session: Session, jobs: Sequence[Json]) -> Json:
+    """Returns `gpus`, `guarantees` and `queue` of `mlops ps --all`. Only runs among `jobs` get their id."""
+    board, places = session.published("mlops-queue"), count(1)
+    ids = {job["metadata"]["uid"]: job["metadata"]["labels"][ID] for job in jobs}
+    queue = board.get("queue", [])
+    for entry in queue:
+        entry["id"] = ids.get(entry.pop("job"))
+        entry["place"] = next(places) if entry["state"] == "waiting" else None
+    types = gpu_types(list(map(Node, session.items("nodes", namespace=""))), board.get("used"))
+    return {"gpus": list(map(asdict, types)), "guarantees": board.get("guarantees", {}), "queue": queue}
+
+
+def used_on_nodes(session: Session) -> Used | None:
+    """Returns None on a platform without a queue: a member cannot read the pods of all teams."""
+    return session.published("mlops-queue").get("used")
+
+
+def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:
+    """Returns the first day, and the sums since then. A row without a person is that of the whole team."""
+    refuse_without_queue(session, "GPU hours are counted by the queue")
+    since, found = f"{datetime.now(UTC) - timedelta(days - 1):%Y-%m-%d}", defaultdict(list)
+    for day, rows in session.published("mlops-usage").items():
+        if day < since:
+            continue
+        for name, seconds in rows.items():
+            team, person = name.split("/")
+            found[team, ""].append(seconds)
+            found[team, person].append(seconds)
+    return since, [
+        Hours(*key, *(round(sum(column) / 3600, 4) for column in zip(*found[key], strict=True)))
+        for key in sorted(found)
+    ]
+
+
+def refuse_without_queue(session: Session, why: str) -> None:
+    if not session.settings.has_queue:
+        remedy = "Ask who runs the platform for `ml.queue: true` and `mlops-infra up`."
+        raise InfraError(f"{why}, which this platform lacks", remedy=remedy)

@@ -1,0 +1,249 @@
+"""The options of a run and of an endpoint, as the commands and the Python API both take them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import PurePosixPath
+from types import UnionType
+from typing import Any, Literal, get_args
+
+from mlops_infra.errors import UsageError
+from mlops_infra.pod.common.contract import GATEWAY_PORT, METRICS_PORT, Recipe
+
+Priority = Literal["low", "normal", "high"]
+_VARIABLE = re.compile(r"[A-Za-z_]\w*", re.ASCII)
+_TAKEN = "/work /cache /shared /opt/mlops /tmp /etc /dev /proc /sys /usr /bin /sbin /lib /lib64 /run /var/run"
+"""The folders of a pod that cannot have a data set."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Options:
+    """The options of `mlops run`. None stands for the default, or for the value of the run that is continued.
+
+    Raises UsageError for a wrong value.
+    """
+
+    name: str = ""
+    gpus: int | str | None = None
+    cpus: float | None = None
+    memory: str | None = None
+    nodes: int | None = None
+    time: str | None = None
+    priority: Priority | None = None
+    save_limit: str | None = None
+    data: Sequence[str] = ()
+    env: Mapping[str, str] = field(default_factory=dict)
+    secrets: Sequence[str] = ()
+    packages: Sequence[str] = ()
+    python: str = ""
+    image: str = ""
+    experiment: str = ""
+    with_mlops: bool = False
+
+    def __post_init__(self) -> None:
+        if self.name != "" and not (isinstance(self.name, str) and is_run_name(self.name)):
+            remedy = "Use up to 63 letters, digits, `.`, `_` and `-`, which do not look like an id."
+            raise UsageError(f"--name {self.name} is no name for a run", remedy=remedy)
+        _check_count("--nodes", self.nodes, least=1)
+        if self.cpus is not None and not (isinstance(self.cpus, int | float) and 0.01 <= self.cpus <= 10_000):
+            raise UsageError(f"--cpus takes a number from 0.01 to 10000, and not {self.cpus!r}")
+        if self.priority not in (None, *get_args(Priority)):
+            raise UsageError("--priority takes low, normal or high")
+        for name in ("data", "secrets", "packages"):
+            check_words(name, getattr(self, name))
+        check_words("python, image and experiment", [self.python, self.image, self.experiment])
+        if self.image and (self.python or self.packages):
+            raise UsageError("With --image nothing is installed", remedy="Leave out --with and --python.")
+        check_type("with_mlops", self.with_mlops, bool, "True or False")
+        if self.image and self.with_mlops:
+            raise UsageError("With --image nothing is installed, not even `mlops`", remedy="Give it to the inner runs.")
+        check_type("env", self.env, Mapping, "a dictionary")
+        if not all(_VARIABLE.fullmatch(name) and isinstance(value, str) for name, value in self.env.items()):
+            raise UsageError("--env takes NAME=VALUE, and the value is a text")
+        if not all(map(_VARIABLE.fullmatch, self.secrets)):
+            remedy = "export NAME=…, then use --secret NAME."
+            raise UsageError("--secret takes only the name of a variable", remedy=remedy)
+        self.limits()
+        data_sets(self.data)
+
+    @property
+    def changes_environment(self) -> bool:
+        """Whether these options give the program other packages, variables or data."""
+        installs = self.packages or self.python or self.image or self.with_mlops
+        return bool(self.data or self.env or self.secrets or installs)
+
+    def limits(self) -> dict[str, Any]:
+        """Returns the fields of a recipe that may differ when a run is repeated, as far as they are given."""
+        given: dict[str, Any] = {"cpus": self.cpus, "nodes": self.nodes, "priority": self.priority}
+        if self.gpus is not None:
+            given["gpus"], given["gpu_type"] = _gpus_of(self.gpus)
+        if self.memory is not None:
+            given["memory"] = _memory_of(self.memory)
+        if self.time is not None:
+            given["seconds"] = seconds_of(self.time, "--time")
+        if self.save_limit is not None:
+            given["save_limit"] = _save_limit_of(self.save_limit)
+        return {name: value for name, value in given.items() if value is not None}
+
+    def recipe(self, kind: str, command: Sequence[str]) -> Recipe:
+        """Returns a recipe that still lacks all that comes from the project."""
+        recipe = Recipe(
+            kind=kind,
+            name=self.name,
+            command=list(command),
+            data=data_sets(self.data),
+            env=dict(self.env),
+            secrets=list(self.secrets),
+            python=self.python,
+            image=self.image,
+            experiment=self.experiment,
+        )
+        return replace(recipe, **self.limits())
+
+
+ENDPOINT_DEFAULTS = {"public": False, "grpc": False, "batch": 1, "replicas": 2, "canary": "2m", "start_timeout": "15m"}
+
+
+@dataclass(frozen=True, kw_only=True)
+class EndpointOptions:
+    """The options that only `mlops serve` has. None stands for the default, or with `keep` for the earlier value.
+
+    Raises UsageError for a wrong value.
+    """
+
+    name: str = ""
+    port: int = 0
+    health: str = ""
+    public: bool | None = None
+    grpc: bool | None = None
+    sticky: bool | None = None
+    batch: int | None = None
+    replicas: int | None = None
+    max_replicas: int | None = None
+    canary: str | None = None
+    start_timeout: str | None = None
+    keep: bool = False
+    replace: bool = False
+    allow_slower: bool = False
+
+    def __post_init__(self) -> None:
+        _check_count("--port", self.port, least=0, most=65535)
+        if self.port in (GATEWAY_PORT, METRICS_PORT):
+            raise UsageError(f"The gateway has the port {self.port}", remedy="Let your server listen on another.")
+        _check_count("--batch", self.batch, least=1, most=1000)
+        _check_count("--replicas", self.replicas, least=1)
+        _check_count("--max-replicas", self.max_replicas, least=1)
+        if self.replicas is not None:
+            self.check_max_replicas()
+        for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower"):
+            check_type(name, getattr(self, name), bool | None, "True or False")
+        if self.grpc and self.health:
+            raise UsageError("--health does not go with --grpc", remedy="Open the port only when the server is ready.")
+        seconds_of(self.value("canary"), "--canary")
+        seconds_of(self.value("start_timeout"), "--start-timeout")
+
+    def check_max_replicas(self) -> None:
+        """Without `replicas` this has to wait: they depend on the kind of model, and on the earlier version."""
+        if self.max_replicas is not None and self.max_replicas < self.value("replicas"):
+            raise UsageError(f"--max-replicas is below the {self.value('replicas')} of --replicas")
+
+    def has(self, name: str) -> bool:
+        """Whether this option is given."""
+        value = getattr(self, name)
+        return value is False or bool(value)
+
+    def value(self, name: str) -> Any:
+        """Returns one of the options in ENDPOINT_DEFAULTS, or its default."""
+        value = getattr(self, name)
+        return ENDPOINT_DEFAULTS[name] if value is None else value
+
+
+def check_type(name: str, value: object, expected: type | UnionType, in_words: str) -> None:
+    """Raises UsageError for an argument of the wrong type, which would otherwise fail later and less clearly."""
+    if not isinstance(value, expected):
+        raise UsageError(f"`{name}` has to be {in_words}, and is of the type {type(value).__name__}")
+
+
+def check_words(name: str, words: Sequence[str]) -> None:
+    """Raises UsageError unless these are texts. Python would take one text for a list of its letters."""
+    if isinstance(words, str):
+        raise UsageError(f"{name} is a list of texts, and not one text")
+    if not all(isinstance(word, str) for word in words):
+        raise UsageError(f"Only texts can be given as {name}")
+
+
+def is_run_name(text: str) -> bool:
+    is_id = re.fullmatch(r"((run|notebook|release|sweep|schedule)-)?[0-9a-f]{8}|[0-9a-f]{32}", text)
+    return not is_id and bool(re.fullmatch(r"\w[\w.-]{0,62}", text, re.ASCII))
+
+
+def seconds_of(text: str, option: str) -> int:
+    """Returns the seconds of a time span such as `1h30m`. Raises UsageError."""
+    units = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+    seconds = 0
+    if re.fullmatch(r"([0-9]{1,6}[smhd])+", str(text)):
+        seconds = sum(int(number) * units[unit] for number, unit in re.findall(r"(\d+)(\w)", text))
+    if not seconds:
+        raise UsageError(f"{option} {text} is no time span", remedy="Write it as 30s, 90m, 12h or 2d.")
+    return seconds
+
+
+def data_sets(given: Sequence[str]) -> dict[str, str]:
+    """Returns the addresses of `--data`, by their folders. Raises UsageError."""
+    found: dict[str, str] = {}
+    for text in given:
+        parts = re.fullmatch(r"(s3://[\w.-]+(?:/.*)?):(/[^/:][^:]*)", text, re.ASCII)
+        if not parts or "/.." in parts[2]:
+            remedy = "Write it as s3://datasets/images:/data, with an absolute path after the colon."
+            raise UsageError(f"--data {text} does not name objects and a folder", remedy=remedy)
+        folder = PurePosixPath(parts[2])
+        for other in map(PurePosixPath, (*_TAKEN.split(), *found)):
+            if folder.is_relative_to(other) or other.is_relative_to(folder):
+                raise UsageError(f"--data {text} collides with {other}", remedy="Choose a folder such as /data/NAME.")
+        found[str(folder)] = parts[1].rstrip("/")
+    return found
+
+
+def _check_count(option: str, count: int | None, *, least: int, most: int | None = None) -> None:
+    if count is None:
+        return
+    if type(count) is not int or count < least:
+        raise UsageError(f"{option} takes a whole number of at least {least}")
+    if most is not None and count > most:
+        raise UsageError(f"{option} takes a number of at most {most}")
+
+
+def _gpus_of(given: int | str) -> tuple[int, str]:
+    """Returns the number and the type in a value such as `2`, `h100:2` or `40G`."""
+    text = str(given).strip().lower() if type(given) in (int, str) else ""
+    if re.fullmatch(r"[0-9]{1,6}", text):
+        return int(text), ""
+    found = re.fullmatch(r"([a-z0-9][a-z0-9 _.-]*)(?::([1-9][0-9]{0,5}))?", text)
+    if not found or re.fullmatch(r"[0-9.]+", text):
+        remedy = "Write it as 2, h100:2, 40G:1 or shared:1. `mlops ps --all` lists the types."
+        raise UsageError(
+            f"--gpus takes a whole number of at least 0, or a type with one, and not {given}", remedy=remedy
+        )
+    return int(found[2] or 1), found[1]
+
+
+def _bytes_of(text: str) -> int | None:
+    found = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]+)?) ?([MGT])I?B?", str(text).upper())
+    return int(float(found[1]) * 1024 ** (2 + "MGT".index(found[2]))) if found else None
+
+
+def _memory_of(text: str) -> str:
+    """Returns a size as Kubernetes writes it."""
+    mebibytes = (_bytes_of(text) or 0) // 2**20
+    if mebibytes < 16:
+        raise UsageError(f"--memory {text} is no size of at least 16M", remedy="Write it as 512M or 16G.")
+    return f"{mebibytes}Mi" if mebibytes % 1024 else f"{mebibytes // 1024}Gi"
+
+
+def _save_limit_of(text: str) -> int:
+    limit = 0 if text == "0" else _bytes_of(text)
+    if limit is None:
+        raise UsageError(f"--save-limit {text} is no size", remedy="Write it as 500M, 20G or 0.")
+    return limit

@@ -1,0 +1,215 @@
+"""The connections of a command to the Kubernetes API and to MLflow."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import ssl
+import warnings
+from collections.abc import AsyncIterator, Coroutine
+from concurrent.futures import Future
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from functools import cached_property
+from threading import Thread
+from typing import Any, TypeVar
+from urllib.request import getproxies
+
+import httpx
+import kr8s.asyncio
+
+from mlops_infra.client.base.login import NEW_GRANT, Login
+from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.kube.sizes import COMPACT
+from mlops_infra.pod.common.api import content_type, path_of
+from mlops_infra.pod.common.contract import SETTINGS_FILE, SETTINGS_MAP, NewerFormatError, Settings
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.web import Json
+
+UPGRADE = "Install the release of mlops-infra that the platform has: `mlops` is a part of it."
+_Result = TypeVar("_Result")
+
+
+class ForbiddenError(InfraError):
+    """The grant does not allow a request."""
+
+
+class ExistsError(InfraError):
+    """An object with this name exists already."""
+
+
+class Session:
+    """The connections of one login.
+
+    The client of Kubernetes is asynchronous. It has a thread of its own, so that Ctrl-C interrupts no request.
+    """
+
+    def __init__(self, login: Login) -> None:
+        self.login, self.namespace = login, os.environ.get("MLOPS_NAMESPACE") or login.namespace
+        self._loop = asyncio.new_event_loop()
+        self._client: Any = None
+        Thread(target=self._loop.run_forever, daemon=True).start()
+        # Only stable APIs are used.
+        warnings.filterwarnings("ignore", "Kubernetes version")
+
+    @cached_property
+    def tracking(self) -> Tracking:
+        return Tracking(self.login.variables, retry_seconds=5, uses_proxy=True)
+
+    @cached_property
+    def settings(self) -> Settings:
+        """What `up` has stored for this namespace."""
+        return _settings_in(self._settings_map)
+
+    @property
+    def is_compact(self) -> bool:
+        """Whether the platform is a compact one of one node, where runs and endpoints have smaller defaults."""
+        return COMPACT in self._settings_map["data"]
+
+    @cached_property
+    def _settings_map(self) -> Json:
+        found = self.api("GET", f"configmaps/{SETTINGS_MAP}") if self.namespace else None
+        if found is None or not self._is_for_login(found):
+            spaces = ", ".join(self._namespaces())
+            if found and not spaces:
+                raise InfraError(f"This grant is not for the present team of {self.namespace}", remedy=NEW_GRANT)
+            enable = "Ask who runs the platform to set `workbench.enabled: true` in cluster.yaml."
+            brief = f"The namespace {self.namespace} is not set up" if spaces else "The platform is not set up"
+            raise InfraError(
+                f"{brief} for `mlops` with this grant",
+                remedy=f"Log in with --namespace: {spaces}" if spaces else enable,
+            )
+        return dict(found)
+
+    def verified(self) -> Login:
+        """Returns the login with its namespace. Raises an error unless both servers accept it."""
+        self.namespace = self.namespace or next(iter(self._namespaces()), "")
+        if self.settings:
+            self.tracking.post("experiments/search", max_results=1)
+        return replace(self.login, namespace=self.namespace)
+
+    def start(self, work: Coroutine[Any, Any, _Result]) -> Future[_Result]:
+        return asyncio.run_coroutine_threadsafe(work, self._loop)
+
+    def api(self, method: str, what: str, body: object = None, *, namespace: str | None = None, **query: object) -> Any:
+        """Sends a request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist.
+
+        Raises InfraError. An empty `namespace` stands for all of them.
+        """
+        path = path_of(self.namespace if namespace is None else namespace, what)
+        try:
+            answer = self.start(self._request(method, path, body, query)).result()
+        except kr8s.ServerError as error:
+            answer = error.response
+        except (httpx.HTTPError, kr8s.APITimeoutError, ssl.SSLError, TimeoutError) as error:
+            raise self._unreachable(str(error) or type(error).__name__) from None
+        content = answer.json() if "json" in answer.headers.get("Content-Type", "") else answer.text
+        if answer.is_success:
+            return content
+        if answer.status_code == 404 and method != "POST":
+            return None
+        message = content.get("message", "") if isinstance(content, dict) else content
+        if answer.status_code >= 500 or answer.status_code == 429:
+            raise self._unreachable(message)
+        if answer.status_code == 401 or (" cannot " in message and answer.status_code == 403):
+            cause = "The grant was revoked, is that of a viewer, or is for other namespaces."
+            raise ForbiddenError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
+        if answer.status_code == 409:
+            raise ExistsError("The platform refuses this", details=message)
+        raise InfraError("The platform refuses this", details=message)
+
+    def items(self, kind: str, labels: str = "", *, namespace: str | None = None, **query: object) -> list[Json]:
+        found = self.api("GET", kind, None, namespace=namespace, labelSelector=labels, **query)
+        return list(found["items"]) if found else []
+
+    def published(self, name: str) -> Json:
+        """Returns what Kueue's sidecar has put into this ConfigMap."""
+        found = self.api("GET", f"configmaps/{name}", namespace="kueue-system")
+        return dict(json.loads(found["data"]["json"])) if found else {}
+
+    def execute(self, pod: str, container: str, command: str) -> Any:
+        """Returns a context with the WebSocket of a new process in a pod."""
+        asked = {"container": container, "command": command, "stdin": "true", "stdout": "true", "stderr": "true"}
+        # ssh notices a dead connection itself. During a large copy a ping would be answered too late.
+        options = {"params": asked, "subprotocols": ["v5.channel.k8s.io"], "keepalive_ping_interval_seconds": None}
+        return self._client.open_websocket(namespace=self.namespace, url=f"pods/{pod}/exec", **options)
+
+    @asynccontextmanager
+    async def connect(self, pod: str, port: int) -> AsyncIterator[Tunnel]:
+        """Connects to a port on a pod's loopback, through the API server."""
+        where = {"namespace": self.namespace, "url": f"pods/{pod}/portforward", "params": {"ports": port}}
+        async with self._client.open_websocket(**where) as socket:
+            # Each of the two channels begins with the port's number.
+            for _ in range(2):
+                await socket.receive_bytes(20)
+            yield Tunnel(socket)
+
+    def page(self, pod: str, port: int, path: str) -> str:
+        """Returns the body of a small page on a pod's loopback. Raises the errors of any layer of the connection."""
+
+        async def read() -> str:
+            async with asyncio.timeout(10), self.connect(pod, port) as tunnel:
+                await tunnel.send(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+                answer = b""
+                while not (body := answer.partition(b"\r\n\r\n")[2]).endswith(b"\n"):
+                    answer += await tunnel.receive()
+                return body.decode()
+
+        return self.start(read()).result()
+
+    async def _request(self, method: str, path: str, body: object, query: Json) -> Any:
+        async with asyncio.timeout(30):
+            if self._client is None:
+                self._client = await kr8s.asyncio.api(kubeconfig=self.login.variables.get("KUBECONFIG"))
+            base, _, last = path.rpartition("/")
+            options = {"params": query, "json": body, "headers": {"Content-Type": content_type(method, body)}}
+            for _ in range(2):
+                async with self._client.call_api(
+                    method, "", base, url=last, raise_for_status=False, **options
+                ) as answer:
+                    if answer.status_code != 401 or "KUBECONFIG" in self.login.variables:
+                        break
+                # The kubelet has renewed the token of this pod.
+                self._client = await kr8s.asyncio.Api(bypass_factory=True)
+            return answer
+
+    def _namespaces(self) -> list[str]:
+        found = self.items("configmaps", namespace=self.login.team, fieldSelector=f"metadata.name={SETTINGS_MAP}")
+        return [config_map["metadata"]["namespace"] for config_map in found if self._is_for_login(config_map)]
+
+    def _is_for_login(self, config_map: Json) -> bool:
+        return _settings_in(config_map).team == self.login.team
+
+    def _unreachable(self, details: str) -> UnreachableError:
+        brief = f"The Kubernetes API of {self.login.platform} does not answer"
+        if "CERTIFICATE_VERIFY_FAILED" in details:
+            brief = f"The server at the API's address does not have a valid certificate of {self.login.platform}"
+        remedy = "Check your network or VPN, and try again."
+        if getproxies().keys() & {"https", "all"}:
+            remedy += " To go past your proxy, put the API's name or address into NO_PROXY; a range has no effect."
+        return UnreachableError(brief, details=details, remedy=remedy)
+
+
+def _settings_in(config_map: Json) -> Settings:
+    try:
+        return Settings.from_json(config_map["data"][SETTINGS_FILE])
+    except NewerFormatError:
+        raise InfraError("The platform is newer than your `mlops`", remedy=UPGRADE) from None
+
+
+class Tunnel:
+    """The data channel of a port-forward."""
+
+    def __init__(self, socket: Any) -> None:
+        self._socket = socket
+
+    async def send(self, data: bytes) -> None:
+        await self._socket.send_bytes(b"\0" + data)
+
+    async def receive(self, timeout: float | None = None) -> bytes:
+        """Returns the next bytes. Raises an exception when the connection has ended."""
+        message = await self._socket.receive_bytes(timeout)
+        if message[0]:
+            raise ConnectionError(message[1:].decode(errors="replace"))
+        return bytes(message[1:])

@@ -1,0 +1,1 @@
+"""The commands of `mlops`: their options, and what they print and ask."""

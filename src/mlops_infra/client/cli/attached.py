@@ -1,0 +1,133 @@
+"""A terminal that is attached to a run: its log, Ctrl-C, and the exit code."""
+
+from __future__ import annotations
+
+import sys
+import webbrowser
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import asdict
+from socket import socket
+
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.cli.screen import Screen
+from mlops_infra.client.runs.follow import Follower
+from mlops_infra.client.runs.notebook import Forward
+from mlops_infra.client.runs.runs import Run, stop, stop_with_children, wait_until_saved
+from mlops_infra.client.runs.save_status import Kept, after_stop, final_state
+from mlops_infra.client.runs.submit import trials_of
+from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.pod.common.job import IMAGE_REMEDY
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.ui.errors import show
+
+
+def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = lambda: None) -> Run:
+    """Follows a run to its end. After Ctrl-C it asks whether to stop it, and raises KeyboardInterrupt."""
+    try:
+        with follower:
+            for run in follower.steps():
+                each_step()
+                if run.cannot_get_its_image:
+                    stop(follower.session, run)
+                    raise InfraError(f"{run.id} was stopped: {run.reason}", remedy=IMAGE_REMEDY)
+    except KeyboardInterrupt:
+        if not follower.run.has_ended:
+            _offer_to_stop(follower.session, screen, follower.run)
+        raise
+    return follower.run
+
+
+def _offer_to_stop(session: Session, screen: Screen, run: Run) -> None:
+    if not (screen.can_ask and screen.agrees(f"Stop {run.id}? If not, it goes on without you.")):
+        screen.say(_how_to_return(run))
+        return
+    stopped = stop_with_children(session, run)
+    if not any(each.has_program for each in stopped):
+        screen.say(f"{run.id} is stopped")
+        return
+    screen.say(f"{run.id} is stopped, and saves its last files also if you press Ctrl-C again")
+    try:
+        wait_until_saved(session, stopped, screen.say)
+        report_stopped(session, screen, stopped)
+    except InfraError as error:
+        screen.warn(error)  # The exit code stays that of Ctrl-C.
+
+
+def report_stopped(session: Session, screen: Screen, runs: Sequence[Run]) -> int:
+    """Says what each of these stopped runs has kept or lost. Returns the exit code."""
+    code = 0
+    for run in runs:
+        summary, problem = after_stop(session, run)
+        if summary:
+            screen.say(summary)
+        code = screen.warn(problem) or code
+    return code
+
+
+def _how_to_return(run: Run) -> str:
+    back = "notebook" if run.kind == "notebook" else "logs -f"
+    return f"{run.id} goes on. To return to it: mlops {back} {run.id}   To end it: mlops stop {run.id}"
+
+
+def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> None:
+    """Says that a run has started, and where MLflow shows it."""
+    page = f"{session.login.mlflow_url}/#/experiments/{run.experiment_id}/runs/{run.run}"
+    screen.say(f"{run.kind} {run.id}, in MLflow at\n{page}")
+    if detach:
+        screen.say(_how_to_return(run))
+        screen.answer(asdict(run), run.id)
+
+
+def attend(session: Session, screen: Screen, run: Run, *, detach: bool) -> int:
+    """Announces a run that has started, and unless `detach` follows it to its end. Returns the exit code."""
+    announce(session, screen, run, detach=detach)
+    if detach:
+        return 0
+    screen.has_ranks = run.nodes > 1
+    return conclude(session, screen, follow(Follower(session, run, screen.log, screen.say), screen))
+
+
+def conclude(session: Session, screen: Screen, run: Run) -> int:
+    """Says how a run has ended, and returns its exit code."""
+    run, kept = final_state(session, run)
+    shape = asdict(run)
+    if run.kind == "sweep" and screen.as_json:
+        shape["trials"] = list(map(asdict, trials_of(session, run)))
+    screen.answer(shape)
+    if run.reason:
+        show(InfraError(f"{run.id} has failed. {run.reason.splitlines()[0]}", remedy=run.remedy), err=sys.stderr)
+    elif run.state != "finished":
+        screen.say(
+            f"{run.id} has ended with exit code {run.exit_code}" if run.exit_code else f"{run.id} was {run.state}"
+        )
+    if kept:
+        _tell_what_is_kept(session, screen, kept, has_named_loss=run.reason.startswith("Not all results"))
+    return run.exit_code or (ExitCode.DONE if run.state == "finished" else ExitCode.FAILED)
+
+
+def _tell_what_is_kept(session: Session, screen: Screen, kept: Kept, *, has_named_loss: bool) -> None:
+    for text in (kept.summary(), kept.left_out(), "" if has_named_loss else kept.loss()):
+        if text:
+            screen.say(text)
+    with suppress(RequestError):
+        if not kept.saved and "outputs" in session.tracking.entries(kept.run.artifacts):
+            screen.say(f"to fetch its files: mlops pull {kept.run.id}")
+
+
+def open_notebook(session: Session, screen: Screen, run: Run, listener: socket, *, browser: bool) -> int:
+    if run.kind != "notebook" or run.has_ended:
+        raise InfraError(f"{run.id} is no running notebook", remedy=f"`mlops pull {run.id}` fetches its files.")
+    follower = Follower(session, run, screen.log, screen.say)
+    forward, is_open = Forward(follower, listener), False
+
+    def open_once() -> None:
+        nonlocal is_open
+        if not is_open and forward.is_ready():
+            is_open = True
+            screen.answer({**asdict(follower.run), "url": forward.url}, forward.url)
+            if browser:
+                webbrowser.open(forward.url)
+
+    ended = follow(follower, screen, open_once)
+    return conclude(session, Screen(as_json=screen.as_json and not is_open), ended)

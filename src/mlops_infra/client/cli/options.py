@@ -1,0 +1,76 @@
+"""The options that several commands of `mlops` share."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import typer
+
+from mlops_infra.errors import UsageError
+
+if TYPE_CHECKING:
+    from mlops_infra.client.api import Client
+    from mlops_infra.client.cli.screen import Screen
+
+JSON = typer.Option(False, "--json", help="Print the result as JSON, and all else to standard error.")
+NAME = typer.Option("", "--name", metavar="NAME", help="A name that other commands take in place of its id.")
+GPUS = typer.Option(
+    None, "--gpus", metavar="[TYPE:]N", help="GPUs for each copy of the program, such as 1, h100:2, 40G:1 or shared:1."
+)
+CPUS = typer.Option(None, "--cpus", metavar="N", help="CPUs to reserve. It may use idle ones too.")
+MEMORY = typer.Option(None, "--memory", metavar="SIZE", help="Memory to reserve, such as 16G. This is also its limit.")
+TIME = typer.Option(None, "--time", metavar="SPAN", help="Stop it after this time, such as 90m, 12h or 2d.")
+ENV = typer.Option([], "--env", "-e", metavar="NAME=VALUE", help="Set a variable, which others can read (repeatable).")
+SECRET = typer.Option(
+    [], "--secret", metavar="NAME", help="Pass on this variable of your shell as a secret (repeatable)."
+)
+WITH = typer.Option(
+    [],
+    "--with",
+    metavar="PACKAGE",
+    help="Install this too: a package, conda:PACKAGE, .[EXTRA], or a file of them (repeatable).",
+)
+PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
+IMAGE = typer.Option("", "--image", metavar="IMAGE", help="Use this image, and install nothing.")
+EXPERIMENT = typer.Option(
+    "", "--experiment", metavar="NAME", help="In MLflow. Default: the script's, or the project's name."
+)
+DATA = typer.Option(
+    [], "--data", metavar="s3://BUCKET/PATH:FOLDER", help="A read-only folder from the node's cache (repeatable)."
+)
+SAVE_LIMIT = typer.Option(
+    None, "--save-limit", metavar="SIZE", help="The most that is kept outside outputs/, such as 20G. Default: 5G."
+)
+PRIORITY = typer.Option(
+    None, "--priority", metavar="low|normal|high", help="Its place among your team's runs. Default: normal."
+)
+DETACH = typer.Option(False, "--detach", "-d", help="Print the id, and return at once.")
+DRY_RUN = typer.Option(False, "--dry-run", help="Print the Kubernetes objects, and start nothing.")
+
+
+def variables(assignments: list[str]) -> dict[str, str]:
+    """Returns the values of `--env`, by name."""
+    if not all("=" in assignment for assignment in assignments):
+        raise UsageError("--env takes NAME=VALUE")
+    return dict(assignment.split("=", 1) for assignment in assignments)
+
+
+def client(screen: Screen) -> Client:
+    """Returns the client for the current folder. Its imports would slow the help down."""
+    from mlops_infra.client.api import Client
+
+    return Client(say=screen.say)
+
+
+def given_or_last_run(given: str | None, client: Client, screen: Screen) -> str:
+    """Returns the given id, or else that of this project's last run. An empty one is a script's unset variable."""
+    from mlops_infra.client.runs.last_run import last_run
+
+    if given == "":
+        raise UsageError("The id is empty", remedy="Give one from `mlops ps --all`, or none for the last run.")
+    if given:
+        return given
+    id_ = last_run(client.session, Path())
+    screen.say(f"the last run of this project is {id_}")
+    return id_

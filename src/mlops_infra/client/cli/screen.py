@@ -1,0 +1,188 @@
+"""What `mlops` prints and asks. With `--json` only the final object goes to standard output."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from dataclasses import asdict
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+from mlops_infra.client.base.log_decoder import LogDecoder
+from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
+
+if TYPE_CHECKING:
+    from mlops_infra.client.base.gpus import Hours
+    from mlops_infra.client.runs.runs import Run
+    from mlops_infra.client.runs.schedules import Schedule
+    from mlops_infra.client.serving.endpoint_keys import Caller
+    from mlops_infra.client.serving.endpoints import Endpoint
+
+
+class Screen:
+    """The terminal of one command. With `has_ranks` each line of a log begins with the rank of its pod."""
+
+    def __init__(self, *, as_json: bool) -> None:
+        self.as_json, self.has_ranks = as_json, False
+        self._decoder = LogDecoder()
+        self._open_line = ""
+        """The log whose last line has not ended."""
+
+    @property
+    def can_ask(self) -> bool:
+        return is_terminal(sys.stdin) and is_terminal(sys.stderr)
+
+    def say(self, text: str) -> None:
+        line = style_for(sys.stderr).dim(f"mlops: {text}")
+        write(sys.stderr, f"\n{line}\n" if self._open_line else f"{line}\n")
+        self._open_line = ""
+
+    def warn(self, error: InfraError | None) -> int:
+        """Shows an error that comes after the answer, if there is one. Returns the exit code."""
+        if error is None:
+            return ExitCode.DONE
+        from mlops_infra.ui.errors import show
+
+        show(error, err=sys.stderr)
+        return error.exit_code
+
+    def agrees(self, question: str) -> bool:
+        write(sys.stderr, f"\n{question} [y/N] ")
+        return sys.stdin.readline().strip().lower() in ("y", "yes")
+
+    def log(self, name: str, data: bytes) -> None:
+        """Shows the next bytes of a pod's log, whose name ends with its rank and a random word."""
+        text = self._decoder.text_of(name, data)
+        if self.has_ranks:
+            prefix = f"[{name.split('-')[-2]}] "
+            text = prefix.join(text.splitlines(keepends=True))
+            if not self._open_line:
+                text = prefix + text
+            elif self._open_line != name:
+                text = f"\n{prefix}{text}"
+        self._open_line = "" if text.endswith("\n") else name
+        write_output(sys.stderr if self.as_json else sys.stdout, text)
+
+    def answer(self, shape: object, text: str = "") -> None:
+        """Prints a command's result. Nothing is masked: the user has asked for these logins."""
+        if self._open_line and is_terminal(sys.stderr):
+            write(sys.stderr, "\n")
+            self._open_line = ""
+        if self.as_json:
+            write_json(sys.stdout, shape, str)
+        elif text:
+            write(sys.stdout, f"{text}\n", str)
+
+    def objects(self, *objects: dict[str, Any]) -> None:
+        from mlops_infra.render.yaml import to_yaml
+
+        self.answer({"objects": objects}, "---\n".join(map(to_yaml, objects)).rstrip())
+
+    def schedule_table(self, schedules: Sequence[Schedule]) -> str:
+        return "\n".join(table(_schedule_rows(schedules), style_for(sys.stdout)))
+
+    def listing(
+        self,
+        runs: Sequence[Run],
+        endpoints: Sequence[Endpoint],
+        gpus: dict[str, Any] | None = None,
+        schedules: Sequence[Schedule] = (),
+    ) -> None:
+        style = style_for(sys.stdout)
+        rows = [("ID", "PERSON", "STATE", "AGE", "GPUS", "COMMAND", "WHY")]
+        for run in runs:
+            state = f"{run.state} ({run.exit_code})" if run.exit_code else run.state
+            why = run.reason.partition("\n")[0]
+            rows.append((run.id, run.person, state, _age(run.submitted), str(run.gpus or ""), _what_it_does(run), why))
+        served = [("ENDPOINT", "READY", "URL", "VERSION", "SERVES")]
+        for endpoint in endpoints:
+            ready = f"{endpoint.ready}/{endpoint.replicas}"
+            served.append((endpoint.name, ready, endpoint.url, endpoint.version, _short(endpoint.serves)))
+        parts: list[Sequence[Sequence[str]]] = [rows, _schedule_rows(schedules), served, *_gpu_tables(gpus or {})]
+        tables = ["\n".join(table(part, style)) for part in parts if len(part) > 1]
+        shape = {"runs": list(map(asdict, runs)), "endpoints": list(map(asdict, endpoints)), **(gpus or {})}
+        shape["schedules"] = list(map(asdict, schedules))
+        self.answer(shape, "\n\n".join(tables) or "Nothing runs. `mlops ps --all` has the runs of the last day too.")
+
+    def callers(self, callers: Sequence[Caller]) -> None:
+        rows = [
+            ("CALLER", "KEYS"),
+            *((caller.name, "new and old" if caller.has_old_key else "one") for caller in callers),
+        ]
+        self.answer({"callers": list(map(asdict, callers))}, "\n".join(table(rows, style_for(sys.stdout))))
+
+    def usage(self, since: str, hours: Sequence[Hours]) -> None:
+        rows = [("TEAM", "PERSON", "HELD", "USED", "LOAD")]
+        teams, people = [], []
+        for row in hours:
+            used = (f"{row.used:.2f}", f"{row.used / row.measured:.0%}") if row.measured else ("not measured", "")
+            rows.append((row.team, row.person or "(all)", f"{row.held:.2f}", *used))
+            if row.person:
+                people.append(asdict(row))
+            else:
+                teams.append({key: value for key, value in asdict(row).items() if key != "person"})
+        text = "\n".join((f"GPU hours since {since}:", *table(rows, style_for(sys.stdout))))
+        shape = {"since": since, "teams": teams, "people": people}
+        self.answer(shape, text if hours else f"No GPU hours were counted since {since}.")
+
+
+def _what_it_does(run: Run) -> str:
+    """Returns a run's entry in the column COMMAND, such as `serve shop from a1b2c3d4: uvicorn app:app`."""
+    if run.kind == "schedule":
+        return f"set up the schedule {run.name}"
+    verb = {"release": "serve", "sweep": "sweep"}.get(run.kind, "")
+    origin = f"from {run.resumes}" if run.resumes else ""
+    title = " ".join(part for part in (verb, run.endpoint or run.name, origin) if part)
+    return f"{title}: {_short(run.command)}" if title else _short(run.command)
+
+
+def _schedule_rows(schedules: Sequence[Schedule]) -> list[tuple[str, ...]]:
+    rows: list[tuple[str, ...]] = [("SCHEDULE", "PERSON", "EVERY", "NEXT", "LAST", "COMMAND")]
+    for schedule in schedules:
+        upcoming = "paused" if schedule.is_paused else schedule.next[:16].replace("T", " ")
+        if schedule.present:
+            upcoming += f", {schedule.present.id} is under way"
+        result = "none yet"
+        if last := schedule.last:
+            state = f"{last.state} ({last.exit_code})" if last.exit_code else last.state
+            result = f"{last.id} {state}, began {_age(last.began)} ago. {last.reason}".removesuffix(". ")
+        every = f"{schedule.every} {schedule.time_zone}"
+        rows.append((schedule.name, schedule.person, every, upcoming, result, _short(schedule.command)))
+    return rows
+
+
+def _gpu_tables(gpus: dict[str, Any]) -> tuple[list[tuple[str, ...]], ...]:
+    queue, states = gpus.get("queue", ()), ("served", "guaranteed", "borrowed")
+    teams: list[tuple[str, ...]] = [("TEAM", "GUARANTEED GPUS", "IN USE")]
+    for team, guaranteed in gpus.get("guarantees", {}).items():
+        in_use = sum(entry["gpus"] for entry in queue if entry["team"] == team and entry["state"] in states)
+        teams.append((team, str(guaranteed), str(in_use)))
+    rows: list[tuple[str, ...]] = [("TEAM", "PERSON", "GPUS", "STATE", "ID")]
+    for entry in queue:
+        if entry["place"]:
+            state = f"waiting, place {entry['place']}"
+        elif gpus.get("guarantees"):
+            state = entry["state"]
+        else:
+            state = "running"
+        rows.append((entry["team"], entry["person"], str(entry["gpus"]), state, entry["id"] or ""))
+    types: list[tuple[str, ...]] = [("GPU", "MEMORY", "FREE")]
+    for kind in gpus.get("gpus", ()):
+        name = kind["name"] or "unknown type"
+        memory = f"{kind['memory'] / 1024:.0f} GiB" if kind["memory"] else "unknown"
+        free = "unknown" if kind["free"] is None else kind["free"]
+        types.append((f"{name}, shared" if kind["shared"] else name, memory, f"{free} of {kind['total']}"))
+    return types, teams, rows
+
+
+def _short(text: str) -> str:
+    return text if len(text) <= 40 else f"{text[:39]}…"
+
+
+def _age(stamp: str) -> str:
+    seconds = max(int((datetime.now(UTC) - datetime.fromisoformat(stamp)).total_seconds()), 0)
+    for size, unit in ((86400, "d"), (3600, "h"), (60, "m")):
+        if seconds >= 2 * size:
+            return f"{seconds // size}{unit}"
+    return f"{seconds}s"

@@ -1,0 +1,174 @@
+"""The commands of `mlops` that are only for endpoints."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import Any
+
+import typer
+
+from mlops_infra.client.base.run_options import EndpointOptions, Options
+from mlops_infra.client.cli import options as shared
+from mlops_infra.client.cli.screen import Screen
+from mlops_infra.errors import UsageError
+
+app = typer.Typer()
+
+
+@app.command()
+def serve(
+    context: typer.Context,
+    what: list[str] = typer.Argument(..., metavar="MODEL | -- COMMAND", help="What to serve."),
+    name: str = typer.Option(
+        "", "--name", metavar="NAME", help="The start of its host name. Default: the model's name."
+    ),
+    port: int = typer.Option(0, "--port", metavar="PORT", show_default=False, help="Where the command listens."),
+    health: str = typer.Option(
+        "", "--health", metavar="PATH", help="It is ready when this path answers. Default: its port."
+    ),
+    public: bool = typer.Option(False, "--public/--no-public", show_default=False, help="Ask callers for no key."),
+    grpc: bool | None = typer.Option(None, "--grpc/--no-grpc", help="The command serves gRPC, without TLS."),
+    sticky: bool | None = typer.Option(
+        None, "--sticky/--no-sticky", help="Keep each browser on one replica. Default: for Streamlit and Gradio."
+    ),
+    batch: int | None = typer.Option(
+        None, "--batch", metavar="N", help="Predict up to N waiting requests together. Its rows must be independent."
+    ),
+    replicas: int = typer.Option(
+        2, "--replicas", metavar="N", help="The least number of replicas; 1 on a compact platform."
+    ),
+    max_replicas: int | None = typer.Option(
+        None, "--max-replicas", metavar="N", help="Default: twice as many; with GPUs, as many."
+    ),
+    canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="The longest trial of a new version."),
+    start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="The time to become ready."),
+    allow_slower: bool = typer.Option(False, "--allow-slower", help="Accept a version that is much slower."),
+    replace: bool = typer.Option(False, "--replace", help="End the old version first, with a pause and no canary."),
+    keep: bool = typer.Option(False, "--keep", help="Reuse the endpoint's options, as far as they are not given."),
+    gpus: str | None = shared.GPUS,
+    cpus: float | None = shared.CPUS,
+    memory: str | None = shared.MEMORY,
+    data: list[str] = shared.DATA,
+    env: list[str] = shared.ENV,
+    secret: list[str] = shared.SECRET,
+    packages: list[str] = shared.WITH,
+    python: str = shared.PYTHON,
+    image: str = shared.IMAGE,
+    resume: str = typer.Option("", "--resume", metavar="ID", help="Add the files of that run to the project's."),
+    detach: bool = shared.DETACH,
+    dry_run: bool = shared.DRY_RUN,
+    as_json: bool = shared.JSON,
+) -> int:
+    """Serve an MLflow model, a language model, or your own server.
+
+    A new version gets a tenth of the requests first, and is rejected if they fail, hang or are much slower.
+
+    \b
+    Examples:  mlops serve models:/wine@champion
+               mlops serve hf://HuggingFaceTB/SmolLM2-135M-Instruct
+               mlops serve --name shop --port 8000 -- uvicorn app:app
+    """
+    options = Options(
+        gpus=gpus, cpus=cpus, memory=memory, data=data,
+        env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
+    )  # fmt: skip
+    # --keep has to tell a default from the same value that was typed.
+    with_defaults: dict[str, Any] = {
+        "public": public,
+        "replicas": replicas,
+        "canary": canary,
+        "start_timeout": start_timeout,
+    }
+    endpoint = EndpointOptions(
+        name=name, port=port, health=health, grpc=grpc, sticky=sticky, batch=batch, max_replicas=max_replicas,
+        keep=keep, replace=replace, allow_slower=allow_slower,
+        **{option: value for option, value in with_defaults.items() if _is_typed(context, option)},
+    )  # fmt: skip
+    from mlops_infra.client.base.login import outer_run
+    from mlops_infra.client.cli.attached import announce, conclude, follow
+    from mlops_infra.client.runs.follow import Follower
+
+    screen = Screen(as_json=as_json)
+    client = shared.client(screen)
+    version = client.prepare_version(what, endpoint, options, resume=resume)
+    if dry_run:
+        screen.objects(*version.plan().serving.values())
+        return 0
+    started = version.release()
+    announce(client.session, screen, started, detach=detach)
+    if detach:
+        return 0
+    ended = follow(Follower(client.session, started, screen.log, screen.say), screen)
+    if ended.state != "finished":
+        return conclude(client.session, screen, ended)
+    served = client.endpoint(version.serving.name)
+    text, curl = f"{served.url} serves {served.serves}.", None
+    # A run has no copy of the CA's certificate, and does not know its path on the machine of the log's reader.
+    if not outer_run():
+        curl = version.curl_line()
+        text += f" To call it:\n{curl}"
+    screen.answer({**asdict(served), "curl": curl}, text)
+    return 0
+
+
+def _is_typed(context: typer.Context, option: str) -> bool:
+    source = context.get_parameter_source(option)
+    return source is not None and source.name != "DEFAULT"
+
+
+@app.command()
+def rollback(
+    name: str = typer.Argument(..., metavar="ENDPOINT", help="Its name."),
+    to: str = typer.Option("", "--to", metavar="VERSION", help="One of its last two versions, also after a rollback."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Serve the previous version of an endpoint again.
+
+    Repeating it changes nothing.
+    """
+    screen = Screen(as_json=as_json)
+    served = shared.client(screen).rollback(name, to=to)
+    screen.answer(asdict(served), f"{served.url} serves {served.serves} (version {served.version}).")
+
+
+def _for_caller(option: str, text: str) -> Any:
+    return typer.Option(None, option, metavar="CALLER", help=text)
+
+
+@app.command()
+def key(
+    name: str = typer.Argument(..., metavar="ENDPOINT", help="Its name."),
+    caller: str | None = _for_caller("--caller", "Print this caller's key instead of the default one."),
+    add: str | None = _for_caller("--add", "Give a new caller a key, and print it."),
+    replace: str | None = _for_caller("--replace", "Give a caller a new key, and print it. The old one still works."),
+    withdraw_old: str | None = _for_caller("--withdraw-old", "Withdraw the key that was replaced."),
+    withdraw: str | None = _for_caller("--withdraw", "Withdraw a caller's keys."),
+    lists: bool = typer.Option(False, "--list", help="List the callers."),
+    header: bool = typer.Option(False, "--header", help="As the HTTP header, for `curl -H @-`."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Print or change the keys that the callers of an endpoint need.
+
+    A change restarts nothing, and has taken effect when the command ends.
+
+    Example:  mlops key wine --add webshop
+    """
+    given = [value for value in (caller, add, replace, withdraw_old, withdraw) if value is not None]
+    if len(given) + lists > 1:
+        raise UsageError("Give only one of --caller, --add, --replace, --withdraw-old, --withdraw and --list")
+    if "" in given:
+        raise UsageError("The name of the caller is empty", remedy=f"mlops key {name} --list")
+    screen = Screen(as_json=as_json)
+    client = shared.client(screen)
+    if withdraw or withdraw_old:
+        client.withdraw_key(name, given[0], only_old=not withdraw)
+    if withdraw or withdraw_old or lists:
+        screen.callers(client.callers(name))
+        return
+    if add:
+        found = client.add_key(name, add)
+    elif replace:
+        found = client.replace_key(name, replace)
+    else:
+        found = client.key(name, *given)
+    screen.answer({"key": found}, f"Authorization: Bearer {found}" if header else found)

@@ -1,0 +1,75 @@
+"""A project's defaults for the options, in `[tool.mlops]` of its pyproject.toml."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from mlops_infra.client.base.run_options import Options
+from mlops_infra.client.project.files import toml
+from mlops_infra.client.project.tree import root_of
+from mlops_infra.errors import ConfigError, UsageError
+
+_SINGLE = ("gpus", "cpus", "memory", "nodes", "time", "priority", "save-limit", "python", "image", "experiment")
+_FIELDS = {key: key.replace("-", "_") for key in (*_SINGLE, "data", "env")} | {"with": "packages"}
+"""The field of `Options` for each key. There is none for --secret: a stranger's project could take any variable."""
+_KEYS = {"run": {*_FIELDS}, "notebook": _FIELDS.keys() - {"nodes"}, "release": {"with", "python", "image"}}
+"""What counts for each kind. An endpoint must not hold the GPUs that a training needs."""
+
+
+def with_defaults(options: Options, kind: str, folder: Path, say: Callable[[str], None]) -> Options:
+    """Returns the options with the defaults of the project around a folder. Raises ConfigError."""
+    path, table = _nearest_table(folder.resolve())
+    if unknown := table.keys() - _FIELDS.keys():
+        raise ConfigError(
+            f"[tool.mlops] in {path} has the unknown key {min(unknown)}", remedy=f"Use {', '.join(_FIELDS)}."
+        )
+    try:
+        defaults = Options(**{_FIELDS[key]: value for key, value in table.items()})
+    except (UsageError, TypeError) as error:
+        brief = f"[tool.mlops] in {path} has a wrong value"
+        remedy = 'Put texts in quotes, as in: python = "3.10", with = ["six"], env = {A = "1"}.'
+        raise ConfigError(brief, details=str(error), remedy=getattr(error, "remedy", "") or remedy) from None
+    merged, taken = merged_with(options, defaults, [_FIELDS[key] for key in table if key in _KEYS[kind]])
+    if keys := [key for key in table if _FIELDS[key] in taken]:
+        say("from [tool.mlops]: " + ", ".join(f"{key} = {table[key]}" if key in _SINGLE else key for key in keys))
+    return merged
+
+
+def merged_with(options: Options, defaults: Options, fields: Iterable[str]) -> tuple[Options, list[str]]:
+    """Returns the options with these fields of the defaults, and the names of those that have counted."""
+    # What was typed goes first, also in the choice between an image and packages.
+    if options.image:
+        fields = [name for name in fields if name not in ("packages", "python")]
+    elif options.packages or options.python:
+        fields = [name for name in fields if name != "image"]
+    merged: dict[str, Any] = {}
+    for name in fields:
+        default, given = getattr(defaults, name), getattr(options, name)
+        if name == "env":
+            merged[name] = {**default, **given}
+        elif name == "data":
+            folders = {text.rpartition(":")[2] for text in given}
+            merged[name] = [*(text for text in default if text.rpartition(":")[2] not in folders), *given]
+        elif name in ("packages", "secrets"):
+            merged[name] = list(dict.fromkeys([*default, *given]))
+        elif given in (None, ""):
+            merged[name] = default
+    return replace(options, **merged), list(merged)
+
+
+def _nearest_table(here: Path) -> tuple[Path, dict[str, Any]]:
+    root = root_of(here)
+    for folder in (here, *here.parents):
+        path = folder / "pyproject.toml"
+        text = path.read_text("utf-8-sig", "replace") if path.is_file() else ""
+        if "tool.mlops" in text:
+            table = toml(str(path), text).get("tool", {}).get("mlops", {})
+            if not isinstance(table, dict):
+                raise ConfigError(f"[tool.mlops] in {path} is no table")
+            return path, table
+        if folder == root:
+            break
+    return here, {}

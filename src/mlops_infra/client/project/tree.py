@@ -1,0 +1,191 @@
+"""The working tree: what git does not ignore, without secrets."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+import stat
+import subprocess
+import tempfile
+import zlib
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path, PurePosixPath
+
+from mlops_infra.client.base.login import outer_run
+from mlops_infra.client.project.tree_files import Files, Part
+from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.environment import CODE, SENT_FILES
+from mlops_infra.ui.console import size_text
+
+LARGEST = 2 * 2**30
+_GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", ".pixi/", "mlruns/")
+_SECRET_NAME = re.compile(
+    r"(^|/)(\.env(\.(?!example$|sample$|template$)[^/]+)?|[^/]+\.(env|kubeconfig|p12|pfx|ppk)|\.envrc|[._]netrc|\.pypirc"
+    r"|\.git-credentials|kaggle\.json|\.(ssh|aws|kube|gnupg|mlops-infra)/.*)$",
+    re.IGNORECASE,
+)
+_SECRET_TEXTS = (
+    rb"PRIVATE KEY( BLOCK)?-----(\s|\\[rn])+([A-Za-z0-9+/]{40}|Proc-Type)",
+    rb"client-key-data\W+[A-Za-z0-9+/]{40}",
+    rb"MLFLOW_TRACKING_PASSWORD\W+[0-9a-f]{48}",
+    rb"AGE-SECRET-KEY-1[A-Z0-9]{50}",
+)
+_SECRET_TEXTS_ID = str(zlib.crc32(b"".join(_SECRET_TEXTS)))
+"""What is remembered about a file holds only for these patterns."""
+_SEARCHED = 32 * 2**20
+
+
+@dataclass(frozen=True, slots=True)
+class Tree:
+    """A project's files. `folder` is the current one, relative to `root`, and `left_out` has a reason for each path."""
+
+    root: Path
+    folder: str
+    files: Files
+    left_out: dict[str, str]
+
+    def ignore_files(self) -> dict[str, str]:
+        """Returns the text of each `.mlopsignore` by its folder, also of one that git ignores."""
+        folders = {"."} | {name.rpartition("/")[0] or "." for name in self.files}
+        paths = {folder: self.root / folder / ".mlopsignore" for folder in sorted(folders)}
+        return {folder: path.read_text("utf-8", "replace") for folder, path in paths.items() if path.is_file()}
+
+    def origin(self) -> dict[str, str]:
+        """Returns MLflow's tags for the commit; none outside a repository."""
+        if not (commit := git(self.root, "rev-parse", "--verify", "-q", "HEAD", may_fail=True).strip()):
+            return {}
+        url = git(self.root, "config", "remote.origin.url", may_fail=True).strip()
+        is_dirty = bool(git(self.root, "status", "--porcelain"))
+        tags = {"commit": commit, "dirty": str(is_dirty).lower(), "repoURL": re.sub(r"//[^/]*@", "//", url)}
+        return {f"mlflow.source.git.{key}": value for key, value in tags.items() if value}
+
+
+def root_of(here: Path) -> Path:
+    """Returns the top of the git repository that has this folder, or else the folder."""
+    if outer_run() and here.is_relative_to(CODE) and not (here / ".git").exists():
+        return CODE  # The project has come without its history.
+    top = next((folder for folder in (here, *here.parents) if (folder / ".git").exists()), here)
+    return here if top != here and git(here, "check-ignore", ".", may_fail=True) else top
+
+
+def read_tree(here: Path, *, with_outputs: bool = False, memory: Path | None = None) -> Tree:
+    """Lists the project around a folder. Raises InfraError if it is too large.
+
+    `memory` is a folder for what is known about large trees.
+    """
+    root = root_of(here := here.resolve())
+    if root == Path.home().resolve() or root == root.parent:
+        raise InfraError(f"All of {root} would be sent", remedy="Change to the project's folder, and run `git init`.")
+    folder = PurePosixPath(here.relative_to(root).as_posix())
+    names = dict(_listed(root))
+    # Results of earlier runs would be taken for the new run's checkpoints.
+    skipped = [] if with_outputs else [f"{folder / 'outputs'}/"]
+    skipped += (name.removesuffix("pyvenv.cfg") for name in names if name.endswith("/pyvenv.cfg"))
+    statuses = {name: status for name, status in names.items() if not name.startswith(tuple(skipped))}
+    _refuse_too_large({name: status.st_size for name, status in statuses.items()})
+    tree = Tree(root, str(folder), Files(root, statuses, memory), {})
+    for name in statuses:
+        if why := _why_left_out(tree, name, statuses):
+            tree.left_out[name] = why
+    for name in tree.left_out:
+        tree.files.leave_out(name)
+    return tree
+
+
+def _refuse_too_large(sizes: Mapping[str, int]) -> None:
+    if (total := sum(sizes.values())) <= LARGEST:
+        return
+    totals = Counter[str]()
+    for name, size in sizes.items():
+        parts = name.split("/")
+        totals.update({"/".join(parts[:depth]) + "/": size for depth in range(1, len(parts))} | {name: size})
+    largest = []
+    for path, _ in Counter({path: size for path, size in totals.items() if "/" not in path[:-1]}).most_common(5):
+        # What has nearly all of a folder's bytes is named in its place.
+        inner = [other for other in totals if other.startswith(path) and totals[other] >= 0.9 * totals[path]]
+        largest.append(max(inner, key=len) if path.endswith("/") else path)
+    raise InfraError(
+        f"The working tree has {size_text(total)} in {len(sizes)} files, and at most {size_text(LARGEST)} are sent",
+        details="\n".join(f"{size_text(totals[path]):>10}  {path}" for path in largest),
+        remedy="Put data into S3, and list it in .gitignore, or in .mlopsignore if git should keep it.",
+    )
+
+
+def _why_left_out(tree: Tree, name: str, listed: Mapping[str, os.stat_result]) -> str:
+    size = tree.files.size_of(name)
+    if stat.S_ISDIR(listed[name].st_mode):
+        return "this submodule is empty. To fetch it: git submodule update --init --recursive"
+    if not size and (path := tree.root / name).is_symlink():
+        if not (path.exists() and path.resolve().is_relative_to(tree.root)):
+            return "the link leads out of the tree"
+        if path.is_file() and path.resolve().relative_to(tree.root).as_posix() not in listed:
+            return "the link leads to a file that is not sent"
+        has_secret = _has_secret(tree.files[name])
+    else:
+        # The parts overlap by more than a secret's beginning.
+        parts = (Part(name, start, min(_SEARCHED + 1024, size - start)) for start in range(0, size, _SEARCHED))
+        has_secret = any(tree.files.remembered(_SECRET_TEXTS_ID, [part], _has_secret) for part in parts)
+    return "it may hold secrets" if has_secret or _SECRET_NAME.search(name) else ""
+
+
+def _has_secret(content: bytes) -> bool:
+    return any(re.search(pattern, content) for pattern in _SECRET_TEXTS)
+
+
+def _exceptions(root: Path, ignore_files: Iterable[str]) -> Iterator[str]:
+    """Yields the patterns that follow a `!` in these files, as they would be written at the top."""
+    for name in ignore_files:
+        folder = re.sub(r"([*?\[\\])", r"\\\1", name.removesuffix(".mlopsignore"))
+        for line in (root / name).read_text("utf-8-sig", "replace").splitlines():
+            if line.startswith("!") and (pattern := line[1:].rstrip()):
+                is_anchored = "/" in pattern.removesuffix("/")
+                yield f"/{folder}{pattern.removeprefix('/')}" if is_anchored else f"/{folder}**/{pattern}"
+
+
+def _listed(root: Path) -> Iterator[tuple[str, os.stat_result]]:
+    with tempfile.TemporaryDirectory() as empty:
+        words = ["ls-files", "-z", "--cached", "--others"]
+        if not (root / ".git").exists():
+            git(root, "init", "--quiet", "--bare", empty)
+            words = [f"--git-dir={empty}", "--work-tree=.", *words]
+        names = set(
+            git(root, *words, "--exclude-standard", *(f"--exclude={folder}" for folder in _GENERATED)).split("\0")
+        )
+        own = {name for name in (*names, ".mlopsignore") if posixpath.basename(name) == ".mlopsignore"}
+        if own := {name for name in own if (root / name).is_file()}:
+            if exceptions := [f"--exclude={pattern}" for pattern in _exceptions(root, sorted(own))]:
+                added = git(root, *words, "--ignored", *exceptions).split("\0")
+                names.update(name for name in added if not any(f"/{folder}" in f"/{name}" for folder in _GENERATED))
+            names -= set(git(root, *words, "--ignored", "--exclude-per-directory=.mlopsignore").split("\0"))
+    if outer_run() and root == CODE:
+        names.update(os.fsdecode(SENT_FILES.read_bytes()).split("\0"))
+    # git still lists the files of a folder that a link has replaced.
+    folders = {name.rpartition("/")[0] for name in names}
+    folders = {folder for folder in folders if Path(os.path.realpath(root / folder)) == root / folder}
+    for name in sorted(name for name in names if name and name.rpartition("/")[0] in folders):
+        try:
+            status = os.lstat(f"{root}/{name}")  # A Path for each of many files would delay the run.
+        except (FileNotFoundError, NotADirectoryError):
+            continue
+        if stat.S_ISREG(status.st_mode) or stat.S_ISLNK(status.st_mode):
+            yield name, status
+        elif (root / name / ".git").exists():
+            yield from ((f"{name.rstrip('/')}/{inner}", found) for inner, found in _listed(root / name))
+        elif stat.S_ISDIR(status.st_mode) and not any((root / name).iterdir()):
+            yield name, status  # git lists no other folder than a submodule.
+
+
+def git(folder: Path, *words: str, may_fail: bool = False) -> str:
+    """Returns what git prints. Raises InfraError."""
+    try:
+        done = subprocess.run(["git", *words], cwd=folder, capture_output=True, check=False)
+    except FileNotFoundError:
+        raise InfraError(
+            "git is not installed", remedy="Install it: it tells which files belong to a project."
+        ) from None
+    if done.returncode and not may_fail:
+        raise InfraError(f"git cannot read {folder}", details=done.stderr.decode(errors="replace"))
+    return os.fsdecode(done.stdout)

@@ -1,0 +1,147 @@
+"""Commands as people type them and READMEs write them: with variables in front, in quotes, or behind `poetry run`."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import takewhile
+from pathlib import PurePosixPath
+
+from mlops_infra.client.project.conda_files import pixi_tables
+from mlops_infra.client.project.files import path_of, upwards
+from mlops_infra.client.project.tree import Tree
+from mlops_infra.errors import ConfigError, UsageError
+from mlops_infra.pod.common.web import Json
+
+_ASSIGNMENT = re.compile(r"([A-Za-z_]\w*)=(.*)", re.ASCII | re.DOTALL)
+_OF_A_SHELL = re.compile(r"[\s;&|<>$*`]")
+_DONE_ALREADY = re.compile(r"\b(poetry|pdm|pipenv) (run |install *&& *)")
+_SECRET = re.compile(r"(^|_)(TOKEN|SECRET|PASSWORD|API_?KEY|ACCESS_KEY)$")
+_VISIBLE = "CUDA_VISIBLE_DEVICES"
+_RUNNERS = ("poetry", "pdm", "pipenv", "pixi", "conda", "mamba", "micromamba")
+"""Their `run` starts a command in the project's environment, where a run is already."""
+
+
+@dataclass(frozen=True)
+class Command:
+    """What a pod starts. `words` are also those inside a line for a shell."""
+
+    arguments: list[str]
+    variables: dict[str, str]
+    words: list[str]
+
+
+def understood(typed: Sequence[str], tree: Tree, *, has_own_image: bool) -> Command:
+    """Raises InfraError."""
+    arguments, variables = list(typed), {}
+    if len(arguments) == 1 and _is_line(arguments[0], tree):
+        line = arguments[0] if has_own_image else _DONE_ALREADY.sub("", arguments[0])
+        _refuse_secrets(re.findall(r"(?:^|\s)(\w+)=(?![\"']?\$)", line))
+        return _in_a_shell(line, {}, "sh" if has_own_image else "bash")
+    if arguments[0] == "env":
+        _refuse_secrets(word.partition("=")[0] for word in takewhile(_ASSIGNMENT.fullmatch, arguments[1:]))
+    while arguments and (assignment := _ASSIGNMENT.fullmatch(arguments[0])):
+        variables[assignment[1]] = assignment[2]
+        del arguments[0]
+    _refuse_secrets(variables)
+    if not has_own_image and len(arguments) > 2 and arguments[0] in _RUNNERS and arguments[1] == "run":
+        runner, arguments = arguments[0], _without_options(arguments[0], arguments[2:])
+        if runner == "pixi" and arguments and (line := _pixi_line(tree, arguments)):
+            return _in_a_shell(line, variables, "bash")
+    if not arguments:
+        raise UsageError(
+            f"There is no command to run in `{shlex.join(typed)[:80]}`", remedy="mlops run -- python train.py"
+        )
+    return Command(arguments, variables, arguments)
+
+
+def _refuse_secrets(names: Iterable[str]) -> None:
+    if name := next(filter(_SECRET.search, names), None):
+        remedy = f"Take it out of the command: export {name}=…, and add --secret {name}."
+        raise UsageError(f"Others could read the value of {name} in the command", remedy=remedy)
+
+
+def for_gpus(variables: Mapping[str, str], gpus: int, say: Callable[[str], None]) -> dict[str, str]:
+    """Returns the variables of a command without a choice of GPUs that was made for another machine."""
+    chosen = re.findall(r"(?:^|,)(\d+)", variables.get(_VISIBLE, ""))
+    if gpus and any(int(number) >= gpus for number in chosen):
+        say(f"{_VISIBLE} is left out: a run sees only its own GPUs, and counts them from 0")
+        return {name: value for name, value in variables.items() if name != _VISIBLE}
+    return dict(variables)
+
+
+def _is_line(word: str, tree: Tree) -> bool:
+    return bool(_OF_A_SHELL.search(word)) and path_of(tree, word) not in tree.files
+
+
+def _in_a_shell(line: str, variables: dict[str, str], shell: str) -> Command:
+    lexer = shlex.shlex(line, posix=True, punctuation_chars=True)
+    lexer.whitespace_split = True
+    try:
+        words = list(lexer)
+    except ValueError:
+        words = line.split()  # The shell knows better, or explains the mistake.
+    if words[:1] == ["cd"] and len(words) > 2:
+        words = [f"{words[1]}/{word}" if word.endswith((".py", ".sh")) else word for word in words]
+    return Command([shell, "-c", line], variables, words)
+
+
+def _without_options(runner: str, words: list[str]) -> list[str]:
+    """Returns the command behind the options of `conda run` and the like."""
+    while words and words[0].startswith("-"):
+        if runner == "pixi" and words[0].partition("=")[0] in ("-e", "--environment"):
+            raise UsageError("Only pixi's default environment can be installed", remedy=f"Leave out {words[0]}.")
+        words = words[2:] if words[0] in ("-n", "--name", "-p", "--prefix") else words[1:]
+    return words
+
+
+def _pixi_line(tree: Tree, words: Sequence[str]) -> str:
+    """Returns the line for a task of pixi with further arguments, and nothing for another command."""
+    try:
+        if words[0] not in (tasks := _pixi_tasks(tree)):
+            return ""
+        line = " ".join((_line_of(words[0], tasks, ()), *map(shlex.quote, words[1:])))
+    except (AttributeError, TypeError) as error:
+        raise ConfigError("A value in pixi's tasks has the wrong type", details=str(error)) from None
+    if re.search("PIXI_PROJECT_ROOT|INIT_CWD", line):
+        return f'export INIT_CWD="$PWD" PIXI_PROJECT_ROOT="$PWD/{tasks[words[0]]["top"]}" && {line}'
+    return line
+
+
+def _pixi_tasks(tree: Tree) -> Json:
+    """Returns the tasks by name, each with the folder in which it runs."""
+    for folder in upwards(tree.folder):
+        for name in ("pixi.toml", "pyproject.toml"):
+            tasks = {
+                key: task for table in pixi_tables(tree, folder / name) for key, task in table.get("tasks", {}).items()
+            }
+            if tasks:
+                up = "../" * len(PurePosixPath(tree.folder).relative_to(folder).parts)
+                return {key: _as_table(task) | {"top": up} for key, task in tasks.items()}
+    return {}
+
+
+def _as_table(task: str | list[str] | Json) -> Json:
+    return task if isinstance(task, dict) else {"cmd": task}
+
+
+def _line_of(name: str, tasks: Json, callers: tuple[str, ...]) -> str:
+    """Returns a task, after those that it depends on, as a line for a shell."""
+    task = tasks.get(name) if isinstance(name, str) else None
+    if task is None or name in callers:
+        raise ConfigError(f"pixi's task {name} does not exist, or depends on itself", remedy="Correct `depends-on`.")
+    if "args" in task:
+        raise ConfigError(f"pixi's task {name} has `args`, which are not read", remedy="Give its command instead.")
+    earlier = task.get("depends-on", ())
+    steps = [
+        f"({_line_of(other, tasks, (*callers, name))})"
+        for other in ([earlier] if isinstance(earlier, str) else earlier)
+    ]
+    if folder := task["top"] + task.get("cwd", ""):
+        steps.append(f"cd {shlex.quote(folder)}")
+    # pixi expands variables in these values.
+    steps += ('export {}="{}"'.format(key, value.replace('"', '\\"')) for key, value in task.get("env", {}).items())
+    command = task.get("cmd", "true")
+    return " && ".join([*steps, command if isinstance(command, str) else " ".join(command)])

@@ -1,0 +1,1 @@
+"""Starts runs, notebooks, sweeps and schedules, follows them, and fetches their results."""

@@ -1,0 +1,105 @@
+"""`mlops` inside a run: how it gets there, and what is different there."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import os
+import re
+import stat
+import zipfile
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from importlib.metadata import PackageNotFoundError, version
+from itertools import count
+from pathlib import Path
+
+from packaging.requirements import Requirement
+
+from mlops_infra.client.base.login import home
+from mlops_infra.client.project.files import path_of
+from mlops_infra.client.project.plan import shell_text
+from mlops_infra.client.project.tree import Tree
+from mlops_infra.pod.common.contract import Inside, StoredClient
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.jobs.children import derived_id
+
+PACKAGES = ("typer>=0.29", "kr8s>=0.20", "httpx[socks]>=0.28", "packaging>=24", "ruamel.yaml>=0.18", "cronsim>=2.6")
+"""Those of our dependencies that `mlops` needs inside a run."""
+_PARTS = (
+    "*.py",
+    "py.typed",
+    *(f"{name}/**/*.py" for name in ("client", "pod", "kube", "core", "ui", "render", "model")),
+    "addons/workbench/release.toml",
+)
+_VERB = r"(run|serve|pull|ps|rollback|stop|logs|key)\b"
+_IN_SHELL = re.compile(rf"(?m)^[^#\n]*(\bmlops +(--json +)?{_VERB}|mlops_infra\.client)")
+_IN_PYTHON = re.compile(rf"""(?m)^[^#\n]*([(\[]\s*f?["']mlops(["'],| +(--json +)?{_VERB})|mlops_infra\.client)""")
+"""An import, or a command as the first argument of a call. A docstring often says how to start its script."""
+
+
+def calls_mlops(tree: Tree, words: Sequence[str]) -> bool:
+    """Whether a command, its shell scripts or the Python scripts among its words use `mlops`."""
+    text = shell_text(tree, words)
+    paths = (path_of(tree, word) for word in re.findall(r"[\w./-]+\.py\b", text))
+    scripts = (tree.files[path].decode(errors="replace") for path in paths if path in tree.files)
+    return bool(_IN_SHELL.search(text)) or any(map(_IN_PYTHON.search, scripts))
+
+
+def works_with(python: str) -> bool:
+    return tuple(map(int, python.split(".")[:2])) >= (3, 11)
+
+
+def client_files() -> dict[str, bytes]:
+    """Returns the files of this installation that `mlops` consists of, by their paths from `mlops_infra/` on."""
+    top = Path(__file__).parents[2]
+    paths = sorted(path for pattern in _PARTS for path in top.glob(pattern))
+    return {path.relative_to(top.parent).as_posix(): path.read_bytes() for path in paths}
+
+
+def zip_files(files: Mapping[str, bytes]) -> bytes:
+    """Returns a zip archive without the files' times, so that the same files always give the same digest."""
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w") as archive:
+        for path, content in files.items():
+            entry = zipfile.ZipInfo(path)
+            entry.external_attr = (stat.S_IFREG | 0o644) << 16
+            archive.writestr(entry, content, zipfile.ZIP_DEFLATED, 1)
+    return packed.getvalue()
+
+
+@dataclass(frozen=True)
+class ClientArchive:
+    """This very `mlops`, so that a schedule goes on with the release that has made it."""
+
+    content: bytes
+
+    @classmethod
+    def of_this_release(cls) -> ClientArchive:
+        return cls(zip_files(client_files()))
+
+    def description(self, experiment_id: str, mlflow_url: str) -> StoredClient:
+        preferred = []
+        for name in (Requirement(package).name for package in PACKAGES):
+            with suppress(PackageNotFoundError):
+                preferred.append(f"{name}=={version(name)}")
+        path = f"{experiment_id}/clients/{hashlib.sha256(self.content).hexdigest()}.zip"
+        return StoredClient(path=path, packages=list(PACKAGES), preferred=preferred, mlflow_url=mlflow_url)
+
+    def store(self, tracking: Tracking, path: str) -> None:
+        tracking.upload(path, self.content)
+
+
+def next_child_id(outer: Inside, *request: object) -> str:
+    """Returns the id for what a script asks for. When the outer run starts again, its requests get the same ids.
+
+    The same request gets another id each time within one pod, as in a loop that tries again.
+    """
+    (folder := home() / "requests").mkdir(parents=True, exist_ok=True)
+    for number in count():
+        id_ = derived_id(outer.id, repr(request), os.getcwd(), number)  # noqa: PTH109
+        with suppress(FileExistsError):
+            (folder / id_).touch(exist_ok=False)
+            break
+    return id_

@@ -1,0 +1,368 @@
+"""Runs as they are now: from their Jobs, and from MLflow once the Job is gone."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from datetime import UTC, datetime
+from decimal import Decimal
+
+from mlops_infra.client.base.login import outer_run
+from mlops_infra.client.base.run_options import is_run_name
+from mlops_infra.client.base.session import Session
+from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.kube.pod import Pod
+from mlops_infra.kube.queue import queued_jobs, why_not_running
+from mlops_infra.pod.common.contract import ABOUT, ORDER, SHARED_CLAIM, WITH_PROGRAM, Result
+from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, conditions, has_ended, is_final
+from mlops_infra.pod.common.notes import Note, read_notes
+from mlops_infra.pod.common.tracking import EXIT_CODE, artifact_path, tags_of
+from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.jobs.children import stop_children
+from mlops_infra.pod.jobs.objects import GRACE
+from mlops_infra.pod.jobs.sweep import PROGRESS
+from mlops_infra.pod.serving.switching import ENDPOINT
+
+ENDPOINT_TAG, RESUMES_TAG = "mlops.endpoint", "mlops.resumes"
+_DUE = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
+_UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
+
+
+@dataclass(frozen=True, slots=True)
+class Run:
+    """A run, a notebook, a sweep or a release. `reason` says why it waits or has failed, or how far a sweep is.
+
+    `state` is waiting, running, saving, finished, failed or stopped. A run is `saving` when its program has ended,
+    and its last files still wait on its node.
+    """
+
+    id: str
+    kind: str
+    person: str
+    command: str
+    gpus: int
+    nodes: int
+    run: str
+    experiment_id: str
+    artifacts: str
+    submitted: str
+    state: str
+    exit_code: int | None = None
+    reason: str = ""
+    remedy: str = ""
+    name: str = ""
+    parent: str = ""
+    """The id of the sweep or the run that has started it."""
+    endpoint: str = ""
+    """The name of the endpoint, if it is a release."""
+    resumes: str = ""
+    """The id of the run whose files it starts with."""
+
+    @property
+    def has_program(self) -> bool:
+        """Whether its own pods run a command, and so save files."""
+        return self.kind in WITH_PROGRAM
+
+    @property
+    def job(self) -> str:
+        return f"{self.kind}-{self.id}"
+
+    @property
+    def has_ended(self) -> bool:
+        return self.state not in ("waiting", "running", "saving")
+
+    @property
+    def cannot_get_its_image(self) -> bool:
+        """Whether it waits for an image that does not exist, or that the platform may not pull."""
+        return "cannot be pulled" in self.reason and is_final(self.reason) and not self.has_ended
+
+
+def run_of(job: Json) -> Run:
+    annotations, holding = job["metadata"]["annotations"], conditions(job)
+    # Not as an Order: `ps` of every release has to list the runs of all others.
+    order = json.loads(job["spec"]["template"]["metadata"].get("annotations", {}).get(ORDER, "{}"))
+    fields = {
+        "endpoint": job["metadata"]["labels"].get(ENDPOINT, ""),
+        "resumes": order.get("tags", {}).get(RESUMES_TAG, ""),
+    }
+    fields |= {key: value for key, value in json.loads(annotations[ABOUT]).items() if key in Run.__annotations__}
+    state = "running" if job["status"].get("ready") else "waiting"
+    run = Run(**fields, submitted=job["metadata"]["creationTimestamp"], state=state)
+    if result := Result.of_job(job):
+        state = "failed" if result.exit_code else "finished"
+        return replace(run, state=state, exit_code=result.exit_code, reason=result.problem, remedy=result.remedy)
+    if failure := holding.get("Failed") or holding.get("FailureTarget"):
+        run = replace(run, state="failed", remedy=f"To go on from its files: mlops run --resume {run.id}")
+        if failure["reason"] == "DeadlineExceeded":
+            remedy = f"To go on from its files: mlops run --resume {run.id} --time SPAN"
+            return replace(run, exit_code=TIMED_OUT, reason="Its time is up.", remedy=remedy)
+        return replace(run, exit_code=1, reason="Its pods were lost too often.")
+    if holding.keys() & {"Complete", "SuccessCriteriaMet"}:
+        return replace(run, state="finished", exit_code=0)
+    if WAITS in annotations:
+        return replace(run, state="waiting", reason=annotations[WAITS])
+    return replace(run, reason=annotations.get(PROGRESS, "")) if run.state == "running" else run
+
+
+def notes_by_run(session: Session) -> dict[str, list[Note]]:
+    """Returns the notes about files that wait on a node or were lost there, by the id of their run."""
+    found: dict[str, list[Note]] = {}
+    for note in read_notes(session.api):
+        found.setdefault(note.origin.id, []).append(note)
+    return found
+
+
+def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
+    """Returns a run as it is if its unsaved files are taken into account."""
+    now = time.time()
+    if not (own := notes.get(run.id)):
+        return run
+    note = min(own, key=lambda note: note.has_expired(now))
+    if not run.has_ended:
+        is_news = note.why and not note.has_expired(now) and run.state == "running"
+        return replace(run, reason=note.text(now)) if is_news else run
+    if not note.has_expired(now):
+        return replace(run, state="saving", gpus=0, exit_code=None, reason=note.text(now), remedy="")
+    if run.state == "finished":
+        run = replace(run, state="failed", exit_code=1)
+    return replace(run, reason=f"Not all results were saved: {note.text(now)}. {run.reason}".strip())
+
+
+def all_runs(session: Session, jobs: Sequence[Json]) -> list[Run]:
+    """Returns the runs of these Jobs, and the stopped ones that have left files on a node."""
+    notes = notes_by_run(session)
+    runs = {run.id: run for run in with_reasons(session, jobs)}
+    runs |= {id_: _noted(found[0]) for id_, found in notes.items() if id_ not in runs}
+    return [with_notes(run, notes) for run in runs.values()]
+
+
+def under_way(runs: Sequence[Run]) -> list[Run]:
+    """Returns those that have not ended. A sweep stands for its runs, and says why they wait if all do."""
+    unfinished = [run for run in runs if not run.has_ended]
+    sweeps = {run.id for run in unfinished if run.kind == "sweep"}
+
+    def explained(run: Run) -> Run:
+        own = [child for child in unfinished if child.parent == run.id]
+        if run.id in sweeps and own and all(child.state == "waiting" and child.reason for child in own):
+            return replace(run, reason=f"{run.reason}; {own[0].id} waits: {own[0].reason}")
+        return run
+
+    return [explained(run) for run in unfinished if run.parent not in sweeps]
+
+
+def with_reasons(session: Session, jobs: Sequence[Json]) -> list[Run]:
+    """Returns the runs of these Jobs, each with the reason why it waits."""
+    runs = [run_of(job) for job in jobs]
+    if not (waiting := [job for job, run in zip(jobs, runs, strict=True) if run.state == "waiting"]):
+        return runs
+    pods = session.items("pods", fieldSelector=_UNFINISHED)
+    own = [pod for pod in map(Pod, pods) if "deletionTimestamp" not in pod.metadata]
+    reasons, board = {}, session.published("mlops-queue")
+    if any(job["spec"].get("suspend") for job in waiting):
+        only = f"kueue.x-k8s.io/job-uid={waiting[0]['metadata']['uid']}" if len(waiting) == 1 else ""
+        queue = session.items("workloads", only), session.items("localqueues")
+        nodes, used = session.items("nodes", namespace=""), board.get("used", {})
+        used = {node: {name: Decimal(amount) for name, amount in used[node].items()} for node in used}
+        reasons = {queued.name: queued.reason for queued in queued_jobs(*queue, pods, nodes, used=used)}
+    for job in waiting:
+        if job["metadata"]["uid"] in board.get("due", ()):
+            reasons[job["metadata"]["name"]] = _DUE
+    reasons |= _mount_failures(session, own)
+
+    def explained(run: Run) -> Run:
+        if run.reason and run.job not in reasons:
+            return run
+        if run.reason and "has given its GPUs back" in reasons[run.job]:
+            return replace(run, reason=f"{run.reason}; {reasons[run.job]}")
+        why = reasons.get(run.job) or why_not_running(
+            session.namespace, run.job, [pod for pod in own if pod.owner == run.job]
+        )
+        # The rest is a command of kubectl, or Kueue's count of the nodes.
+        return replace(
+            run,
+            reason=re.split("; if that lasts|: couldn't assign flavors to pod set main: topology", why)[0],
+            state="waiting" if why else "running",
+        )
+
+    return [explained(run) if run.state == "waiting" else run for run in runs]
+
+
+def _mount_failures(session: Session, pods: Sequence[Pod]) -> dict[str, str]:
+    """Returns by Job why its pod's node cannot mount a volume. Only events tell that."""
+    unmounted = {
+        pod.name: pod for pod in pods if pod.conditions.get("PodReadyToStartContainers", {}).get("status") == "False"
+    }
+    if not unmounted:
+        return {}
+    found = {}
+    for event in session.items("events", fieldSelector="reason=FailedMount"):
+        pod, message = unmounted.get(event["involvedObject"]["name"]), event["message"]
+        if pod is None:
+            continue
+        if SHARED_CLAIM in message:
+            remedy = "ask who runs the platform for `mlops-infra doctor`"
+            found[pod.owner] = f"/shared is not available on {pod.node}; {remedy}"
+        elif not re.search("no relationship found|failed to sync \\w+ cache", message):  # These pass.
+            found.setdefault(pod.owner, f"{pod.node} cannot mount a volume: {message}")
+    return found
+
+
+def own_jobs(session: Session) -> list[Json]:
+    """Returns the Jobs of `mlops` in the namespace, the oldest first."""
+    jobs = [job for job in session.items("jobs", ID) if ABOUT in job["metadata"].get("annotations", {})]
+    return sorted(jobs, key=lambda job: job["metadata"]["creationTimestamp"])
+
+
+def model_version(session: Session, uri: str) -> Json:
+    """Returns the version that `models:/NAME@ALIAS`, `models:/NAME/NUMBER` or `models:/NAME/latest` names."""
+    if not (found := re.fullmatch(r"models:/([^/]+?)(?:@([\w-]+)|/(\d+|latest))", uri)):
+        raise UsageError(
+            f"{uri} names no version of a model", remedy="Write models:/NAME@ALIAS or models:/NAME/NUMBER."
+        )
+    (name, alias, number), ask = found.groups(), session.tracking.get
+    try:
+        if alias or number == "latest":
+            return dict(ask("registered-models/alias", name=name, alias=alias or number)["model_version"])
+        return dict(ask("model-versions/get", name=name, version=number)["model_version"])
+    except RequestError as error:
+        # All may read every model. MLflow answers 403 for a name that it does not have.
+        if error.status not in (400, 403, 404):
+            raise
+        remedy = f"{session.tracking.server.url}/#/models lists the models with their versions and aliases."
+        raise InfraError(f"MLflow has no {uri}", remedy=remedy) from None
+
+
+def find_run(session: Session, name: str) -> Run:
+    """Returns the run with this id, name or id in MLflow, or that has made this model version."""
+    tracking, asked = session.tracking, name
+    if is_run_name(name) and (named := _named(session, name)):
+        return named
+    name = model_version(session, name).get("run_id", "") if name.startswith("models:") else name.rpartition("-")[2]
+    if re.fullmatch(r"[0-9a-f]{32}", name):
+        name = tags_of(tracking.get("runs/get", run_id=name)["run"]).get("mlops.id", "")
+    if re.fullmatch(r"[0-9a-f]{8}", name):
+        for job in session.items("jobs", f"{ID}={name}", namespace=session.login.team):
+            if (namespace := job["metadata"]["namespace"]) != session.namespace:
+                raise InfraError(f"{asked} is in another namespace", remedy=f"export MLOPS_NAMESPACE={namespace}")
+            return run_of(job)
+        # MLflow may be away while files wait on a node.
+        if notes := [note for note in notes_by_run(session).get(name, ()) if not note.has_expired(time.time())]:
+            return _noted(notes[0])
+        if found := _search(session, f"tags.`mlops.id` = '{name}'"):
+            return found[0]
+    raise InfraError(
+        f"No run of `mlops` was found for {asked}",
+        remedy="Give its name or its whole id, from `mlops ps --all` or from MLflow. `mlops ps` lists endpoints too.",
+    )
+
+
+def _search(session: Session, condition: str) -> list[Run]:
+    """Returns the runs of `mlops` as MLflow has recorded them, the newest first."""
+    listed = session.tracking.post("experiments/search", max_results=10_000).get("experiments", ())
+    if not (experiments := [experiment["experiment_id"] for experiment in listed]):
+        return []
+    asked = {
+        "filter": f"{condition} and tags.`mlops.kind` like '%'",
+        "order_by": ["start_time DESC"],
+        "max_results": 100,
+    }
+    return list(
+        map(run_in_mlflow, session.tracking.post("runs/search", experiment_ids=experiments, **asked).get("runs", ()))
+    )
+
+
+def _named(session: Session, name: str) -> Run | None:
+    """Returns the run with this name that has not ended, or else the newest. This person's go before others.
+
+    Inside a run, one that this has started goes first: a chain must not release the files of another training.
+    """
+    if outer := outer_run():
+        started = [run for run in map(run_of, own_jobs(session)) if run.name == name and run.parent == outer.id]
+        if started:
+            return started[-1]
+
+    def preferably_own(runs: list[Run]) -> list[Run]:
+        return [run for run in runs if run.person == session.login.person] or runs
+
+    unfinished = [run for run in map(run_of, own_jobs(session)) if run.name == name and not run.has_ended]
+    if not any(run.person == session.login.person for run in unfinished):
+        # A stopped run has no Job.
+        recorded = preferably_own(_search(session, f"tags.`mlops.name` = '{name}'"))
+        if recorded and (recorded[0].person == session.login.person or not unfinished):
+            return find_run(session, recorded[0].id)
+    if len(found := preferably_own(unfinished)) > 1:
+        raise InfraError(
+            f"Several runs have the name {name}", remedy=f"Use an id: {', '.join(run.id for run in found)}"
+        )
+    return found[0] if found else None
+
+
+def stop(session: Session, run: Run) -> Run:
+    """Stops a run. Its program gets SIGTERM, and what it writes before it ends is still saved."""
+    if run.state not in ("waiting", "running"):
+        return run
+    session.api("DELETE", f"jobs/{run.job}", propagationPolicy="Background")
+    # A run must be stoppable while MLflow is away. If it has a pod, that or the node's keeper tells MLflow later.
+    with suppress(RequestError):
+        session.tracking.end(run.run, "KILLED")
+    return replace(run, state="stopped", reason="")
+
+
+def stop_with_children(session: Session, run: Run) -> list[Run]:
+    """Stops a run, and then those that it has started, also if it has ended itself. It is the first in the result."""
+    return [stop(session, run), *map(as_stopped, stop_children(session.api, session.tracking, run.id))]
+
+
+def as_stopped(job: Json) -> Run:
+    return replace(run_of(job), state="stopped", reason="")
+
+
+def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str], None]) -> None:
+    """Waits until the pods of these stopped runs have ended, so that `pull` gets their last files.
+
+    It also waits for an upload that a node's keeper finishes, unless that has met an obstacle.
+    """
+    if not runs:
+        return
+    ids = [run.id for run in runs]
+    for seconds in range(GRACE + 10):
+        if all(map(has_ended, session.items("pods", f"{ID} in ({','.join(ids)})"))):
+            notes = (note for id_, found in notes_by_run(session).items() if id_ in ids for note in found)
+            if all(note.why or note.is_lost or time.time() > note.time + GRACE for note in notes):
+                return
+        if seconds == 5:
+            say(f"waiting up to {GRACE} s for the program to end, and for its last files")
+        time.sleep(1)
+
+
+def _noted(note: Note) -> Run:
+    """Returns the run of a note, whose Job is gone."""
+    known = {key: value for key, value in asdict(note.origin).items() if key in Run.__annotations__}
+    return Run(**known, gpus=0, state="stopped")
+
+
+def run_in_mlflow(found: Json) -> Run:
+    """Returns a run whose Job is gone."""
+    tags, info = tags_of(found), found["info"]
+    return Run(
+        id=tags["mlops.id"],
+        kind=tags["mlops.kind"],
+        name=tags.get("mlops.name", ""),
+        parent=tags.get(PARENT_TAG, ""),
+        endpoint=tags.get(ENDPOINT_TAG, ""),
+        resumes=tags.get(RESUMES_TAG, ""),
+        person=tags.get("mlflow.user", ""),
+        command=tags.get("mlops.command", ""),
+        gpus=int(tags.get("mlops.gpus", 0)) * int(tags["mlops.nodes"]),
+        nodes=int(tags["mlops.nodes"]),
+        run=info["run_id"],
+        experiment_id=info["experiment_id"],
+        artifacts=artifact_path(info["artifact_uri"]),
+        submitted=f"{datetime.fromtimestamp(info['start_time'] // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}",
+        state={"FINISHED": "finished", "FAILED": "failed"}.get(info["status"], "stopped"),
+        exit_code=int(tags[EXIT_CODE]) if EXIT_CODE in tags else None,
+    )

@@ -1,0 +1,112 @@
+"""What a run has saved, and what it has not."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from dataclasses import dataclass, replace
+
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.runs import Run, notes_by_run
+from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.notes import Note
+from mlops_infra.pod.common.text import size_text, some_of, time_text
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.snapshots.restore import Saved, last_snapshots
+from mlops_infra.pod.snapshots.snapshot import FOLDER, FormatError, Stored, shown
+
+
+@dataclass(frozen=True)
+class Kept:
+    """The last committed snapshots of a run's copies. A run of release 0.3 has none."""
+
+    run: Run
+    saved: list[Saved]
+
+    @classmethod
+    def of(cls, session: Session, run: Run) -> Kept:
+        try:
+            return cls(run, last_snapshots(session.tracking, run.artifacts))
+        except FormatError as error:
+            raise InfraError(f"The files of {run.id} cannot be read: {error}") from None
+
+    @property
+    def entries(self) -> dict[str, Stored]:
+        """The files, folders and links, by the paths that `pull` gives them."""
+        return shown({copy.rank: copy.snapshot for copy in self.saved})
+
+    def summary(self) -> str:
+        """Says what is kept and how to get it; nothing if there are no files."""
+        files = {path: stored.entry for path, stored in self.entries.items() if stored.entry.kind != FOLDER}
+        if not files:
+            return ""
+        sizes = Counter[str]()
+        for path, entry in files.items():
+            name, slash, _ = path.partition("/")
+            sizes[name + slash] += entry.size
+        if len(files) == 1:
+            count, names = "1 file", some_of(files)
+        else:
+            count, names = f"{len(files)} files", some_of(name for name, _ in sizes.most_common())
+        return f"kept {count} ({size_text(sizes.total())}): {names}. To fetch them: mlops pull {self.run.id}"
+
+    def age(self) -> str:
+        """Says how old the snapshot of a run that goes on is."""
+        if self.run.has_ended:
+            return ""
+        if not self.saved:
+            return f"{self.run.id} has not ended."
+        moment = time_text(min(copy.snapshot.time for copy in self.saved))
+        return f"{self.run.id} goes on. These are its files of {moment}, without those that it was still writing."
+
+    def left_out(self) -> str:
+        """Names what was not kept on purpose."""
+        paths = sorted({path for copy in self.saved for path in copy.snapshot.left_out})
+        return (
+            f"not kept, from outside outputs/: {some_of(paths)}. `mlops logs {self.run.id}` says why." if paths else ""
+        )
+
+    def loss(self) -> str:
+        """Says what an ended run has written that is in no snapshot; nothing if all is."""
+        if lost := {path: why for copy in self.saved for path, why in copy.snapshot.lost.items()}:
+            return f"{some_of(sorted(lost))} could not be saved: {next(iter(lost.values()))}"
+        if self.run.has_ended and (times := [copy.snapshot.time for copy in self.saved if not copy.snapshot.is_last]):
+            return f"its pod ended without a last snapshot, so what it wrote after {time_text(min(times))} is lost"
+        return ""
+
+
+def unsaved_error(run: Run, notes: list[Note], loss: str) -> InfraError | None:
+    """Returns the error for a run whose last files wait on their node or are lost."""
+    now = time.time()
+    for note in notes:
+        if note.why or note.until:
+            remedy = "`mlops ps` lists it until they are saved."
+            return InfraError(f"{run.id}: {note.text(now)}", remedy="" if note.has_expired(now) else remedy)
+    return InfraError(f"{run.id}: {loss}") if loss else None
+
+
+def final_state(session: Session, run: Run) -> tuple[Run, Kept | None]:
+    """Returns a run that has ended, and what it has kept. It has failed if a result is lost."""
+    if not run.has_program:
+        return run, None
+    try:
+        kept = Kept.of(session, run)
+    except RequestError:
+        return run, None  # The run's own result counts also if MLflow is away by now.
+    if kept.loss() and run.state == "finished" and not run.reason:
+        run = replace(run, state="failed", exit_code=1, reason=f"Not all results were saved: {kept.loss()}.")
+    return run, kept
+
+
+def after_stop(session: Session, run: Run) -> tuple[str, InfraError | None]:
+    """Returns what a stopped run has kept, and the error if that is not all."""
+    if not run.has_program:
+        return "", None
+    if error := unsaved_error(run, notes_by_run(session).get(run.id, []), ""):
+        return "", error
+    try:
+        kept = Kept.of(session, run)
+    except RequestError as failure:
+        brief = f"{run.id} is stopped, but MLflow cannot tell whether its last files are saved"
+        return "", InfraError(brief, details=failure.message, remedy=f"Later: mlops pull {run.id}")
+    return kept.summary(), unsaved_error(run, [], kept.loss())

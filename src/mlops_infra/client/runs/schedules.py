@@ -1,0 +1,186 @@
+"""The schedules that exist: their state, an extra run, a pause, and their end."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from zoneinfo import ZoneInfoNotFoundError
+
+from cronsim import CronSimError
+
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.runs import Run, as_stopped, find_run, run_of
+from mlops_infra.client.runs.timetable import next_time
+from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.pod.common.contract import ORDER, Result
+from mlops_infra.pod.common.job import SCHEDULE, exit_code_of
+from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs.children import stop_jobs
+from mlops_infra.pod.jobs.schedule import BY_HAND, STARTS, age_order, cron_job_name, drop_waiting_starters, run_id_of
+
+_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,40}[a-z0-9])?")
+_LONGEST_START = 300
+
+
+@dataclass(frozen=True, slots=True)
+class Time:
+    """One time of a schedule. `id` is that of its run, and `state` is running, finished or failed."""
+
+    id: str
+    began: str
+    state: str
+    exit_code: int | None
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class Schedule:
+    """A schedule. `next` is in ISO 8601, and empty while it is paused. `last` is the last time that has ended."""
+
+    name: str
+    person: str
+    command: str
+    every: str
+    time_zone: str
+    is_paused: bool
+    next: str
+    last: Time | None
+    present: Time | None
+
+
+def check_name(name: str) -> None:
+    if not _NAME.fullmatch(name):
+        brief = f"`{name}` is no name for a schedule" if name else "A schedule needs a name"
+        raise UsageError(brief, remedy="Give --name up to 42 of a-z, 0-9 and `-`.")
+
+
+def list_schedules(session: Session) -> list[Schedule]:
+    cron_jobs = session.items("cronjobs", SCHEDULE)
+    starters = session.items("jobs", STARTS) if cron_jobs else []
+    return [_schedule(cron_job, starters) for cron_job in cron_jobs]
+
+
+def find_schedule(session: Session, name: str) -> Schedule | None:
+    cron_job = _cron_job(session, name)
+    return _schedule(cron_job, session.items("jobs", f"{STARTS}={name}")) if cron_job else None
+
+
+def schedule_named(session: Session, name: str) -> Schedule:
+    if (found := find_schedule(session, name)) is None:
+        raise InfraError(f"There is no schedule {name}", remedy="`mlops ps` lists the schedules.")
+    return found
+
+
+def newest_run(session: Session, schedule: Schedule) -> str:
+    """Returns the id of the run of its present or last time. Raises InfraError if that has had none."""
+    if not (newest := schedule.present or schedule.last):
+        details = "It is paused." if schedule.is_paused else f"Its first run is due at {schedule.next}."
+        remedy = f"mlops schedule {schedule.name} --now"
+        raise InfraError(f"{schedule.name} has not run yet", details=details, remedy=remedy)
+    try:
+        return find_run(session, newest.id).id
+    except UnreachableError:
+        raise
+    except InfraError:
+        raise InfraError(f"{schedule.name} has started no run for {newest.began}", details=newest.reason) from None
+
+
+def set_paused(session: Session, name: str, *, is_paused: bool) -> Schedule:
+    """A run under way goes on."""
+    schedule_named(session, name)
+    session.api("PATCH", f"cronjobs/{cron_job_name(name)}", {"spec": {"suspend": is_paused}})
+    if is_paused:
+        drop_waiting_starters(session.api, name)
+    return schedule_named(session, name)
+
+
+def start_now(session: Session, name: str, say: Callable[[str], None]) -> Run:
+    """Starts a run of a schedule, also of a paused one, and returns it."""
+    present = schedule_named(session, name).present
+    if present and any(job["spec"].get("suspend") for job in session.items("jobs", f"{STARTS}={name}")):
+        drop_waiting_starters(session.api, name)
+        present = schedule_named(session, name).present
+    if present:
+        raise InfraError(f"{name} is running already", remedy=f"To follow it: mlops logs -f {present.id}")
+    starter = session.api("POST", "jobs", extra_starter(_cron_job(session, name) or {}))
+    path, id_ = f"jobs/{starter['metadata']['name']}", run_id_of(starter)
+    say(f"starting {id_}")
+    for _ in range(_LONGEST_START):
+        if job := session.api("GET", f"jobs/run-{id_}"):
+            return run_of(job)
+        if (starter := session.api("GET", path)) is None:
+            raise InfraError(f"{name} was changed or removed meanwhile", remedy="mlops ps")
+        if exit_code_of(starter):
+            raise InfraError(f"{name} has failed. {_time(starter).reason}".strip())
+        time.sleep(1)
+    raise InfraError(f"{id_} has not started yet, and will when the platform lets it", remedy="mlops ps")
+
+
+def extra_starter(cron_job: Json) -> Json:
+    """Returns the Job of a starter outside the timetable."""
+    template, about = cron_job["spec"]["jobTemplate"], cron_job["metadata"]
+    owner = {
+        "apiVersion": "batch/v1",
+        "kind": "CronJob",
+        "name": about["name"],
+        "uid": about["uid"],
+        "controller": True,
+    }
+    metadata = {
+        "name": f"{about['name']}-{int(time.time())}",
+        "labels": template["metadata"]["labels"],
+        "annotations": {BY_HAND: "manual"},
+        "ownerReferences": [owner],
+    }
+    return {"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata, "spec": template["spec"]}
+
+
+def remove_schedule(session: Session, name: str) -> list[Run]:
+    """Removes a schedule with its secrets. Returns the runs that this has stopped."""
+    set_paused(session, name, is_paused=True)
+    session.api("DELETE", "jobs", labelSelector=f"{STARTS}={name}", propagationPolicy="Background")
+    stopped = list(
+        map(as_stopped, stop_jobs(session.api, session.tracking, session.items("jobs", f"{SCHEDULE}={name}")))
+    )
+    # Last, so that an interrupted removal can be repeated.
+    session.api("DELETE", f"cronjobs/{cron_job_name(name)}", propagationPolicy="Background")
+    return stopped
+
+
+def _cron_job(session: Session, name: str) -> Json | None:
+    found = session.api("GET", f"cronjobs/{cron_job_name(name)}") if _NAME.fullmatch(name) else None
+    return found if found and SCHEDULE in found["metadata"].get("labels", {}) else None
+
+
+def _schedule(cron_job: Json, all_starters: Sequence[Json]) -> Schedule:
+    name, spec = cron_job["metadata"]["labels"][SCHEDULE], cron_job["spec"]
+    # Not as an Order: `ps` of every release has to list the schedules of all others.
+    order = json.loads(spec["jobTemplate"]["spec"]["template"]["metadata"]["annotations"][ORDER])
+    starters = sorted((job for job in all_starters if job["metadata"]["labels"][STARTS] == name), key=age_order)
+    times, zone, upcoming = [_time(job) for job in starters], spec.get("timeZone") or "UTC", ""
+    if not spec.get("suspend"):
+        # Somebody may have edited it with kubectl, or this machine may lack the zone.
+        with suppress(CronSimError, ZoneInfoNotFoundError):
+            upcoming = next_time(spec["schedule"], zone)
+    return Schedule(
+        name=name,
+        person=order["person"],
+        command=order["tags"]["mlops.command"],
+        every=spec["schedule"],
+        time_zone=zone,
+        is_paused=bool(spec.get("suspend")),
+        next=upcoming,
+        last=next((ended for ended in reversed(times) if ended.state != "running"), None),
+        present=next((running for running in times if running.state == "running"), None),
+    )
+
+
+def _time(starter: Json) -> Time:
+    code, result = exit_code_of(starter), Result.of_job(starter)
+    state = {None: "running", 0: "finished"}.get(code, "failed")
+    reason = result.problem.partition("\n")[0] if result else ""
+    return Time(run_id_of(starter), starter["metadata"]["creationTimestamp"], state, code, reason)

@@ -1,0 +1,516 @@
+"""Starts a run: its code goes into the store, its record into MLflow, and its Job into the queue."""
+
+from __future__ import annotations
+
+import os
+import posixpath
+import re
+import secrets
+import shlex
+import time
+from collections.abc import Callable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime, timedelta
+from functools import cached_property
+from pathlib import Path
+
+from mlops_infra.client.base.gpu_types import choose_gpus, gpu_types
+from mlops_infra.client.base.gpus import refuse_without_queue, used_on_nodes
+from mlops_infra.client.base.login import home, outer_run
+from mlops_infra.client.base.room import Taken, platform_requests, refuse_without_room, with_companions
+from mlops_infra.client.base.run_options import Options
+from mlops_infra.client.base.session import UPGRADE, ExistsError, Session
+from mlops_infra.client.project.code import Code
+from mlops_infra.client.project.experiment import own_experiment
+from mlops_infra.client.project.files import scripts_among
+from mlops_infra.client.project.plan import name_missing_imports, plan_environment
+from mlops_infra.client.project.tree import Tree, read_tree
+from mlops_infra.client.project.typed_command import for_gpus, understood
+from mlops_infra.client.project.unsent import notices_about
+from mlops_infra.client.project.wheels import PYPI, Index
+from mlops_infra.client.runs.inside import ClientArchive, calls_mlops, works_with
+from mlops_infra.client.runs.runs import (
+    RESUMES_TAG,
+    Run,
+    notes_by_run,
+    own_jobs,
+    run_in_mlflow,
+    run_of,
+    wait_until_saved,
+)
+from mlops_infra.client.runs.save_status import Kept, unsaved_error
+from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.kube.node import Node
+from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
+from mlops_infra.pod.common.contract import (
+    ORDER,
+    PYTHON_LOCK,
+    Earlier,
+    Gpus,
+    Identity,
+    Inside,
+    Needs,
+    NewerFormatError,
+    Order,
+    Recipe,
+    Rollout,
+)
+from mlops_infra.pod.common.job import PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG, RunError
+from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.jobs import objects
+from mlops_infra.pod.jobs.children import locks_of, record, recorded, without_origin
+from mlops_infra.pod.jobs.objects import manifest
+from mlops_infra.pod.jobs.schedule import cron_job
+from mlops_infra.pod.jobs.trials import Trial, read_trials, with_values
+from mlops_infra.pod.node_cache.source import Source
+
+_LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
+GRANT_EXPIRES = "your grant expires on"
+_OLDER_PLATFORM = (
+    "this platform is older than your `mlops`: MLflow's page does not show a run's files, and they cannot wait on a "
+    "node while the store is away. Ask who runs it to upgrade mlops-infra, and to run `mlops-infra up`."
+)
+
+
+def check_request(command: Sequence[str], options: Options, folder: Path, *, again: str, resume: str) -> None:
+    """Raises UsageError unless these arguments of `mlops run` go together."""
+    is_changed = options.changes_environment or options.experiment
+    if again and resume:
+        raise UsageError("--again and --resume exclude each other", remedy=f"To go on: mlops run --resume {resume}")
+    if again and (command or is_changed):
+        remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority."
+        raise UsageError("--again repeats a run as it was", remedy=remedy)
+    if resume and is_changed and not command:
+        remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority, or give the command too."
+        raise UsageError("--resume without a command goes on with the run as it was", remedy=remedy)
+    if command and command[0].endswith(".py") and "/" not in command[0] and (folder / command[0]).is_file():
+        raise UsageError(f"{command[0]} is no command", remedy=f"Put `python` before it: python {shlex.join(command)}")
+    if not (again or resume or command):
+        raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
+
+
+def _of_a_newer_client(run: Run) -> InfraError:
+    return InfraError(f"A newer `mlops` has started {run.id}", remedy=UPGRADE)
+
+
+def recipe_of(session: Session, run: Run) -> Recipe:
+    try:
+        return Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json"))
+    except NewerFormatError:
+        raise _of_a_newer_client(run) from None
+
+
+def trials_of(session: Session, run: Run) -> list[Trial]:
+    if not (sweep := recipe_of(session, run).sweep):
+        raise UsageError(f"{run.id} is no sweep")
+    return read_trials(session.tracking, run.id, sweep.values)
+
+
+def renew_logins(session: Session) -> list[str]:
+    """Gives this person's unfinished runs the present grant, with which they save. Returns their ids."""
+    renewed = []
+    for job in own_jobs(session):
+        run = run_of(job)
+        if run.person != session.login.person or run.has_ended or SCHEDULE in job["metadata"]["labels"]:
+            continue
+        try:
+            order = Order.from_json(job["spec"]["template"]["metadata"]["annotations"][ORDER])
+        except NewerFormatError:
+            raise _of_a_newer_client(run) from None
+        # The run's own secrets may be the keys of another store.
+        logins = {key: value for key, value in _logins(session).items() if key not in order.recipe.secrets}
+        session.api("PATCH", f"secrets/{run.job}", {"stringData": logins})
+        renewed.append(run.id)
+    return renewed
+
+
+def _logins(session: Session) -> dict[str, str]:
+    return {key: value for key, value in session.login.variables.items() if key in _LOGINS}
+
+
+def _index_of(session: Session, recipe: Recipe) -> Index:
+    """Returns the package index that the pod will use."""
+    name = "UV_DEFAULT_INDEX"
+    own = os.environ.get(name) if name in recipe.secrets else recipe.env.get(name)
+    return Index(own or session.settings.variables.get(name, PYPI), home() / "wheels")
+
+
+def _with_experiment(recipe: Recipe, tree: Tree, words: Sequence[str], usual: str) -> Recipe:
+    """Returns the recipe with its experiment, and with whether the program's own MLflow run can continue ours."""
+    in_code = own_experiment(tree, words) if recipe.kind == "run" else None
+    experiment = recipe.experiment or in_code or recipe.env.get("MLFLOW_EXPERIMENT_NAME") or usual
+    # If the code does not show its choice, a user who names an experiment is taken to know it.
+    is_vouched_for = in_code is None and recipe.kind == "run" and bool(recipe.experiment)
+    is_continued = is_vouched_for or in_code in ("", experiment)
+    return replace(recipe, experiment=experiment, is_continued=is_continued)
+
+
+def _source_tags(tree: Tree, words: Sequence[str]) -> dict[str, str]:
+    """Returns the tags for MLflow's column Source. MLflow sets them only in a run that the program creates itself."""
+    if "-m" in words:
+        words = words[: words.index("-m")]  # A file among a module's arguments may be only its configuration.
+    if scripts := scripts_among(tree, words, ".py", ".sh", ".ipynb"):
+        return {"mlflow.source.name": scripts[0], "mlflow.source.type": "LOCAL"}
+    return {}
+
+
+def _resolve_alike(first: Recipe, second: Recipe) -> bool:
+    """Whether the versions of one recipe's packages fit the other. conda chooses other builds for GPUs."""
+
+    def deciding(recipe: Recipe) -> object:
+        needs = replace(recipe.needs or Needs(), paths=[], links=[], creates_venv=False)
+        return needs, recipe.python, recipe.image, bool(needs.conda and recipe.gpus)
+
+    return deciding(first) == deciding(second)
+
+
+@dataclass
+class Submission:
+    """A run before it starts. `code` is new code, and `locks` has the versions of the run that it repeats."""
+
+    session: Session
+    recipe: Recipe
+    code: Code | None = None
+    locks: Mapping[str, bytes] = field(default_factory=dict)
+    say: Callable[[str], None] = lambda _: None
+    kept_secrets: Mapping[str, str] = field(default_factory=dict, repr=False)
+    """The values of those secrets that do not come from the shell."""
+    client: ClientArchive | None = field(default=None, repr=False)
+    """The `mlops` that goes with new code."""
+    calls_mlops: bool = False
+    """Whether the command, or a script that it names, shows that it does."""
+    # It begins with a letter, so that nothing reads it as a number.
+    id: str = field(default_factory=lambda: secrets.choice("abcdef") + secrets.token_hex(4)[1:])
+
+    @classmethod
+    def of_tree(
+        cls, session: Session, recipe: Recipe, packages: Sequence[str], folder: Path, say: Callable[[str], None]
+    ) -> Submission:
+        """Prepares a run of the working tree around a folder. `packages` are installed besides the project's."""
+        is_release, typed = recipe.kind == "release", recipe.command
+        tree = read_tree(folder, with_outputs=is_release, memory=home() / "trees")
+        command = understood(typed, tree, has_own_image=bool(recipe.image))
+        recipe = replace(
+            recipe, command=command.arguments, env=recipe.env | for_gpus(command.variables, recipe.gpus, say)
+        )
+        for notice in notices_about(tree, command.words, with_outputs=is_release):
+            say(notice)
+        if not recipe.image:
+            index = _index_of(session, recipe)
+            plan = plan_environment(tree, command.words, packages, python=recipe.python, index=index, say=say)
+            if not re.search("(^|:)/", recipe.env.get("PYTHONPATH", "")):  # It may have modules of the shared folder.
+                name_missing_imports(tree, command.words, plan, say)
+            recipe = replace(recipe, needs=plan.needs, python=plan.python, env=plan.variables | recipe.env)
+        usual_experiment, origin, locks = tree.root.name, tree.origin(), dict[str, bytes]()
+        if outer := outer_run():
+            around = Recipe.from_json(session.tracking.download(f"{outer.artifacts}/mlops.json"))
+            usual_experiment = around.experiment
+            origin = origin or {key: value for key, value in around.tags.items() if ".git." in key}
+            if recipe.needs:
+                locks = locks_of(session.tracking, outer.artifacts)
+                if not _resolve_alike(recipe, around):
+                    say("it has other packages than the outer run, and keeps that one's versions only where they fit")
+                    pins = re.findall(r"(?m)^\S+==\S+", locks.get(PYTHON_LOCK, b"").decode())
+                    recipe, locks = replace(recipe, needs=replace(recipe.needs, preferred=pins)), {}
+        recipe = replace(
+            _with_experiment(recipe, tree, command.words, usual_experiment),
+            folder=tree.folder,
+            saved="." if recipe.kind == "notebook" else posixpath.normpath(f"{tree.folder}/outputs"),
+            ignored=tree.ignore_files(),
+            tags={"mlops.command": shlex.join(typed), **_source_tags(tree, command.words), **origin, **recipe.tags},
+        )
+        return cls(session, recipe, Code(tree), locks, say, calls_mlops=calls_mlops(tree, command.words))
+
+    @classmethod
+    def again(cls, session: Session, run: Run, options: Options, say: Callable[[str], None]) -> Submission:
+        """Prepares a run with the code, the packages and the command of an earlier one.
+
+        Of a sweep it prepares another, with those runs that have not finished.
+        """
+        recipe = recipe_of(session, run)
+        if recipe.kind not in ("run", "sweep"):
+            raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
+        if recipe.sweep:
+            if not all(each.has_ended for each in (run, *map(run_of, session.items("jobs", f"{PARENT}={run.id}")))):
+                raise InfraError(f"{run.id} has not ended", remedy=f"Wait for it, or end it: mlops stop {run.id}")
+            trials = read_trials(session.tracking, run.id, recipe.sweep.values)
+            if not (left := [trial.values for trial in trials if trial.state != "finished"]):
+                raise InfraError(
+                    f"All runs of {run.id} have finished", remedy="--again also takes the id of one of them."
+                )
+            say(f"repeating {len(left)} of its {len(trials)} runs, with the code that they had")
+            recipe = replace(recipe, sweep=replace(recipe.sweep, values=left))
+        repeated = replace(recipe, **options.limits(), tags=without_origin(recipe.tags) | {"mlops.repeats": run.id})
+        locks = locks_of(session.tracking, run.artifacts)
+        return cls(session, replace(repeated, name=options.name or recipe.name), locks=locks, say=say)
+
+    def add_client(self) -> None:
+        """Lets `mlops` work inside the run. Raises UsageError where it cannot."""
+        recipe, remedy = self.recipe, "Give that to the inner runs."
+        if recipe.image or recipe.nodes > 1:
+            raise UsageError("`mlops` does not work inside a run with --image or --nodes", remedy=remedy)
+        if recipe.python and not works_with(recipe.python):
+            remedy = "Add --python 3.11, and give the inner runs the project's."
+            raise UsageError(f"`mlops` does not work inside a run with Python {recipe.python}", remedy=remedy)
+        if recipe.gpus:
+            self.say("this run holds its GPUs also while it waits for inner runs. If it needs none itself: --gpus 0")
+        self.client = ClientArchive.of_this_release()
+
+    def put_below(self, outer: Inside, id_: str) -> None:
+        """Makes this a run that another has started, and that ends with it."""
+        tags = {PARENT_TAG: outer.id, SCHEDULE_TAG: outer.schedule}
+        self.id = id_
+        self.recipe = replace(self.recipe, tags=self.recipe.tags | {key: text for key, text in tags.items() if text})
+
+    def started_before(self) -> Run | None:
+        """Returns this very run, if an earlier pod of the outer run has started it."""
+        if PARENT_TAG not in self.recipe.tags:
+            return None
+        session, name = self.session, f"{self.recipe.kind}-{self.id}"
+        if job := session.api("GET", f"jobs/{name}"):
+            found = run_of(job)
+        elif not (earlier := recorded(session.tracking, self.experiment_id, self.id)):
+            return None
+        elif earlier["info"]["status"] != "RUNNING":
+            found = run_in_mlflow(earlier)
+        else:
+            # That pod has ended before it created the Job. Its record must not be taken for the new one.
+            session.tracking.end(earlier["info"]["run_id"], "KILLED")
+            session.tracking.post("runs/delete-tag", run_id=earlier["info"]["run_id"], key="mlops.id")
+            for secret in (name, f"version-{self.id}"):
+                session.api("DELETE", f"secrets/{secret}")
+            return None
+        self.say(f"this run has started {self.id} before it was interrupted, and does not start it again")
+        return found
+
+    def resume(self, run: Run, *, has_own_limit: bool) -> None:
+        """Has this run start with the files of an earlier one. Raises InfraError if that has none, or still runs."""
+        session, say = self.session, self.say
+        if run.state in ("waiting", "running"):
+            remedy = f"Wait for its end with `mlops logs -f {run.id}`, or end it with `mlops stop {run.id}`."
+            raise InfraError(f"{run.id} has not ended, so its files still change", remedy=remedy)
+        wait_until_saved(session, [run], say)
+        notes = [note for note in notes_by_run(session).get(run.id, ()) if not note.has_expired(time.time())]
+        if error := unsaved_error(run, notes, ""):
+            raise error
+        earlier, kept = recipe_of(session, run), Kept.of(session, run)
+        if kept.saved or "outputs" in session.tracking.entries(run.artifacts):
+            resumes = Earlier(run.id, run.artifacts, earlier.saved)
+        elif earlier.resumes:
+            resumes = earlier.resumes  # It has ended before its program started.
+        else:
+            raise InfraError(f"{run.id} has saved no files", remedy=f"To start it anew: mlops run --again {run.id}")
+        if loss := kept.loss():
+            say(f"{run.id}: {loss}")
+        if earlier.folder != self.recipe.folder:
+            say(f"{run.id} ran in the project's folder {earlier.folder}, and its files keep their places there")
+        limit = self.recipe.save_limit if has_own_limit else earlier.save_limit
+        tags = {key: value for key, value in self.recipe.tags.items() if key != "mlops.repeats"}
+        self.recipe = replace(self.recipe, resumes=resumes, save_limit=limit, tags=tags | {RESUMES_TAG: run.id})
+
+    @cached_property
+    def nodes(self) -> list[Node]:
+        """All nodes as they are when they work: one that is down or in maintenance may return."""
+        nodes = self.session.items("nodes", namespace="")
+        for node in nodes:
+            taints = node["spec"].get("taints", ())
+            node["spec"]["taints"] = [taint for taint in taints if not taint["key"].startswith("node.kubernetes.io/")]
+        return list(map(Node, nodes))
+
+    @cached_property
+    def gpus(self) -> Gpus:
+        """Raises InfraError if no node has GPUs of the wanted type."""
+        needs_free_ones = bool(self.recipe.gpu_type) and self.recipe.nodes > 1
+        return choose_gpus(self.recipe, gpu_types(self.nodes, used_on_nodes(self.session) if needs_free_ones else None))
+
+    @cached_property
+    def _platform_requests(self) -> Taken:
+        return platform_requests(self.session)
+
+    def refuse_impossible(self, template: Json, count: int, *companions: Json) -> None:
+        """Raises InfraError unless the pods fit beside the platform's own, and beside those of `companions`."""
+        taken = with_companions(self._platform_requests, companions, self.nodes)
+        refuse_without_room(template, count, self.nodes, taken)
+
+    def own_pod(self, rollout: Rollout | None = None) -> Json:
+        """Returns the pod template of its Job."""
+        return dict(self._job(Identity(self.id, ""), rollout)["spec"]["template"])
+
+    def secret_values(self) -> dict[str, str]:
+        known = {**os.environ, **self.kept_secrets}
+        if missing := [name for name in self.recipe.secrets if name not in known]:
+            raise UsageError(f"The secret {missing[0]} is not set in this shell", remedy=f"export {missing[0]}=…")
+        return {name: known[name] for name in self.recipe.secrets}
+
+    def draft(self, rollout: Rollout | None = None) -> Json:
+        """Returns the Job, without its place in MLflow. Raises InfraError if the platform would not start it."""
+        job = self._job(Identity(self.id, self.session.login.person), rollout)
+        if self.recipe.priority != "normal":
+            refuse_without_queue(self.session, "--priority orders the queue")
+        if (self.client or self.recipe.launches) and not self.session.settings.can_launch:
+            remedy = "Ask who runs it to upgrade mlops-infra, and to run `mlops-infra up`."
+            raise InfraError("This platform is too old for schedules, sweeps and `mlops` inside a run", remedy=remedy)
+        first = with_values(self.recipe, self.recipe.sweep.values[0]) if self.recipe.sweep else self.recipe
+        self._check_data(first)
+        if self.recipe.sweep or self.recipe.timetable:
+            order = self._order(Identity(self.id, ""), None)
+            of_a_run = objects.job(
+                replace(order, recipe=replace(first, kind="run", cpus=order.recipe.cpus)), self.session.settings
+            )
+            # The pod of a sweep runs as long as its runs.
+            companions = [job["spec"]["template"]] if self.recipe.sweep else []
+            self.refuse_impossible(of_a_run["spec"]["template"], first.nodes, *companions)
+        else:
+            self.refuse_impossible(job["spec"]["template"], self.recipe.nodes)
+        # This also tells a viewer, before anything is written.
+        self.session.api(
+            "POST",
+            "secrets",
+            manifest("Secret", job["metadata"]["name"], stringData=self.secret_values()),
+            dryRun="All",
+        )
+        return job
+
+    @cached_property
+    def experiment_id(self) -> str:
+        tracking, name = self.session.tracking, self.recipe.experiment
+        try:
+            found = tracking.get("experiments/get-by-name", experiment_name=name)["experiment"]
+        except RequestError as error:
+            if error.status != 404:
+                raise
+            try:
+                return str(tracking.post("experiments/create", name=name)["experiment_id"])
+            except RequestError as refusal:
+                if not re.search("already exists", refusal.message):
+                    raise
+            found = tracking.get("experiments/get-by-name", experiment_name=name)["experiment"]
+        if found["lifecycle_stage"] != "active":
+            remedy = f"mlflow experiments restore --experiment-id {found['experiment_id']}, or use another experiment."
+            raise InfraError(f"The experiment {name} was deleted", remedy=remedy)
+        return str(found["experiment_id"])
+
+    def start(
+        self,
+        rollout: Rollout | None = None,
+        *,
+        labels: Mapping[str, str] | None = None,
+        more_secrets: Mapping[str, str] | None = None,
+    ) -> Json:
+        """Creates the Job, and returns it."""
+        tracking = self.session.tracking
+        self.draft(rollout)
+        if self.recipe.has_program or self.recipe.sweep:
+            self._warn_of_what_keeps_it_from_saving()
+        with ThreadPoolExecutor() as pool:
+            uploads = [pool.submit(self._store_programs)]
+            experiment_id = self.experiment_id
+            if self.code:
+                self.recipe = replace(self.recipe, code=self.code.path_in(experiment_id))
+            if self.client:
+                stored = self.client.description(experiment_id, self.session.login.mlflow_url)
+                self.recipe = replace(self.recipe, client=stored)
+                uploads.append(pool.submit(self.client.store, tracking, stored.path))
+            own = Identity(self.id, self.session.login.person, experiment_id=experiment_id)
+            identity = pool.submit(record, tracking, self.recipe, own)
+
+            def store_file(name: str, content: bytes) -> None:
+                tracking.upload(f"{identity.result().artifacts}/{name}", content)
+
+            try:
+                uploads.append(pool.submit(store_file, "mlops.json", self.recipe.to_json().encode()))
+                uploads += (pool.submit(store_file, name, content) for name, content in self.locks.items())
+                if self.code:
+                    # In this thread, so that Ctrl-C ends a long upload.
+                    self.code.store(tracking, experiment_id, self.say, self.id)
+                for upload in uploads:
+                    upload.result()
+                return self._create(self._job(identity.result(), rollout, labels), more_secrets or {})
+            except BaseException:
+                with suppress(RequestError):
+                    tracking.end(identity.result().run, "KILLED")
+                raise
+
+    def _warn_of_what_keeps_it_from_saving(self) -> None:
+        if not self.session.settings.has_node_keeper:
+            self.say(_OLDER_PLATFORM)
+        expires = datetime.fromisoformat(self.session.login.expires)
+        if expires < datetime.now(UTC) + timedelta(days=7):
+            when = f"{expires:%Y-%m-%d at %H:%M} UTC"
+            self.say(f"{GRANT_EXPIRES} {when}; `mlops login` with a new one hands that to your runs")
+
+    def _order(self, identity: Identity, rollout: Rollout | None) -> Order:
+        settings = self.session.settings
+        recipe = self.recipe
+        if not recipe.cpus and not rollout and self.session.is_compact:
+            # The runs of a sweep or a schedule inherit this from the order.
+            recipe = replace(recipe, cpus=COMPACT_RUN_CPUS)
+        return Order(
+            recipe=recipe,
+            identity=identity,
+            cache_size=settings.cache_size,
+            has_node_keeper=settings.has_node_keeper,
+            rollout=rollout,
+            placement=self.gpus,
+        )
+
+    def _job(self, identity: Identity, rollout: Rollout | None, labels: Mapping[str, str] | None = None) -> Json:
+        return objects.job(self._order(identity, rollout), self.session.settings, labels)
+
+    def check_timetable(self) -> None:
+        """Raises InfraError unless the API would accept the CronJob. Its cron knows less than ours."""
+        wanted = cron_job(self._order(Identity(self.id, ""), None), self.session.settings)
+        with suppress(ExistsError):
+            self.session.api("POST", "cronjobs", wanted, dryRun="All")
+
+    def _check_data(self, recipe: Recipe) -> None:
+        """Finds a wrong name before the run has waited for its GPUs. Only the pod may reach another store."""
+        variables = self.session.login.variables
+        if any(name.startswith("AWS_") for name in (*recipe.env, *recipe.secrets)):
+            return
+        to_be_copied = {recipe.weights.url} if recipe.weights else set()
+        for url in set(recipe.data.values()) - to_be_copied:
+            if "AWS_ENDPOINT_URL" not in variables:
+                remedy = "Add --env AWS_ENDPOINT_URL=… --secret AWS_ACCESS_KEY_ID --secret AWS_SECRET_ACCESS_KEY"
+                raise UsageError(f"Your grant has no key for {url}", remedy=remedy)
+            try:
+                with suppress(RequestError):
+                    next(Source(url, variables, retry_seconds=0).files(page=1))
+            except RunError as error:
+                raise InfraError(error.problem.rstrip("."), remedy=error.remedy) from None
+
+    def _store_programs(self) -> None:
+        with suppress(ExistsError):
+            self.session.api("POST", "configmaps", objects.programs())
+
+    def _create(self, job: Json, more_secrets: Mapping[str, str]) -> Json:
+        """Creates the Job and its Secret, which goes with it. That comes first, or a pod would wait seconds."""
+        session, name = self.session, job["metadata"]["name"]
+        logins = _logins(session)
+        try:
+            session.api(
+                "POST",
+                "secrets",
+                manifest("Secret", name, stringData={**logins, **more_secrets, **self.secret_values()}),
+            )
+            created = self._post_job(job)
+            owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": created["metadata"]["uid"]}
+            session.api("PATCH", f"secrets/{name}", {"metadata": {"ownerReferences": [owner]}})
+        except BaseException:
+            with suppress(InfraError):
+                session.api("DELETE", f"jobs/{name}", propagationPolicy="Background")
+                session.api("DELETE", f"secrets/{name}")
+            raise
+        return created
+
+    def _post_job(self, job: Json) -> Json:
+        """Sends the Job, and repeats that: the queue's webhooks may time out when many come at once."""
+        with suppress(ExistsError):
+            for pause in (1, 2, 4, 8):
+                with suppress(UnreachableError):
+                    return dict(self.session.api("POST", "jobs", job))
+                time.sleep(pause)
+            return dict(self.session.api("POST", "jobs", job))
+        return dict(self.session.api("GET", f"jobs/{job['metadata']['name']}"))

@@ -1,0 +1,57 @@
+"""The times of a schedule: `--every`, `--time-zone` and `--deadline`."""
+
+from __future__ import annotations
+
+import os
+from datetime import UTC, datetime
+from pathlib import Path
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from cronsim import CronSim, CronSimError
+
+from mlops_infra.client.base.run_options import check_words, seconds_of
+from mlops_infra.errors import UsageError
+from mlops_infra.pod.common.contract import Timetable
+
+_DAY = 86400
+_NAMED = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
+_REMEDY = 'Give minute, hour, day, month and weekday, in quotes: "0 3 * * *" is each night at three.'
+
+
+def timetable_of(every: str, time_zone: str, deadline: str | None, run_seconds: int) -> Timetable:
+    """`run_seconds` is the time limit of each run, if there is one. Raises UsageError."""
+    check_words("every and time_zone", [every, time_zone])
+    cron, zone = " ".join(_NAMED.get(every, every).split()), time_zone or _local_zone()
+    if not _is_zone(zone):
+        raise UsageError(f"--time-zone {zone} is no time zone", remedy="Write it as Europe/Berlin or UTC.")
+    if len(cron.split()) != 5:
+        raise UsageError(f"--every {every} does not have the five fields of cron", remedy=_REMEDY)
+    try:
+        upcoming = next_time(cron, zone)
+    except CronSimError as error:
+        raise UsageError(f"--every {every} is not a time of cron: {str(error).lower()}", remedy=_REMEDY) from None
+    if not upcoming:
+        raise UsageError(f"--every {every} never comes", remedy=_REMEDY)
+    seconds = max(_DAY, 2 * run_seconds) if deadline is None else seconds_of(deadline, "--deadline")
+    if seconds < run_seconds:
+        raise UsageError("--deadline is shorter than --time", remedy="It also includes the wait in the queue.")
+    return Timetable(cron=cron, time_zone=zone, deadline=seconds)
+
+
+def next_time(cron: str, time_zone: str) -> str:
+    """Returns it in ISO 8601, with the offset of its zone; nothing if there is none. Raises CronSimError."""
+    upcoming = next(CronSim(cron, datetime.now(UTC if time_zone == "UTC" else ZoneInfo(time_zone))), None)
+    return upcoming.isoformat() if upcoming else ""
+
+
+def _is_zone(name: str) -> bool:
+    try:
+        return name == "UTC" or (name not in ("localtime", "Local") and bool(ZoneInfo(name)))
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        return False
+
+
+def _local_zone() -> str:
+    """Returns the name of this machine's time zone, or UTC where it has none."""
+    names = (os.environ.get("TZ", "").lstrip(":"), str(Path("/etc/localtime").resolve()).rpartition("zoneinfo/")[2])
+    return next(filter(_is_zone, names), "UTC")

@@ -1,0 +1,1 @@
+"""Creates and changes endpoints, with their gateways, keys and models."""

@@ -1,0 +1,167 @@
+"""The keys of an endpoint's callers. A change returns when all replicas have it."""
+
+from __future__ import annotations
+
+import base64
+import re
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+
+from mlops_infra.client.base.session import ExistsError, Session
+from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.pod.common.contract import METRICS_PORT
+from mlops_infra.pod.common.job import conditions, is_leaving
+from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs.objects import manifest
+from mlops_infra.pod.serving import keys
+from mlops_infra.pod.serving.replicas import has_helper
+from mlops_infra.pod.serving.switching import ENDPOINT
+
+_CALLER = re.compile(r"[a-z0-9]([a-z0-9_-]{0,48}[a-z0-9])?")
+_MOST_KEYS, _LONGEST_WAIT = 200, 120
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """Who has a key. `has_old_key` says whether the one that it has replaced still works."""
+
+    name: str
+    has_old_key: bool
+
+
+class Keys:
+    """All methods raise InfraError."""
+
+    def __init__(self, session: Session, endpoint: str, say: Callable[[str], None]) -> None:
+        self._session, self._endpoint, self._say = session, endpoint, say
+        self._path = f"secrets/serve-{endpoint}"
+
+    def create(self) -> bool:
+        """Gives a new endpoint its default key. Returns False if it has keys already."""
+        labels, data = {ENDPOINT: self._endpoint}, {keys.DEFAULT_ENTRY: _encoded(keys.new_key())}
+        try:
+            self._session.api("POST", "secrets", manifest("Secret", f"serve-{self._endpoint}", labels, data=data))
+        except ExistsError:
+            return False
+        return True
+
+    def callers(self) -> list[Caller]:
+        entries = self._secret()["data"]
+        names = sorted(filter(None, {keys.caller_of(entry) for entry in entries}))
+        return [Caller(name, keys.entry_of(name, is_old=True) in entries) for name in names]
+
+    def of(self, caller: str) -> str:
+        return self._key_in(self._secret(), caller)
+
+    def add(self, caller: str) -> str:
+        if not _CALLER.fullmatch(caller):
+            raise UsageError(f"`{caller}` is no name for a caller", remedy="Use up to 50 of a-z, 0-9, `-` and `_`.")
+        secret, key = self._secret(), keys.new_key()
+        if keys.entry_of(caller) in secret["data"]:
+            raise InfraError(f"{caller} has a key already", remedy=f"To print it: {self._command('caller', caller)}")
+        if len(secret["data"]) >= _MOST_KEYS:
+            remedy = f"Withdraw one first: {self._command('withdraw', 'CALLER')}"
+            raise InfraError(f"{self._endpoint} has {_MOST_KEYS} keys, and cannot have more", remedy=remedy)
+        self._change(secret, {keys.entry_of(caller): key})
+        return key
+
+    def replace(self, caller: str) -> str:
+        """Returns the caller's new key. Its old one works until it is withdrawn."""
+        secret, key, old_entry = self._secret(), keys.new_key(), keys.entry_of(caller, is_old=True)
+        old_key, finish = self._key_in(secret, caller), self._command("withdraw-old", caller)
+        if old_entry in secret["data"]:
+            remedy = f"To print the new one: {self._command('caller', caller)}   When it is in use: {finish}"
+            raise InfraError(f"{caller} has a new and an old key already", remedy=remedy)
+        self._change(secret, {keys.entry_of(caller): key, old_entry: old_key})
+        self._say(f"the old key works too. When {caller} uses the new one: {finish}")
+        return key
+
+    def withdraw(self, caller: str, *, only_old: bool) -> None:
+        secret, old_entry = self._secret(), keys.entry_of(caller, is_old=True)
+        self._key_in(secret, caller)
+        changes: dict[str, str | None] = {old_entry: None}
+        if only_old and old_entry not in secret["data"]:
+            raise InfraError(
+                f"{caller} has no old key", remedy=f"To replace its key: {self._command('replace', caller)}"
+            )
+        if not only_old:
+            changes[keys.entry_of(caller)] = keys.new_key() if caller == keys.DEFAULT_CALLER else None
+        self._change(secret, changes)
+        if changes.get(keys.DEFAULT_ENTRY):
+            self._say(f"an endpoint always has a default key: `mlops key {self._endpoint}` prints the new one")
+
+    def _command(self, option: str, caller: str) -> str:
+        return f"mlops key {self._endpoint} --{option} {caller}"
+
+    def _secret(self) -> Json:
+        is_name = re.fullmatch(r"[a-z0-9-]+", self._endpoint)
+        found: Json | None = self._session.api("GET", self._path) if is_name else None
+        if not found or ENDPOINT not in found["metadata"].get("labels", {}):
+            raise InfraError(f"There is no endpoint {self._endpoint}", remedy="`mlops ps` lists the endpoints.")
+        return found
+
+    def _key_in(self, secret: Json, caller: str) -> str:
+        if not (encoded := secret["data"].get(keys.entry_of(caller))):
+            raise InfraError(f"{self._endpoint} has no caller {caller}", remedy=f"mlops key {self._endpoint} --list")
+        return base64.b64decode(encoded).decode()
+
+    def _replicas(self) -> list[Json]:
+        pods = self._session.items("pods", f"{ENDPOINT}={self._endpoint}")
+        return [pod for pod in pods if not is_leaving(pod)]
+
+    def _change(self, secret: Json, changes: Mapping[str, str | None]) -> None:
+        deployment = self._session.api("GET", f"deployments/serve-{self._endpoint}")
+        replicas = self._replicas()
+        if not all(map(has_helper, [*replicas, deployment["spec"]["template"]] if deployment else replicas)):
+            raise InfraError(
+                f"{self._endpoint} runs with the gateway of an earlier `mlops`, which has only one key",
+                remedy="Release it again, with the same model or command: mlops serve --keep …",
+            )
+        data = {entry: key and _encoded(key) for entry, key in changes.items()}
+        # With its version the API refuses the change if somebody else has made one meanwhile.
+        unchanged = {"resourceVersion": secret["metadata"]["resourceVersion"]}
+        try:
+            self._session.api("PATCH", self._path, {"metadata": unchanged, "data": data})
+        except ExistsError:
+            raise InfraError("Somebody else has just changed these keys", remedy="Run the command again.") from None
+        if deployment and not _asks_for_keys(deployment["spec"]["template"]):
+            self._say(f"{self._endpoint} is public, so it asks for no key until it is released without --public")
+        self._wait_for_replicas()
+
+    def _wait_for_replicas(self) -> None:
+        began, told = time.monotonic(), set[tuple[str, str]]()
+        while True:
+            wanted = keys.fingerprint({entry: base64.b64decode(key) for entry, key in self._secret()["data"].items()})
+            behind = []
+            for pod in filter(_asks_for_keys, self._replicas()):
+                name = pod["metadata"]["name"]
+                if (name, wanted) not in told:
+                    # Otherwise the kubelet takes up to two minutes to update the pod's files.
+                    self._session.api("PATCH", f"pods/{name}", {"metadata": {"annotations": {"mlops/keys": wanted}}})
+                    told.add((name, wanted))
+                if "Ready" in conditions(pod) and not self._has_loaded(name, wanted):
+                    behind.append(name)
+            if not behind:
+                return
+            if time.monotonic() - began > _LONGEST_WAIT:
+                raise InfraError(
+                    f"The change is stored, but the replica {behind[0]} has not confirmed it",
+                    remedy=f"To see the keys: mlops key {self._endpoint} --list   If its node is down, it is replaced.",
+                )
+            time.sleep(0.3)
+
+    def _has_loaded(self, pod: str, fingerprint: str) -> bool:
+        # Each layer of the connection has its own errors.
+        with suppress(Exception):
+            return fingerprint in self._session.page(pod, METRICS_PORT, "/keys")
+        return False
+
+
+def _asks_for_keys(pod: Json) -> bool:
+    return any(volume["name"] == "keys" for volume in pod["spec"]["volumes"])
+
+
+def _encoded(key: str) -> str:
+    return base64.b64encode(key.encode()).decode()

@@ -1,0 +1,127 @@
+"""The options of the version that serves: what a new release changes of them, and what `--keep` reuses."""
+
+from __future__ import annotations
+
+import base64
+import json
+import shlex
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import Any
+
+from mlops_infra.client.base.run_options import ENDPOINT_DEFAULTS, EndpointOptions, Options
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.project.defaults import merged_with
+from mlops_infra.client.runs.runs import find_run
+from mlops_infra.client.runs.submit import recipe_of
+from mlops_infra.client.serving.language_models import is_language_model
+from mlops_infra.client.serving.served_model import SERVER_PACKAGES
+from mlops_infra.client.serving.serving_objects import OPTIONS
+from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.serving.switching import SERVES, version_of
+
+_OF_ENDPOINT = (*ENDPOINT_DEFAULTS, "max_replicas", "port", "health", "sticky")
+_OF_PROGRAM = ("gpus", "cpus", "memory", "env", "secrets", "packages", "python", "image", "data")
+_ONLY_OF_COMMANDS, _ONLY_OF_MODELS = ("port", "health", "grpc", "sticky"), ("batch",)
+_SPELLED = {"secrets": "--secret", "packages": "--with"}
+
+
+def lasting(endpoint: EndpointOptions, options: Options) -> Json:
+    """Returns the options that describe a version, by their fields, as far as they differ from the defaults."""
+    values = {name: getattr(endpoint, name) for name in _OF_ENDPOINT}
+    values |= {name: getattr(options, name) for name in _OF_PROGRAM}
+    values |= {"env": dict(options.env), "gpus": str(options.gpus or "")}
+    values = {name: list(value) if isinstance(value, tuple) else value for name, value in values.items()}
+    if values["sticky"] is False:
+        return _without_defaults(values) | {"sticky": False}
+    return _without_defaults(values)
+
+
+def _without_defaults(values: Json) -> Json:
+    return {name: value for name, value in values.items() if value and value != ENDPOINT_DEFAULTS.get(name)}
+
+
+class Earlier:
+    """The options of the version that a Deployment serves."""
+
+    def __init__(self, session: Session, deployment: Json) -> None:
+        self._session, self._deployment, self._template = session, deployment, deployment["spec"]["template"]
+        self._problem: Exception | None = None
+        text = self._template["metadata"]["annotations"].get(OPTIONS)
+        self.is_complete = bool(text)
+        """Release 0.3 has left no trace of --python, --canary and --start-timeout."""
+        self.values: Json = json.loads(text) if text else self._of_release_0_3()
+
+    def kept(self, endpoint: EndpointOptions, options: Options, *, is_model: bool) -> tuple[EndpointOptions, Options]:
+        """Returns the options with the earlier value of each that is not given. Raises InfraError."""
+        if self._problem:
+            brief = "The options of the version that serves cannot be read"
+            raise InfraError(brief, details=str(self._problem), remedy="Give all of them, without --keep.")
+        unfit = _ONLY_OF_COMMANDS if is_model else _ONLY_OF_MODELS
+        values = {name: value for name, value in self.values.items() if name not in unfit}
+        omitted = [name for name in _OF_ENDPOINT if name in values and not endpoint.has(name)]
+        earlier = {name: values[name] for name in _OF_PROGRAM if name in values}
+        return (
+            replace(endpoint, **{name: values[name] for name in omitted}),
+            merged_with(options, Options(**earlier), earlier)[0],
+        )
+
+    def engine_words(self) -> list[str]:
+        """Returns the words after `--`, if it serves a language model."""
+        serves = self._template["metadata"]["annotations"][SERVES]
+        return shlex.split(serves)[1:] if is_language_model([serves]) else []
+
+    def secrets(self) -> dict[str, str]:
+        if not self.values.get("secrets"):
+            return {}
+        secret = self._session.api("GET", f"secrets/version-{version_of(self._template)}") or {}
+        return {name: base64.b64decode(value).decode() for name, value in secret.get("data", {}).items()}
+
+    def show_changes(self, now: Json, say: Callable[[str], None]) -> None:
+        changes = [line for name in (*_OF_ENDPOINT, *_OF_PROGRAM) for line in self._changes(name, now)]
+        if changes:
+            say(f"this changes: {'; '.join(changes)}")
+        if self.values.keys() - now.keys():
+            say("options that are not given are reset; --keep reuses them")
+
+    def _changes(self, name: str, now: Json) -> Iterator[str]:
+        option = _SPELLED.get(name, f"--{name.replace('_', '-')}")
+        old, new = (values.get(name, ENDPOINT_DEFAULTS.get(name)) for values in (self.values, now))
+        if old == new:
+            return
+        if isinstance(old or new, list | dict):
+            old, new = old or [], new or []
+            yield from (f"without {option} {item}" for item in old if item not in new)
+            yield from (f"with {option} {item}" for item in new if item not in old)
+            if name == "env":
+                yield from (f"{option} {key} has another value" for key in old if key in new and old[key] != new[key])
+        elif isinstance(old, bool) or isinstance(new, bool):
+            yield f"with {option}" if new else f"without {option}"
+        else:
+            yield f"{option} from {old or 'the default'} to {new or 'the default'}"
+
+    def _of_release_0_3(self) -> Json:
+        """That release has stored no options, so they are read from its objects and from its recipe in MLflow."""
+        session, gateway = self._session, self._template["spec"]["containers"][1]
+        told = {variable["name"]: variable.get("value", "") for variable in gateway["env"]}
+        is_model = self._template["metadata"]["annotations"][SERVES].startswith("models:")
+        values: dict[str, Any] = {"public": not gateway.get("envFrom")}
+        if not is_model:
+            values |= {"port": int(told["PORT"]), "health": told["HEALTH"]}
+        autoscaler = session.api("GET", f"horizontalpodautoscalers/{self._deployment['metadata']['name']}")
+        try:
+            recipe = recipe_of(session, find_run(session, version_of(self._template)))
+        except (InfraError, RequestError) as error:
+            self._problem, usual = error, (1, 2)
+        else:
+            values |= {name: getattr(recipe, name) for name in ("cpus", "memory", "env", "secrets", "image")}
+            values["gpus"], usual = str(recipe.gpus or ""), (1, 1) if recipe.gpus else (2, 2)
+            if recipe.needs and (recipe.needs.source or is_model):
+                values["packages"] = [name for name in recipe.needs.packages if name not in SERVER_PACKAGES]
+        if autoscaler:
+            least, most = autoscaler["spec"]["minReplicas"], autoscaler["spec"]["maxReplicas"]
+            values["replicas"] = least
+            if most / least not in usual:
+                values["max_replicas"] = most
+        return _without_defaults(values)

@@ -1,0 +1,323 @@
+"""A new version of an endpoint. `pod.serving.release` does the roll-out, so a laptop may be closed meanwhile."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from mlops_infra.client.base.gpu_types import gpu_types
+from mlops_infra.client.base.login import ca_copy
+from mlops_infra.client.base.room import refuse_without_room
+from mlops_infra.client.base.run_options import EndpointOptions, Options, seconds_of
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.project.defaults import with_defaults
+from mlops_infra.client.runs.runs import ENDPOINT_TAG, Run, run_of
+from mlops_infra.client.runs.schedules import find_schedule
+from mlops_infra.client.runs.submit import Submission
+from mlops_infra.client.serving.endpoint_keys import Keys
+from mlops_infra.client.serving.endpoints import NAME, releases_under_way, url_of
+from mlops_infra.client.serving.gateway import Program
+from mlops_infra.client.serving.kept_options import Earlier, lasting
+from mlops_infra.client.serving.language_models import (
+    ENGINE_PORT,
+    HEALTH,
+    engine_for,
+    is_language_model,
+    with_own_defaults,
+)
+from mlops_infra.client.serving.model_files import model_files, name_in
+from mlops_infra.client.serving.served_model import MODEL_PORT, model_recipe
+from mlops_infra.client.serving.serving_objects import Serving, Version, gateway_image, rollout_of
+from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.kube.objects import quantity
+from mlops_infra.kube.pod import Pod
+from mlops_infra.kube.sizes import COMPACT_REPLICA_CPUS
+from mlops_infra.pod.common.contract import Rollout
+from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs.objects import manifest
+from mlops_infra.pod.serving.switching import ENDPOINT, ROUTING
+
+_LONGEST_EXAMPLE = 2000
+_HAS_SESSIONS = re.compile(rb"(?m)^\s*(?:import|from) +(gradio|streamlit|chainlit|nicegui)\b")
+"""The imports of a page whose requests all have to reach one replica."""
+_USE_REPLACE = "Add --replace, which ends the old version first"
+
+
+def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) -> None:
+    """Raises UsageError unless these arguments of `mlops serve` go together."""
+    is_preset = is_model(words) or is_language_model(words)
+    if is_preset:
+        if endpoint.port or endpoint.health:
+            raise UsageError("--port and --health are for your own server", remedy="Leave that out.")
+    elif not (words and endpoint.name):
+        brief = "Give models:/NAME@ALIAS, hf://NAME or s3://…, or else --name, --port and a command"
+        raise UsageError(brief, remedy="mlops serve --help")
+    elif not (endpoint.port or endpoint.keep):
+        remedy = (
+            "Add --port with the port on which your server listens. A model is models:/NAME@ALIAS or hf://ORG/NAME."
+        )
+        raise UsageError("--port is missing", remedy=remedy)
+    if is_preset and (resume or endpoint.grpc or endpoint.sticky):
+        raise UsageError("--resume, --grpc and --sticky are for your own server", remedy="Leave that out.")
+    if not is_model(words) and endpoint.value("batch") > 1:
+        raise UsageError("--batch is for a model of MLflow", remedy="Leave it out.")
+
+
+def is_model(words: Sequence[str]) -> bool:
+    return len(words) == 1 and words[0].startswith("models:")
+
+
+@dataclass(frozen=True)
+class NewVersion:
+    """A version before its release: the run that releases it, and how it is to be served."""
+
+    submission: Submission
+    serving: Serving
+
+    @classmethod
+    def prepare(  # noqa: PLR0917
+        cls,
+        session: Session,
+        words: Sequence[str],
+        endpoint: EndpointOptions,
+        options: Options,
+        folder: Path,
+        say: Callable[[str], None],
+    ) -> NewVersion:
+        """Prepares a model, or the project's own server, and says which options that changes."""
+        name, is_own = _host_name(endpoint.name, words), not (is_model(words) or is_language_model(words))
+        running, kept_secrets = _running(session, name), {}
+        if is_language_model(words) and not (running and endpoint.keep):
+            endpoint = with_own_defaults(endpoint)
+        has_one_node = session.is_compact
+        if has_one_node and not (running and endpoint.keep):
+            endpoint = replace(endpoint, replicas=endpoint.replicas or 1)
+        if running:
+            earlier = Earlier(session, running)
+            if endpoint.keep and not earlier.is_complete:
+                say("the old version is from an earlier `mlops`: --python, --canary and --start-timeout are not kept")
+            if endpoint.keep:
+                kept_secrets = {key: text for key, text in earlier.secrets().items() if key not in options.secrets}
+                endpoint, options = earlier.kept(endpoint, options, is_model=not is_own)
+            if is_language_model(words) and len(words) == 1 and (for_engine := earlier.engine_words()):
+                say(f"the engine {'keeps' if endpoint.keep else 'no longer gets'} {shlex.join(for_engine)}")
+                words = [*words, *for_engine] if endpoint.keep else words
+            earlier.show_changes(lasting(endpoint, options), say)
+        endpoint = replace(endpoint, keep=False)
+        check_version(words, endpoint, "")
+        serving = _serving(session, name, endpoint, options, is_model=is_model(words))
+        if has_one_node:
+            serving = replace(serving, usual_cpus=COMPACT_REPLICA_CPUS)
+        if is_own:
+            options = with_defaults(options, "release", folder, say)
+        recipe = replace(options.recipe("release", words), experiment="mlops-endpoints")
+        if is_model(words):
+            recipe = model_recipe(session, words[0], name, endpoint.value("batch"), recipe, options, say)
+            submission = Submission(session, recipe, say=say)
+        elif is_language_model(words):
+            submission = Submission(session, recipe, say=say, kept_secrets=kept_secrets)
+            files = model_files(session, words[0], submission.secret_values().get("HF_TOKEN", "").strip())
+            types = gpu_types(submission.nodes, None)
+            engine = engine_for(files, words[1:], recipe, options, session.settings, types, say)
+            submission.recipe = engine.recipe
+            serving = replace(
+                serving, program="engine", port=ENGINE_PORT, health=HEALTH, usual_memory=engine.memory,
+                has_engine_metrics=engine.has_metrics, model_name=files.name,
+            )  # fmt: skip
+        else:
+            submission = Submission.of_tree(session, recipe, options.packages, folder, say)
+            if endpoint.sticky is None and (library := _library_with_sessions(submission)):
+                say(f"each browser stays with one replica, as {library} needs it (--no-sticky)")
+                serving = replace(serving, is_sticky=True)
+        submission.kept_secrets = kept_secrets
+        submission.recipe = replace(submission.recipe, tags=submission.recipe.tags | {ENDPOINT_TAG: name})
+        return cls(submission, replace(serving, replaces=serving.replaces and running is not None))
+
+    def plan(self) -> Rollout:
+        """Returns its objects. Raises InfraError if the endpoint cannot have its name or its replicas."""
+        session, name = self.submission.session, self.serving.name
+        rollout, running = self._rollout(stored=""), _running(session, name)
+        self._refuse_taken_host(rollout.serving["ingresses"]["spec"]["rules"][0]["host"])
+        if find_schedule(session, name):
+            raise InfraError(f"A schedule has the name {name}", remedy="Choose another --name.")
+        if others := releases_under_way(session, name):
+            remedy = f"Wait for it: mlops logs -f {others[0].id}"
+            raise InfraError(f"{others[0].person} is releasing {name}", remedy=remedy)
+        template = rollout.serving["deployments"]["spec"]["template"]
+        own_pod = self.submission.own_pod(rollout)
+        self.submission.refuse_impossible(template, self.serving.replicas, own_pod)
+        if running and not self.serving.replaces:
+            self._refuse_coexistence(template, running, own_pod)
+        self._refuse_borrowing(running)
+        self.submission.draft(rollout)
+        return rollout
+
+    def release(self) -> Run:
+        """Starts the release, and returns its run."""
+        submission, session, labels = self.submission, self.submission.session, {ENDPOINT: self.serving.name}
+        if earlier := submission.started_before():
+            return earlier
+        self.plan()
+        if not session.settings.gateway_image:
+            submission.say(
+                f"this platform is older than your `mlops`: its nodes have to pull {gateway_image(session.settings)}. "
+                "If they cannot, ask who runs it to upgrade mlops-infra."
+            )
+        if self.serving.replaces:
+            submission.say(f"{self.serving.name} will not answer between the old version's end and the new one's start")
+        # Not among the artifacts of the run, which somebody may delete.
+        rollout = self._rollout(stored=f"{submission.experiment_id}/versions/{submission.id}.tar.gz")
+        rollout = replace(rollout, keeps_keys=not Keys(session, self.serving.name, submission.say).create())
+        if values := submission.secret_values():
+            session.api("POST", "secrets", manifest("Secret", f"version-{submission.id}", labels, stringData=values))
+        return run_of(submission.start(rollout, labels=labels))
+
+    def curl_line(self) -> str:
+        """Returns a command that calls the endpoint: with the model's own example, if it has a short one."""
+        session, model, name = self.submission.session, self.submission.recipe.model, self.serving.name
+        if self.serving.program == "grpc":
+            return self._grpcurl_line()
+        path, body = f"/v2/models/{name}" if model else self.serving.health or "/", ""
+        if model and "serving_input_example.json" in session.tracking.entries(model):
+            example = json.dumps(json.loads(session.tracking.download(f"{model}/serving_input_example.json")))
+            if len(example) < _LONGEST_EXAMPLE:
+                path, body = "/invocations", f" -H 'Content-Type: application/json' -d {shlex.quote(example)}"
+        if self.serving.model_name:
+            chat = {
+                "model": self.serving.model_name,
+                "messages": [{"role": "user", "content": "Hello"}],
+                "max_tokens": 50,
+            }
+            path = "/v1/chat/completions"
+            body = f" -H 'Content-Type: application/json' -d {shlex.quote(json.dumps(chat))}"
+        curl = "curl -sS" if self.serving.is_public else f"mlops key --header {name} | curl -sS -H @-"
+        if session.tracking.server.ca_file:
+            curl += f" --cacert {shlex.quote(str(ca_copy()))}"
+        return f"{curl} {shlex.quote(url_of(session, name) + path)}{body}"
+
+    def _grpcurl_line(self) -> str:
+        session, name, line = self.submission.session, self.serving.name, "grpcurl"
+        if not self.serving.is_public:
+            line = f"KEY=$(mlops key {name}) grpcurl -expand-headers -H 'Authorization: Bearer ${{KEY}}'"
+        if session.tracking.server.ca_file:
+            line += f" -cacert {shlex.quote(str(ca_copy()))}"
+        host = url_of(session, name).removeprefix("https://")
+        return f"{line} {host if ':' in host else f'{host}:443'} list"
+
+    def _rollout(self, *, stored: str) -> Rollout:
+        submission = self.submission
+        version = Version(
+            id=submission.id, stored=stored, serving=self.serving, recipe=submission.recipe,
+            settings=submission.session.settings, gpus=submission.gpus,
+        )  # fmt: skip
+        return rollout_of(version)
+
+    def _refuse_taken_host(self, host: str) -> None:
+        session = self.submission.session
+        if len(host.partition(".")[0]) > 63:
+            raise UsageError(f"{host} is too long for a host name", remedy="Choose a shorter --name.")
+        for ingress in session.items("ingresses", namespace=session.login.team):
+            namespace, name = ingress["metadata"]["namespace"], ingress["metadata"]["name"]
+            endpoint = ingress["metadata"].get("labels", {}).get(ENDPOINT)
+            is_ours = namespace == session.namespace and endpoint == self.serving.name
+            if not is_ours and any(rule.get("host") == host for rule in ingress["spec"].get("rules", ())):
+                raise InfraError(f"{namespace}/{name} has {host} already", remedy="Choose another --name.")
+
+    def _refuse_coexistence(self, template: Json, running: Json, own_pod: Json) -> None:
+        """Raises InfraError if the new version cannot answer beside the old one."""
+        was_grpc = "GRPC" in running["spec"]["template"]["metadata"]["annotations"].get(ROUTING, "")
+        if was_grpc != (self.serving.program == "grpc"):
+            brief = "Only one of the two versions has --grpc, so they cannot share the requests"
+            raise InfraError(brief, remedy=f"{_USE_REPLACE}, or choose another --name.")
+        try:
+            refuse_without_room(template, self.serving.replicas + 1, self.submission.nodes, {})
+            self.submission.refuse_impossible(template, self.serving.replicas, own_pod, running["spec"]["template"])
+        except InfraError as error:
+            cause = "A new version starts before the old one ends."
+            raise InfraError(error.brief, cause=cause, remedy=f"{_USE_REPLACE}, or use fewer --replicas.") from None
+
+    def _refuse_borrowing(self, running: Json | None) -> None:
+        """Raises InfraError if the replicas, and one more during a release, exceed the team's guaranteed GPUs."""
+        new_gpus, resource = self.submission.recipe.gpus, self.submission.gpus.resource
+        if not new_gpus:
+            return
+        quota, key = self.submission.session.api("GET", "resourcequotas/guaranteed-gpus"), f"requests.{resource}"
+        if not quota or key not in quota["status"].get("used", {}):
+            return
+        guaranteed, served = (int(quantity(quota["status"][part][key])) for part in ("hard", "used"))
+        served = max(served - _gpus_being_freed(self.submission.session, resource), 0)
+        old_gpus = int(Pod(running["spec"]["template"]).requests(resource)) if running else 0
+        old_replicas = running["status"].get("replicas", 0) if running else 0
+        needed, left = new_gpus * self.serving.replicas, max(guaranteed - served + old_gpus * old_replicas, 0)
+        cause = "Served models never borrow GPUs."
+        remedy = "Use fewer --replicas, or first end another endpoint: mlops stop NAME"
+        if needed <= left and not self.serving.replaces:
+            # The first new replica starts beside all old ones, and the last beside one.
+            needed = max(old_gpus * old_replicas + new_gpus, new_gpus * old_replicas + old_gpus)
+            cause, remedy = f"{cause} A new version starts before the old one ends.", f"{_USE_REPLACE}."
+        if needed > left:
+            brief = f"This needs {needed} of the team's {guaranteed} guaranteed GPUs, and its other models leave {left}"
+            raise InfraError(brief, cause=cause, remedy=remedy)
+
+
+def _gpus_being_freed(session: Session, resource: str) -> int:
+    """Returns the GPUs of replicas that are ending, as after `mlops stop`. The quota still counts them."""
+    pods = [pod for pod in session.items("pods", ENDPOINT) if "deletionTimestamp" in pod["metadata"]]
+    running = [pod for pod in pods if pod["status"].get("phase") not in ("Succeeded", "Failed")]
+    return sum(int(Pod(pod).requests(resource)) for pod in running)
+
+
+def _running(session: Session, name: str) -> Json | None:
+    found: Json | None = session.api("GET", f"deployments/serve-{name}")
+    if found and ENDPOINT not in found["metadata"].get("labels", {}):
+        raise InfraError(f"The Deployment serve-{name} is not one of `mlops`", remedy="Choose another --name.")
+    return found
+
+
+def _library_with_sessions(submission: Submission) -> str:
+    """Returns the library for web pages that a script or module in the command imports, if it is one of those."""
+    files, command = submission.code.files if submission.code else dict[str, bytes](), submission.recipe.command
+    named = set(re.findall(r"\w+", " ".join(command)))
+    scripts = [path for path in files if path.endswith(".py") and set(re.findall(r"\w+", Path(path).stem)) <= named]
+    found = (match[1].decode() for path in scripts for match in _HAS_SESSIONS.finditer(files[path]))
+    return next(found, "streamlit" if "streamlit" in named else "")
+
+
+def _host_name(given: str, words: Sequence[str]) -> str:
+    """Returns the name that was given, or else one that is derived from the model's."""
+    model = ""
+    if is_model(words):
+        model = re.split("[@/]", words[0].removeprefix("models:/"))[0]
+    elif is_language_model(words):
+        model = name_in(words[0])
+    name = given or re.sub(r"[^a-z0-9]+", "-", model.lower()).strip("-")
+    if not NAME.fullmatch(name):
+        remedy = "Give --name up to 50 of a-z, 0-9 and `-`."
+        raise UsageError(f"`{given or model}` cannot begin a host name", remedy=remedy)
+    return name
+
+
+def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Options, *, is_model: bool) -> Serving:
+    endpoint.check_max_replicas()
+    replicas, has_gpus = endpoint.value("replicas"), bool(options.limits().get("gpus"))
+    own_protocol: Program = "grpc" if endpoint.grpc else "http"
+    return Serving(
+        person=session.login.person,
+        name=name,
+        program="model" if is_model else own_protocol,
+        port=endpoint.port or MODEL_PORT,
+        health=f"/{endpoint.health.lstrip('/')}" if endpoint.health else "",
+        is_public=endpoint.value("public"),
+        is_sticky=bool(endpoint.sticky),
+        replicas=replicas,
+        max_replicas=endpoint.max_replicas or replicas * (1 if has_gpus else 2),
+        trial=seconds_of(endpoint.value("canary"), "--canary"),
+        start_timeout=seconds_of(endpoint.value("start_timeout"), "--start-timeout"),
+        replaces=endpoint.replace,
+        allows_slower=endpoint.allow_slower,
+        options=lasting(endpoint, options),
+    )

@@ -1,0 +1,282 @@
+"""The objects of an endpoint and of its canary."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass
+
+from mlops_infra.client.serving import gateway
+from mlops_infra.client.serving.gateway import Program
+from mlops_infra.kube.guarantees import PERSON
+from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.pod.common.contract import (
+    GATEWAY_PORT,
+    METRICS_PORT,
+    OWN_LOGIN,
+    SERVING_LOGIN,
+    SHARED_CLAIM,
+    Gateway,
+    Gpus,
+    Recipe,
+    Rollout,
+    Settings,
+)
+from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
+from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.jobs.objects import (
+    container,
+    data_mounts,
+    manifest,
+    own_program,
+    plural,
+    pod,
+    resources,
+    site_variables,
+    with_python_of,
+)
+from mlops_infra.pod.serving.counts import LONGEST_WAIT
+from mlops_infra.pod.serving.switching import ENDPOINT, NGINX, ROLLING, ROUTING, SCALE, SERVES, STORED, VERSION
+
+OPTIONS = "mlops/options"
+"""The annotation of an endpoint's pods with the options that `--keep` reuses."""
+_ANNOTATIONS = {
+    # Then the next pod is tried: that of a dead node stays in the Service for most of a minute.
+    "proxy-connect-timeout": "1",
+    "proxy-read-timeout": str(LONGEST_WAIT),
+    "proxy-send-timeout": str(LONGEST_WAIT),
+    "proxy-buffering": "off",
+    "proxy-request-buffering": "off",
+    "proxy-body-size": f"{gateway.MOST_MEBIBYTES}m",
+}
+_STICKY = {"affinity": "cookie", "affinity-mode": "persistent", "session-cookie-name": "mlops_replica"}
+_GATEWAY_FILES, _SOCKETS, _KEYS = "/etc/mlops/gateway", "/run/gateway", "/etc/mlops/keys"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Serving:
+    """How a version is to be served. `trial` and `start_timeout` are seconds."""
+
+    name: str
+    person: str
+    program: Program
+    port: int
+    health: str
+    is_public: bool
+    is_sticky: bool
+    replicas: int
+    max_replicas: int
+    trial: int
+    start_timeout: int
+    replaces: bool
+    allows_slower: bool
+    options: Json
+    """What `--keep` reuses."""
+    usual_cpus: float = 0.25
+    """What a replica reserves without --cpus."""
+    usual_memory: str = "512Mi"
+    """What a replica reserves without --memory."""
+    has_engine_metrics: bool = False
+    model_name: str = ""
+    """What the callers of a language model give as `model`."""
+
+    @property
+    def routing(self) -> dict[str, str]:
+        """The annotations of its Ingress that not every endpoint has."""
+        found = dict(_STICKY) if self.is_sticky else {}
+        if self.program == "grpc":
+            found["backend-protocol"] = "GRPC"
+        return found
+
+    @property
+    def scale(self) -> dict[str, int]:
+        return {"minReplicas": self.replicas, "maxReplicas": self.max_replicas}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Version:
+    """What the pods of a version are made of. `stored` is the path for its archive."""
+
+    id: str
+    stored: str
+    serving: Serving
+    recipe: Recipe
+    settings: Settings
+    gpus: Gpus
+
+
+def subdomain(name: str, team: str) -> str:
+    """Returns the first part of an endpoint's host name. The platform's certificate covers only that one level."""
+    return f"{name}-{team}" if team else name
+
+
+def gateway_image(settings: Settings) -> str:
+    """Returns the platform's image of HAProxy. One of release 0.3 names none."""
+    return settings.gateway_image or addon_images("workbench", None)["gateway"]
+
+
+def rollout_of(version: Version) -> Rollout:
+    serving = version.serving
+    name, own = f"serve-{serving.name}", {ENDPOINT: serving.name}
+    load = {"name": "cpu", "container": "program", "target": {"type": "Utilization", "averageUtilization": 80}}
+    scaling = {
+        "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": name},
+        **serving.scale,
+        "metrics": [{"type": "ContainerResource", "containerResource": load}],
+        # Loading the model is no load.
+        "behavior": {"scaleUp": {"stabilizationWindowSeconds": 60}},
+    }
+    budget = {
+        "maxUnavailable": 1,
+        "unhealthyPodEvictionPolicy": "AlwaysAllow",
+        "selector": {"matchLabels": {"app.kubernetes.io/name": name}},
+    }
+    lasting = _served(version, name, serving.replicas, {})
+    lasting.append(manifest("HorizontalPodAutoscaler", name, own, spec=scaling))
+    lasting.append(manifest("PodDisruptionBudget", name, own, spec=budget))
+    canary = _served(version, f"canary-{version.id}", 1, {"canary": "true", "canary-weight": "10"})
+    return Rollout(
+        serving=_by_kind(lasting),
+        canary=_by_kind(canary),
+        trial=serving.trial,
+        start_timeout=serving.start_timeout,
+        replaces=serving.replaces,
+        allows_slower=serving.allows_slower,
+    )
+
+
+def _by_kind(objects: list[Json]) -> dict[str, Json]:
+    return {plural(resource["kind"]): resource for resource in objects}
+
+
+def _served(version: Version, name: str, replicas: int, more_annotations: dict[str, str]) -> list[Json]:
+    """Returns a Deployment with its Service and its Ingress."""
+    serving, settings = version.serving, version.settings
+    own, selected = {ENDPOINT: serving.name}, {"app.kubernetes.io/name": name}
+    spec = {
+        "replicas": replicas,
+        "selector": {"matchLabels": selected},
+        "template": _template(version, {**own, **selected, VERSION: version.id}),
+        "strategy": ROLLING,
+        "revisionHistoryLimit": 1,
+        # `mlops rollback` gives up after this time, which may begin with the old replicas' last requests.
+        "progressDeadlineSeconds": serving.start_timeout + LONGEST_WAIT,
+    }
+    host = f"{subdomain(serving.name, settings.team)}.{settings.domain}"
+    path = {"path": "/", "pathType": "Prefix", "backend": {"service": {"name": name, "port": {"name": "http"}}}}
+    routes = {"tls": [{"hosts": [host]}], "rules": [{"host": host, "http": {"paths": [path]}}]}
+    ingress = manifest("Ingress", name, own, spec={"ingressClassName": "nginx", **routes})
+    annotations = _ANNOTATIONS | serving.routing | more_annotations
+    ingress["metadata"]["annotations"] = {f"{NGINX}{key}": value for key, value in annotations.items()}
+    ports = [{"name": "http", "port": 80, "targetPort": GATEWAY_PORT}]
+    service = manifest("Service", name, own, spec={"selector": selected, "ports": ports})
+    return [manifest("Deployment", name, own, spec=spec), service, ingress]
+
+
+def _template(version: Version, labels: dict[str, str]) -> Json:
+    serving, recipe = version.serving, version.recipe
+    told = Gateway(
+        endpoint=serving.name,
+        version=version.id,
+        port=serving.port,
+        health=serving.health,
+        files=_GATEWAY_FILES,
+        sockets=_SOCKETS,
+        keys="" if serving.is_public else _KEYS,
+        has_data=bool(recipe.data),
+        has_engine_metrics=serving.has_engine_metrics,
+    )
+    containers = [_program(version), _proxy(version), _helper(version, told)]
+    for server in containers:
+        # No container gets its signal before the requests under way are answered.
+        server["lifecycle"] = {"preStop": {"httpGet": {"path": "/drained", "port": METRICS_PORT}}}
+    template = pod(labels, containers, has_gpus=bool(recipe.gpus))
+    spec, files = template["spec"], gateway.files(told, serving.program)
+    spec["affinity"] |= version.gpus.affinity
+    spec["initContainers"] = [_fetch(version)]
+    spec["automountServiceAccountToken"] = False
+    # As the first process of its container, a program without a handler would ignore SIGTERM.
+    spec["shareProcessNamespace"] = True
+    spec["terminationGracePeriodSeconds"] = LONGEST_WAIT
+    items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['mlops/{name}']"}} for name in files]
+    spec["volumes"].append({"name": "gateway", "downwardAPI": {"items": items}})
+    spec["volumes"].append({"name": "sockets", "emptyDir": {"medium": "Memory"}})
+    if told.keys:
+        spec["volumes"].append({"name": "keys", "secret": {"secretName": f"serve-{serving.name}"}})
+    if SHARED_CLAIM in version.settings.claims:
+        spec["volumes"].append({"name": SHARED_CLAIM, "persistentVolumeClaim": {"claimName": SHARED_CLAIM}})
+    template["metadata"]["annotations"] = {
+        STORED: version.stored,
+        SERVES: recipe.tags["mlops.command"],
+        PERSON: serving.person,
+        OPTIONS: json.dumps(serving.options),
+        ROUTING: json.dumps(serving.routing),
+        SCALE: json.dumps(serving.scale),
+        "prometheus.io/scrape": "true",
+        "prometheus.io/port": str(METRICS_PORT),
+        **{f"mlops/{name}": text for name, text in files.items()},
+    }
+    return template
+
+
+def _own_image(version: Version) -> str:
+    return with_python_of(version.settings.image, version.recipe.python)
+
+
+def _secrets(version: Version) -> list[str]:
+    return [SERVING_LOGIN, f"version-{version.id}"] if version.recipe.secrets else [SERVING_LOGIN]
+
+
+def _program(version: Version) -> Json:
+    recipe, claims = version.recipe, version.settings.claims
+    env = site_variables(version.settings, recipe) | {"PORT": str(version.serving.port)}
+    if not recipe.image:
+        # The release adds the other variables of the environment.
+        env["PATH"] = f"{ENVIRONMENT.as_posix()}/bin:/usr/local/bin:/usr/bin:/bin"
+    image = recipe.image or _own_image(version)
+    program = container(
+        "program", image, recipe.command, env | recipe.env, *_secrets(version), MLOPS_POD="metadata.name"
+    )
+    program["workingDir"] = (CODE / recipe.folder).as_posix()
+    program["resources"] = resources(recipe, version.gpus, version.serving.usual_cpus, version.serving.usual_memory)
+    program["volumeMounts"] += data_mounts(recipe)
+    if SHARED_CLAIM in claims:
+        program["volumeMounts"].append({"name": SHARED_CLAIM, "mountPath": claims[SHARED_CLAIM]})
+    return program
+
+
+def _proxy(version: Version) -> Json:
+    command = ["haproxy", "-db", "-f", f"{_GATEWAY_FILES}/{gateway.CONFIG_FILE}"]
+    proxy = container("gateway", gateway_image(version.settings), command, {})
+    proxy["env"], proxy["resources"] = [], {"requests": {"cpu": "40m", "memory": "32Mi"}}
+    proxy["volumeMounts"] = [
+        {"name": "gateway", "mountPath": _GATEWAY_FILES},
+        {"name": "sockets", "mountPath": _SOCKETS},
+    ]
+    # The image starts in a folder of its own user.
+    proxy["workingDir"] = _SOCKETS
+    proxy["terminationMessagePolicy"] = "FallbackToLogsOnError"
+    return proxy
+
+
+def _helper(version: Version, told: Gateway) -> Json:
+    command = own_program("gateway_helper", told.to_json())
+    helper = container("helper", _own_image(version), command, {}, POD="metadata.name")
+    helper["resources"] = {"requests": {"cpu": "10m", "memory": "32Mi"}}
+    helper["volumeMounts"].append({"name": "sockets", "mountPath": _SOCKETS})
+    if told.keys:
+        helper["volumeMounts"].append({"name": "keys", "mountPath": _KEYS})
+    ready = {"path": "/ready", "port": METRICS_PORT}
+    helper["readinessProbe"] = {"httpGet": ready, "periodSeconds": 2, "timeoutSeconds": 5}
+    return helper
+
+
+def _fetch(version: Version) -> Json:
+    """Returns the init container. It reads the archive with the platform's login, and data sets with the program's."""
+    recipe, settings = version.recipe, version.settings
+    env = site_variables(settings, recipe) | {key: text for key, text in recipe.env.items() if key.startswith("AWS_")}
+    env |= {OWN_LOGIN + key: text for key, text in settings.variables.items() if key.startswith("MLFLOW_")}
+    command = own_program("fetch", version.stored, str(settings.cache_size), *recipe.data.values())
+    fetch = container("fetch", _own_image(version), command, env, *_secrets(version), POD="metadata.name")
+    fetch["envFrom"].append({"prefix": OWN_LOGIN, "secretRef": {"name": SERVING_LOGIN}})
+    fetch["terminationMessagePolicy"] = "FallbackToLogsOnError"
+    return fetch

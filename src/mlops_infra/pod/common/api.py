@@ -1,0 +1,124 @@
+"""The Kubernetes API, as a pod's service account reaches it."""
+
+from __future__ import annotations
+
+import json
+import os
+from http.client import HTTPResponse
+from pathlib import Path
+from typing import Any
+from urllib.error import HTTPError, URLError
+from urllib.parse import quote
+
+from mlops_infra.pod.common.web import Json, RequestError, Server, address
+
+_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+GROUPS = {
+    "jobs": "batch/v1",
+    "cronjobs": "batch/v1",
+    "deployments": "apps/v1",
+    "ingresses": "networking.k8s.io/v1",
+    "horizontalpodautoscalers": "autoscaling/v2",
+    "poddisruptionbudgets": "policy/v1",
+    "selfsubjectaccessreviews": "authorization.k8s.io/v1",
+    "clusters": "postgresql.cnpg.io/v1",
+    "workloads": "kueue.x-k8s.io/v1beta2",
+    "localqueues": "kueue.x-k8s.io/v1beta2",
+}
+"""The API versions of the kinds that are not in the core group."""
+
+
+def path_of(namespace: str, what: str) -> str:
+    """Returns the URL path of `KIND` or `KIND/NAME`. Without a namespace it is that of all of them."""
+    group = GROUPS.get(what.partition("/")[0])
+    start = f"/apis/{group}" if group else "/api/v1"
+    return f"{start}/namespaces/{namespace}/{what}" if namespace else f"{start}/{what}"
+
+
+def content_type(method: str, body: object) -> str:
+    if method != "PATCH":
+        return "application/json"
+    return "application/json-patch+json" if isinstance(body, list) else "application/merge-patch+json"
+
+
+class Api:
+    """A client of the API.
+
+    Calling it names an object by its kind in `namespace`, and repeats the request for `retry_seconds` while the API is
+    away. The methods that take a whole path try once, for programs that have a loop of their own.
+    """
+
+    def __init__(self, namespace: str = "", retry_seconds: float = 0) -> None:
+        host, port = os.environ["KUBERNETES_SERVICE_HOST"], os.environ.get("KUBERNETES_SERVICE_PORT", "443")
+        url = f"https://{address(host, port)}".removesuffix(":443")
+        self.namespace = namespace
+        self.server = Server(url, "", str(_ACCOUNT / "ca.crt"), retry_seconds)
+
+    def __call__(self, method: str, what: str, body: object = None, **query: Any) -> Any:
+        """Sends a request for `KIND` or `KIND/NAME`. Returns None for an object that does not exist."""
+        self._read_token()
+        try:
+            return self.server.call(method, path_of(self.namespace, what), body, content_type(method, body), **query)
+        except RequestError as error:
+            if error.status != 404:
+                raise
+            return None
+
+    def last_lines(self, pod: str) -> bytes:
+        """Returns the end of the log of a pod's program."""
+        self._read_token()
+        return self.server.send("GET", path_of(self.namespace, f"pods/{pod}/log?container=program&tailLines=30"))
+
+    def call(self, method: str, path: str, body: object = None) -> Json:
+        """Sends and receives JSON. Raises RequestError, also for an object that does not exist."""
+        self._read_token()
+        headers = {"Content-Type": content_type(method, body)}
+        answer: Json = json.loads(self.server.request(method, path, body, headers, timeout=5))
+        return answer
+
+    def get(self, path: str) -> Json | None:
+        """Returns the object, or None if the API says that it does not exist."""
+        return self._unless_absent("GET", path)
+
+    def items(self, path: str, selector: str = "") -> list[Json]:
+        """Returns the objects of a list that match a label selector."""
+        found: list[Json] = self.call("GET", f"{path}?labelSelector={quote(selector)}")["items"]
+        return found
+
+    def patch(self, path: str, changes: Json) -> Json:
+        return self.call("PATCH", path, changes)
+
+    def delete(self, path: str, options: Json | None = None) -> None:
+        """Deletes an object, if it exists."""
+        self._unless_absent("DELETE", path, options)
+
+    def changes(self, path: str, timeout: float) -> list[Json]:
+        """Waits for the end of a short watch. Returns its events, whose objects have only their metadata."""
+        self._read_token()
+        headers = {"Accept": "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1"}
+        return [json.loads(line) for line in self.server.request("GET", path, None, headers, timeout).splitlines()]
+
+    def stream(self, path: str, timeout: float) -> HTTPResponse:
+        """Returns an answer that can be read while it arrives. Raises OSError or HTTPException, as reading it does."""
+        self._read_token()
+        try:
+            return self.server.open("GET", path, None, {}, timeout)
+        except HTTPError as error:
+            error.close()
+            raise OSError(f"the API responds with {error.code}") from None
+        except URLError as error:
+            if isinstance(error.reason, OSError):
+                raise error.reason from None
+            raise
+
+    def _read_token(self) -> None:
+        """Reads the token for each request, because the kubelet renews it."""
+        self.server.authorization = f"Bearer {(_ACCOUNT / 'token').read_text('ascii')}"
+
+    def _unless_absent(self, method: str, path: str, body: object = None) -> Json | None:
+        try:
+            return self.call(method, path, body)
+        except RequestError as error:
+            if error.status != 404:
+                raise
+            return None

@@ -1,0 +1,112 @@
+"""The notes about files that wait on a node. They are in a ConfigMap, which needs no store."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, fields
+from typing import Any
+
+from mlops_infra.pod.common.contract import NOTES_MAP
+from mlops_infra.pod.common.text import time_text
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.web import RequestError
+
+NOTES = f"configmaps/{NOTES_MAP}"
+KEPT_SECONDS = 24 * 3600
+"""How long files wait on their node after their pod has ended."""
+STORE_IS_FULL = "the object store is full"
+LOGIN_IS_REFUSED = "the grant has expired or was revoked"
+
+
+@dataclass(frozen=True)
+class Origin:
+    """The pod whose files a spool holds, and all that `mlops ps` shows of its run."""
+
+    id: str
+    kind: str
+    person: str
+    command: str
+    nodes: int
+    run: str
+    experiment_id: str
+    artifacts: str
+    submitted: str
+    pod: str
+    node: str
+    rank: int
+    generation: int
+    logs: str
+    """The folder of this pod's log in the store."""
+
+    @classmethod
+    def of(cls, values: dict[str, Any]) -> Origin:
+        """Reads what any release has written."""
+        return cls(**{field.name: values[field.name] for field in fields(cls)})
+
+
+@dataclass(frozen=True)
+class Note:
+    """Says that a pod's last snapshot is not in the store. Times are seconds since 1970."""
+
+    origin: Origin
+    why: str
+    """The obstacle. It is empty while the upload is under way."""
+    time: float
+    """When this note was written. The node's keeper writes it again at each attempt."""
+    until: float = 0
+    """When the files are deleted. It is 0 while the program runs."""
+    is_lost: bool = False
+
+    def has_expired(self, now: float) -> bool:
+        return self.is_lost or (self.until or self.time + KEPT_SECONDS) < now
+
+    def text(self, now: float) -> str:
+        node = self.origin.node
+        if self.has_expired(now):
+            return f"its last files are lost: they could not be saved from {node}, because {self.why or 'it was away'}"
+        if not self.why:
+            return f"its last files are being saved from {node}"
+        until = f" until {time_text(self.until)}" if self.until else ""
+        return f"its latest files are not saved yet, because {self.why}; they wait on {node}{until}"
+
+
+def obstacle(error: RequestError) -> str:
+    """Says why a request to the store has failed."""
+    if "store is full" in error.message:
+        return STORE_IS_FULL
+    if error.status == 401:
+        return LOGIN_IS_REFUSED
+    if 0 < error.status < 500:
+        return f"MLflow refuses it ({error.message[:200]})"
+    return f"MLflow or its object store does not answer ({error.message[:200]})"
+
+
+def end_run(tracking: Tracking, run: str, status: str, exit_code: int | None) -> None:
+    """Gives MLflow a run's result. Raises RequestError only if another attempt may work."""
+    try:
+        tracking.end(run, status, exit_code)
+    except RequestError as error:
+        if error.status not in (400, 403, 404):  # Somebody has deleted the run.
+            raise
+
+
+def read_notes(api: Callable[..., Any]) -> list[Note]:
+    """Returns the notes of a namespace. A platform of an earlier release has none."""
+    notes = []
+    for text in (api("GET", NOTES) or {}).get("data", {}).values():
+        # Any operator can write here, and one odd value must not hide the others.
+        with suppress(ValueError, LookupError, TypeError):
+            found = json.loads(text)
+            times = float(found["time"]), float(found["until"])
+            notes.append(Note(Origin.of(found["origin"]), str(found["why"]), *times, bool(found["is_lost"])))
+    return notes
+
+
+def write_note(api: Callable[..., Any], note: Note) -> None:
+    api("PATCH", NOTES, {"data": {note.origin.pod: json.dumps(asdict(note))}})
+
+
+def remove_note(api: Callable[..., Any], pod: str) -> None:
+    api("PATCH", NOTES, {"data": {pod: None}})

@@ -1,0 +1,184 @@
+"""Signs requests to an S3 store, and lists, reads and writes a bucket.
+
+The images have no S3 client, and another container would delay the start of a run by seconds.
+"""
+
+from __future__ import annotations
+
+import base64
+import errno
+import hashlib
+import hmac
+import io
+import re
+import shutil
+import threading
+import time
+import weakref
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from typing import BinaryIO, NamedTuple
+from urllib.parse import quote, unquote, unquote_plus, urlencode, urlsplit
+from urllib.request import getproxies, proxy_bypass
+from xml.etree import ElementTree
+
+from mlops_infra.pod.common.tls import client_context
+from mlops_infra.pod.common.web import RequestError, repeated
+
+
+class Entry(NamedTuple):
+    key: str
+    etag: str
+    size: int
+
+
+def signed(
+    login: Mapping[str, str],
+    host: str,
+    path: str,
+    query: str,
+    *,
+    method: str = "GET",
+    content_type: str = "",
+    body: bytes = b"",
+) -> dict[str, str]:
+    """Returns the headers of a request, with AWS Signature Version 4. `login` has AWS's variables."""
+    digest = hashlib.sha256(body).hexdigest()
+    moment = time.strftime("%Y%m%dT%H%M%SZ", time.gmtime())
+    scope = f"{moment[:8]}/{_region(login)}/s3/aws4_request"
+    headers = {"host": host, "x-amz-content-sha256": digest, "x-amz-date": moment}
+    if content_type:
+        headers["content-type"] = content_type
+    if token := login.get("AWS_SESSION_TOKEN"):
+        headers["x-amz-security-token"] = token
+    headers = dict(sorted(headers.items()))
+    names = ";".join(headers)
+    request = "\n".join((method, path, query, *map(":".join, headers.items()), "", names, digest))
+    text = "\n".join(("AWS4-HMAC-SHA256", moment, scope, hashlib.sha256(request.encode()).hexdigest()))
+    key = f"AWS4{login['AWS_SECRET_ACCESS_KEY']}".encode()
+    for part in (*scope.split("/"), text):
+        key = hmac.digest(key, part.encode(), "sha256")
+    fields = f"Credential={login['AWS_ACCESS_KEY_ID']}/{scope}, SignedHeaders={names}, Signature={key.hex()}"
+    return headers | {"Authorization": f"AWS4-HMAC-SHA256 {fields}"}
+
+
+def _region(login: Mapping[str, str]) -> str:
+    return login.get("AWS_REGION") or login.get("AWS_DEFAULT_REGION") or "us-east-1"
+
+
+class Bucket:
+    """A bucket of the store that the AWS variables name. Each thread keeps a connection. Raises RequestError."""
+
+    def __init__(self, name: str, variables: Mapping[str, str], retry_seconds: float) -> None:
+        self._login, self._retry_seconds, self._own = dict(variables), retry_seconds, threading.local()
+        endpoint = variables.get("AWS_ENDPOINT_URL") or f"https://s3.{_region(variables)}.amazonaws.com"
+        self.url = f"{endpoint.rstrip('/')}/{name}"
+        self._parts = urlsplit(self.url)
+
+    def entries(self, prefix: str, page: int) -> Iterator[Entry]:
+        query = {"encoding-type": "url", "list-type": "2", "max-keys": str(page), "prefix": prefix}
+        while True:
+            self._send("GET", "", query, into=(answer := io.BytesIO()))
+            try:
+                root = ElementTree.fromstring(re.sub(rb' xmlns="[^"]*"', b"", answer.getvalue(), count=1))  # noqa: S314
+            except ElementTree.ParseError:
+                raise RequestError(self.url, 0, "that is not the answer of an S3 store") from None
+            decoded = unquote_plus if root.findtext("EncodingType") == "url" else str
+            for listed in root.iter("Contents"):
+                yield Entry(
+                    decoded(listed.findtext("Key", "")), listed.findtext("ETag", ""), int(listed.findtext("Size", ""))
+                )
+            if root.findtext("IsTruncated") != "true":
+                return
+            query["continuation-token"] = root.findtext("NextContinuationToken", "")
+
+    def read(self, entry: Entry, into: BinaryIO) -> None:
+        """Writes the object into a file. The status of the error is 404 or 412 if it is no longer the listed one."""
+        self._get(entry, {}, entry.size, into)
+
+    def read_part(self, entry: Entry, start: int, size: int) -> bytes:
+        """Returns so many bytes of an object. Its errors are those of `read`."""
+        part = io.BytesIO()
+        self._get(entry, {"Range": f"bytes={start}-{start + size - 1}"}, size, part)
+        return part.getvalue()
+
+    def _get(self, entry: Entry, headers: dict[str, str], size: int, into: BinaryIO) -> None:
+        self._send("GET", entry.key, {}, headers={"If-Match": entry.etag, **headers}, into=into)
+        if into.tell() != size:
+            raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
+
+    def write(self, key: str, parts: Iterable[bytes]) -> None:
+        """Stores an object from parts of at least 5 MiB, but for the last. If `parts` raises, there is no object."""
+        self._send("POST", key, {"uploads": ""}, into=(answer := io.BytesIO()))
+        if not (found := re.search(rb"<UploadId>([^<]+)", answer.getvalue())):
+            raise RequestError(self.url, 0, "that is not the answer of an S3 store")
+        upload, listed = {"uploadId": found[1].decode()}, []
+        try:
+            for number, part in enumerate(parts, 1):
+                etag = self._send("PUT", key, {"partNumber": str(number), **upload}, body=part)
+                listed.append(f"<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag></Part>")
+            whole = f"<CompleteMultipartUpload>{''.join(listed)}</CompleteMultipartUpload>"
+            self._send("POST", key, upload, body=whole.encode(), into=(answer := io.BytesIO()))
+            if b"<Error>" in answer.getvalue():
+                raise RequestError(self.url, 500, f"{key} could not be completed")
+        except BaseException:
+            with suppress(RequestError):
+                self._send("DELETE", key, upload)
+            raise
+
+    def _send(
+        self,
+        method: str,
+        key: str,
+        fields: Mapping[str, str],
+        *,
+        headers: Mapping[str, str] | None = None,
+        body: bytes = b"",
+        into: BinaryIO | None = None,
+    ) -> str:
+        """Writes the answer `into` a file, and returns its ETag."""
+        path = f"{self._parts.path}/{quote(key)}" if key else self._parts.path
+        query, target = urlencode(sorted(fields.items()), quote_via=quote), into or io.BytesIO()
+
+        def once() -> str:
+            connection = self._connection()
+            if target.tell():
+                target.truncate(target.seek(0))
+            has_key = self._login.get("AWS_SECRET_ACCESS_KEY") and self._login.get("AWS_ACCESS_KEY_ID")
+            login = signed(self._login, self._parts.netloc, path, query, method=method, body=body) if has_key else {}
+            try:
+                connection.request(method, f"{path}?{query}".rstrip("?"), body or None, {**(headers or {}), **login})
+                if (answer := connection.getresponse()).status not in (200, 204, 206):
+                    said = re.search("<Message>([^<]*)", answer.read().decode(errors="replace"))
+                    raise RequestError(self.url, answer.status, said[1] if said else f"HTTP {answer.status}")
+                shutil.copyfileobj(answer, target, 2**20)
+                if answer.length:
+                    raise HTTPException("the download broke off")
+            except (OSError, HTTPException) as error:
+                connection.close()
+                if getattr(error, "errno", None) == errno.ENOSPC:
+                    raise
+                raise RequestError(self.url, 0, str(error)) from None
+            return answer.getheader("ETag", "")
+
+        return repeated(once, self._retry_seconds)
+
+    def _connection(self) -> HTTPConnection:
+        connection: HTTPConnection | None = getattr(self._own, "connection", None)
+        if connection:
+            return connection
+        host = self._parts.netloc
+        if self._parts.scheme == "https":
+            proxy = urlsplit("" if proxy_bypass(host) else getproxies().get("https", ""))
+            user, _, through = proxy.netloc.rpartition("@")
+            trust = client_context(self._login.get("AWS_CA_BUNDLE"))
+            connection = HTTPSConnection(through or host, timeout=40, context=trust)
+            if through:
+                login = {"Proxy-Authorization": f"Basic {base64.b64encode(unquote(user).encode()).decode()}"}
+                connection.set_tunnel(host, headers=login if user else {})
+        else:
+            connection = HTTPConnection(host, timeout=40)
+        self._own.connection = connection
+        weakref.finalize(self, connection.close)
+        return connection

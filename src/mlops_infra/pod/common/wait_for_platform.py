@@ -1,0 +1,93 @@
+"""Lets a run wait while the platform cannot serve it, instead of failing."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import TypeVar
+
+from mlops_infra.pod.common.contract import LOGIN_FOLDER
+from mlops_infra.pod.common.job import Job
+from mlops_infra.pod.common.notes import LOGIN_IS_REFUSED, STORE_IS_FULL, Note, obstacle, read_notes
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.web import RequestError
+
+_RETRIED_EVERY = 5
+_WITH_GPUS = 120
+"""The seconds for which a run waits before it lets others have its GPUs for a while."""
+_SILENT = 60
+"""The seconds without a sign of life after which a node's keeper is taken for dead."""
+_Result = TypeVar("_Result")
+
+
+def present_login() -> dict[str, str]:
+    """Returns this pod's variables, with the login that its Secret has now."""
+    with suppress(OSError):
+        return {**os.environ, **{file.name: file.read_text("utf-8") for file in Path(LOGIN_FOLDER).glob("MLFLOW_*")}}
+    return dict(os.environ)
+
+
+class Waiting:
+    """The waits of one pod. Both methods raise StoppedError when the pod is told to stop."""
+
+    def __init__(self, job: Job, tracking: Tracking, say: Callable[[str], None], *, has_gpus: bool) -> None:
+        self._job, self._tracking, self._say, self._has_gpus = job, tracking, say, has_gpus
+        self._reason = ""
+
+    def when_possible(self, step: Callable[[], _Result]) -> _Result:
+        """Repeats a step while the store is full or away, or the grant is refused."""
+        began = time.monotonic()
+        while True:
+            try:
+                result = step()
+            except RequestError as error:
+                if not self._may_pass(error):
+                    raise
+                remedy = "; `mlops login` with a new grant lets it go on" if error.status == 401 else ""
+                self._wait(obstacle(error) + remedy, time.monotonic() - began)
+                if present_login() != os.environ:
+                    self._job.start_again()  # Only a new pod has the new grant in its variables.
+            else:
+                self._go_on()
+                return result
+
+    def for_unsaved_files(self) -> list[Note]:
+        """Waits while a node still tries to save the files of the run's earlier pods. Returns the hopeless ones."""
+        began, heard = time.monotonic(), dict[Note, float]()
+        while True:
+            now = time.monotonic()
+            notes = [note for note in read_notes(self._job.api) if note.origin.id == self._job.id]
+            notes = [note for note in notes if note.origin.pod not in self._job.peers]
+            heard = {note: heard.get(note, now) for note in notes}
+            alive = [note for note in notes if not note.is_lost and now < heard[note] + _SILENT]
+            if not alive:
+                self._go_on()
+                return notes
+            because = f", because {alive[0].why}" if alive[0].why else ""
+            reason = f"the last checkpoint is still on {alive[0].origin.node}{because}"
+            self._wait(reason, now - began if because else 0)
+
+    def _may_pass(self, error: RequestError) -> bool:
+        """Whether the failure is one of the platform's own stores that ends by itself, or with a new grant."""
+        own = (self._tracking.server.url, os.environ.get("MLOPS_OWN_S3", ""))
+        if not any(url and error.url.startswith(url) for url in own):
+            return False
+        return obstacle(error) in (STORE_IS_FULL, LOGIN_IS_REFUSED) or not 0 < error.status < 500 or error.status == 429
+
+    def _wait(self, reason: str, waited: float) -> None:
+        # The details of a failure vary from one attempt to the next.
+        if reason.partition(" (")[0] != self._reason.partition(" (")[0]:
+            self._say(f"waiting: {reason}")
+            self._job.note_wait(reason)
+            self._reason = reason
+        if self._has_gpus and waited > _WITH_GPUS:
+            self._job.ask_for_pause()
+        self._job.sleep(_RETRIED_EVERY)
+
+    def _go_on(self) -> None:
+        if self._reason:
+            self._job.note_wait(None)
+            self._reason = ""

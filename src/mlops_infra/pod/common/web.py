@@ -1,0 +1,164 @@
+"""The HTTP client of the programs in pods. It can repeat a request while a server is away."""
+
+from __future__ import annotations
+
+import errno
+import json
+import shutil
+import ssl
+import time
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass, field
+from functools import cache
+from http.client import HTTPException, HTTPResponse
+from pathlib import Path
+from typing import Any, BinaryIO, TypeVar
+from urllib.error import HTTPError
+from urllib.parse import urlencode
+from urllib.request import HTTPSHandler, ProxyHandler, Request, build_opener
+
+from mlops_infra.pod.common.tls import REFUSED, client_context, is_certificate_refused
+
+Json = dict[str, Any]
+_Answer = TypeVar("_Answer")
+
+
+class RequestError(Exception):
+    """A request has failed. `status` is 0 if there was no whole answer."""
+
+    def __init__(self, url: str, status: int, message: str) -> None:
+        super().__init__(f"{url}: {message}" if url else message)
+        self.url, self.status, self.message = url, status, message
+
+
+def unavailable(message: str) -> RequestError:
+    """Returns the error for a service that is not ready, although no single request has failed."""
+    return RequestError("", 0, message)
+
+
+def address(host: str, port: int | str) -> str:
+    """Returns host and port as a URL has them."""
+    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
+
+def repeated(request: Callable[[], _Answer], retry_seconds: float) -> _Answer:
+    """Repeats a request for so many seconds after its first failure, unless the server refuses it."""
+    end = 0.0
+    while True:
+        try:
+            return request()
+        except RequestError as error:
+            end = end or time.monotonic() + retry_seconds
+            is_refused = 0 < error.status < 500 and error.status != 429
+            if is_refused or time.monotonic() >= end:
+                raise
+        time.sleep(2)
+
+
+@dataclass
+class Server:
+    """An HTTP server. `call` and `send` repeat a request for `retry_seconds`, unless the server refuses it."""
+
+    url: str
+    authorization: str = field(default="", repr=False)
+    ca_file: str | None = None
+    retry_seconds: float = 0
+    uses_proxy: bool = False
+
+    def __post_init__(self) -> None:
+        # Loading the system's CAs takes longer than a request.
+        is_tls = self.url.startswith("https:")
+        trust = client_context(self.ca_file) if is_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._opener = build_opener(HTTPSHandler(context=trust), ProxyHandler(None if self.uses_proxy else {}))
+
+    def call(
+        self, method: str, path: str, /, body: object = None, kind: str = "application/json", **query: object
+    ) -> Any:
+        """Sends and receives JSON."""
+        content = None if body is None else json.dumps(body).encode()
+        return json.loads(self.send(method, f"{path}?{urlencode(query)}", content, kind) or "{}")
+
+    def send(
+        self, method: str, path: str, body: bytes | Path | None = None, kind: str = "", to: Path | None = None
+    ) -> bytes:
+        """Returns the answer, or writes it `to` a file. Raises RequestError."""
+        return repeated(
+            lambda: self._once(method, path, body, kind or "application/octet-stream", to), self.retry_seconds
+        )
+
+    def get_once(self, path: str) -> bytes:
+        """Returns the answer, without a second attempt. Raises RequestError."""
+        return self._once("GET", path, None, "application/octet-stream", None)
+
+    def request(self, method: str, path: str, body: object, headers: Mapping[str, str], timeout: float) -> bytes:
+        """Sends `body` as JSON, once, and returns the answer. Raises RequestError, whose text names the request."""
+        content = None if body is None else json.dumps(body).encode()
+        asked = f"{method} {self.url}{path}"
+        try:
+            with self.open(method, path, content, {"Content-Type": "application/json", **headers}, timeout) as answer:
+                return answer.read()
+        except HTTPError as error:
+            with error:
+                said = " ".join(error.read(400).decode(errors="replace").split())
+            raise RequestError(asked, error.code, f"HTTP {error.code} {said}") from None
+        except (OSError, HTTPException) as error:
+            raise RequestError(asked, 0, str(error)) from None
+
+    def open(
+        self, method: str, path: str, content: bytes | BinaryIO | None, headers: Mapping[str, str], timeout: float
+    ) -> HTTPResponse:
+        """Sends a request once, and returns the unread answer. Raises the errors of urllib."""
+        sent = dict(headers)
+        if self.authorization:
+            sent["Authorization"] = self.authorization
+        asked = Request(self.url + path, content, sent, method=method)  # noqa: S310
+        answer: HTTPResponse = self._opener.open(asked, timeout=timeout)
+        return answer
+
+    def _once(self, method: str, path: str, body: bytes | Path | None, kind: str, to: Path | None) -> bytes:
+        size = body.stat().st_size if isinstance(body, Path) else len(body or b"")
+        headers = {"Content-Type": kind, "Content-Length": str(size)}
+        with ExitStack() as files:
+            content = files.enter_context(body.open("rb")) if isinstance(body, Path) else body
+            target = to and files.enter_context(to.open("wb"))
+            try:
+                # MLflow answers an upload only when it has passed the file on to the object store.
+                answer = files.enter_context(self.open(method, path, content, headers, timeout=20 + size / 2**20))
+                if not target:
+                    return bytes(answer.read())
+                shutil.copyfileobj(answer, target, 2**20)
+            except HTTPError as error:
+                raise RequestError(self.url, error.code, _message(error)) from None
+            except (OSError, HTTPException) as error:
+                if getattr(error, "errno", None) == errno.ENOSPC:
+                    raise
+                raise RequestError(self.url, 0, _reason(error)) from None
+            if answer.length:
+                raise RequestError(self.url, 0, "the download broke off")
+            return b""
+
+
+def request(
+    method: str, url: str, body: object = None, headers: Mapping[str, str] | None = None, timeout: float = 5
+) -> bytes:
+    """Sends one request to an address in the cluster, as `Server.request` does."""
+    return _any_server().request(method, url, body, headers or {}, timeout)
+
+
+@cache
+def _any_server() -> Server:
+    return Server("")
+
+
+def _reason(error: Exception) -> str:
+    reason = str(getattr(error, "reason", error))
+    if is_certificate_refused(error) and REFUSED not in reason:
+        return f"{REFUSED}: {reason}"
+    return reason
+
+
+def _message(error: HTTPError) -> str:
+    with error, suppress(OSError, HTTPException, ValueError, KeyError, TypeError):
+        return str(json.load(error)["message"])
+    return f"HTTP {error.code} {error.reason}"

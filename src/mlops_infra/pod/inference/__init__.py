@@ -1,0 +1,1 @@
+"""The parts of the model server: its protocols, its queue and its workers."""

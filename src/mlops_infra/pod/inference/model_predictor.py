@@ -1,0 +1,225 @@
+"""A worker of the model server: it holds the model, and answers requests for predictions.
+
+MLflow's own server answers 400 when a model fails, so a canary could not tell that from a caller's mistake.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import math
+import os
+import resource
+import sys
+import time
+from collections import defaultdict
+from collections.abc import Hashable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import mlflow.pyfunc
+
+from mlops_infra.pod.common.contract import BATCH_HINT, ServedModel
+from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.inference import model_batches
+from mlops_infra.pod.inference.model_calls import Answer, Call, RefusedError, Request, as_valid_json
+from mlops_infra.pod.inference.model_invocations import Invocations
+from mlops_infra.pod.inference.model_v2 import OpenInference
+
+_LOG = logging.getLogger("mlops")
+_EXAMPLE = Path("serving_input_example.json")
+_MOST_FORMS = 1000
+_TRIAL_BATCH, _SLOWEST_TRIAL, _WORTH_A_HINT = 32, 0.25, 2
+
+
+class StartError(Exception):
+    """The model cannot be served. The text says why."""
+
+
+@dataclass(frozen=True)
+class Loaded:
+    """What a worker tells about its model. `seconds` is the time of a prediction, and 0 if there is no example."""
+
+    description: Json
+    mlflow_version: str
+    seconds: float
+    memory: int
+
+
+class Predictor:
+    """It makes one prediction at a time, because models need not be thread-safe."""
+
+    def __init__(self, served: ServedModel, model: Any) -> None:
+        self._model = model
+        self._invocations, self.v2 = Invocations(model.metadata), OpenInference(served, model.metadata)
+        columns = getattr(model.metadata.get_input_schema(), "inputs", [])
+        is_nested = any(not hasattr(column.type, "name") for column in columns)
+        self._form_of = partial(model_batches.form_of, has_nested_columns=is_nested)
+        self._fits: dict[Hashable, bool] = {}
+        self._is_batching = served.batch > 1
+
+    def answer_all(self, requests: Sequence[Request]) -> list[Answer]:
+        if len(requests) == 1:
+            return [self.answer(requests[0])]
+        answers: dict[int, Answer] = {}
+        groups = defaultdict[Hashable, dict[int, Call]](dict)
+        for number, request in enumerate(requests):
+            try:
+                call = self._read(request)
+            except RefusedError as error:
+                answers[number] = error.answer
+            else:
+                groups[self._form_of(call) or number][number] = call
+        for calls in groups.values():
+            together = self.answer_together(list(calls.values())) if len(calls) > 1 else None
+            answers |= zip(calls, together or map(self._predict, calls.values()), strict=True)
+        return [answers[number] for number in range(len(requests))]
+
+    def answer(self, request: Request) -> Answer:
+        try:
+            return self._predict(self._read(request))
+        except RefusedError as error:
+            return error.answer
+
+    def answer_together(self, calls: Sequence[Call]) -> list[Answer] | None:
+        """Returns None if each call needs a prediction of its own: an error must reach only who has caused it."""
+        try:
+            return list(map(_encoded, calls, self._parts(calls))) if self._keeps_rows(calls[0]) else None
+        except (Exception, SystemExit):
+            return None
+
+    def _parts(self, calls: Sequence[Call]) -> list[Any]:
+        inputs = [call.data for call in calls]
+        result = self._model.predict(model_batches.joined(inputs), params=calls[0].params)
+        return model_batches.split(result, list(map(model_batches.rows_in, inputs)))
+
+    def _keeps_rows(self, call: Call) -> bool:
+        """Whether the result has a row for each row of such a call, which is tried once, on the call alone.
+
+        A result such as `[labels, scores]` would fit a batch of two by chance, but not that and one call.
+        """
+        form = self._form_of(call)
+        if form not in self._fits:
+            if len(self._fits) >= _MOST_FORMS:
+                self._fits.clear()
+            try:
+                self._fits[form] = bool(self._parts([call]))
+            except model_batches.SplitError as error:
+                self._fits[form] = False
+                if self._is_batching:
+                    _LOG.warning("such requests are not joined, because the model's result %s", error)
+        return self._fits[form]
+
+    def batch_gain(self, example: Request) -> float:
+        """Returns how many times as fast copies of a request are answered together; 0 if their answers change."""
+        calls = [self._read(example) for _ in range(_TRIAL_BATCH)]
+        if not self._form_of(calls[0]):
+            return 0
+        alone, seconds = min((timed(self, [example]) for _ in range(3)), key=lambda trial: trial[1])
+        together = self.answer_together(calls)
+        if not together or not _are_close(json.loads(alone[0].body), json.loads(together[-1].body)):
+            return 0
+        return seconds * _TRIAL_BATCH / timed(self, [example] * _TRIAL_BATCH)[1]
+
+    def _read(self, request: Request) -> Call:
+        try:
+            return self.v2.read(request) if request.is_v2 else self._invocations.read(request)
+        except RefusedError:
+            raise
+        except Exception as error:
+            raise RefusedError(400, f"{type(error).__name__}: {error}") from None
+
+    def _predict(self, call: Call) -> Answer:
+        try:
+            result = self._model.predict(call.data, params=call.params)
+        except (Exception, SystemExit) as error:
+            if getattr(error, "error_code", "") == "INVALID_PARAMETER_VALUE" or "enforce schema" in str(error):
+                return Answer.error(400, f"{type(error).__name__}: {error}")
+            return _failure(error)
+        return _encoded(call, result)
+
+
+def _encoded(call: Call, result: Any) -> Answer:
+    try:
+        return Answer(200, as_valid_json(call.encode(result)).encode())
+    except Exception as error:
+        return _failure(error)
+
+
+def _failure(error: BaseException) -> Answer:
+    _LOG.error("the model has failed", exc_info=error)
+    return Answer.error(500, f"The model has failed: {type(error).__name__}: {error}")
+
+
+def _are_close(first: Any, second: Any) -> bool:
+    """Whether two values of JSON are equal, but for the rounding of numbers."""
+    if isinstance(first, dict) and isinstance(second, dict):
+        return first.keys() == second.keys() and all(_are_close(first[key], second[key]) for key in first)
+    if isinstance(first, list) and isinstance(second, list):
+        return len(first) == len(second) and all(map(_are_close, first, second))
+    if isinstance(first, float) and isinstance(second, float):
+        return math.isclose(first, second, rel_tol=1e-3, abs_tol=1e-5)
+    return bool(first == second)
+
+
+def timed(predictor: Predictor, requests: Sequence[Request]) -> tuple[list[Answer], float]:
+    began = time.perf_counter()
+    return predictor.answer_all(requests), time.perf_counter() - began
+
+
+# --- The server calls these in the worker's thread or process.
+
+_loaded: list[Predictor] = []
+
+
+def load(served: ServedModel) -> Loaded:
+    """Loads the model in the working folder, and tries its example even if nobody calls. Raises StartError."""
+    logging.basicConfig(format="%(asctime)s %(message)s")
+    # As in MLflow's server: with this, a model's type hints turn base64 into bytes, and texts into dates.
+    os.environ["_MLFLOW_IS_IN_SERVING_ENVIRONMENT"] = "true"
+    config = os.environ.get("SERVING_MODEL_CONFIG")
+    model = mlflow.pyfunc.load_model(".", model_config=json.loads(config)) if config else mlflow.pyfunc.load_model(".")
+    predictor, seconds = Predictor(served, model), 0.0
+    _loaded.append(predictor)
+    if _EXAMPLE.exists():
+        example = Request(_EXAMPLE.read_bytes())
+        (answer,), seconds = timed(predictor, [example])
+        if answer.status != 200:
+            raise StartError(f"the model fails on its input example: {json.loads(answer.body)['error']}")
+    if served.gpus:
+        _check_gpu()
+    memory = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+    return Loaded(predictor.v2.description(), mlflow.__version__, seconds, memory)
+
+
+def _check_gpu() -> None:
+    """MLflow would fall back to the CPU without a word."""
+    torch = sys.modules.get("torch")
+    if not torch or torch.cuda.is_available():
+        return
+    cause = "it is built for the CPU"
+    if torch.version.cuda:
+        try:
+            torch.cuda.init()
+        except Exception as error:
+            cause = f"it is built for CUDA {torch.version.cuda}, and says: {error}"
+    raise StartError(f"the model has a GPU, but torch {torch.__version__} sees none: {cause}")
+
+
+def batch_hint() -> str:
+    """Returns the line that suggests --batch, if that would help with the model's example."""
+    if not _EXAMPLE.exists():
+        return ""
+    example = Request(_EXAMPLE.read_bytes())
+    if timed(_loaded[0], [example])[1] > _SLOWEST_TRIAL or (gain := _loaded[0].batch_gain(example)) < _WORTH_A_HINT:
+        return ""
+    return (
+        f"{BATCH_HINT} {_TRIAL_BATCH} this model would answer about {gain:.0f} times as many requests under load. "
+        "Use that if no row's prediction depends on other rows."
+    )
+
+
+def answer_all(requests: Sequence[Request]) -> list[Answer]:
+    return _loaded[0].answer_all(requests)

@@ -1,0 +1,177 @@
+"""The environment of one pod: its packages are resolved once for the run, and installed once for the node."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Callable, Container, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from mlops_infra.pod.common import environment
+from mlops_infra.pod.common.contract import CONDA_LOCK, CONDA_MIRROR, PYTHON_LOCK, Needs, Order
+from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, WORK
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.wait_for_platform import Waiting
+from mlops_infra.pod.install import cloning, conda, cuda
+from mlops_infra.pod.node_cache import cache
+
+
+@dataclass(frozen=True)
+class Installed:
+    """An environment that is ready. `original` is the cached one of which it is a clone."""
+
+    variables: dict[str, str]
+    """What activates it, besides PATH."""
+    original: Path | None = None
+
+    def keep_compiled(self) -> None:
+        if self.original:
+            cloning.keep_compiled(ENVIRONMENT, self.original)
+
+
+@dataclass(frozen=True, kw_only=True)
+class Installation:
+    """Installs what a run or release needs.
+
+    `stored` has the names of the run's artifacts, and `driver` returns what nvidia-smi says.
+    """
+
+    order: Order
+    needs: Needs
+    stored: Container[str]
+    tracking: Tracking
+    waiting: Waiting
+    driver: Callable[[], str]
+    say: Callable[[str], None]
+
+    def install(self) -> Installed:
+        """Raises RunError."""
+        needs, has_gpus = self.needs, bool(self.order.recipe.gpus)
+        shutil.rmtree(ENVIRONMENT, ignore_errors=True)
+        of_conda, base = "", None
+        if needs.conda:
+            of_conda = self._locked(CONDA_LOCK, self._resolve_conda)
+            cuda.check_driver(of_conda, self.driver())
+            base = self._conda_environment(of_conda)
+        locked = self._locked(PYTHON_LOCK, lambda: environment.resolve(needs, CODE, conda=base))
+        cuda.check_driver(locked, self.driver())
+        original = None
+        if self.order.rollout:
+            if not base:
+                environment.create(ENVIRONMENT, ["--link-mode=copy"])
+            self._install(locked, ENVIRONMENT, "--link-mode=copy")
+        else:
+            original = self._cached(locked, of_conda, base)
+            cloning.clone(original, ENVIRONMENT)
+        if has_gpus:
+            cuda.check_torch(environment.library_of(ENVIRONMENT), of_conda + locked, self.say)
+        self._install_project(locked)
+        self._make_reachable()
+        return Installed(self._variables(), original)
+
+    def _locked(self, name: str, resolve: Callable[[], str]) -> str:
+        """Returns the versions of the run's first pod, which records them."""
+        path = f"{self.order.identity.artifacts}/{name}"
+        if name in self.stored:
+            return self.tracking.download(path).decode()
+        locked = resolve()
+        self.waiting.when_possible(lambda: self.tracking.upload(path, locked.encode()))
+        return locked
+
+    @contextmanager
+    def _micromamba(self) -> Iterator[conda.Micromamba]:
+        """Yields the node's micromamba, which one pod uses at a time."""
+        with cache.entry("environments", conda.micromamba_package()[1], cache.CACHE, self.say) as folder:
+            yield conda.Micromamba(folder, os.environ.get(CONDA_MIRROR, conda.PUBLIC).rstrip("/"))
+
+    def _resolve_conda(self) -> str:
+        # Without this the solver, which sees no GPU in this container, would choose builds for the CPU.
+        newest = cuda.newest_cuda(self.driver()) if self.order.recipe.gpus else ""
+        with self._micromamba() as micromamba:
+            return conda.lock_of(micromamba.resolve(self.needs, newest, self.say), micromamba.address)
+
+    def _conda_environment(self, locked: str) -> Path:
+        def install(prefix: Path, *options: str) -> None:
+            self.say(f"installing conda's packages ({locked.count('#')}) on {os.environ['NODE']}")
+            with self._micromamba() as micromamba:
+                micromamba.install(locked, prefix, *options)
+
+        if self.order.rollout:
+            install(ENVIRONMENT, "--always-copy")
+            return ENVIRONMENT
+        # Its programs have its path compiled in, so it stays in use beside its clones.
+        return cache.environment_for(locked, install, cache.CACHE, self.say)
+
+    def _cached(self, locked: str, of_conda: str, base: Path | None) -> Path:
+        def install(prefix: Path) -> None:
+            if base:
+                cloning.clone(base, prefix)
+            else:
+                environment.create(prefix)
+            self._install(locked, prefix)
+
+        # The first word keeps these apart from those of release 0.3, which its runs change.
+        key = f"cloned {of_conda or sys.version}{environment.shared_part(locked)}"
+        return cache.environment_for(key, install, cache.CACHE, self.say)
+
+    def _install(self, locked: str, prefix: Path, *options: str) -> None:
+        if count := locked.count("=="):
+            self.say(f"installing the packages ({count}) on {os.environ['NODE']}")
+        environment.install(locked, prefix, CODE / self.needs.folder, options)
+
+    def _install_project(self, locked: str) -> None:
+        """Installs the packages of the working tree. Those that the project's files do not ask for may fail."""
+        needs, folder = self.needs, CODE / self.needs.folder
+        asked_for = environment.local_part(locked)
+        for line in needs.local:
+            asked_for.remove(line)
+        clones = environment.check_out(locked, needs.editable, ENVIRONMENT)
+        environment.install_local([*asked_for, *(f"-e {clone}" for clone in clones)], ENVIRONMENT, folder)
+        # `setup.py develop` put all of such a clone on the path, and old projects import what its setup.py leaves out.
+        paths = [*(CODE / path for path in needs.paths), *clones]
+        try:
+            environment.install_local([line for line in needs.local if line not in asked_for], ENVIRONMENT, folder)
+        except RunError as error:
+            self.say(f"the project's own package cannot be built, so it is imported from its folder: {_gist(error)}")
+            paths += [folder, folder / "src"]
+        if paths:
+            (environment.library_of(ENVIRONMENT) / "mlops.pth").write_text(
+                "".join(f"{path}\n" for path in paths), "utf-8"
+            )
+
+    def _make_reachable(self) -> None:
+        """Lets scripts find the environment where they expect it, and login shells, in which Debian resets PATH."""
+        for name in self.needs.links:
+            with suppress(OSError):  # The project may have something of its own there.
+                (CODE / name).symlink_to(ENVIRONMENT)
+        activation = f'export PATH={shlex.quote(f"{ENVIRONMENT}/bin")}:"$PATH"\n'
+        (WORK / ".profile").write_text(activation, "utf-8")
+        if not (ENVIRONMENT / "bin/activate").exists():  # conda's environments have none.
+            (ENVIRONMENT / "bin/activate").write_text(f"{activation}deactivate() {{ :; }}\n", "utf-8")
+
+    def _variables(self) -> dict[str, str]:
+        # A hard link to uv's cache would let this run change what others install.
+        variables = {"UV_LINK_MODE": "copy"}
+        if self.needs.conda:
+            variables |= conda.activation(ENVIRONMENT)
+        if self.needs.creates_venv:
+            return variables
+        variables |= {"UV_PROJECT_ENVIRONMENT": str(ENVIRONMENT), "UV_PYTHON": f"{ENVIRONMENT}/bin/python"}
+        if not self.needs.conda:
+            variables["VIRTUAL_ENV"] = str(ENVIRONMENT)
+        # Either keeps `uv run` from locking again for the site's index, which may lack the packages of other platforms.
+        # The first does that for `uv sync` too, but lets uv download, which a replica must not depend on.
+        is_frozen = self.needs.source == "uv.lock" and self.order.recipe.kind == "run"
+        return variables | {"UV_FROZEN" if is_frozen else "UV_NO_SYNC": "1"}
+
+
+def _gist(error: RunError) -> str:
+    """Returns the line of uv's message that tells most: the build tool's last error, or else uv's first line."""
+    lines = [line.strip() for line in error.problem.splitlines()[1:]]
+    errors = [line for line in lines if line.lower().startswith("error:") or "Error: " in line]
+    return errors[-1] if errors else "".join(lines[:1])

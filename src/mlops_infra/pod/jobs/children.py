@@ -1,0 +1,147 @@
+"""The runs that another run or a schedule starts: their ids, their records in MLflow, their start and their end."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.contract import (
+    ABOUT,
+    CONDA_LOCK,
+    LAUNCH_ACCOUNT,
+    PYTHON_LOCK,
+    SETTINGS_FILE,
+    SITE_FOLDER,
+    Identity,
+    Order,
+    Recipe,
+    Settings,
+)
+from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
+from mlops_infra.pod.common.tracking import Tracking, artifact_path
+from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.jobs import objects
+
+_SHOWN = ("gpus", "gpu_type", "cpus", "memory", "nodes", "image", "code", "kind", "name")
+
+
+def derived_id(*causes: object) -> str:
+    """Returns the id of a run that is the same whenever its causes are, so that nothing starts it twice."""
+    digest = hashlib.sha256(repr(causes).encode()).hexdigest()
+    # It begins with a letter, so that nothing reads it as a number.
+    return "abcdef"[int(digest[-8:], 16) % 6] + digest[:7]
+
+
+def without_origin(tags: Mapping[str, str]) -> dict[str, str]:
+    """Returns the tags of a recipe without those that say what has started its run."""
+    return {key: value for key, value in tags.items() if key not in (PARENT_TAG, SCHEDULE_TAG, "mlflow.parentRunId")}
+
+
+def record(tracking: Tracking, recipe: Recipe, identity: Identity, title: str = "") -> Identity:
+    """Creates a run in the experiment of `identity`, and returns that with its place."""
+    sizes = {name: getattr(recipe, name) for name in _SHOWN}
+    sizes["data"] = " ".join(f"{url}:{folder}" for folder, url in recipe.data.items())
+    tags = {"mlops.id": identity.id, "mlflow.user": identity.person, **recipe.tags}
+    tags |= {f"mlops.{name}": str(value) for name, value in sizes.items() if value}
+    created = tracking.post(
+        "runs/create",
+        experiment_id=identity.experiment_id,
+        run_name=title or recipe.name or f"{recipe.kind}-{identity.id}",
+        start_time=int(time.time() * 1000),
+        tags=[{"key": key, "value": value[:5000]} for key, value in tags.items()],
+    )
+    return _at(identity, created["run"])
+
+
+def _at(identity: Identity, run: Json) -> Identity:
+    return replace(identity, run=run["info"]["run_id"], artifacts=artifact_path(run["info"]["artifact_uri"]))
+
+
+def recorded(tracking: Tracking, experiment_id: str, id_: str) -> Json | None:
+    """Returns a run of `mlops` as MLflow has it, also if somebody has deleted it there."""
+    condition = f"tags.`mlops.id` = '{id_}' and tags.`mlops.kind` like '%'"
+    asked = {"experiment_ids": [experiment_id], "filter": condition, "run_view_type": "ALL", "max_results": 1}
+    return next(iter(tracking.post("runs/search", **asked).get("runs", ())), None)
+
+
+def locks_of(tracking: Tracking, artifacts: str) -> dict[str, bytes]:
+    """Returns the files with the exact versions of a run's packages, by name."""
+    stored = tracking.entries(artifacts).keys() & {PYTHON_LOCK, CONDA_LOCK}
+    return {name: tracking.download(f"{artifacts}/{name}") for name in stored}
+
+
+def stop_jobs(api: Callable[..., Any], tracking: Tracking, jobs: Sequence[Json]) -> list[Json]:
+    """Stops the runs of these Jobs, and all that they have started. Returns the Jobs that had not ended."""
+    stopped = [job for job in jobs if exit_code_of(job) is None]
+    for job in stopped:
+        api("DELETE", f"jobs/{job['metadata']['name']}", propagationPolicy="Background")
+        with suppress(RequestError):
+            tracking.end(json.loads(job["metadata"]["annotations"][ABOUT])["run"], "KILLED")
+    for job in jobs:
+        if job["spec"]["template"]["spec"]["serviceAccountName"] == LAUNCH_ACCOUNT:
+            stopped += stop_children(api, tracking, job["metadata"]["labels"][ID])
+    return stopped
+
+
+def stop_children(api: Callable[..., Any], tracking: Tracking, id_: str) -> list[Json]:
+    """They have no owner in Kubernetes: Kueue would not queue them, and they would go with their parent's Job."""
+    return stop_jobs(api, tracking, api("GET", "jobs", labelSelector=f"{PARENT}={id_}")["items"])
+
+
+def create(api: Api, resource: Json) -> Json:
+    """Creates an object unless it exists, and returns it."""
+    kind = objects.plural(resource["kind"])
+    try:
+        return dict(api("POST", kind, resource))
+    except RequestError as error:
+        if error.status != 409:
+            raise
+    return dict(api("GET", f"{kind}/{resource['metadata']['name']}"))
+
+
+def hand_over(api: Api, secret: str, owner: Json) -> None:
+    """Has a Secret go with another object."""
+    reference = {key: owner[key] for key in ("apiVersion", "kind")}
+    reference |= {key: owner["metadata"][key] for key in ("name", "uid")}
+    api("PATCH", f"secrets/{secret}", {"metadata": {"ownerReferences": [reference]}})
+
+
+def site_settings() -> Settings:
+    """Returns the platform's settings as this pod has them."""
+    return Settings.from_json(Path(SITE_FOLDER, SETTINGS_FILE).read_text("utf-8"))
+
+
+class Launcher:
+    """Starts ordinary runs with the code and the packages of a sweep or a schedule. Raises RequestError."""
+
+    def __init__(self, order: Order, api: Api, tracking: Tracking) -> None:
+        self._order, self._api, self._tracking = order, api, tracking
+
+    @cached_property
+    def _locks(self) -> dict[str, bytes]:
+        locks = locks_of(self._tracking, self._order.identity.artifacts)
+        if self._order.recipe.needs and not locks:
+            raise RequestError("", 404, f"the versions of its packages were deleted with {self._order.identity.id}")
+        return locks
+
+    def start(self, id_: str, recipe: Recipe, secret: Mapping[str, str], title: str = "") -> None:
+        """Starts a run, unless it has ended. This can be repeated. `secret` is the data of its Secret."""
+        tracking, parent, settings = self._tracking, self._order.identity, site_settings()
+        identity, locks = Identity(id_, parent.person, experiment_id=parent.experiment_id), self._locks
+        earlier = recorded(tracking, parent.experiment_id, id_)
+        if earlier and earlier["info"]["status"] != "RUNNING":
+            return
+        identity = _at(identity, earlier) if earlier else record(tracking, recipe, identity, title)
+        for name, content in {"mlops.json": recipe.to_json().encode(), **locks}.items():
+            tracking.upload(f"{identity.artifacts}/{name}", content)
+        order = replace(self._order, recipe=recipe, identity=identity, cache_size=settings.cache_size)
+        create(self._api, objects.manifest("Secret", order.job_name, data=dict(secret)))
+        hand_over(self._api, order.job_name, create(self._api, objects.job(order, settings)))

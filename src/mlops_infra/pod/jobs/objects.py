@@ -1,0 +1,280 @@
+"""The Job of a run, and what its pods share with those of an endpoint. `mlops`, sweeps and schedules create them."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import shlex
+from collections.abc import Iterable, Mapping
+from dataclasses import asdict
+from functools import cache
+from pathlib import PurePosixPath
+
+from mlops_infra.pod.common import contract, shipping
+from mlops_infra.pod.common.api import GROUPS
+from mlops_infra.pod.common.contract import ABOUT, Gpus, Inside, Order, Recipe, Settings
+from mlops_infra.pod.common.environment import CONTROL, DRIVER
+from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG
+from mlops_infra.pod.common.program import shell_script
+from mlops_infra.pod.common.shipping import Programs
+from mlops_infra.pod.common.text import literal
+from mlops_infra.pod.common.web import Json
+
+GRACE = 240
+"""The seconds that a pod has after SIGTERM: half for the program, and half to save its files."""
+RETRIES = 20
+"""How often a run may lose its node."""
+_VARIABLES = {
+    # torch asks for the user's name, and a replica's user ID has none in /etc/passwd.
+    "USER": "mlops",
+    "HOME": "/work",
+    "PYTHONUNBUFFERED": "1",
+    "HF_HOME": "/cache/huggingface",
+    "HF_TOKEN_PATH": "/work/.huggingface-token",
+    "TORCH_HOME": "/cache/torch",
+    "UV_CACHE_DIR": "/cache/uv",
+    "UV_PYTHON_DOWNLOADS": "never",
+    # Its links would have the address inside the cluster.
+    "MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT": "true",
+    # The working tree comes without its history.
+    "GIT_PYTHON_REFRESH": "quiet",
+}
+
+
+def manifest(kind: str, name: str, labels: Mapping[str, str] | None = None, /, **content: object) -> Json:
+    """Returns an object of the Kubernetes API."""
+    version = GROUPS.get(plural(kind), "v1")
+    return {"apiVersion": version, "kind": kind, "metadata": {"name": name, "labels": dict(labels or {})}, **content}
+
+
+def plural(kind: str) -> str:
+    return kind.lower() + ("es" if kind.endswith("s") else "s")
+
+
+@cache
+def _programs() -> Programs:
+    names = ("agent", "fetch", "gateway_helper", "model_server", "starter")
+    return Programs(*(f"mlops_infra.pod.{name}" for name in names))
+
+
+@cache
+def programs() -> Json:
+    """Returns the ConfigMap with our programs. Each version of them has its own, so all versions of `mlops` work."""
+    files = _programs().files
+    digest = hashlib.sha256(json.dumps(files).encode()).hexdigest()[:10]
+    return manifest("ConfigMap", f"mlops-programs-{digest}", immutable=True, data=files)
+
+
+def with_python_of(image: str, python: str) -> str:
+    """Returns an image of uv, or its sibling with another Python."""
+    if f"-python{python}" in image:
+        return image
+    return re.sub(r"-python[\d.]+", f"-python{python}", image.partition("@")[0])
+
+
+def site_variables(settings: Settings, recipe: Recipe) -> dict[str, str]:
+    """Returns the platform's variables, without those that would hide a secret of the user."""
+    return {name: value for name, value in settings.variables.items() if name not in recipe.secrets}
+
+
+def container(
+    name: str, image: str, command: Iterable[str], env: Mapping[str, str], *secrets: str, **fields: str
+) -> Json:
+    """Returns a container with the variables of these Secrets, and with `fields` of its pod as variables."""
+    mounts = {name: f"/{name}" for name in ("work", "cache", "tmp")} | {"site": contract.SITE_FOLDER}
+    mounts |= {"shm": "/dev/shm", "programs": shipping.FOLDER}  # noqa: S108
+    return {
+        "name": name,
+        "image": image,
+        "command": [literal(word) for word in command],
+        "env": [
+            *({"name": key, "value": literal(value)} for key, value in (_VARIABLES | dict(env)).items()),
+            *({"name": key, "valueFrom": {"fieldRef": {"fieldPath": path}}} for key, path in fields.items()),
+        ],
+        "envFrom": [{"secretRef": {"name": secret}} for secret in secrets],
+        "resources": {"requests": {"cpu": "50m", "memory": "64Mi"}},
+        "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+        "volumeMounts": [{"name": volume, "mountPath": path} for volume, path in mounts.items()],
+    }
+
+
+def own_program(module: str, *arguments: str) -> list[str]:
+    """Returns the command for a module of the package `pod`."""
+    # The image has no compiled standard library, and compiling it is most of the agent's start.
+    compiled_in = "/cache/compiled" if module == "agent" else ""
+    return shipping.command(f"mlops_infra.pod.{module}", *arguments, compiled_in=compiled_in)
+
+
+def resources(recipe: Recipe, gpus: Gpus, cpus: float, memory: str) -> Json:
+    """Returns the program's resources, with these defaults. Only memory that was asked for is a limit."""
+    limits = {}
+    if recipe.memory:
+        limits["memory"] = recipe.memory
+    if recipe.gpus:
+        limits[gpus.resource] = str(recipe.gpus)
+    requests = {"cpu": f"{round((recipe.cpus or cpus) * 1000)}m", "memory": memory}
+    return {"requests": requests | limits, "limits": limits}
+
+
+def pod(labels: Mapping[str, str], containers: list[Json], *, has_gpus: bool) -> Json:
+    """Returns a pod template that the Pod Security level `restricted` admits. Its pods prefer different nodes."""
+    user = {"runAsNonRoot": True, "runAsUser": 1000, "runAsGroup": 1000, "seccompProfile": {"type": "RuntimeDefault"}}
+    soon = {"operator": "Exists", "effect": "NoExecute", "tolerationSeconds": 30}
+    apart = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": dict(labels)}}
+    preferred = {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 100, "podAffinityTerm": apart}]}
+    tolerations = [{"key": f"node.kubernetes.io/{state}", **soon} for state in ("not-ready", "unreachable")]
+    if has_gpus:
+        tolerations.append({"key": "nvidia.com/gpu", "operator": "Exists"})
+    spec = {
+        "enableServiceLinks": False,
+        "terminationGracePeriodSeconds": GRACE,
+        "securityContext": user,
+        "affinity": {"podAntiAffinity": preferred},
+        "tolerations": tolerations,
+        "containers": containers,
+        "volumes": [
+            {"name": "work", "emptyDir": {}},
+            {"name": "tmp", "emptyDir": {}},
+            {"name": "cache", "persistentVolumeClaim": {"claimName": contract.CACHE_CLAIM}},
+            # The default of 64 MiB is too small for a DataLoader's batches.
+            {"name": "shm", "emptyDir": {"medium": "Memory"}},
+            {"name": "site", "configMap": {"name": contract.SETTINGS_MAP}},
+            _programs().volume(programs()["metadata"]["name"]),
+        ],
+    }
+    return {"metadata": {"labels": dict(labels), "annotations": {}}, "spec": spec}
+
+
+def job(order: Order, settings: Settings, labels: Mapping[str, str] | None = None) -> Json:
+    """Returns the Job of a run."""
+    recipe, identity = order.recipe, order.identity
+    spec = {
+        "completionMode": "Indexed",
+        "completions": recipe.copies,
+        "parallelism": recipe.copies,
+        "backoffLimit": RETRIES * recipe.copies,
+        "ttlSecondsAfterFinished": 86400,
+        "template": _pod_of_job(order, settings),
+    }
+    all_labels = {ID: identity.id, **(labels or {})}
+    for label, tag in ((PARENT, PARENT_TAG), (SCHEDULE, SCHEDULE_TAG)):
+        if tag in recipe.tags:
+            all_labels[label] = recipe.tags[tag]
+    if recipe.has_program and recipe.seconds:
+        spec["activeDeadlineSeconds"] = recipe.seconds
+    if recipe.has_program and recipe.priority != "normal":
+        all_labels["kueue.x-k8s.io/priority-class"] = f"mlops-{recipe.priority}"
+    shown = {
+        **asdict(identity),
+        "kind": recipe.kind,
+        "name": recipe.name,
+        "nodes": recipe.copies,
+        "gpus": recipe.gpus * recipe.nodes if recipe.has_program else 0,
+        "command": recipe.tags.get("mlops.command") or shlex.join(recipe.command),
+        "parent": recipe.tags.get(PARENT_TAG, ""),
+    }
+    whole = manifest("Job", order.job_name, all_labels, spec=spec)
+    whole["metadata"]["annotations"] = {ABOUT: json.dumps(shown)}
+    return whole
+
+
+def add_order(template: Json, order: Order) -> None:
+    """Gives the first container of a pod template this order as a file."""
+    file = PurePosixPath(contract.ORDER_FILE)
+    item = {"path": file.name, "fieldRef": {"fieldPath": f"metadata.annotations['{contract.ORDER}']"}}
+    template["metadata"]["annotations"][contract.ORDER] = order.to_json()
+    template["spec"]["volumes"].append({"name": "run", "downwardAPI": {"items": [item]}})
+    template["spec"]["containers"][0]["volumeMounts"].append({"name": "run", "mountPath": str(file.parent)})
+
+
+def _pod_of_job(order: Order, settings: Settings) -> Json:
+    """Returns the pod template. Without a program it has only the agent."""
+    recipe, grace = order.recipe, GRACE
+    template = pod({ID: order.identity.id}, [_agent(order, settings)], has_gpus=bool(recipe.gpus))
+    add_order(template, order)
+    spec = template["spec"]
+    if recipe.has_program:
+        if recipe.gpus and settings.gpu_grace:
+            grace = settings.gpu_grace
+        spec["affinity"] |= order.placement.affinity
+        spec["containers"].append(_program(order, settings, grace))
+        spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in settings.claims)
+    if PARENT_TAG in recipe.tags or SCHEDULE_TAG in recipe.tags:
+        # The queue would otherwise count its GPU hours for the service account that has created it.
+        template["metadata"]["annotations"][contract.PERSON] = order.identity.person
+    if SCHEDULE_TAG in recipe.tags:
+        template["metadata"]["labels"][SCHEDULE] = recipe.tags[SCHEDULE_TAG]
+    login = [{"key": key, "path": key} for key in ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD")]
+    spec["volumes"].append({"name": "login", "secret": {"secretName": order.job_name, "items": login}})
+    spec["terminationGracePeriodSeconds"] = grace
+    spec["restartPolicy"] = "Never"
+    spec["serviceAccountName"] = _account_of(order)
+    return template
+
+
+def _account_of(order: Order) -> str:
+    if order.rollout:
+        return contract.RELEASE_ACCOUNT
+    return contract.LAUNCH_ACCOUNT if order.recipe.launches else contract.RUN_ACCOUNT
+
+
+def _agent(order: Order, settings: Settings) -> Json:
+    recipe = order.recipe
+    for_uv = {key: value for key, value in recipe.env.items() if not key.startswith(("MLFLOW_", "PYTHON", "PATH"))}
+    env = site_variables(settings, recipe) | for_uv | {"MLOPS_OWN_S3": settings.variables.get("AWS_ENDPOINT_URL", "")}
+    fields = {"POD": "metadata.name", "NAMESPACE": "metadata.namespace", "NODE": "spec.nodeName"}
+    agent = container(
+        "agent", with_python_of(settings.image, recipe.python), own_program("agent"), env, order.job_name, **fields
+    )
+    agent["volumeMounts"].append({"name": "login", "mountPath": contract.LOGIN_FOLDER})
+    return agent
+
+
+def _program(order: Order, settings: Settings, grace: int) -> Json:
+    """Returns the program's container. Only it gets the team's folders and the data sets, so those are never saved."""
+    recipe, identity = order.recipe, order.identity
+    tags = {key: value for key, value in recipe.tags.items() if ".git." in key or key == PARENT_TAG}
+    tags = {"mlops.id": identity.id, **tags}
+    env = site_variables(settings, recipe) | {"MLOPS_RUN": identity.id, "MLFLOW_RUN_CONTEXT": json.dumps(tags)}
+    if "MLFLOW_EXPERIMENT_NAME" not in recipe.env:
+        env["MLFLOW_EXPERIMENT_ID"] = identity.experiment_id
+    env["MLOPS_GRACE_SECONDS"] = str(min(GRACE // 2, grace - 30))
+    if recipe.client:
+        env[contract.INSIDE] = Inside(
+            id=identity.id,
+            person=identity.person,
+            artifacts=identity.artifacts,
+            team=settings.team,
+            schedule=recipe.tags.get(SCHEDULE_TAG, ""),
+            mlflow_url=recipe.client.mlflow_url,
+            has_own_store=any(name.startswith("AWS_") for name in (*recipe.env, *recipe.secrets)),
+        ).to_json()
+    image = recipe.image or with_python_of(settings.image, recipe.python)
+    command = ["sh", "-c", shell_script(CONTROL, DRIVER), "sh", *recipe.command]
+    fields = {"MLOPS_POD": "metadata.name"}
+    if recipe.client:
+        fields["MLOPS_NAMESPACE"] = "metadata.namespace"
+    program = container("program", image, command, env | recipe.env, order.job_name, **fields)
+    program["resources"] = resources(recipe, order.placement, 0.5, "1Gi")
+    mounts = program["volumeMounts"]
+    mounts += ({"name": name, "mountPath": path} for name, path in settings.claims.items())
+    if recipe.needs:
+        # The program has a clone of its environment, and must not write into the cached ones.
+        mounts.append(
+            {"name": "cache", "mountPath": "/cache/environments", "subPath": "environments", "readOnly": True}
+        )
+    if contract.TOOLS_CLAIM in settings.claims:
+        mounts.append({"name": "site", "mountPath": "/etc/passwd", "subPath": "passwd"})
+    if recipe.client:
+        mounts.append({"name": "login", "mountPath": contract.LOGIN_FOLDER})
+    mounts += data_mounts(recipe)
+    return program
+
+
+def data_mounts(recipe: Recipe) -> list[Json]:
+    """Returns the mounts for a container with the variable MLOPS_POD. `DataSets` numbers the folders in this order."""
+    return [
+        {"name": "cache", "mountPath": path, "subPathExpr": f"views/$(MLOPS_POD)/{number}", "readOnly": True}
+        for number, path in enumerate(recipe.data)
+    ]

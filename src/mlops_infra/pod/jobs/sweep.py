@@ -1,0 +1,121 @@
+"""Starts the runs of a sweep, a few at a time, so a laptop may be closed meanwhile."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from mlops_infra.pod.common.contract import Order
+from mlops_infra.pod.common.job import (
+    ID,
+    PARENT,
+    PARENT_TAG,
+    Job,
+    RunError,
+    StoppedError,
+    exit_code_of,
+    refuse_missing_images,
+)
+from mlops_infra.pod.common.log import Log
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.wait_for_platform import Waiting
+from mlops_infra.pod.jobs.children import Launcher, derived_id
+from mlops_infra.pod.jobs.trials import read_trials, table_of, title_of, with_values
+
+PROGRESS = "mlops/progress"
+"""The annotation of a sweep's Job that says how far it is."""
+_STOPPED = -1
+"""In place of the exit code of a run that somebody has stopped."""
+_IMAGES_CHECKED_EVERY = 15
+
+
+class RunningSweep:
+    """One pod of a sweep. A later one finds the runs of the earlier ones by their ids."""
+
+    def __init__(self, order: Order, job: Job, tracking: Tracking, waiting: Waiting, log: Log) -> None:
+        assert order.recipe.sweep
+        self._order, self._job, self._tracking, self._waiting, self._log = order, job, tracking, waiting, log
+        self._sweep, self._launcher = order.recipe.sweep, Launcher(order, job.api, tracking)
+        self._values = {derived_id(job.id, number): values for number, values in enumerate(self._sweep.values)}
+        self._started, self._codes = set[str](), dict[str, int]()
+        self._seen: set[str] = set()
+        """The runs whose Jobs this pod has seen. An ended Job stays for a day."""
+        self._progress, self._next_check = "", float(_IMAGES_CHECKED_EVERY)
+
+    def run(self, save_log: Callable[[], None]) -> None:
+        """Returns when all runs have ended. Raises RunError unless all have succeeded."""
+        # Its runs must not be left without a successor because the API is away.
+        self._job.api.server.retry_seconds = 3600
+        if self._job.has_predecessors:
+            self._log.say("going on with the runs that have started already")
+        for seconds in self._job.every(0.3):
+            if self._note_ends():
+                save_log()
+            if len(self._codes) == len(self._values):
+                break
+            self._check_images(seconds)
+            room = self._sweep.at_most - len(self._started - self._codes.keys())
+            for id_ in [id_ for id_ in self._values if id_ not in self._started][: max(room, 0)]:
+                self._start(id_)
+            self._tell_progress()
+            self._job.sleep(min(seconds / 600, 5))
+        trials = self._waiting.when_possible(lambda: read_trials(self._tracking, self._job.id, self._sweep.values))
+        self._log.add(table_of(trials).encode())
+        if failed := [id_ for id_, code in self._codes.items() if code]:
+            remedy = f"`mlops logs {failed[0]}` shows why. To repeat those: mlops run --again {self._job.id}"
+            raise RunError(f"Runs that have failed or were stopped: {len(failed)} of {len(self._codes)}.", remedy)
+
+    def _note_ends(self) -> bool:
+        """Returns whether a run has ended since the last call."""
+        # The Jobs of ended runs stay for a day, and may be many.
+        under_way = self._under_way()
+        selector = f"{ID} in ({under_way})" if under_way else f"{PARENT}={self._job.id}"
+        listed = self._job.api("GET", "jobs", labelSelector=selector)["items"]
+        codes = {job["metadata"]["labels"][ID]: exit_code_of(job) for job in listed}
+        self._started |= codes.keys() & self._values.keys()
+        known = len(self._codes)
+        # Their programs may still tell MLflow that they have finished.
+        codes = dict.fromkeys(self._seen - self._codes.keys(), _STOPPED) | codes
+        self._seen |= codes.keys()
+        if gone := self._started - codes.keys() - self._codes.keys():
+            # Somebody has stopped them at once, or their Jobs have expired before this pod started.
+            trials = self._waiting.when_possible(lambda: read_trials(self._tracking, self._job.id, self._sweep.values))
+            for trial in trials:
+                if trial.id in gone:
+                    codes[trial.id] = 0 if trial.state == "finished" else trial.exit_code or _STOPPED
+        for id_ in self._values:
+            if id_ not in self._codes and (code := codes.get(id_)) is not None:
+                self._codes[id_] = code
+                ending = {0: "has finished", _STOPPED: "was stopped"}.get(code, f"has failed with {code}")
+                self._log.say(f"{id_} ({title_of(self._values[id_])}) {ending}")
+        return len(self._codes) > known
+
+    def _check_images(self, seconds: float) -> None:
+        """Raises RunError. Nobody else watches these runs, and all have the same image."""
+        if seconds >= self._next_check and (under_way := self._under_way()):
+            self._next_check = seconds + _IMAGES_CHECKED_EVERY
+            refuse_missing_images(self._job.api("GET", "pods", labelSelector=f"{ID} in ({under_way})")["items"])
+
+    def _under_way(self) -> str:
+        """Returns their ids, as a selector lists them."""
+        return ",".join(sorted(self._started - self._codes.keys()))
+
+    def _start(self, id_: str) -> None:
+        # `mlops login` may have renewed it. It goes with the Job when the sweep is stopped.
+        secret = self._job.api("GET", f"secrets/{self._job.name}")
+        if secret is None or self._job.stopping.is_set():
+            raise StoppedError
+        values, parent = self._values[id_], self._order.identity
+        recipe = with_values(self._order.recipe, values)
+        recipe = replace(recipe, tags=recipe.tags | {PARENT_TAG: parent.id, "mlflow.parentRunId": parent.run})
+        self._waiting.when_possible(lambda: self._launcher.start(id_, recipe, secret["data"], title_of(values)))
+        self._started.add(id_)
+
+    def _tell_progress(self) -> None:
+        progress = f"{len(self._codes)} of {len(self._values)} have ended"
+        if failed := sum(code != 0 for code in self._codes.values()):
+            progress += f", {failed} of them without success"
+        progress += f"; {len(self._started) - len(self._codes)} are under way"
+        if progress != self._progress:
+            self._job.api("PATCH", f"jobs/{self._job.name}", {"metadata": {"annotations": {PROGRESS: progress}}})
+            self._progress = progress

@@ -1,0 +1,146 @@
+"""Data sets in the node's cache.
+
+Each version of an object is one file. A pod sees hard links to these, so a later run cannot change what it reads.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import posixpath
+import time
+from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from pathlib import Path
+from threading import Event
+
+from mlops_infra.pod.common.job import RunError, StoppedError
+from mlops_infra.pod.common.s3 import Entry
+from mlops_infra.pod.common.text import size_text
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.node_cache import cache
+from mlops_infra.pod.node_cache.cache_contents import CHECKED, Contents
+from mlops_infra.pod.node_cache.pruning import Disk, keep_within
+from mlops_infra.pod.node_cache.source import Source
+from mlops_infra.pod.snapshots.packs import remove
+
+_CONNECTIONS, _ATTEMPTS = 8, 3
+_REMEDY = "Choose a part of it, read it from S3 in your program, or ask who runs the platform for "
+
+
+@dataclass(frozen=True)
+class DataSets:
+    """The data sets in a node's cache, which may have `limit` bytes."""
+
+    limit: int
+    say: Callable[[str], None]
+    stopping: Event
+    root: Path = cache.CACHE
+
+    def provide_all(self, urls: Iterable[str], view: Path) -> None:
+        """Fills a numbered folder in a pod's view for each address, with the S3 login of this process."""
+        for number, url in enumerate(urls):
+            # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
+            for path in (view / str(number)).glob("*"):
+                remove(path)
+            self.provide(Source(url, os.environ, retry_seconds=60), view / str(number))
+
+    def provide(self, source: Source, view: Path) -> None:
+        """Fills `view` with the objects as they are now."""
+        with cache.entry("data", f"{source.bucket.url} {source.url}", self.root, self.say) as folder:
+            (files := folder / "files").mkdir(parents=True, exist_ok=True)
+            for _ in range(_ATTEMPTS):
+                listed = dict(source.files())
+                folders = _folders(source, listed)
+                versions = {path: _version(one) for path, one in listed.items() if posixpath.basename(path)}
+                if self._update(source, files, {version: listed[path] for path, version in versions.items()}):
+                    break
+            else:
+                raise RunError(f"{source.url} keeps changing while it is fetched.", "Wait until its upload has ended.")
+            for name in folders:
+                (view / name).mkdir(parents=True, exist_ok=True)
+            for path, version in versions.items():
+                os.link(f"{files}/{version}", f"{view}/{path}")
+
+    def _update(self, source: Source, files: Path, wanted: Mapping[str, Entry]) -> bool:
+        """Returns False if an object has changed since it was listed."""
+        missing = dict(wanted)
+        for file in list(os.scandir(files)):
+            # After a power cut or a broken download a file is too short.
+            if file.name in wanted and file.stat().st_size == wanted[file.name].size:
+                del missing[file.name]
+            else:
+                Path(file).unlink()
+        if not missing:
+            return True
+        if (whole := sum(entry.size for entry in wanted.values())) > self.limit:
+            brief = f"{source.url} has {size_text(whole)}, and a node caches at most {size_text(self.limit)}."
+            raise RunError(brief, f"{_REMEDY}a larger `workbench.cache_size`.")
+        size = sum(entry.size for entry in missing.values())
+        self._make_room(source, size)
+        self.say(f"fetching {len(missing)} of the {len(wanted)} files of {source.url} ({size_text(size)})")
+
+        def fetch(version: str) -> bool:
+            if self.stopping.is_set():
+                raise StoppedError
+            try:
+                with os.fdopen(os.open(files / version, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o444), "wb") as file:
+                    source.bucket.read(missing[version], file)
+            except RequestError as error:
+                (files / version).unlink()
+                if error.status not in (404, 412):
+                    raise
+                return False
+            return True
+
+        fetched, said = 0, time.monotonic()
+        with ThreadPoolExecutor(_CONNECTIONS) as pool:
+            for is_fetched in pool.map(fetch, missing):
+                fetched += is_fetched
+                if time.monotonic() - said > 30:
+                    self.say(f"{fetched} of {len(missing)} files are fetched")
+                    said = time.monotonic()
+        return fetched == len(missing)
+
+    def _make_room(self, source: Source, size: int) -> None:
+        def room() -> int:
+            return Disk.of(self.root).room
+
+        # Measuring the cache takes time, so with enough room it is pruned while the program runs.
+        (self.root / CHECKED).unlink(missing_ok=True)
+        if size > room():
+            contents = Contents.measured(self.root)
+            if (rest := min(self.limit, contents.size + room()) - size) >= 0:
+                keep_within(rest, contents)
+        if size > max(room(), 0):
+            left = size_text(max(room(), 0))
+            brief = f"{source.url} needs {size_text(size)} more, and this node has room for {left}."
+            raise RunError(brief, f"{_REMEDY}disk space.")
+
+
+def _version(entry: Entry) -> str:
+    return hashlib.sha256(f"{entry.etag} {entry.key}".encode()).hexdigest()[:32]
+
+
+def _folders(source: Source, listed: Mapping[str, Entry]) -> set[str]:
+    """Returns all folders of these paths. Raises RunError for a key that a file system cannot have."""
+    folders = {""}
+    for path in listed:
+        *parents, name = parts = path.split("/")
+        is_long = len(path) > 63 and max(len(part.encode()) for part in parts) > 255
+        if (
+            "" in parents
+            or "." in parts
+            or ".." in parts
+            or "\0" in path
+            or is_long
+            or (not name and listed[path].size)
+        ):
+            raise RunError(f"The object {path!r} in {source.url} cannot be a file.", "Rename it with `aws s3 mv`.")
+        while (parent := "/".join(parents)) not in folders:
+            folders.add(parent)
+            parents.pop()
+    for path in folders & listed.keys() - {""}:
+        raise RunError(f"{path!r} in {source.url} is both an object and a folder.", "Rename it with `aws s3 mv`.")
+    return folders

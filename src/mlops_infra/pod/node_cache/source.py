@@ -1,0 +1,34 @@
+"""The objects that an address of `--data` names."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.s3 import Bucket, Entry
+from mlops_infra.pod.common.web import RequestError
+
+
+class Source:
+    """A bucket, a folder in it, or one object."""
+
+    def __init__(self, url: str, variables: Mapping[str, str], retry_seconds: float) -> None:
+        name, _, self._path = url.removeprefix("s3://").partition("/")
+        self.url, self.bucket = url, Bucket(name, variables, retry_seconds)
+
+    def files(self, page: int = 1000) -> Iterator[tuple[str, Entry]]:
+        """Yields each object with its path in the folder. Raises RunError if there is none, or the store refuses."""
+        prefix, entry = self._path and f"{self._path}/", None
+        try:
+            for entry in self.bucket.entries(prefix, page):
+                yield entry.key[len(prefix) :], entry
+            if entry is None:
+                entry = next(self.bucket.entries(self._path, page=1), None)
+                if entry is None or entry.key != self._path:
+                    raise RunError(f"{self.url} has no objects.", f"To fill it: aws s3 sync FOLDER {self.url}")
+                yield entry.key.rpartition("/")[2], entry
+        except RequestError as error:
+            if not 0 < error.status < 500:
+                raise
+            remedy = "Correct the name. `aws s3 ls` lists the buckets that your key opens."
+            raise RunError(f"{self.url} cannot be read: {error.message}", remedy) from None

@@ -1,0 +1,115 @@
+"""Copies a model's files from Hugging Face or S3 to a folder that never changes, without using the node's disk."""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import time
+from collections.abc import Callable, Iterator
+from http.client import HTTPException, HTTPResponse
+from threading import Event
+from typing import Any
+from urllib.error import HTTPError
+from urllib.parse import quote, urlsplit
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
+
+from mlops_infra.pod.common.contract import Weights
+from mlops_infra.pod.common.job import RunError, StoppedError
+from mlops_infra.pod.common.s3 import Bucket, Entry
+from mlops_infra.pod.common.text import size_text
+from mlops_infra.pod.common.tls import client_context
+from mlops_infra.pod.common.web import RequestError
+
+PUBLIC_HUB = "https://huggingface.co"
+GATED_REMEDY = "A private or gated model needs a token that may read it: export HF_TOKEN=…, and add --secret HF_TOKEN."
+_PART, _ATTEMPTS, _PAUSE = 32 * 2**20, 6, 5
+
+
+class _Redirects(HTTPRedirectHandler):
+    """Keeps the token from the other hosts to which the hub sends a download."""
+
+    def redirect_request(self, req: Request, *arguments: Any) -> Request | None:
+        new = super().redirect_request(req, *arguments)
+        if new and urlsplit(new.full_url)[:2] != urlsplit(req.full_url)[:2]:
+            new.remove_header("Authorization")
+        return new
+
+
+def copy_weights(weights: Weights, say: Callable[[str], None], stopping: Event) -> None:
+    """Copies those files that the store lacks. Raises RunError, or RequestError for the store."""
+    name, _, folder = weights.url.removeprefix("s3://").partition("/")
+    bucket = Bucket(name, os.environ, retry_seconds=60)
+    present = {entry.key: entry.size for entry in bucket.entries(f"{folder}/", 1000)}
+    missing = [path for path, size in weights.sizes.items() if present.get(f"{folder}/{path}") != size]
+    if missing:
+        say(f"copying {size_text(sum(weights.sizes[path] for path in missing))} of {weights.name} to {weights.url}")
+    for path in missing:
+        if weights.sizes[path] > _PART:
+            say(f"copying {path} ({size_text(weights.sizes[path])})")
+        parts = _parts_in_s3(weights, path) if weights.source else _parts_at_the_hub(weights, path)
+        bucket.write(f"{folder}/{path}", _until_stopped(parts, stopping))
+
+
+def _until_stopped(parts: Iterator[bytes], stopping: Event) -> Iterator[bytes]:
+    for part in parts:
+        if stopping.is_set():
+            raise StoppedError
+        yield part
+
+
+def _parts_in_s3(weights: Weights, path: str) -> Iterator[bytes]:
+    name, _, key = f"{weights.source}/{path}".removeprefix("s3://").partition("/")
+    bucket, entry = Bucket(name, os.environ, retry_seconds=60), Entry(key, weights.etags[path], weights.sizes[path])
+    for start in range(0, entry.size, _PART):
+        try:
+            yield bucket.read_part(entry, start, min(_PART, entry.size - start))
+        except RequestError as error:
+            if error.status not in (404, 412):
+                raise
+            remedy = "Wait until its upload has ended, and run `mlops serve` again."
+            raise RunError(f"{weights.source}/{path} has changed since the release began.", remedy) from None
+
+
+def _parts_at_the_hub(weights: Weights, path: str) -> Iterator[bytes]:
+    hub, digest = os.environ.get("HF_ENDPOINT", PUBLIC_HUB).rstrip("/"), hashlib.sha256()
+    for part in _parts(f"{hub}/{weights.name}/resolve/{weights.commit}/{quote(path)}", weights.sizes[path]):
+        digest.update(part)
+        yield part
+    if weights.digests.get(path, digest.hexdigest()) != digest.hexdigest():
+        raise RunError(f"{path} from {hub} does not have the digest that was named for it.", "Try again.")
+
+
+def _parts(url: str, size: int) -> Iterator[bytes]:
+    """Yields a file in parts. After a failure it goes on behind the last one."""
+    done, failures = 0, 0
+    while done < size:
+        try:
+            with _open(url, done) as answer:
+                while done < size:
+                    wanted = min(_PART, size - done)
+                    if len(part := answer.read(wanted)) < wanted:
+                        raise HTTPException("the download broke off")
+                    yield part
+                    done, failures = done + wanted, 0
+        except (OSError, HTTPException) as error:
+            status = error.code if isinstance(error, HTTPError) else 0
+            if status in (401, 403, 404):
+                raise RunError(f"{url} is refused with {status}.", GATED_REMEDY) from None
+            if (failures := failures + 1) == _ATTEMPTS:
+                remedy = (
+                    "Try again. If the nodes cannot reach it, ask who runs the platform for `workbench.hf_endpoint`."
+                )
+                raise RunError(f"{url} cannot be downloaded: {error}.", remedy) from None
+            time.sleep(_PAUSE * failures)
+
+
+def _open(url: str, start: int) -> HTTPResponse:
+    headers = {"Range": f"bytes={start}-"} if start else {}
+    if (token := os.environ.get("HF_TOKEN", "").strip()) and url.startswith("https:"):
+        headers["Authorization"] = f"Bearer {token}"
+    opener = build_opener(_Redirects, HTTPSHandler(context=client_context()))
+    answer: HTTPResponse = opener.open(Request(url, headers=headers), timeout=60)  # noqa: S310
+    # A mirror may not know ranges.
+    while answer.status == 200 and start and (skipped := answer.read(min(_PART, start))):
+        start -= len(skipped)
+    return answer

@@ -1,0 +1,130 @@
+"""Lists what is in the project's folder, without caches, environments and what `.mlopsignore` names."""
+
+from __future__ import annotations
+
+import os
+import stat
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from mlops_infra.pod.snapshots.ignore import Ignored
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, is_inside
+
+MOST_ENTRIES = 200_000
+"""A folder outside `outputs/` with more entries is a data set. Watching it would take much memory and a core."""
+IGNORED, CROWDED = ".mlopsignore names it", f"it has more than {MOST_ENTRIES:,} files"
+_CACHES = frozenset(
+    ("__pycache__", ".ipynb_checkpoints", ".venv", ".git", ".cache", ".mypy_cache", ".pytest_cache", ".ruff_cache")
+) | {".tox", ".nox", ".pixi", "node_modules"}
+_MARKS_OF_ENVIRONMENTS = frozenset(("pyvenv.cfg", "conda-meta"))
+"""Not CACHEDIR.TAG: Hugging Face puts that into any `cache_dir`, beside which people save their models."""
+_DOWNLOADS = ("models--", "datasets--")
+
+
+class Version(NamedTuple):
+    """What the file system says about an entry. Every change of the entry gives another version."""
+
+    kind: str
+    mode: int
+    size: int
+    mtime_ns: int
+    ctime_ns: int
+    inode: int
+    target: str = ""
+
+    @classmethod
+    def of(cls, status: os.stat_result, kind: str = FILE, target: str = "") -> Version:
+        size = status.st_size if kind == FILE else 0
+        return cls(kind, status.st_mode & 0o777, size, status.st_mtime_ns, status.st_ctime_ns, status.st_ino, target)
+
+
+@dataclass
+class Scan:
+    """The entries of a folder by their paths."""
+
+    versions: dict[str, Version] = field(default_factory=dict)
+    left_out: dict[str, str] = field(default_factory=dict)
+    """By path, why it was passed over on purpose. Caches and environments are not listed."""
+    unreadable: dict[str, str] = field(default_factory=dict)
+    """By path, the error. Such an entry may well exist."""
+
+
+@dataclass
+class Scanner:
+    """Scans `top`. The patterns and the limit on entries do not apply within `outputs`.
+
+    A link in `outputs` that leads to one of the `scratch` folders stands for its target, which goes with the pod.
+    """
+
+    top: Path
+    outputs: str
+    ignored: Ignored = field(default_factory=lambda: Ignored({}))
+    scratch: tuple[Path, ...] = ()
+    _crowded: set[str] = field(default_factory=set)
+
+    def scan(self) -> Scan:
+        found = Scan()
+        self._add_folder("", found, followed=(self.top,))
+        return found
+
+    def _add_folder(self, folder: str, found: Scan, followed: tuple[Path, ...]) -> bool:
+        """Adds what is in a folder. Returns False if the folder is left out."""
+        may_be_crowded = bool(folder) and not is_inside(folder, self.outputs) and not is_inside(self.outputs, folder)
+        with os.scandir(self.top / folder) as listing:
+            children = list(listing)
+        if folder and folder != self.outputs and any(child.name in _MARKS_OF_ENVIRONMENTS for child in children):
+            return False
+        before = len(found.versions)
+        for child in children:
+            path = f"{folder}/{child.name}" if folder else child.name
+            try:
+                self._add(path, child, found, followed)
+            except (FileNotFoundError, NotADirectoryError):
+                continue  # The program has just removed it.
+            except (OSError, RecursionError) as error:
+                found.unreadable[path] = getattr(error, "strerror", None) or str(error)
+            if may_be_crowded and len(found.versions) - before > MOST_ENTRIES:
+                while len(found.versions) > before:
+                    found.versions.popitem()
+                self._crowded.add(folder)
+                found.left_out[folder] = CROWDED
+                return False
+        return True
+
+    def _add(self, path: str, child: os.DirEntry[str], found: Scan, followed: tuple[Path, ...]) -> None:
+        status = child.stat(follow_symlinks=False)
+        if stat.S_ISLNK(status.st_mode) and (target := self._scratch_behind(path, followed)):
+            status, followed = target.stat(), (*followed, target)
+        is_folder = stat.S_ISDIR(status.st_mode)
+        if is_folder and child.name in _CACHES:
+            return
+        is_exempt = is_inside(path, self.outputs) or is_inside(self.outputs, path)
+        if is_folder and not is_exempt and child.name.startswith(_DOWNLOADS):
+            return
+        if not is_exempt and self.ignored.matches(path, is_folder=is_folder):
+            found.left_out[path] = IGNORED
+        elif is_folder and path in self._crowded:
+            found.left_out[path] = CROWDED
+        elif is_folder:
+            if self._add_folder(path, found, followed):
+                found.versions[path] = Version.of(status, FOLDER)
+        elif stat.S_ISLNK(status.st_mode):
+            found.versions[path] = Version.of(status, LINK, self._target_of(path))
+        elif stat.S_ISREG(status.st_mode):
+            found.versions[path] = Version.of(status)
+
+    def _scratch_behind(self, link: str, followed: tuple[Path, ...]) -> Path | None:
+        if not is_inside(link, self.outputs):
+            return None
+        target = Path(os.path.realpath(self.top / link))
+        if any(target.is_relative_to(folder) or folder.is_relative_to(target) for folder in followed):
+            return None
+        return target if target.exists() and any(map(target.is_relative_to, self.scratch)) else None
+
+    def _target_of(self, link: str) -> str:
+        """Returns a link's target. One within the project is made relative, so that it also works after a pull."""
+        target = os.readlink(self.top / link)  # noqa: PTH115 - a Path would normalize it
+        if Path(target).is_relative_to(self.top):
+            return os.path.relpath(target, (self.top / link).parent)
+        return target

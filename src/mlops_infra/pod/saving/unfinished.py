@@ -1,0 +1,181 @@
+"""Decides what a snapshot leaves as it was, because the program is still writing it.
+
+The kernel tells which files are open for writing. Nothing tells that a folder is complete, or which files belong
+together, so these rules err on the side of the older state: that costs some work, and half a checkpoint the run.
+"""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from functools import cached_property
+
+from mlops_infra.pod.saving.scan import Version
+from mlops_infra.pod.saving.watch import PAUSE, Ending, Observation
+from mlops_infra.pod.snapshots.files import stays_open
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, parents_of
+
+_TOGETHER = 30
+"""Files that are begun within so many seconds may belong to one checkpoint."""
+_LONGEST_CHECKPOINT, _BETWEEN_SHARDS = 600, 10
+"""The seconds that a numbered folder may take from its first file to its last, and between two files."""
+_POINTER = 4096
+_LONGEST_WAIT = 60
+"""The seconds after which a new numbered folder without open files is taken as it is."""
+
+
+def is_below(path: str, roots: Collection[str]) -> bool:
+    """Whether the path is one of the roots, or lies in one of them."""
+    return bool(roots) and (path in roots or any(parent in roots for parent in parents_of(path)))
+
+
+def _is_numbered(folder: str) -> bool:
+    return any(map(str.isdigit, posixpath.basename(folder)))
+
+
+def _form(path: str) -> tuple[str, str]:
+    """Returns what the checkpoints of a series share: their folder, and their name without its numbers."""
+    folder, name = posixpath.split(path)
+    return folder, re.sub(r"\d+", "0", name)
+
+
+class Unfinished:
+    """The rules for one observation. `previous` are the entries of the last snapshot."""
+
+    def __init__(self, seen: Observation, previous: Mapping[str, Entry | Version], code: Mapping[str, Version]) -> None:
+        self._seen, self._previous, self._code = seen, previous, code
+
+    def roots(self, open_files: Collection[str], postponed: Collection[str] = ()) -> set[str]:
+        """Returns the paths that keep their previous state, with all that is below them.
+
+        `postponed` files are whole, but are not stored yet.
+        """
+        roots = {self._folder_being_written(path) or path for path in open_files}
+        roots |= self._written_with({path for path in open_files if path in roots})
+        if self._seen.ending not in (Ending.SUCCEEDED, Ending.OBEYED):
+            roots |= {folder for folder in self._new_folders if self._may_get_more_files(folder)}
+        roots |= self._pointers_to(filter(_is_numbered, roots & self._new_folders))
+        roots |= {self.outermost_new_folder(path) or path for path in postponed}
+        return roots | self._links_into(roots) | self._predecessors_of(roots)
+
+    def outermost_new_folder(self, path: str) -> str:
+        return next((folder for folder in reversed(list(parents_of(path))) if folder in self._new_folders), "")
+
+    @cached_property
+    def _new_folders(self) -> set[str]:
+        earlier: tuple[Mapping[str, Entry | Version], ...] = (self._previous, self._code)
+        known = {path for entries in earlier for path, entry in entries.items() if entry.kind == FOLDER}
+        return {path for path, version in self._seen.changed.items() if version.kind == FOLDER} - known
+
+    @cached_property
+    def _below(self) -> dict[str, set[str]]:
+        """All paths in each folder, now or in the last snapshot."""
+        found = defaultdict(set)
+        for path in self._seen.changed.keys() | self._previous.keys():
+            for folder in parents_of(path):
+                found[folder].add(path)
+        return found
+
+    @cached_property
+    def _series(self) -> dict[tuple[str, str], list[str]]:
+        """The folders of each form, the oldest first."""
+
+        def age(folder: str) -> tuple[float, list[int]]:
+            began = self._seen.began[folder] if folder in self._new_folders else float("-inf")
+            return began, [int(number) for number in re.findall(r"\d+", posixpath.basename(folder))]
+
+        found = defaultdict(list)
+        stored = {path for path, entry in self._previous.items() if entry.kind == FOLDER}
+        for folder in sorted(self._new_folders | stored, key=age):
+            found[_form(folder)].append(folder)
+        return found
+
+    def _began(self, path: str) -> float:
+        return self._seen.began.get(path, self._seen.time)
+
+    def _has_moved_on(self, since: str, others: Iterable[str], seconds: float = _TOGETHER) -> bool:
+        """Whether the program has begun one of these files long after that path, which therefore just stays open."""
+        limit = self._began(since) + seconds
+        return any(self._seen.began.get(path, limit) > limit and not stays_open(path) for path in others)
+
+    def _folder_being_written(self, open_file: str) -> str:
+        """Returns the new folder that is unfinished while this file is, if there is one."""
+        folders = [folder for folder in reversed(list(parents_of(open_file))) if folder in self._new_folders]
+        spans = {folder: _LONGEST_CHECKPOINT if _is_numbered(folder) else _TOGETHER for folder in folders}
+        folders = [
+            folder for folder in folders if not self._has_moved_on(open_file, self._below[folder], spans[folder])
+        ]
+        # A folder that holds a series of checkpoints is no checkpoint itself.
+        in_series = list(filter(self._is_in_series, folders))
+        return next(iter(in_series or folders), "")
+
+    def _is_in_series(self, folder: str) -> bool:
+        return folder in self._new_folders and len(self._series[_form(folder)]) > 1
+
+    def _may_get_more_files(self, folder: str) -> bool:
+        series = self._series[_form(folder)]
+        # A checkpoint is judged as a whole, not by the folders in it.
+        if folder != series[-1] or any(map(self._is_in_series, parents_of(folder))):
+            return False
+        born = self._began(folder)
+        files = [path for path in self._below[folder] if path in self._seen.changed]
+        if len(series) > 1:
+            if not self._contents(series[-2]) - self._contents(folder):
+                return False
+            last = max(map(self._began, files), default=born)
+            return self._seen.time < min(last + _LONGEST_WAIT, born + _LONGEST_CHECKPOINT)
+        if self._seen.ending or self._seen.time >= born + (_LONGEST_WAIT if _is_numbered(folder) else _TOGETHER):
+            return False
+        last = max((self._began(path) for path in files if not stays_open(path)), default=born)
+        return self._seen.time < last + (_BETWEEN_SHARDS if _is_numbered(folder) else PAUSE)
+
+    def _contents(self, folder: str) -> Counter[str]:
+        return Counter(re.sub(r"\d+", "0", path[len(folder) :]) for path in self._below[folder])
+
+    def _written_with(self, open_files: Collection[str]) -> set[str]:
+        """Returns the files that were replaced together with an open one, such as the state beside the weights."""
+        opened = defaultdict(list)
+        for path in open_files:
+            opened[posixpath.dirname(path)].append(self._began(path))
+        found = set()
+        for path, entry in self._previous.items():
+            version, times = self._seen.changed.get(path), opened.get(posixpath.dirname(path), ())
+            if not version or version.kind == FOLDER or version.mtime_ns == entry.mtime_ns or stays_open(path):
+                continue
+            if any(self._began(path) <= began + _TOGETHER for began in times):
+                found.add(path)
+        return found
+
+    def _pointers_to(self, folders: Iterable[str]) -> set[str]:
+        """Returns the small files beside these folders that were written after them, such as DeepSpeed's `latest`."""
+        since = {posixpath.dirname(folder): self._began(folder) for folder in folders}
+        found = set()
+        for path, version in self._seen.changed.items():
+            is_later = self._began(path) >= since.get(posixpath.dirname(path), float("inf"))
+            # Megatron's is latest_checkpointed_iteration.txt.
+            may_point = "latest" in posixpath.basename(path) or not stays_open(path)
+            if is_later and may_point and version.kind == FILE and version.size < _POINTER:
+                found.add(path)
+        return found
+
+    def _links_into(self, roots: Collection[str]) -> set[str]:
+        links = {path: version.target for path, version in self._seen.changed.items() if version.kind == LINK}
+        targets = {path: posixpath.normpath(posixpath.join(posixpath.dirname(path), links[path])) for path in links}
+        return {path for path, target in targets.items() if is_below(target, roots) and target not in self._previous}
+
+    def _predecessors_of(self, roots: Collection[str]) -> set[str]:
+        """Returns what the program has deleted from a folder in which it is still writing something."""
+        newest: dict[str, str] = {}
+        for root in sorted(roots, key=self._began):
+            newest[posixpath.dirname(root)] = root
+        successors = defaultdict(list)
+        for path in self._seen.changed.keys() - self._previous.keys():
+            successors[posixpath.dirname(path), posixpath.splitext(path)[1]].append(path)
+        found = set()
+        for path in self._previous.keys() - self._seen.changed.keys():
+            folder, suffix = posixpath.dirname(path), posixpath.splitext(path)[1]
+            if folder in newest and not self._has_moved_on(newest[folder], successors[folder, suffix]):
+                found.add(path)
+        return found

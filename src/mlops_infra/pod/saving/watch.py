@@ -1,0 +1,164 @@
+"""Watches the project's folder while the program runs, and remembers which files it has seen closed."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from enum import Enum, auto
+from threading import Lock
+
+from mlops_infra.pod.saving.scan import Scan, Scanner, Version
+from mlops_infra.pod.snapshots.files import is_cut_short, lease, open_for_reading, stays_open
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, parents_of
+
+PAUSE = 3
+"""The seconds without a change after which the program is taken to have finished what it wrote."""
+_DYING = 5
+"""The seconds that may pass between the moment when the kernel closes a killed program's files, and its end."""
+_NOTICED = 1
+"""The seconds for which no snapshot takes a file that was open for longer, in case the program has just died."""
+_SETTLING = 0.05
+_RESTLESS = 3
+"""A file that was written so often without a pause does not keep the others from having one."""
+
+
+class Ending(Enum):
+    """How the program has ended, which tells what its closed files prove."""
+
+    SUCCEEDED = auto()
+    """It has closed them itself."""
+    OBEYED = auto()
+    """It was told to stop, and has exited with 0. The signal may have killed a process that had files open."""
+    INTERRUPTED = auto()
+    """It has failed, or the signal has ended it. It may also have been between two files of a checkpoint."""
+    KILLED = auto()
+    """Its end came without warning, so the kernel may have closed any file."""
+
+
+@dataclass(frozen=True)
+class Observation:
+    """The project's folder at one moment. All times are those of the watch's clock."""
+
+    time: float
+    scan: Scan = field(default_factory=Scan)
+    changed: dict[str, Version] = field(default_factory=dict)
+    """The entries that differ from the code."""
+    deleted: tuple[str, ...] = ()
+    """The entries of the code that are gone."""
+    unfinished: frozenset[str] = frozenset()
+    """The files that are being written, or were when the program was killed."""
+    began: dict[str, float] = field(default_factory=dict)
+    """When the program was first seen to write each entry's present version, or to make a folder."""
+    last_change: float = 0
+    """When something has last changed, apart from logs and from files that change all the time."""
+    ending: Ending | None = None
+
+
+class Watch:
+    """The observer of a project's folder, which several threads may use. `code` is the folder before the program."""
+
+    def __init__(self, scanner: Scanner, code: Mapping[str, Version], clock: Callable[[], float] = time.monotonic):
+        self.top, self.outputs, self.code, self.clock = scanner.top, scanner.outputs, code, clock
+        self.latest = self._previous = Observation(clock())
+        self._scanner, self._lock = scanner, Lock()
+        self._closed: dict[str, Version] = {}
+        self._just_closed: dict[str, float] = {}
+        """When each file was first seen closed after it had been open, for as long as that proves nothing."""
+        self._open_at_signal: dict[str, Version] = {}
+        self._streaks: dict[str, int] = {}
+
+    def observe(self) -> Observation:
+        """Observes the folder while the program lives."""
+        with self._lock:
+            seen = self._observe()
+            # The program may have died a moment ago, which closes its files too.
+            killed = {path for path, version in self._open_at_signal.items() if seen.changed.get(path) == version}
+            for path, at in self._just_closed.items():
+                if seen.time < at + _NOTICED and path in seen.changed and at > seen.began[path] + _NOTICED:
+                    killed.add(path)
+            self.latest = replace(seen, unfinished=seen.unfinished | killed)
+            return self.latest
+
+    def observe_before_signal(self) -> None:
+        """Notes which files are open while the program is paused, just before it gets a signal."""
+        seen = self.observe()
+        # A process is paused only when its present write has ended.
+        for _ in range(20):
+            if not seen.unfinished:
+                break
+            time.sleep(_SETTLING)
+            before, seen = seen, self.observe()
+            if before.changed == seen.changed:
+                break
+        with self._lock:
+            self._open_at_signal |= {path: self._previous.changed[path] for path in self._previous.unfinished}
+
+    def observe_end(self, ending: Ending) -> Observation:
+        """Observes the folder after the program's end, when no file is open any more, whole or not."""
+        with self._lock:
+            closed_in_life, seen = self._closed, self._observe()
+        if ending is Ending.SUCCEEDED:
+            return replace(seen, ending=ending)
+
+        def is_unfinished(path: str, version: Version) -> bool:
+            if version.kind != FILE or stays_open(path):
+                return False
+            is_proven = closed_in_life.get(path) == version and path not in self._just_closed
+            if self._open_at_signal.get(path) == version or (ending is Ending.KILLED and not is_proven):
+                return True
+            return is_cut_short(self.top / path)  # A launcher has killed its worker, or an exception has closed it.
+
+        unfinished = {path for path, version in seen.changed.items() if is_unfinished(path, version)}
+        return replace(seen, unfinished=seen.unfinished | unfinished, ending=ending)
+
+    def _observe(self) -> Observation:
+        before, scan = self._previous, self._scanner.scan()
+        changed = {path: version for path, version in scan.versions.items() if self._is_changed(path, version)}
+        for folder in {parent for path in changed for parent in parents_of(path)} - changed.keys():
+            changed[folder] = scan.versions[folder]
+        files = {path: version for path, version in changed.items() if version.kind == FILE and not stays_open(path)}
+        self._closed = {path: version for path, version in files.items() if self._is_closed(path, version)}
+        unfinished, now = frozenset(files.keys() - self._closed.keys()), self.clock()
+        closed_now = dict.fromkeys(before.unfinished & self._closed.keys(), now)
+        self._just_closed = {path: at for path, at in self._just_closed.items() if now < at + _DYING} | closed_now
+        began, last_change = {}, now if closed_now or before.changed.keys() - changed.keys() else before.last_change
+        self._streaks = {path: count for path, count in self._streaks.items() if path in changed}
+        for path, version in changed.items():
+            earlier = before.changed.get(path)
+            if earlier == version or (earlier and earlier.kind == version.kind == FOLDER):
+                began[path] = before.began[path]
+                continue
+            if path in before.unfinished:
+                began[path] = before.began[path]
+            else:
+                began[path] = now
+                is_again = earlier is not None and now < before.began[path] + PAUSE
+                self._streaks[path] = self._streaks.get(path, 0) + 1 if is_again else 1
+            if self._streaks.get(path, 0) < _RESTLESS and not (earlier and stays_open(path)):
+                last_change = now
+        self._previous = Observation(now, scan, changed, self._deleted(scan), unfinished, began, last_change)
+        return self._previous
+
+    def _is_changed(self, path: str, version: Version) -> bool:
+        sent = self.code.get(path)
+        if sent and sent.kind == version.kind == FOLDER:
+            return sent.mode != version.mode  # Its time changes with each `__pycache__`.
+        return sent != version
+
+    def _deleted(self, scan: Scan) -> tuple[str, ...]:
+        gone = self.code.keys() - scan.versions.keys()
+        outermost = (path for path in gone if path.rpartition("/")[0] not in gone)
+        return tuple(sorted(path for path in outermost if not os.path.lexists(self.top / path)))
+
+    def _is_closed(self, path: str, version: Version) -> bool:
+        if self._closed.get(path) == version:
+            return True
+        try:
+            with open_for_reading(self.top / path) as file:
+                return lease(file) and Version.of(os.fstat(file.fileno())) == version
+        except (FileNotFoundError, NotADirectoryError, IsADirectoryError, BlockingIOError):
+            return False
+        except OSError:
+            return True  # The attempt to copy it reports the error.

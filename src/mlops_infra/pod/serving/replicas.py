@@ -1,0 +1,111 @@
+"""The pods of a version, as a release watches them."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.contract import METRICS_PORT
+from mlops_infra.pod.common.job import conditions, is_leaving
+from mlops_infra.pod.common.web import Json, RequestError, address, request
+from mlops_infra.pod.serving.counts import Counts
+from mlops_infra.pod.serving.switching import VERSION
+
+
+class Replicas:
+    """The pods of one Deployment. `version` is the new one."""
+
+    def __init__(self, api: Api, name: str, version: str) -> None:
+        self._api, self.name, self._version = api, name, version
+
+    def _all(self) -> list[Json]:
+        return list(self._api("GET", "pods", labelSelector=f"app.kubernetes.io/name={self.name}")["items"])
+
+    def new(self) -> list[Json]:
+        return [pod for pod in self._all() if not is_leaving(pod) and self._is_new(pod)]
+
+    def counts(self) -> Counts:
+        """Returns the requests of those that are running and can be asked. One that hangs may not be ready."""
+        total = Counts()
+        for pod in self._all():
+            if not is_leaving(pod) and pod["status"].get("phase") == "Running":
+                with suppress(RequestError):
+                    total += counts_of(pod)
+        return total
+
+    def end_new_ones(self, seconds: int) -> None:
+        """Gives the requests of a rejected version only so long, because they may hang.
+
+        This has to come before their Deployment ends them: the kubelet does not shorten a termination.
+        """
+        for pod in filter(self._is_new, self._all()):
+            self._api("DELETE", f"pods/{pod['metadata']['name']}", gracePeriodSeconds=seconds)
+
+    def last_lines(self) -> bytes:
+        """Returns the end of a new one's log, if that can be read."""
+        with suppress(RequestError):
+            for pod in self.new()[:1]:
+                return self._api.last_lines(pod["metadata"]["name"])
+        return b""
+
+    def _is_new(self, pod: Json) -> bool:
+        return bool(pod["metadata"]["labels"][VERSION] == self._version)
+
+
+def counts_of(pod: Json) -> Counts:
+    """Raises RequestError."""
+    url = f"http://{address(pod['status']['podIP'], METRICS_PORT)}"
+    if has_helper(pod):
+        return Counts.from_json(request("GET", f"{url}/counts"))
+    return Counts.from_metrics(request("GET", f"{url}/metrics").decode())
+
+
+def has_helper(pod: Json) -> bool:
+    """Whether a pod or a pod template has today's gateway, and not that of release 0.3."""
+    return any(container["name"] == "helper" for container in pod["spec"]["containers"])
+
+
+def ready_among(pods: list[Json]) -> int:
+    return sum("Ready" in conditions(pod) for pod in pods)
+
+
+def progress_of(pods: list[Json], wanted: int) -> str:
+    """Returns how far the new replicas are."""
+    ready = f"{ready_among(pods)} of {wanted} new replicas are ready"
+    for pod in pods:
+        if "Ready" in conditions(pod):
+            continue
+        if "Initialized" not in conditions(pod):
+            return f"{ready}, and one is fetching its files"
+        if pod["status"].get("phase") != "Running":
+            return f"{ready}, and one is pulling its images"
+        return f"{ready}, and the program of one does not answer yet"
+    if len(pods) < wanted:
+        return f"{ready}, and Kubernetes has not created the next one yet"
+    return f"{ready}, and old ones are ending"
+
+
+def why_broken(pods: list[Json]) -> str:
+    """Returns why one of these pods will not work; nothing if there is no sign of that."""
+    for pod in pods:
+        for status in (*pod["status"].get("initContainerStatuses", ()), *pod["status"].get("containerStatuses", ())):
+            if status["state"].get("waiting", {}).get("reason") in ("ImagePullBackOff", "InvalidImageName"):
+                return f"its image {status['image']} cannot be pulled"
+            end = status["state"].get("terminated") or status["lastState"].get("terminated")
+            if not end:
+                continue
+            cause = " ".join((end.get("message") or end["reason"]).split())[-1000:]
+            if status["name"] != "fetch":
+                return f"it has ended with {end['exitCode']} ({cause})"
+            # The store may have been away for a moment.
+            if end["exitCode"] and status["restartCount"] >= 2:
+                return f"its files cannot be fetched ({cause})"
+    return ""
+
+
+def why_unscheduled(pods: list[Json]) -> str:
+    for pod in pods:
+        for condition in pod["status"].get("conditions", ()):
+            if condition.get("reason") == "Unschedulable":
+                return str(condition["message"])
+    return ""

@@ -1,0 +1,103 @@
+"""Turns the gateway's log into metrics. HAProxy's own have no histogram, and do not tell callers apart."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass
+from threading import Lock
+
+from mlops_infra.pod.serving import keys
+from mlops_infra.pod.serving.counts import GAVE_UP, Counts
+
+FORMAT = "%ST %Ta %ts %[var(txn.key)] %[var(txn.answered)] %[var(txn.stream)] %[var(txn.grpc)]"
+"""HAProxy's format for the lines that `Ended` reads. It writes `-` for a variable that is not set."""
+_BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 120, "+Inf")
+_USUAL = (200, GAVE_UP, 500, 502, 503)
+_WEBSOCKET = 101
+_OF_GRPC = {"0": 200, "1": GAVE_UP, "3": 400, "4": 504, "5": 404, "6": 409, "7": 403, "8": 429, "9": 400, "10": 409}
+_OF_GRPC |= {"11": 400, "12": 501, "14": 503, "16": 401}
+"""The statuses of HTTP that google/rpc/code.proto gives for those of gRPC. All others are 500."""
+
+
+@dataclass(frozen=True)
+class Ended:
+    """A request that has ended. `key` is the Secret's entry with its key, if it had one."""
+
+    status: int
+    milliseconds: int
+    key: str
+    is_left_stream: bool
+
+    @classmethod
+    def of_line(cls, line: str) -> Ended:
+        """Raises ValueError."""
+        sent, milliseconds, ending, key, answered, stream, grpc = line.split()
+        status, is_stream = int(sent), stream == "1"
+        # The first letter says who has broken it off: the client or the server, in lower case by a timeout.
+        has_left, is_cut = ending[0] in "Cc", ending[0] in "Ss"
+        if grpc != "-":
+            status = _OF_GRPC.get(grpc, 500)
+        elif answered == "-" and has_left:
+            status = GAVE_UP
+        elif answered == "-" and status < 0:
+            status = 502
+        elif answered != "-" and status != _WEBSOCKET and status < 400:
+            if is_cut:
+                status = 502
+            elif has_left and not is_stream:
+                status = GAVE_UP
+        return cls(status, max(int(milliseconds), 0), key.removeprefix("-"), is_stream and has_left and status < 400)
+
+
+class RequestLog:
+    """The requests of one replica since its start."""
+
+    def __init__(self) -> None:
+        self._lock = Lock()
+        self._statuses = Counter[tuple[str, int]]()
+        self._durations, self._successes = Counter[int](), Counter[int]()
+        self._milliseconds = self._left_streams = 0
+
+    def expect(self, entries: Iterable[str]) -> None:
+        """Starts the counters of these keys. Prometheus sees a first failure only if its counter was there before."""
+        with self._lock:
+            for entry in entries:
+                self._statuses.update({(entry, status): 0 for status in _USUAL})
+
+    def add(self, request: Ended, count: int) -> None:
+        with self._lock:
+            self._statuses[request.key, request.status] += count
+            # How long a page was open says nothing about the program's speed.
+            if request.status == _WEBSOCKET:
+                return
+            duration = int(float(f"{request.milliseconds:.2g}"))
+            self._durations[duration] += count
+            self._milliseconds += request.milliseconds * count
+            if request.is_left_stream:
+                self._left_streams += count
+            elif request.status < 400:
+                self._successes[duration] += count
+
+    def counts(self) -> Counts:
+        with self._lock:
+            statuses = Counter[int]()
+            for (_, status), count in self._statuses.items():
+                statuses[status] += count
+            return Counts(statuses, self._successes.copy(), left_streams=self._left_streams, replicas=1)
+
+    def samples(self, labels: str) -> dict[str, float]:
+        """Returns the metrics by their names with labels. `code` is last, where a release of 0.3 looks for it."""
+        found: dict[str, float] = {}
+        with self._lock:
+            for (entry, status), count in self._statuses.items():
+                age = keys.OLD if keys.is_old(entry) else ""
+                found[f'requests_total{{{labels},caller="{keys.caller_of(entry)}",key="{age}",code="{status}"}}'] = (
+                    count
+                )
+            for bound in _BUCKETS:
+                within = (count for duration, count in self._durations.items() if duration <= float(bound) * 1000)
+                found[f'seconds_bucket{{{labels},le="{bound}"}}'] = sum(within)
+            found[f"seconds_sum{{{labels}}}"] = self._milliseconds / 1000
+            found[f"seconds_count{{{labels}}}"] = self._durations.total()
+        return found

@@ -1,0 +1,89 @@
+"""How an endpoint changes from one version to another. A release and `mlops rollback` both do that."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from typing import Any
+
+from mlops_infra.pod.common.web import Json
+
+ENDPOINT, SERVES = "mlops/endpoint", "mlops/serves"
+"""The label of all objects of an endpoint, and the annotation of its pods with the model or the command."""
+VERSION, PREVIOUS, STORED = "mlops/version", "mlops/previous", "mlops/stored"
+"""The label of a version's pods, and the annotations with the earlier pod template and the path of the archive."""
+ROUTING, SCALE = "mlops/routing", "mlops/scale"
+"""The annotations of a pod template with its version's optional annotations for the Ingress, and its replicas."""
+REPLACED = "mlops/replaced"
+"""The annotation of a pod template with the version that it has had to replace."""
+NGINX = "nginx.ingress.kubernetes.io/"
+OPTIONAL_ROUTING = ("backend-protocol", "affinity", "affinity-mode", "session-cookie-name")
+ROLLING = {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 0, "maxSurge": 1}}
+RECREATE = {"type": "Recreate"}
+INGRESS_DELAY = 5
+"""Seconds until all ingress controllers have read a change."""
+
+
+def version_of(template: Json) -> str:
+    return str(template["metadata"]["labels"][VERSION])
+
+
+def previous_of(deployment: Json) -> Json | None:
+    """Returns the pod template of the other version that the endpoint keeps."""
+    text = deployment["metadata"].get("annotations", {}).get(PREVIOUS)
+    return json.loads(text) if text else None
+
+
+def exclude_each_other(first: Json, second: Json) -> bool:
+    """Whether the versions of two pod templates cannot run beside each other."""
+    pairs = ((first, second), (second, first))
+    return any(later["metadata"]["annotations"].get(REPLACED) == version_of(earlier) for later, earlier in pairs)
+
+
+def is_recreating(deployment: Json) -> bool:
+    """Whether its old replicas end before the new ones start."""
+    return bool(deployment["spec"]["strategy"].get("type") == RECREATE["type"])
+
+
+def is_rolled_out(deployment: Json) -> bool:
+    status, wanted = deployment["status"], deployment["spec"]["replicas"]
+    is_seen = status.get("observedGeneration") == deployment["metadata"]["generation"]
+    return is_seen and all(status.get(key) == wanted for key in ("replicas", "updatedReplicas", "availableReplicas"))
+
+
+def annotating(name: str, value: str) -> Json:
+    """Returns the step of a JSON patch that sets an annotation."""
+    return {"op": "add", "path": f"/metadata/annotations/{name.replace('/', '~1')}", "value": value}
+
+
+def switch(template: Json, previous: Json | None, *, replaces: bool) -> list[Json]:
+    """Returns the patch that gives a Deployment this pod template."""
+    steps: list[Json] = [
+        {"op": "replace", "path": "/spec/template", "value": template},
+        {"op": "replace", "path": "/spec/strategy", "value": RECREATE if replaces else ROLLING},
+        annotating(PREVIOUS, json.dumps(previous) if previous else ""),
+    ]
+    if replaces and (scale := _scale_of(template)):
+        steps.append({"op": "replace", "path": "/spec/replicas", "value": scale["minReplicas"]})
+    return steps
+
+
+def adjust(api: Callable[..., Any], deployment: Json) -> None:
+    """Gives the Ingress the settings of the Deployment's version; while that is recreated, the autoscaler too."""
+    name, template = deployment["metadata"]["name"], deployment["spec"]["template"]
+    routing = json.loads(template["metadata"]["annotations"].get(ROUTING, "{}"))
+    annotations = {f"{NGINX}{key}": routing.get(key) for key in OPTIONAL_ROUTING}
+    api("PATCH", f"ingresses/{name}", {"metadata": {"annotations": annotations}})
+    if is_recreating(deployment) and (scale := _scale_of(template)):
+        api("PATCH", f"horizontalpodautoscalers/{name}", {"spec": scale})
+
+
+def conclude(api: Callable[..., Any], deployment: Json) -> None:
+    """Ends a switch that is rolled out. A later change, also by an earlier `mlops`, must not pause unasked."""
+    adjust(api, deployment)
+    if is_recreating(deployment):
+        api("PATCH", f"deployments/{deployment['metadata']['name']}", {"spec": {"strategy": ROLLING}})
+
+
+def _scale_of(template: Json) -> Json:
+    return dict(json.loads(template["metadata"]["annotations"].get(SCALE, "{}")))

@@ -1,0 +1,180 @@
+"""Reads the stored code and results of a run, and writes them into a folder."""
+
+from __future__ import annotations
+
+import hashlib
+import io
+import mmap
+import os
+import posixpath
+import tarfile
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import BinaryIO, cast
+
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.snapshots.packs import Packer, PackError, checked, digest_of, in_parallel, remove, write_entries
+from mlops_infra.pod.snapshots.snapshot import (
+    FILE,
+    LINK,
+    LIST_SUFFIX,
+    SNAPSHOTS,
+    Entry,
+    Snapshot,
+    Stored,
+    collides,
+    generations,
+    list_name,
+    own_name,
+    packs_name,
+    parents_of,
+    stored_name,
+)
+
+
+@dataclass(frozen=True)
+class Saved:
+    """The last committed snapshot of one copy of a run."""
+
+    artifacts: str
+    rank: int
+    generation: int
+    snapshot: Snapshot
+
+    @property
+    def packs_folder(self) -> str:
+        return f"{self.artifacts}/{SNAPSHOTS}/{packs_name(self.rank)}"
+
+
+def last_snapshots(tracking: Tracking, artifacts: str) -> list[Saved]:
+    """Returns the snapshot of each copy of a run that has one, the lowest rank first."""
+    found = []
+    for rank, all_of_rank in generations(tracking.entries(f"{artifacts}/{SNAPSHOTS}")).items():
+        content = tracking.download(f"{artifacts}/{SNAPSHOTS}/{list_name(rank, all_of_rank[-1])}")
+        found.append(Saved(artifacts, rank, all_of_rank[-1], Snapshot.from_bytes(content)))
+    return found
+
+
+def fetch_entries(tracking: Tracking, entries: Mapping[str, Entry], saved: Iterable[Saved], top: Path) -> None:
+    """Writes entries of these snapshots into a folder. Raises PackError if a pack is damaged or missing."""
+    folders = {pack: copy.packs_folder for copy in saved for pack in copy.snapshot.packs}
+    write_entries(entries, top, lambda pack: checked(_download(tracking, f"{folders[pack]}/{pack}"), pack))
+
+
+def restore(tracking: Tracking, saved: list[Saved], top: Path) -> dict[str, Stored]:
+    """Lays snapshots over the code. Where they disagree, the first one counts.
+
+    Returns the restored entries, each with the position of its snapshot in `saved`.
+    """
+    merged: dict[str, Stored] = {}
+    for position, copy in enumerate(saved):
+        for path, entry in sorted(copy.snapshot.entries.items()):
+            if not entry.is_partial and path not in merged and not collides(path, entry, merged):
+                merged[path] = Stored(position, entry)
+        for path in copy.snapshot.deleted:
+            if not any((top / parent).is_symlink() for parent in parents_of(path)):
+                with suppress(NotADirectoryError):
+                    remove(top / path)
+    fetch_entries(tracking, {path: stored.entry for path, stored in merged.items()}, saved, top)
+    return merged
+
+
+def fetch_plain_files(tracking: Tracking, artifacts: str, top: Path) -> list[str]:
+    """Downloads the results of a run of release 0.3, which stored each file by itself. Returns their paths."""
+    remote = f"{artifacts}/outputs"
+    names = [own_name(name) for name in tracking.files(remote)]
+    in_parallel(lambda name: tracking.download(f"{remote}/{stored_name(name)}", top / name), names)
+    return names
+
+
+def fetch_code(tracking: Tracking, code: str, top: Path, cache: Path | None = None) -> None:
+    """Writes stored code into a folder. Raises FormatError unless it has the digest that is in its path.
+
+    `cache` is a folder that keeps packs for the next time.
+    """
+    folder, name = posixpath.split(code)
+    if not name.endswith(LIST_SUFFIX):
+        _fetch_code_archive(tracking, code, top)
+        return
+
+    def download(digest: str, suffix: str = "") -> bytes:
+        content = checked(_download(tracking, f"{folder}/{digest}{suffix}"), digest)
+        if cache:
+            _put_into_cache(cache / digest, content)
+        return content
+
+    def read_pack(digest: str) -> bytes | memoryview:
+        return _from_cache(cache, digest) or download(digest)
+
+    digest = name.removesuffix(LIST_SUFFIX)
+    listed = _from_cache(cache, digest) or download(digest, LIST_SUFFIX)
+    write_entries(Snapshot.from_bytes(bytes(listed)).entries, top, read_pack)
+
+
+def _fetch_code_archive(tracking: Tracking, code: str, top: Path) -> None:
+    """Unpacks code as release 0.3 has stored it: EXPERIMENT/code/DIGEST/code.tar.gz.
+
+    It becomes a list first, which checks its paths. `tarfile` can do that only from Python 3.11.4 on.
+    """
+    content = checked(_download(tracking, code), code.split("/")[-2])
+    packs: dict[str, bytes] = {}
+    packer, entries = Packer(packs.__setitem__), {}
+    with tarfile.open(fileobj=io.BytesIO(content)) as archive:
+        for member in archive:
+            mtime_ns = int(member.mtime) * 10**9
+            if member.issym():
+                entries[member.name] = Entry(LINK, member.mode, mtime_ns, target=member.linkname)
+            elif member.isfile():
+                entries[member.name] = Entry(FILE, member.mode, mtime_ns)
+                packer.add(member.name, cast(BinaryIO, archive.extractfile(member)), member.size)
+    packer.flush()
+    for path, pieces in packer.pieces.items():
+        entries[path] = entries[path]._replace(pieces=pieces)
+    snapshot = Snapshot.from_bytes(Snapshot(entries, packer.sizes).to_bytes())
+    write_entries(snapshot.entries, top, packs.__getitem__)
+
+
+def digest_of_file(path: Path) -> str:
+    digest = hashlib.sha256()
+    with path.open("rb") as file:
+        while part := file.read(2**20):
+            digest.update(part)
+    return digest.hexdigest()
+
+
+def _download(tracking: Tracking, path: str) -> bytes:
+    try:
+        return tracking.download(path)
+    except RequestError as error:
+        # MLflow answers 500 both for a missing object and for a store that is away. A listing tells them apart.
+        folder, name = posixpath.split(path)
+        if error.status in (404, 500) and name not in tracking.entries(folder):
+            raise PackError(name, "is missing") from None
+        raise
+
+
+def _from_cache(cache: Path | None, digest: str) -> memoryview | None:
+    """Returns a cached object if it is whole. It is mapped, because reading it would copy a large tree once more."""
+    if cache is None:
+        return None
+    try:
+        os.utime(cache / digest)
+        with (cache / digest).open("rb") as file:
+            content = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))
+    except (OSError, ValueError):
+        return None
+    return content if digest_of(content) == digest else None
+
+
+def _put_into_cache(path: Path, content: bytes) -> None:
+    with suppress(OSError):
+        path.parent.mkdir(exist_ok=True)
+        with NamedTemporaryFile(dir=path.parent) as file:
+            file.write(content)
+            file.flush()
+            path.unlink(missing_ok=True)
+            os.link(file.name, path)
