@@ -258,6 +258,15 @@ def test_the_sidecar_of_the_log_store_serves_metrics_and_prints_events(objects, 
     assert sidecar.stdout.readline() == "event Warning BackOff Pod ml/train: it fails\n"
 
 
+def test_the_sidecar_of_the_log_store_ends_well_while_it_prints(objects, tmp_path, serve, start, monkeypatch):
+    # The line is longer than the pipe, so its thread stays in the middle of it.
+    monkeypatch.setitem(EVENT, "message", "x" * 2**21)
+    sidecar = start(Container(objects, "victoria-logs", tmp_path, {9430: free_port(), 9200: serve().server_port}))
+    assert sidecar.stdout.read(5) == "event"
+    sidecar.terminate()
+    assert sidecar.wait(30) == 0
+
+
 def test_events_are_counted(objects, tmp_path, start):
     port = free_port()
     start(Container(objects, "kube-state-metrics", tmp_path, {8082: port}))

@@ -4,7 +4,6 @@ Its argument is a JSON file with its settings, which addons/logging/store.py wri
 """
 
 import json
-import signal
 import sys
 import threading
 import time
@@ -16,6 +15,7 @@ from mlops_infra.addons.logging.programs.output import say
 from mlops_infra.addons.logging.programs.search import Search
 from mlops_infra.addons.logging.programs.server import Server
 from mlops_infra.addons.logging.programs.victorialogs import VictoriaLogs
+from mlops_infra.pod.common.sigterm import exit_at_sigterm
 
 
 def repeat(work: Callable[[], None], seconds: float) -> None:
@@ -37,8 +37,7 @@ def repeat(work: Callable[[], None], seconds: float) -> None:
 
 
 def main() -> None:
-    # The first process of a container has no default handler.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    exit_at_sigterm()
     settings = json.loads(Path(sys.argv[1]).read_text("utf-8"))
     store = Search(settings) if "index" in settings else VictoriaLogs(settings)
     server = Server(settings["port"], store)

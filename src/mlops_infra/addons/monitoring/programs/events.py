@@ -6,7 +6,6 @@ The metric has the name that kube-state-metrics gives it in releases that can co
 from __future__ import annotations
 
 import json
-import signal
 import sys
 import time
 from collections import Counter
@@ -15,6 +14,7 @@ from urllib.parse import urlencode
 
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_text, escaped
+from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.web import Json
 
 METRIC = "kube_customresource_event_count"
@@ -75,8 +75,7 @@ class Events:
 
 
 def main() -> None:
-    # The first process of a container has no default handler.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    exit_at_sigterm()
     events = Events()
     MetricsServer(int(sys.argv[1]), events.page).serve_in_background()
     while True:

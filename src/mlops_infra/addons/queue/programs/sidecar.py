@@ -8,7 +8,6 @@ The arguments are the port, the directory of Kueue's certificate, and the name o
 import itertools
 import json
 import logging
-import signal
 import socket
 import sys
 import threading
@@ -24,6 +23,7 @@ from mlops_infra.addons.queue.programs.webhooks import WebhookServer
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.metrics import MetricsHandler, MetricsServer, as_text
+from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/kueue/settings.json")
@@ -120,8 +120,7 @@ class _Metrics(MetricsHandler):
 
 def main(port: str, certificates: str, cohort: str) -> None:
     logging.basicConfig(format="%(asctime)s %(message)s")
-    # Process 1 ignores signals that it does not handle.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    exit_at_sigterm()
     api, settings = Api(), json.loads(SETTINGS.read_text("utf-8"))
     usage = Usage(settings)
     MetricsServer(settings["metrics_port"], lambda _: as_text(usage.totals), _Metrics).serve_in_background()

@@ -6,7 +6,6 @@ COMMANDS, which gets the words after its name.
 """
 
 import json
-import signal
 import sys
 import threading
 import time
@@ -16,6 +15,7 @@ from pathlib import Path
 from mlops_infra.addons.ml.programs.keeper import buckets, dump, garage, garage_watch, logins, nodes, postgres
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.metrics import MetricsServer, as_text
+from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
@@ -61,7 +61,7 @@ def watch(api: Api, settings: Json) -> None:
 
     for name, memory in memories.items():
         threading.Thread(target=repeat, args=(name, api, settings, memory), daemon=True).start()
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    exit_at_sigterm()
     MetricsServer(settings["port"], metrics).serve_forever()
 
 
