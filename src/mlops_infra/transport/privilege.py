@@ -41,13 +41,18 @@ _PLAIN = re.compile(r"sh( -[a-z]+)+")
 _STOPPABLE = """\
 exec 3<&0 </dev/null
 {limited} 3<&- & p=$!
-{{ read -r x <&3; kill $p; }} >/dev/null 2>&1 & w=$!
+{{ read -r x <&3
+for x in $(seq 20); do grep -q "^State:.[RD]" /proc/$p/status || break; sleep 0.1; done
+kill $p; }} >/dev/null 2>&1 & w=$!
 exec 3<&-
 wait $p; c=$?
 kill $w 2>/dev/null
 exit $c"""
 """Runs a command until it exits, or until stdin closes: after Ctrl-C, and when the connection breaks. `timeout` passes
-the SIGTERM on to the command's process group, and sends SIGKILL where that does not help."""
+the SIGTERM on to the command's process group, and sends SIGKILL where that does not help.
+
+The loop waits until `timeout` sleeps. Older releases, such as that of coreutils 9.1, exit and leave the command running
+if the signal comes just after their fork, and on a busy host that moment can be long."""
 
 _REFUSED = ("not allowed to", "not in the sudoers", "may not run", "i'm afraid i can't do that")
 """What sudo says to a user without rights; the last one is all that sudo-rs says to one whom sudoers does not name."""

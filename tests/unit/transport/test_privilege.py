@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
+from pathlib import Path
 from typing import Literal
 
 import pytest
@@ -12,6 +14,17 @@ from mlops_infra.core import Secret
 from mlops_infra.transport import Reply, Target
 from mlops_infra.transport.errors import MissingTool, NoSpace, SudoDenied, TransportError, explain
 from mlops_infra.transport.privilege import denial, root_method_of, wrap
+
+SLOW_TIMEOUT = """
+import os, signal, sys, time
+child = os.posix_spawnp(sys.argv[4], sys.argv[4:], os.environ)
+end = time.monotonic() + 0.3
+while time.monotonic() < end:
+    pass
+signal.signal(signal.SIGTERM, lambda *_: os.kill(child, signal.SIGTERM))
+os.wait()
+"""
+"""A stand-in for `timeout` of coreutils 9.1 on a busy host: at first SIGTERM ends it, and not its command."""
 
 
 def target(user: str = "ops", sudo: str = "auto") -> Target:
@@ -46,6 +59,19 @@ def test_a_script_on_standard_input_costs_no_shell_in_between(way: Literal["root
     line = wrap("sh -s", way, 10).line
     assert line.count("sh -c") == (0 if way == "root" else 1)
     assert "timeout -k 5 10 sh -s" in line
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_a_command_that_is_cancelled_just_after_its_start_is_stopped(tmp_path: Path) -> None:
+    (tmp_path / "timeout").write_text(f"#!{sys.executable}{SLOW_TIMEOUT}")
+    (tmp_path / "timeout").chmod(0o755)
+    words = wrap("echo begun; exec sleep 20", "root", 60, stoppable=True)
+    variables = {"PATH": f"{tmp_path}:{os.defpath}"}
+    with subprocess.Popen(["sh", "-c", words.line], stdin=subprocess.PIPE, stdout=subprocess.PIPE, env=variables) as sh:
+        assert sh.stdout
+        assert [sh.stdout.readline(), sh.stdout.readline()] == [words.ready + b"\n", b"begun\n"]
+        # This closes the input. The output ends only when the command has ended too.
+        assert sh.communicate(timeout=10)[0] == b""
 
 
 def test_words_differ_from_call_to_call_and_a_prompt_is_awaited_only_where_one_can_come() -> None:
