@@ -14,6 +14,8 @@ import pytest
 from sandbox import Sandbox, needs_root
 
 from mlops_infra.core import (
+    Event,
+    EventKind,
     Facts,
     FailurePolicy,
     Handler,
@@ -225,18 +227,17 @@ def test_of_two_runs_the_second_reports_who_holds_the_lock(transport: BoxTranspo
     with engine(transport, tmp_path / "a", platform()[:1]) as first:
         assert first.apply().exit_code is ExitCode.DONE
 
-    def rival() -> None:
-        with engine(transport, tmp_path / "b", platform(seconds=1)) as second:
+    def rival(event: Event) -> None:
+        if event.kind is not EventKind.OPERATION_STARTED:
+            return
+        with engine(transport, tmp_path / "b", platform()) as second:
             try:
                 second.apply()
             except LockBusy as error:
                 errors.append(error)
 
-    with engine(transport, tmp_path / "a", platform(seconds=1.5)) as first:
-        thread = threading.Thread(target=rival)
-        threading.Timer(0.7, thread.start).start()
+    with engine(transport, tmp_path / "a", platform(), emit=rival) as first:
         assert first.apply().exit_code is ExitCode.DONE
-        thread.join(10)
     assert errors and " since " in errors[0].brief and "pid" in errors[0].brief
     assert transport.boxes["w1"].run("cat /var/lib/join.runs") == "ran\n"
 

@@ -114,13 +114,10 @@ def test_a_daemon_that_holds_stdout_open_does_not_hold_us(session: SshSession) -
 
 
 def test_a_peer_that_dies_in_the_middle_is_a_lost_link(site: Site, session: SshSession) -> None:
-    killer = threading.Timer(0.5, site.daemon.kill_sessions)
-    killer.start()
     started = time.monotonic()
     with pytest.raises(LinkLost, match="broke"):
-        session.exchange("sh -s", b"echo begun; sleep 20", deadline=30)
+        session.exchange("sh -s", b"echo begun; sleep 20", deadline=30, on_line=lambda _: site.daemon.kill_sessions())
     assert time.monotonic() - started < 5
-    killer.join()
     with pytest.raises(LinkLost):
         session.exchange("true", b"", deadline=5)
 
@@ -217,9 +214,9 @@ def test_an_answer_is_kept_up_to_a_limit(session: SshSession, monkeypatch: pytes
 
 def test_a_cancelled_command_is_stopped_with_its_children(session: SshSession, tmp_path: Path) -> None:
     mark, cancel = tmp_path / "still-alive", threading.Event()
-    threading.Timer(0.5, cancel.set).start()
     started = time.monotonic()
-    reply = session.exchange(f"echo begun; (sleep 3; touch {mark}) & wait", b"", deadline=30, cancel=cancel)
+    command = f"(sleep 3; touch {mark}) & echo begun; wait"
+    reply = session.exchange(command, b"", deadline=30, cancel=cancel, on_line=lambda _: cancel.set())
     assert (reply.rc, reply.stdout) == (143, b"begun\n")
     assert time.monotonic() - started < 2.5
     time.sleep(max(0.0, 4 - (time.monotonic() - started)))
@@ -241,9 +238,9 @@ def test_a_broken_connection_stops_a_command_that_can_be_cancelled(
     site: Site, session: SshSession, tmp_path: Path
 ) -> None:
     mark = tmp_path / "still-alive"
-    threading.Timer(0.5, session.close).start()
+    command = f"echo begun; sleep 3; touch {mark}"
     with pytest.raises(LinkLost):
-        session.exchange(f"sleep 3; touch {mark}", b"", deadline=30, cancel=threading.Event())
+        session.exchange(command, b"", deadline=30, cancel=threading.Event(), on_line=lambda _: session.close())
     time.sleep(3.5)
     assert not mark.exists()
 

@@ -219,6 +219,11 @@ class Dropper:
         self._to, self._drops = port, drops
         threading.Thread(target=self._serve, daemon=True).start()
 
+    def close(self) -> None:
+        # Closing alone would leave the thread in `accept`.
+        self.server.shutdown(socket.SHUT_RDWR)
+        self.server.close()
+
     def _serve(self) -> None:
         while True:
             try:
@@ -245,14 +250,13 @@ class Dropper:
             source.close()
 
 
-@pytest.mark.filterwarnings("ignore::ResourceWarning")
 def test_handshakes_dropped_before_the_banner_are_tried_again(site: Site) -> None:
     dropper = Dropper(site.daemon.port, drops=2)
     target = replace(site.target, port=dropper.port, connect_timeout=10.0)
     site.pin(target, site.daemon)
     assert works(site.transport(), target)
     assert dropper.seen == 3
-    dropper.server.close()
+    dropper.close()
 
 
 def test_a_host_that_drops_every_connection_fails_after_four_attempts(site: Site) -> None:
@@ -261,7 +265,7 @@ def test_a_host_that_drops_every_connection_fails_after_four_attempts(site: Site
     with pytest.raises(Refused, match="refuses"):
         site.transport().connect(target)
     assert dropper.seen == 4
-    dropper.server.close()
+    dropper.close()
 
 
 def test_seven_hosts_are_connected_at_once(site: Site) -> None:

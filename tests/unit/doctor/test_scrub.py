@@ -129,9 +129,9 @@ def test_documents_stay_readable() -> None:
     ["a" * 2000 + "\n", "token-" * 300 + "\n", "=" * 2000 + "\n", "QmFz" * 500 + "\n", '{"data": {' * 100 + "\n"],
 )
 def test_long_lines_cost_little(text: str) -> None:
-    begun = time.monotonic()
+    begun = time.thread_time()
     Scrubber()(f"kind: Secret\n{text * 100}")
-    assert time.monotonic() - begun < 5, "200 kB of the worst lines; seconds on a busy machine, not minutes"
+    assert time.thread_time() - begun < 5, "200 kB of the worst lines take seconds, not minutes"
 
 
 def test_evidence_is_scrubbed_before_it_becomes_json() -> None:

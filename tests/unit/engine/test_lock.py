@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from local_replica import until
 from mlops_infra.engine.connect import Connections
 from mlops_infra.engine.lock import HOLD_COMMAND, Holder, RunLock, compile_holder
 from mlops_infra.testing.platform import FakePlatform, FakeWire
@@ -98,7 +99,8 @@ def test_the_lock_does_not_outlive_a_holder_that_is_killed(start: Any) -> None:
     assert first.line() == "mlops-infra-lock held"
     first.process.kill()
     first.process.wait(5)
-    assert start(BOB).line() == "mlops-infra-lock held"
+    # A child that it has just forked has the lock until its exec. A child that kept it would live for 30 s.
+    until(lambda: start(BOB).line() == "mlops-infra-lock held", seconds=10)
 
 
 def test_what_is_observed_comes_through_the_same_channel_after_the_lock_was_taken(start: Any) -> None:
@@ -135,8 +137,10 @@ def test_a_lost_majority_is_reported_once_and_a_lost_minority_is_not() -> None:
     lock = _lock(platform, lost, 0.01)
     lock.acquire(["m1", "m2", "m3"], of=3, observations={})
     platform.hosts["m1"].down = True
-    time.sleep(0.1)
-    assert not told and set(lock.hosts) == {"m2", "m3"}
+    until(lambda: set(lock.hosts) == {"m2", "m3"})
+    beats = sum(held.beats for held in platform.helds)
+    until(lambda: sum(held.beats for held in platform.helds) > beats + 2)
+    assert not told
     platform.hosts["m2"].down = True
     assert gone.wait(5)
     lock.release()
@@ -147,7 +151,6 @@ def test_every_held_channel_hears_a_heartbeat() -> None:
     platform = FakePlatform("m1", "m2")
     lock = _lock(platform, lambda why: None, 0.01)
     lock.acquire(["m1", "m2"], of=2, observations={})
-    time.sleep(0.1)
+    until(lambda: all(held.beats >= 2 for held in platform.helds))
     lock.release()
-    assert all(held.beats >= 2 for held in platform.helds)
     assert not any(held.open for held in platform.helds)

@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from local_replica import until
 from mlops_infra.core import (
     API,
     ApiObject,
@@ -563,7 +564,7 @@ def test_a_run_that_loses_its_lock_starts_no_further_step(world: Any, monkeypatc
     def lose(host: FakeHost) -> None:
         for held in w.platform.helds[:2]:
             held.open = False
-        time.sleep(0.3)
+        until(lambda: engine._stop_reason)
 
     w.platform.scripts["lose"] = lose
     first = Phase("one", "one", (Step("one", "w1", (Text("/etc/one", script="lose"),)),))

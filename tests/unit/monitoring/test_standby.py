@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from base64 import b64decode
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 
 import bcrypt
@@ -62,33 +62,30 @@ def test_only_pages_with_a_login_get_a_name(make, context, login, names):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
 def test_the_proxy_prefers_the_first_service_and_closes_connections_when_it_changes():
-    with socket.create_server(("127.0.0.13", 0)) as second:
+    with socket.create_server(("127.0.0.13", 0)) as second, ExitStack() as sockets:
         port = second.getsockname()[1]
         words = [sys.executable, "-m", failover.__name__, "127.0.0.11"]
         with subprocess.Popen([*words, f"{port}=127.0.0.12,127.0.0.13"], stderr=subprocess.DEVNULL) as proxy:
             try:
-                with _through(port, second) as old, socket.create_server(("127.0.0.12", port)) as first:
-                    _through(port, first).close()
+                old = _through(port, second, sockets)
+                with socket.create_server(("127.0.0.12", port)) as first:
+                    _through(port, first, sockets)
                     assert old.recv(1) == b""
             finally:
                 proxy.kill()
 
 
-def _through(port, server):
-    """A connection to the proxy that has arrived at this server."""
+def _through(port, server, sockets):
+    """A connection to the proxy that has arrived at this server. `sockets` closes both of its ends."""
     server.settimeout(0.2)
     for _ in range(100):
         time.sleep(0.1)
         with suppress(ConnectionError):
-            client = socket.create_connection(("127.0.0.11", port), timeout=20)
+            client = sockets.enter_context(socket.create_connection(("127.0.0.11", port), timeout=20))
             client.sendall(b"x")
             with suppress(TimeoutError):
-                while (arrived := server.accept()[0]).recv(1) != b"x":
+                while (arrived := sockets.enter_context(server.accept()[0])).recv(1) != b"x":
                     arrived.close()
-                _OPEN.append(arrived)
                 return client
             client.close()
     pytest.fail("no connection arrives")
-
-
-_OPEN = []
