@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import threading
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -11,6 +12,7 @@ from typing import Any
 from mlops_infra.core import API, Change, Facts, Outcome, Probe, Step, StepId, StepResult, Unknown
 from mlops_infra.engine.errors import InDoubt, VerifyFailed, action_failed
 from mlops_infra.engine.exchange import Exchanges
+from mlops_infra.engine.failed_reads import FailedReads, is_built_in, unread_error, unread_of
 from mlops_infra.engine.manifest import manifest_change
 from mlops_infra.engine.observation import (
     ADMIN_KUBECONFIG,
@@ -55,6 +57,8 @@ class RunContext:
     """All resources of a host, from every phase, for the host's manifest."""
     quorum: Quorum
     counter: Callable[[], int] = field(default_factory=lambda: itertools.count(1).__next__)
+    api_is_down: threading.Event = field(default_factory=threading.Event)
+    """Set while the last wait for the API was in vain. Later steps then ask once, and do not wait again."""
 
 
 @dataclass(slots=True)
@@ -109,6 +113,11 @@ def outcome_of(error: InfraError) -> Outcome:
     return Outcome.UNREACHABLE if isinstance(error, TransportError) and error.exit_code == 4 else Outcome.FAILED
 
 
+def _repeats(wanted: dict[StepId, list[Change]], done: set[str]) -> bool:
+    """Whether a resource that was applied still differs."""
+    return any(c.resource in done and not c.is_wait for changes in wanted.values() for c in changes)
+
+
 class GroupRun:
     """The resources of one group."""
 
@@ -122,8 +131,9 @@ class GroupRun:
         done: set[str] = set()
         for _ in range(PASSES):
             wanted = self._diff()
-            repeated = [c for changes in wanted.values() for c in changes if c.resource in done and not c.is_wait]
-            if repeated or not wanted:
+            if not _repeats(wanted, done) and self._repeat_failed_reads(has_work=bool(wanted)):
+                wanted = self._diff()
+            if not wanted or _repeats(wanted, done):
                 break
             if not self._one_batch(wanted):
                 return
@@ -137,6 +147,43 @@ class GroupRun:
         facts = self.exchanges.world.of(self.group.scope)
         found = {s.id: [c for r in s.resources if (c := r.diff(facts)) is not None] for s in self.group.steps}
         return {step: changes for step, changes in found.items() if changes}
+
+    def _unread(self, *, has_work: bool) -> FailedReads:
+        """The failed reads that matter now. Those of custom types may need the work of this group first."""
+        facts = self.exchanges.world.of(self.group.scope)
+        failed = {probe: reason for step in self.group.steps for probe, reason in unread_of(step, facts).items()}
+        return {probe: reason for probe, reason in failed.items() if not has_work or is_built_in(probe)}
+
+    def _repeat_failed_reads(self, *, has_work: bool) -> bool:
+        """Reads until the group has its answers, or raises InfraError. Returns whether any was missing.
+
+        Without this, a list that could not be read would count as empty, and be written without its entries.
+        """
+        unread = self._unread(has_work=has_work)
+        if not unread:
+            return False
+        is_api = self.group.scope == API
+        # An API server that this run has just repaired can take minutes to start.
+        pauses = PAUSES * 3 if is_api else PAUSES[:2]
+        for pause in (0,) if is_api and self.program.api_is_down.is_set() else (0, *pauses):
+            time.sleep(pause * self.exchanges.connections.time_scale)
+            if is_api:
+                self._ask_masters(self.group.host, self.probes())
+            else:
+                self.observe_again()
+            unread = self._unread(has_work=has_work)
+            if not unread:
+                if is_api:
+                    self.program.api_is_down.clear()
+                return True
+        if is_api:
+            self.program.api_is_down.set()
+        if is_api and self.exchanges.world.api_host is None:
+            details = "\n".join(sorted(set(unread.values())))
+            raise InfraError(
+                "no API server responds", host=self.group.host, details=details, remedy="mlops-infra status"
+            )
+        raise unread_error(unread, self.group.host)
 
     def _differing(self, applied: set[str]) -> frozenset[Probe[Any]]:
         """The probes of those `applied` resources that the latest facts do not show as declared."""
@@ -191,6 +238,7 @@ class GroupRun:
             self.exchanges.connections.reconnect(self.group.host)
         self.exchanges.wait_until_idle(self.group.host, self.group.steps[0].id)
         self.observe_again()
+        self._repeat_failed_reads(has_work=True)
 
     def _send(self, wanted: dict[StepId, list[Change]]) -> BatchResult:
         world, group = self.exchanges.world, self.group
@@ -263,15 +311,6 @@ class GroupRun:
         queries = frozenset(p for p in probes if is_api_probe(p))
         host = self.exchanges.world.api_host
         return self._ask_masters(host, queries) if queries and host and self.group.scope != API else Facts()
-
-    def wait_for_answers(self, probes: frozenset[Probe[Any]]) -> None:
-        """Query the API until it responds. It is an error if it does not."""
-        for pause in (0, *PAUSES):
-            time.sleep(pause * self.exchanges.connections.time_scale)
-            if known(self._ask_masters(self.group.host, probes), probes):
-                return
-        details = "\n".join(self._unanswered(probes))
-        raise InfraError("no API server responds", host=self.group.host, details=details, remedy="mlops-infra status")
 
     def _ask_masters(self, host: str, queries: frozenset[Probe[Any]]) -> Facts:
         # That API server may have stopped since, e.g. because this run has removed its master.

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from mlops_infra.core import Facts, Plan
 from mlops_infra.engine.connect import Connections, Master, observe_all, split_answers
+from mlops_infra.engine.failed_reads import read_again
 from mlops_infra.engine.lock import RunLock
 from mlops_infra.engine.observation import Observation, ProbeSet, known, probe_set
 from mlops_infra.engine.protocol.wire import LockObservation, Wire
@@ -51,7 +52,9 @@ def lock_and_observe(
         api = Facts({p: locked[before.api_host].answer(p) for p in queries.api})
         api_host = before.api_host if known(api, queries.api) else None
     still = tuple(p for p in before.problems if p.host in gone)
-    return Observation({h: facts[h] for h in queries.hosts if h in facts}, api, api_host, still + others.problems)
+    seen = Observation({h: facts[h] for h in queries.hosts if h in facts}, api, api_host, still + others.problems)
+    # An API server that has come back since the plan would make it another plan. Its steps read when they start.
+    return read_again(connections, wire, seen, masters, with_api=before.api_host is not None)
 
 
 def _masters_too(

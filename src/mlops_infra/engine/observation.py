@@ -44,8 +44,12 @@ def is_api_probe(probe: Probe[Any]) -> bool:
 
 
 def known(facts: Facts, probes: Iterable[Probe[Any]]) -> bool:
-    """Whether at least one of these probes has an answer. True if `probes` is empty."""
+    """Whether at least one of these probes has an answer. True if `probes` is empty.
+
+    Beside probes of the API, others do not count: a master answers a command also while its API server is down.
+    """
     queries = list(probes)
+    queries = [probe for probe in queries if is_api_probe(probe)] or queries
     return not queries or any(not isinstance(facts.answer(p), Unknown) for p in queries)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -13,17 +13,20 @@ from mlops_infra.core import (
     API,
     Emit,
     Event,
+    HostProblem,
     Outcome,
     Phase,
     Plan,
     Probe,
+    StepId,
     StepResult,
     Unknown,
 )
 from mlops_infra.engine.apply import RunContext
-from mlops_infra.engine.connect import Connections, Master, observe_all
+from mlops_infra.engine.connect import Connections, Master, observe_all, problem_of
 from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.exchange import Exchanges
+from mlops_infra.engine.failed_reads import read_again, unread_error, unread_of
 from mlops_infra.engine.journal import Journal, new_run_id, prune
 from mlops_infra.engine.latest_facts import LatestFacts
 from mlops_infra.engine.lock import RunLock, this_holder
@@ -110,7 +113,7 @@ class Engine:
 
         `more`: as in `observe`. Raises SelectionRefused if the selection needs steps that are not done.
         """
-        observation = self.observe(more)
+        observation = self._observe_for_plan(more)
         check_required(self._steps, self._selected, observation)
         plan = self._plan(observation)
         if diffs and (better := wanted(plan, observation)):
@@ -131,7 +134,7 @@ class Engine:
         are in the result. `lock`: the run lock, if the caller holds it for several runs.
         """
         is_fresh = lock is None or self._observed > lock.since
-        observation = self.observation if self.observation and is_fresh else self.observe()
+        observation = self.observation if self.observation and is_fresh else self._observe_for_plan()
         check_required(self._steps, self._selected, observation)
         plan = self._plan(observation)
         _check_expected(plan, expected)
@@ -216,12 +219,32 @@ class Engine:
             hosts |= set(masters)
         return probe_set(steps, [h for h in targets if h in hosts], masters)
 
+    def _observe_for_plan(self, more: Mapping[str, frozenset[Probe[Any]]] | None = None) -> Observation:
+        self.observation = read_again(self._connections, self._wire, self.observe(more), self.settings.masters)
+        return self.observation
+
     def _plan(self, observation: Observation) -> Plan:
         if self._planned is None or self._planned[0] is not observation:
             settings, chosen = self.settings, self._selected.chosen
             plan = plan_steps(self.phases, observation, cluster=settings.cluster, chosen=chosen, notes=settings.notes)
+            if plan.is_empty:
+                # No step will run and read again, so "nothing to do" is not proved.
+                by_host = {problem.host: problem for problem in reversed(self._unread_steps(observation).values())}
+                plan = replace(plan, problems=(*plan.problems, *by_host.values()))
             self._planned = observation, plan
         return self._planned[1]
+
+    def _unread_steps(self, observation: Observation) -> dict[StepId, HostProblem]:
+        """The chosen steps with a failed read, on the hosts that responded and at the API of an existing cluster."""
+        facts = dict(observation.facts)
+        if observation.has_control_plane(master.name for master in self.settings.masters):
+            facts[API] = observation.api
+        found = {}
+        for step in self._steps:
+            is_observed = step.id in self._selected.chosen and step.host in facts
+            if is_observed and (unread := unread_of(step, facts[step.host])):
+                found[step.id] = problem_of(unread_error(unread, step.host), step.host)
+        return found
 
     def _improve_diffs(self, observation: Observation, more: Mapping[str, frozenset[Probe[Any]]]) -> Observation:
         """Query the probes that improve the diffs. A host whose connection is lost keeps its shorter diff."""
@@ -242,6 +265,7 @@ class Engine:
         schedule = Schedule(self.phases, chosen=self._selected.chosen, settled=lambda step: True)
         schedule.give_up({p.host: p for p in observation.problems})
         schedule.broken(broken_steps(self.phases, observation, chosen=self._selected.chosen))
+        schedule.broken(self._unread_steps(observation))
         while groups := schedule.ready():
             for group in groups:
                 schedule.finish(StepResult(step.id, Outcome.OK) for step in group)

@@ -12,8 +12,9 @@ from mlops_infra.core import API, Event, EventKind, Step, StepId, StepResult
 from mlops_infra.engine.apply import Group, GroupRun, RunContext
 from mlops_infra.engine.connect import MAX_THREADS
 from mlops_infra.engine.exchange import Exchanges
+from mlops_infra.engine.failed_reads import unread_of
 from mlops_infra.engine.latest_facts import LatestFacts
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, known, step_probes
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG, step_probes
 from mlops_infra.engine.planner import is_settled
 from mlops_infra.engine.protocol.redact import redact
 from mlops_infra.engine.run_operation import OperationsRun
@@ -31,8 +32,6 @@ def run_schedule(
     with ThreadPoolExecutor(threads, thread_name_prefix="step") as pool:
         running: dict[Future[list[StepResult]], tuple[Step, ...]] = {}
         ended_at: dict[StepId, int] = {}
-        first = exchanges.world.of(API)
-        planned = {s.id for s in schedule.pending_on(API) if known(first, step_probes(s)) and not is_settled(s, first)}
         report = partial(_report, set(), exchanges)
         while not schedule.done:
             if why := stopped():
@@ -41,7 +40,7 @@ def run_schedule(
                 unfinished = schedule.pending_on(group[0].host)
                 is_stale = _is_stale(group[0], schedule, ended_at, exchanges.world)
                 work = partial(_run_group, group, unfinished, program, exchanges, report=report)
-                running[pool.submit(work, is_stale=is_stale, is_planned=group[0].id in planned)] = group
+                running[pool.submit(work, is_stale=is_stale)] = group
             report(schedule.results.values())
             if not running:
                 if not schedule.done:
@@ -72,18 +71,19 @@ def _run_group(
     exchanges: Exchanges,
     *,
     is_stale: bool,
-    is_planned: bool,
     report: Callable[[Iterable[StepResult]], None],
 ) -> list[StepResult]:
     """Run one group in its own thread. Each of its steps gets a result, also after an exception.
 
     `is_stale`: the answers of the API may be older than an operation, e.g. lack a node that has just joined. They do
     not prove that nothing is to do.
-    `is_planned`: it is a step of the API that had work when the run began. If a later read has failed, it can look
-    done: without answers, an add-on that is switched off has nothing to remove.
+
+    A step with a failed read can look done too: without answers, an add-on that is switched off has nothing to remove.
     """
-    is_done = all(is_settled(s, exchanges.world.of(s.host)) for s in steps)
-    is_unread = is_done and is_planned and not known(exchanges.world.of(API), step_probes(steps[0]))
+    facts = exchanges.world.of(steps[0].host)
+    is_done = all(is_settled(step, facts) for step in steps)
+    can_exist = steps[0].host != API or exchanges.world.observation.has_control_plane(exchanges.masters)
+    is_unread = is_done and can_exist and any(unread_of(step, facts) for step in steps)
     if is_done and not is_stale and not is_unread:
         group = Group(steps, steps[0].host)
         group.end_rest()
@@ -98,9 +98,7 @@ def _run_group(
         exchanges.emit(Event(time.time(), EventKind.STEP_STARTED, host, step.id))
     run = GroupRun(program, exchanges, group)
     try:
-        if is_unread:
-            run.wait_for_answers(step_probes(steps[0]))
-        elif is_done:
+        if is_done and not is_unread:
             exchanges.observe(host, step_probes(steps[0]), api=True)
         run.apply_resources()
         for step in steps:

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from mlops_infra.core import ApiObject, Facts, Probe, Shell, Unknown, scaled
+from mlops_infra.core import Absent, ApiObject, Facts, Probe, Shell, scaled
 from mlops_infra.resources.api_apply import FIELD_MANAGER, KUBECTL, OWN_SERVER, apply_actions
 from mlops_infra.resources.api_ownership import (
     ADOPTED,
@@ -92,6 +92,10 @@ class Inventory:
     def probe(self) -> Probe[Mapping[str, Any]]:
         return ApiObject("v1", "ConfigMap", self._name, NAMESPACE)
 
+    def is_read(self, facts: Facts) -> bool:
+        """Whether the API has shown the list, or said that there is none. Otherwise it only looks empty."""
+        return isinstance(facts.answer(self.probe), Mapping | Absent)
+
     def dropped(self, facts: Facts) -> tuple[Owned, ...]:
         """Objects that were applied and are no longer wanted, in the order of deletion."""
         wanted = {owned.identity for owned in self.wanted}
@@ -118,7 +122,7 @@ class Inventory:
 
     def foreign(self, facts: Facts) -> tuple[Owned, ...]:
         """Wanted objects that somebody else made, and that are not adopted yet."""
-        if isinstance(facts.answer(self.probe), Unknown):
+        if not self.is_read(facts):
             return ()
         noted = {owned.identity for owned in self._noted(facts)}
         return foreign((owned for owned in self.wanted if owned.identity not in noted), facts)

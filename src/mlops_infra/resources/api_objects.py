@@ -63,9 +63,18 @@ class ApiObjects:
     def diff(self, facts: Facts) -> Change | None:
         answers = [(m, _answer(facts, m)) for m in self.manifests]
         unknown = [m for m, answer in answers if not isinstance(answer, Mapping | Absent)]
-        if unknown and len(unknown) == len(answers):
+        kept = self._kept()
+        is_list_read = kept is not None and kept.is_read(facts)
+        if unknown and len(unknown) == len(answers) and not is_list_read:
+            # Only for the plan: the engine reads the API before it runs a step.
             lines = [f"+ {_named(m)}" for m in self.manifests]
             return self._change(Kind.CREATE, NO_CLUSTER_YET, self.manifests, lines, facts)
+        if kept is not None and not is_list_read and self.manifests:
+            reason = "its inventory could not be read"
+            fails = Shell(
+                self.title, f"echo '{reason}: writing it could lose objects that are to be deleted'\nexit 1\n"
+            )
+            return Change(self.id, self.title, Kind.UPDATE, reason, (fails,))
         wrong: list[Manifest] = []
         missing: list[Manifest] = []
         lines = []
@@ -83,7 +92,7 @@ class ApiObjects:
             else:
                 missing.append(manifest)
                 lines += [f"+ {_named(manifest)}", *(f"    + {line}" for line in shown_object(manifest))]
-        gone = kept.dropped(facts) if (kept := self._kept()) else ()
+        gone = kept.dropped(facts) if kept else ()
         if not (wrong or missing or unknown or gone) and (kept is None or kept.is_noted(facts)):
             return None
         stay = kept.staying(facts) if kept else {}

@@ -9,11 +9,12 @@ from typing import Any
 from mlops_infra.core import Change, Command, CommandFact, Facts, Kind, Probe, Resource, Shell
 from mlops_infra.resources.text import quote
 
-__all__ = ["PENDING_DIR", "PendingHandlers", "pending_name"]
+__all__ = ["PENDING", "PENDING_DIR", "PendingHandlers", "pending_name"]
 
 PENDING_DIR = "/var/lib/mlops-infra/pending"
 """A batch writes a handler to this directory when a change needs it, and removes it when it has run. So the next
 observation finds a host that lost power, or where the batch failed, between a change and its restart."""
+PENDING = Command("pending-handlers", f"ls {PENDING_DIR}\n", files=(f"{PENDING_DIR}/*",))
 
 
 def pending_name(handler: str, order: int) -> str:
@@ -41,15 +42,11 @@ class PendingHandlers:
     def title(self) -> str:
         return "restarts left over from an earlier run"
 
-    @property
-    def _probe(self) -> Command:
-        return Command(self.id, f"ls {PENDING_DIR}\n", files=(f"{PENDING_DIR}/*",))
-
     def probes(self) -> frozenset[Probe[Any]]:
-        return frozenset({self._probe})
+        return frozenset({PENDING})
 
     def diff(self, facts: Facts) -> Change | None:
-        fact = facts.answer(self._probe)
+        fact = facts.answer(PENDING)
         names = fact.stdout.split() if isinstance(fact, CommandFact) else []
         if names:
             changes = [change for r in self.others if (change := r.diff(facts)) is not None]

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from mlops_infra.core import (
+    CommandFact,
     Facts,
     Handler,
     Input,
@@ -32,6 +33,7 @@ from mlops_infra.engine.result import RunResult
 from mlops_infra.engine.run import Engine, Settings
 from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.resources import File
+from mlops_infra.resources.pending import PENDING
 from mlops_infra.testing import FakeHeld, FakeTransport, answer_script, scripted
 from mlops_infra.testing.damage import DAMAGE
 from mlops_infra.testing.platform import FakeHost, FakePlatform, FakeWire
@@ -46,7 +48,7 @@ class Answers(dict[Probe[Any], Any]):
     """What the host is like now."""
 
     def __init__(self, host: FakeHost) -> None:
-        super().__init__()
+        super().__init__(host.answers)
         self.host = host
 
     def get(self, probe: Probe[Any], default: Any = None) -> Any:
@@ -62,6 +64,7 @@ class SpokenHost(ShWire):
         """False: a question that has no proper answer does not arrive either."""
         self.platform = FakePlatform("m1")
         self.host = self.platform.hosts["m1"]
+        self.host.answers[PENDING] = CommandFact(0, "")
         self.platform.scripts["join abcdef"] = self.join
         self.joins, self.results = 0, dict[str, BatchResult]()
         self.transport = FakeTransport({"m1": self.answer}, held=self.hold)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from mlops_infra.addons.ml.archives import ENDPOINTS, Served
-from mlops_infra.core import ApiList, Facts, Probe
+from mlops_infra.core import ApiList, Facts, Probe, Unknown
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import team_role
@@ -27,6 +27,12 @@ _CAUSE = "Their archives are in the earlier workspace of MLflow, whose login wou
 
 
 def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
+    # Without any answer there may be no cluster yet.
+    has_api = any(not isinstance(api.answer(probe), Unknown) for probe in PROBES)
+    if has_api and not (_OWN.is_read(api) and _ROLES.is_read(api)):
+        brief = "the inventories of teams and namespaces cannot be read, so it is unknown which of them would change"
+        yield PreflightFinding("", "refuse", brief, "", "mlops-infra doctor")
+        return
     for namespace, change in _changes(cluster, api):
         deployments, cron_jobs, jobs = api.value(ENDPOINTS), api.value(SCHEDULES), api.value(RUNS)
         if deployments is None or cron_jobs is None or jobs is None:

@@ -11,7 +11,10 @@ from __future__ import annotations
 
 from mlops_infra.core import SCALE
 
-__all__ = ["PROLOGUE", "SECTIONS"]
+__all__ = ["API_LIMIT", "PROLOGUE", "SECTIONS"]
+
+API_LIMIT = 16 << 20
+"""Largest answer to one request of curl, in bytes."""
 
 PROLOGUE = r"""LC_ALL=C; export LC_ALL
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin; export PATH
@@ -299,7 +302,7 @@ q_api_get() {
   err=$(printf '%s' "$c" | timeout -k 2 $((20 * S)) curl -q -sSgZ --no-progress-meter --noproxy '*' -A mlops-infra \
     --parallel-max 16 --connect-timeout $((5 * S)) --cacert "$d/certificate-authority" \
     --cert "$d/client-certificate" --key "$d/client-key" -K - 2>&1); e=$?
-  head -v -c 16777216 -- "$d"/a/* 2>/dev/null
+  head -v -c @LIMIT@ -- "$d"/a/* 2>/dev/null
   printf '\n%s %s\n' "$N" "$e"
   frame got-said - "$err"
   rm -rf "$d"
@@ -313,7 +316,7 @@ q_api_list() {
   fi
   printf '%s %s\n' "$N" "$e"
   frame list-said "$2" "$err"
-}"""
+}""".replace("@LIMIT@", str(API_LIMIT))
 
 SECTIONS: dict[str, str] = {
     "path": _PATH,

@@ -10,14 +10,19 @@ from typing import Any
 
 from mlops_infra.core.facts import ABSENT, Unknown
 from mlops_infra.core.probe import ApiObject
+from mlops_infra.engine.protocol.observe_sh import API_LIMIT
 
-__all__ = ["ApiAnswer", "answer_list", "answer_object", "read_api"]
+__all__ = ["TOO_LARGE", "ApiAnswer", "answer_list", "answer_object", "read_api"]
 
 Frames = Mapping[str, tuple[bytes, str]]
+
+TOO_LARGE = Unknown(f"the API's answer is larger than {API_LIMIT >> 20} MiB")
 
 _FILE = re.compile(rb"==> \S*/(\d+) <==")
 _NO_MATCH = re.compile(r'no matches for kind "([^"]+)" in version "([^"]+)"')
 _NO_TYPE = re.compile(r"the server doesn't have a resource type|could not find the requested resource")
+_NO_DISCOVERY = re.compile(r"couldn't get (current server API group list|resource list for (?!\S*metrics\.k8s\.io))")
+"""After this, kubectl claims that the server lacks types which it has. Metrics are often down, and never read here."""
 _HARMLESS = re.compile(r"^(Warning:|W\d{4} |ensure CRDs are installed first)|^\s*$")
 
 
@@ -54,7 +59,7 @@ def read_api(frames: Frames, requests: Iterable[list[int]] = ()) -> ApiAnswer:
     raw, ended = frames["objects -"]
     stderr = _text(frames.get("objects-said -", (b"", ""))[0])
     items, broken = _items(raw)
-    missing = frozenset((kind, version) for kind, version in _NO_MATCH.findall(stderr))
+    missing = frozenset(() if _NO_DISCOVERY.search(stderr) else _NO_MATCH.findall(stderr))
     failed = _failure(ended, stderr, _NO_MATCH) or broken
     return ApiAnswer(failed=failed, objects={_key(i): i for i in items}, unknown_kinds=missing, lists=lists)
 
@@ -82,6 +87,8 @@ def answer_list(api: ApiAnswer, number: int) -> Any:
     if number in api.lists:
         return api.lists[number]
     found = api.got.get(number)
+    if isinstance(found, Mapping) and "items" not in found:
+        return Unknown("the API's answer is not a list")
     if isinstance(found, Mapping):
         return tuple({**_kind_of(found), **item} for item in found.get("items") or ())
     return found if found is not None else Unknown(api.down or api.failed or "not queried")
@@ -114,7 +121,7 @@ def _answered(line: bytes) -> Any:
     try:
         found = json.loads(line)
     except (ValueError, RecursionError):
-        return Unknown("the API's answer is incomplete")
+        return TOO_LARGE if len(line) >= API_LIMIT else Unknown("the API's answer is incomplete")
     if not isinstance(found, dict):
         return Unknown("the API's answer is not an object")
     if found.get("kind") != "Status" or found.get("apiVersion") != "v1":
@@ -133,7 +140,7 @@ def _curl_error(ended: str, stderr: str) -> str:
 def _list(frames: Frames, what: str) -> Any:
     raw, ended = frames[what]
     stderr = _text(frames.get(what.replace("list ", "list-said ", 1), (b"", ""))[0])
-    if ended != "0" and _NO_TYPE.search(stderr):
+    if ended != "0" and _NO_TYPE.search(stderr) and not _NO_DISCOVERY.search(stderr):
         return ABSENT
     items, broken = _items(raw)
     failed = _failure(ended, stderr, None) or broken
