@@ -21,7 +21,12 @@ from platform_lab import INSTANCE, PlatformLab, wait_for
 
 from mlops_infra.render import parse_documents, to_yaml
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500), pytest.mark.long]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1500),
+    pytest.mark.long,
+    pytest.mark.covers("app/access", "phases/access.py", "templates/access", "app/kubeconfig.py"),
+]
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "ml-service"
 LB = "http://10.110.190.21"

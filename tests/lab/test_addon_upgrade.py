@@ -10,7 +10,19 @@ from platform_lab import PlatformLab, wait_for
 from mlops_infra.model.checks.addon_versions import enabled_addons
 from mlops_infra.model.load import load_cluster
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(4000)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(4000),
+    pytest.mark.covers(
+        "app/upgrade",
+        "phases/addon",
+        "addons/monitoring/release.toml",
+        "addons/storage",
+        "addons/metrics",
+        "addons/flannel",
+    ),
+]
 
 CONFIG = """\
 name: addons

@@ -18,7 +18,12 @@ from mlops_infra.cache import cache_directory
 from mlops_infra.mirror import default_directory
 from mlops_infra.phases.user_addons.helm import PROGRAM
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1800),
+    pytest.mark.covers("app/user_addons", "phases/user_addons", "app/user_files", "templates/addons"),
+]
 
 PASSWORD, CACHE = "db-word-4711", cache_directory() / "charts"
 READER = {"version": "1.0.0", "user": LOGIN[0], "password": {"file": "chart-word"}}

@@ -21,7 +21,12 @@ from mlops_infra.mirror import default_directory
 from mlops_infra.model.sections.versions import Versions
 from mlops_infra.phases.addon.registry import addons
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(3000), pytest.mark.long]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(3000),
+    pytest.mark.long,
+    pytest.mark.covers("app/init/existing", "phases/adopted.py", "phases/kubeadm", "phases/running_versions.py"),
+]
 
 MIRROR, BALANCER, MASTER, WORKER, LATER = (f"10.119.8.{number}" for number in (1, 10, 11, 12, 13))
 MACHINES = f"""\

@@ -12,7 +12,11 @@ from typing import Any
 import pytest
 from platform_lab import PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1500),
+    pytest.mark.covers("app/backup", "operations/etcd_snapshot.py", "templates/backup"),
+]
 
 MASTERS = ("master-1", "master-2", "master-3")
 

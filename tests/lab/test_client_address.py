@@ -9,7 +9,12 @@ import pytest
 from failure_site import DOMAIN, KUBECTL, LB, configure, fetch
 from platform_lab import WEBSITE, wait_for, website
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1800),
+    pytest.mark.covers("addons/ingress", "phases/lb", "templates/haproxy"),
+]
 
 CLIENT, WORKERS = "10.110.190.1", [f"10.110.190.{number}" for number in (25, 26, 27)]
 LISTS = {"office": f"{CLIENT}/32", "inside": "10.244.0.0/16,10.110.190.20/30,10.110.190.24/29,127.0.0.0/8"}

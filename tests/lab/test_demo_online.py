@@ -19,7 +19,12 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.model.load import load_cluster
 from mlops_infra.model.releases.addons import addon_images
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(7200)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(7200),
+    pytest.mark.covers("lab", "mirror", "examples/train-and-serve"),
+]
 
 CONFIG = "examples/train-and-serve/cluster.yaml"
 """The file that `make demo-ml` builds."""

@@ -17,7 +17,12 @@ import pytest
 from fault_record import FaultRecord
 from platform_lab import PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1500),
+    pytest.mark.covers("doctor", "app/doctor"),
+    pytest.mark.independent,
+]
 
 Strike = Callable[[PlatformLab], object]
 

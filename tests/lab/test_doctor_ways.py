@@ -14,7 +14,13 @@ from pathlib import Path
 import pytest
 from platform_lab import MAIN, PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.covers("app/doctor", "doctor/scrub.py"),
+    pytest.mark.independent,
+]
 
 WRONG = "echo 0 >/proc/sys/net/ipv4/ip_forward"
 PORTS = "/proc/sys/net/ipv4/ip_local_reserved_ports"

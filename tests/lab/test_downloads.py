@@ -4,7 +4,12 @@ import pytest
 
 from mlops_infra.model.edit import set_value
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1800),
+    pytest.mark.covers("app/downloads", "templates/downloads"),
+    pytest.mark.independent,
+]
 
 
 @pytest.fixture

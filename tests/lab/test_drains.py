@@ -8,7 +8,13 @@ from platform_lab import wait_for
 
 from mlops_infra.model.sections.timeouts import without_timeouts
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(900),
+    pytest.mark.covers("app/outage", "phases/lifecycle", "templates/operations"),
+    pytest.mark.independent,
+]
 
 ON, OFF = (("hosts", "maintenance", word, "worker-1", "--yes") for word in ("on", "off"))
 HERE = {"key": "kubernetes.io/hostname", "operator": "In", "values": ["worker-1"]}

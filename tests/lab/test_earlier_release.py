@@ -5,7 +5,13 @@ from earlier_release import earlier_release
 from instances import free_instance
 from platform_lab import PlatformLab
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.usefixtures("can_have_a_lab")]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(2400),
+    pytest.mark.usefixtures("can_have_a_lab"),
+    pytest.mark.covers("app/site", "app/restore", "phases/record.py", "templates/record", "aliases.py"),
+]
 
 RELEASE = "ae928e7"
 CONFIG = """\

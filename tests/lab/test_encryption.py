@@ -9,7 +9,13 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(2400),
+    pytest.mark.covers("operations/encryption.py", "phases/kubeadm", "app/nodes/replace.py", "app/restore"),
+    pytest.mark.independent,
+]
 
 MASTERS = {f"master-{n}": f"10.119.12.1{n}" for n in (1, 2, 3)}
 HOSTS = "".join(f"    - {{name: {name}, address: {address}, taints: []}}\n" for name, address in MASTERS.items())

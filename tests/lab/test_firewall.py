@@ -14,7 +14,12 @@ from collections.abc import Iterator
 import pytest
 from platform_lab import HOSTS, INSTANCE, PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500), pytest.mark.long]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1500),
+    pytest.mark.long,
+    pytest.mark.covers("phases/host/firewall.py", "templates/firewall"),
+]
 
 OPERATOR, STRANGER = "10.110.190.1", "10.110.190.200"
 ASK = """\

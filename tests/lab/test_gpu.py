@@ -16,7 +16,7 @@ from mlops_infra.addons.gpu.addon import ADDON as GPU
 from mlops_infra.addons.gpu.host import RESTART_PLUGIN
 from mlops_infra.builds.recipes.gpu import DRIVER_PACKAGE, DRIVER_VERSIONS
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.covers("addons/gpu")]
 
 LIBRARIES = "/usr/lib/x86_64-linux-gnu/nvidia/current"
 

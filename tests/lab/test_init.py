@@ -18,7 +18,12 @@ from workbench_site import serves_wine
 from init_versions import record_pass
 from mlops_infra.kube.objects import quantity
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(7200)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(7200),
+    pytest.mark.covers("app/init", "app/restore", "app/addon_data.py"),
+]
 
 MASTERS = ("master-1", "master-2", "master-3")
 CLIENT = (sys.executable, Path(__file__).with_name("ml_client.py"))

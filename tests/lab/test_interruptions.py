@@ -9,7 +9,14 @@ from interrupter import WAYS, Interrupter
 from platform_lab import PlatformLab, wait_for
 from updates import INSTALLED, updates_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600), pytest.mark.parametrize("way", WAYS)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.parametrize("way", WAYS),
+    pytest.mark.covers("engine", "operations", "transport", "app/nodes", "templates/operations"),
+    pytest.mark.independent,
+]
 
 NODES = ("master-1", "master-2", "master-3", "worker-1")
 

@@ -13,7 +13,7 @@ import pytest
 from instances import state_of
 from small_lab import INSTANCE, SmallLab, traces
 
-pytestmark = [pytest.mark.lab, pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.covers("lab")]
 
 STATE = state_of(INSTANCE)
 

@@ -26,7 +26,12 @@ from platform_lab import HOSTS, WEBSITE, PlatformLab, wait_for, website
 
 from mlops_infra.addons.logging.addon import ADDON as LOGGING
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1800),
+    pytest.mark.long,
+    pytest.mark.covers("addons/logging", "app/logs"),
+]
 
 
 @pytest.fixture(scope="module")

@@ -14,7 +14,7 @@ from platform_lab import HOSTS, PlatformLab, wait_for
 from mlops_infra.addons.logging.elk import INDEX
 from mlops_infra.pod.common import shipping
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long, pytest.mark.covers("addons/logging")]
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,14 @@ import json
 import pytest
 from platform_lab import UPGRADES
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3000)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3000),
+    pytest.mark.covers(
+        "app/upgrade", "app/nodes/replace.py", "phases/lifecycle", "operations/upgrade.py", "templates/upgrade"
+    ),
+]
 
 
 @pytest.fixture

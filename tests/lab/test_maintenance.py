@@ -5,7 +5,13 @@ from __future__ import annotations
 import pytest
 from platform_lab import PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.covers("app/nodes/maintenance.py", "app/outage"),
+    pytest.mark.independent,
+]
 
 
 def servers(platform: PlatformLab, name: str) -> set[str]:

@@ -17,7 +17,7 @@ from platform_lab import MAIN, PlatformLab, wait_for
 
 from mlops_infra.model.edit import set_value
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500), pytest.mark.covers("addons/metallb", "addons/ingress")]
 
 LB = "10.110.190.21"
 BALANCED = "ingress-nginx/ingress-nginx-controller-lb"

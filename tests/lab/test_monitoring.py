@@ -23,7 +23,12 @@ from mlops_infra.addons.monitoring.addon import ADDON as MONITORING
 from mlops_infra.app.smoke.full import ml_documents
 from mlops_infra.render import to_yaml
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1800), pytest.mark.long]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1800),
+    pytest.mark.long,
+    pytest.mark.covers("addons/monitoring", "addons/storage", "addons/metrics"),
+]
 
 SETTINGS = {
     "storage": {"class": "local-path"},

@@ -11,7 +11,12 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500), pytest.mark.long]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1500),
+    pytest.mark.long,
+    pytest.mark.covers("app/guards", "resources", "phases/addon"),
+]
 
 WORKER = "  workers:\n    - {name: worker-1, address: 10.119.21.13}\n"
 CONFIG = f"""\

@@ -33,7 +33,19 @@ from mlops_infra.mirror.layout import MirrorLayout
 from mlops_infra.mirror.versions import DRIVER_PACKAGE
 from mlops_infra.mirror.wheels import pip_settings
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(7200)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(7200),
+    pytest.mark.covers(
+        "examples/one-server",
+        "app/init",
+        "client/own_wheel.py",
+        "client/base",
+        "phases/preflight",
+        "phases/host/proxy.py",
+    ),
+]
 
 NAME = "gpu-1"
 USER = "ubuntu"

@@ -11,7 +11,12 @@ from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 from webhook import ADDRESS, PORT, Webhook
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.covers("addons/monitoring", "app/user_files"),
+]
 
 HOOK, MASTER = f"http://{ADDRESS}:{PORT}", "10.110.190.22"
 CONFIG = f"""\

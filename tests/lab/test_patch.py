@@ -6,7 +6,12 @@ import pytest
 from platform_lab import PlatformLab, wait_for
 from updates import updates_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1800),
+    pytest.mark.covers("app/nodes/patch.py", "operations/patch.py", "phases/lifecycle/patch.py"),
+]
 ASKING = ("lb-1", "master-2", "worker-1")
 
 

@@ -19,7 +19,35 @@ from platform_lab import HOSTS, PlatformLab, verbose_sshd, wait_for
 from smoke_checks import LATE, left, results, smoke
 
 # The first test waits for the build of the mirror, which takes 16 to 32 minutes.
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(3300)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(3300),
+    pytest.mark.covers(
+        "core",
+        "engine",
+        "kube",
+        "model",
+        "phases",
+        "render",
+        "resources",
+        "testing",
+        "transport",
+        "ui",
+        "cli",
+        "*.py",
+        "app/*.py",
+        "operations",
+        "app/report",
+        "app/inputs",
+        "app/capabilities",
+        "templates/kubeadm",
+        "templates/haproxy",
+        "templates/keepalived",
+        "templates/hosts",
+        "templates/approver",
+        "builds",
+    ),
+]
 
 NODES = HOSTS[1:]
 LB = "10.110.190.21"

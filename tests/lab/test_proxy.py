@@ -10,7 +10,12 @@ from pathlib import Path
 import pytest
 from platform_lab import HOSTS, INSTANCE, PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1800),
+    pytest.mark.covers("phases/host/proxy.py", "phases/outbound.py"),
+]
 
 ADDRESS = "10.110.190.1"
 PORT = 3128

@@ -9,7 +9,13 @@ import pytest
 from instances import free_instance, state_of
 from platform_lab import PlatformLab, website
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(7200), pytest.mark.long, pytest.mark.usefixtures("can_have_a_lab")]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(7200),
+    pytest.mark.long,
+    pytest.mark.usefixtures("can_have_a_lab"),
+    pytest.mark.covers("app/upgrade/rehearse.py", "app/restore"),
+]
 
 CONFIG = """\
 name: small

@@ -18,7 +18,7 @@ from test_remedies import VALUE, elsewhere, printed, split, written
 from mlops_infra.doctor.check import on_host
 from test_docs_commands import ROOT, command_lines, texts_of
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800), pytest.mark.covers("doctor")]
 
 ADMIN = "kubectl --kubeconfig /etc/kubernetes/admin.conf"
 PKI = "/etc/kubernetes/pki/etcd"

@@ -9,7 +9,13 @@ import pytest
 from instances import free_instance
 from platform_lab import PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500), pytest.mark.usefixtures("can_have_a_lab")]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.usefixtures("can_have_a_lab"),
+    pytest.mark.covers("app/certificates.py", "operations/certificates.py", "templates/certificates", "phases/kubeadm"),
+]
 
 MASTERS = ("master-1", "master-2", "master-3")
 SMALL = (

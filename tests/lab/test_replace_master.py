@@ -8,7 +8,12 @@ import pytest
 from instances import state_of
 from platform_lab import INSTANCE, PlatformLab, verbose_sshd
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.covers("app/nodes/replace.py", "app/nodes/remove.py", "operations/removal.py", "operations/kubeadm.py"),
+]
 
 
 def test_one_command_replaces_a_dead_master(platform: PlatformLab) -> None:

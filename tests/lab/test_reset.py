@@ -5,7 +5,12 @@ from __future__ import annotations
 import pytest
 from platform_lab import HOSTS, PlatformLab
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(2400),
+    pytest.mark.covers("app/nodes/reset.py", "phases/lifecycle/removal.py"),
+]
 
 TRACES = r"""
 find /etc /var /opt /usr/local -xdev \( -name '*mlops-infra*' -o -name 'pvc-*' -o -name '*flannel*' \) \

@@ -24,7 +24,12 @@ from s3_store import ACCESS, SECRET, gateway
 
 from mlops_infra.operations.restore import STATE
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(2400), pytest.mark.long]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(2400),
+    pytest.mark.long,
+    pytest.mark.covers("app/backup", "app/restore", "operations/restore.py", "phases/backup.py", "templates/backup"),
+]
 
 MASTERS = ("master-1", "master-2", "master-3")
 OBJECTS = 400

@@ -8,7 +8,7 @@ import pytest
 from ml_site import ml_platform, series
 from platform_lab import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600), pytest.mark.covers("addons/shared")]
 
 PATH, NODE = "/mnt/ml", "worker-3"
 KUBECTL = "kubectl --kubeconfig /etc/kubernetes/admin.conf"

@@ -8,7 +8,12 @@ import pytest
 from platform_lab import PlatformLab, wait_for
 from smoke_checks import left, results, smoke
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(1500),
+    pytest.mark.covers("app/smoke", "templates/smoke", "addons/smoke.py"),
+    pytest.mark.independent,
+]
 
 
 def test_a_healthy_platform_passes_all_of_it(platform: PlatformLab) -> None:

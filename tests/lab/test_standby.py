@@ -9,7 +9,7 @@ import pytest
 from failure_site import configure, fetch
 from platform_lab import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500), pytest.mark.covers("addons/monitoring")]
 
 NODE = "http://10.110.190.22"
 HISTORY = f"{NODE}:30900/api/v1/query?query=min_over_time(process_start_time_seconds{{job='prometheus'}}[1h])"

@@ -7,7 +7,12 @@ import pytest
 
 from mlops_infra.model.edit import set_value
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1800),
+    pytest.mark.covers("app/site", "app/config_pull.py", "phases/record.py", "templates/record"),
+]
 
 RECORD = "cat /var/lib/mlops-infra/secrets.json /etc/mlops-infra/backup/recipients"
 

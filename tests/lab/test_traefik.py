@@ -16,7 +16,7 @@ import pytest
 from platform_lab import MAIN, PlatformLab, wait_for
 from test_metallb import LB, NOTHING_KNOWN, code, ingress_service
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(4500), pytest.mark.long]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(4500), pytest.mark.long, pytest.mark.covers("addons/ingress")]
 
 HOST = "dns.example.test"
 # CoreDNS has an HTTP endpoint, /metrics, so the test needs no pod, and the path shows that annotations work.

@@ -10,7 +10,12 @@ from platform_lab import MAIN, PlatformLab, wait_for
 
 from console_blocks import examples_of, matches, outputs_of
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1500)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1500),
+    pytest.mark.covers("docs/tutorials/first-platform.md", "ui"),
+]
 
 PAGE = Path(__file__).parents[2] / "docs/tutorials/first-platform.md"
 PROGRAM = f"mlops-infra() {{ '{sys.executable}' -c '{MAIN}' \"$@\"; }}"

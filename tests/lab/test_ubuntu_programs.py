@@ -13,7 +13,12 @@ from platform_lab import MAIN, PlatformLab, wait_for
 
 from ubuntu_programs import coreutils, sudo_rs
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(2400),
+    pytest.mark.covers("engine/protocol", "templates/hosts", "templates/operations"),
+]
 
 CONFIG = """\
 name: ubuntu

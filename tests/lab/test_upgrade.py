@@ -18,7 +18,14 @@ from platform_lab import INSTANCE, STOPS, UPGRADES, WEBSITE, PlatformLab, wait_f
 from mlops_infra.lab.poll import READABLE
 from mlops_infra.model.releases.upgrade_path import upgrade_path
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(12000)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(12000),
+    pytest.mark.covers(
+        "app/upgrade", "operations/upgrade.py", "phases/lifecycle/upgrade.py", "templates/upgrade", "model/releases"
+    ),
+]
 
 BALANCER = "10.110.190.21"
 MASTERS = ("master-1", "master-2", "master-3")

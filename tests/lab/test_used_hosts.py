@@ -20,7 +20,14 @@ from mlops_infra.mirror.cache import Cache
 from mlops_infra.mirror.debian import closure
 from mlops_infra.mirror.progress import say_through
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400), pytest.mark.usefixtures("can_have_a_lab")]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(2400),
+    pytest.mark.usefixtures("can_have_a_lab"),
+    pytest.mark.covers("phases/preflight", "phases/host", "templates/hosts"),
+    pytest.mark.independent,
+]
 
 PACKAGES = ("docker.io", "ntpsec", "ufw", "firewalld")
 MIRROR = f"http://10.110.190.1:{APT_PORT}"

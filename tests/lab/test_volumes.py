@@ -11,7 +11,12 @@ from failure_site import WORKERS, configure, database, vault
 from platform_lab import wait_for
 from test_restore import STORE_PORT, bucket
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(2400)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(2400),
+    pytest.mark.covers("app/volumes", "app/restore", "phases/volumes.py", "templates/backup"),
+]
 
 CLAIM = "shop/data-orders-0"
 FILL = "mkdir -p /data/a; seq 50000 >/data/a/rows; chown 999 /data/a/rows; ln -s a/rows /data/link; chmod 750 /data"

@@ -20,23 +20,20 @@ _COMMENTS = {
 _CODE_BLOCK = re.compile(r"(?ms)^ *```.*?^ *```")
 
 
-def covered_path(root, name):
-    """Returns the file or folder that a mark `covers` names: in the package, or else from the checkout's root."""
-    for path in (root / PACKAGE / name, root / name):
-        if path.exists():
-            return path
-    raise FileNotFoundError(f"a test covers {name}, which is neither in {PACKAGE} nor in the checkout")
-
-
 def covered_files(root, names):
+    """Returns the files of these paths or patterns, which are in the package, or else below the checkout's root."""
     files = set()
     for name in names:
-        path = covered_path(root, name)
-        for file in (path, *path.rglob("*")):
-            parts = file.relative_to(root).parts
-            if file.is_file() and not any(part.startswith((".", "__pycache__")) for part in parts):
-                files.add(file)
+        paths = list((root / PACKAGE).glob(name)) or list(root.glob(name))
+        if not paths:
+            raise FileNotFoundError(f"a test covers {name}, which is neither in {PACKAGE} nor in the checkout")
+        for path in paths:
+            files.update(file for file in (path, *path.rglob("*")) if _is_source(file, root))
     return files
+
+
+def _is_source(file, root):
+    return file.is_file() and not any(part.startswith((".", "__pycache__")) for part in file.relative_to(root).parts)
 
 
 def helpers_of(test_file):

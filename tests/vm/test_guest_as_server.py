@@ -15,7 +15,11 @@ import pytest
 from vm.guest import Guest, ended, running
 from vm.guest_disk import ADDRESS, GATEWAY, USER, run
 
-pytestmark = [pytest.mark.vm, pytest.mark.timeout(2 * 3600)]
+pytestmark = [
+    pytest.mark.vm,
+    pytest.mark.timeout(2 * 3600),
+    pytest.mark.covers("phases/host", "phases/preflight", "mirror/server.py"),
+]
 
 KUBECTL = "kubectl --kubeconfig=/etc/kubernetes/admin.conf"
 READ_ONLY = 'mount --bind --read-only "$0" "$0" && exec "$@"'

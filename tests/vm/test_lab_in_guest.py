@@ -15,7 +15,7 @@ from mlops_infra.lab.rootfs import DEBIAN_13, ensure_rootfs
 from vm.guest import Guest, running
 from vm.guest_disk import PYTHON, link_tree, run
 
-pytestmark = [pytest.mark.vm, pytest.mark.timeout(2 * 3600)]
+pytestmark = [pytest.mark.vm, pytest.mark.timeout(2 * 3600), pytest.mark.covers("lab")]
 
 HOSTS = "ssh: {user: ubuntu}\nhosts: {masters: [{name: node-1, address: 10.110.190.22}]}\ntimeouts: {scale: 5}\n"
 SETTINGS = (

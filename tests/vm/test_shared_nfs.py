@@ -11,7 +11,7 @@ from mlops_infra.phases.context import TEXTFILES
 from vm.guest import ON_TIME, running
 from vm.guest_disk import ADDRESS, USER
 
-pytestmark = [pytest.mark.vm, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.vm, pytest.mark.timeout(1800), pytest.mark.covers("addons/shared")]
 
 FOLDER = f"{LINKS}/vision"
 EXPORTS = f"""\
