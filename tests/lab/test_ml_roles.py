@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 from failure_site import configure
-from ml_site import DOMAIN, EXAMPLES, User, keeper, ml_platform, running_lab, up
+from ml_site import DOMAIN, User, keeper, ml_platform, running_lab, up
 from platform_lab import wait_for
 from ruamel.yaml import YAML
+
+from role_table import column
 
 pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -22,14 +24,6 @@ INSIDE = {
     "AWS_DEFAULT_REGION": "us-east-1",
     "AWS_EC2_METADATA_DISABLED": "true",
 }
-
-
-def column(title):
-    """The cells of a column, by action."""
-    paragraphs = (EXAMPLES.parent / "docs/how-to/access.md").read_text().split("\n\n")
-    (lines,) = (text.splitlines() for text in paragraphs if text.startswith("| Where | Action |"))
-    head, *rows = ([cell.strip() for cell in line.split("|")] for line in lines if line.startswith("| "))
-    return {row[head.index("Action")]: row[head.index(title)] for row in rows}
 
 
 def client(user, *words, changes=()):

@@ -124,19 +124,12 @@ def test_a_job_that_is_deleted_without_its_pod_gives_its_gpus_back(lab):
     wait_for(lambda: not lab.kubectl("-n speech get pods,workloads -o name"), 60, 2)
 
 
-@pytest.mark.parametrize("namespace", ["apps", "speech"])
-@pytest.mark.parametrize(
-    ("spec", "is_refused"),
-    [
-        ({"tolerations": [{"operator": "Exists"}]}, True),
-        ({"nodeName": "master-1"}, True),
-        ({"priorityClassName": "system-cluster-critical"}, True),
-        ({"nodeName": "worker-1", "tolerations": [{"key": "nvidia.com/gpu", "operator": "Exists"}]}, False),
-    ],
-)
-def test_users_pods_stay_off_the_masters_and_get_no_system_priority(lab, namespace, spec, is_refused):
+@pytest.mark.parametrize(("node", "is_refused"), [("master-1", True), ("worker-1", False)])
+def test_users_pods_stay_off_the_masters(lab, node, is_refused):
+    """tests/shell/test_user_rights.py has the other cases."""
+    spec = {"nodeName": node}
     pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "x"}, "spec": {"containers": [CONTAINER], **spec}}
-    said = create(lab, namespace, pod, "--dry-run=server")
+    said = create(lab, "speech", pod, "--dry-run=server")
     assert ("denied request" in said, "created" in said) == (is_refused, not is_refused), said
 
 

@@ -177,20 +177,11 @@ def test_a_model_that_fills_its_teams_gpus_is_replaced(ada):
         ada("stop", "shop", "--yes")
 
 
-@pytest.mark.parametrize("name", ["system-node-critical", "mlops-queued"])
-def test_a_pod_cannot_choose_a_class_that_takes_the_gpus_of_others(lab, name):
-    def set_action_of_confine_pods(action):
-        patch = json.dumps({"spec": {"validationActions": [action]}})
-        lab.kubectl(f"patch validatingadmissionpolicybinding mlops-infra-user-pods --type=merge -p '{patch}'")
-
-    spec = json.dumps({"spec": {"priorityClassName": name}})
-    create = f"-n vision run x --image=x --dry-run=server --overrides='{spec}' 2>&1 || :"
-    # That policy also refuses a class of the system, and the API names only one. Not every platform has it.
-    set_action_of_confine_pods("Audit")
-    try:
-        wait_for(lambda: re.search("team-priorities' denied request: .*priority class", lab.kubectl(create)), 60, 2)
-    finally:
-        set_action_of_confine_pods("Deny")
+def test_a_pod_cannot_choose_a_class_that_takes_the_gpus_of_others(lab):
+    """tests/shell/test_user_rights.py has the classes of the system."""
+    spec = json.dumps({"spec": {"priorityClassName": "mlops-queued"}})
+    said = lab.kubectl(f"-n vision run x --image=x --dry-run=server --overrides='{spec}' 2>&1 || :")
+    assert re.search("team-priorities' denied request: .*priority class", said), said
 
 
 def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada):

@@ -69,3 +69,13 @@ def start_api_server(made: Sandbox, flags: str = "") -> str:
     kubectl = f"kubectl --kubeconfig /etc/kubernetes/admin.conf --server {SERVER}"
     made.run(f"for i in $(seq 200); do {kubectl} get --raw /readyz >/dev/null 2>&1 && exit; sleep 0.2; done; exit 1")
     return kubectl
+
+
+def start_controllers(made: Sandbox, *names: str) -> None:
+    """Starts kube-controller-manager with only these controllers."""
+    assert APISERVER is not None
+    made.start(
+        f"exec {APISERVER.with_name('kube-controller-manager')} --kubeconfig /etc/kubernetes/admin.conf "
+        f"--master {SERVER} --controllers {','.join(names)} --leader-elect=false --secure-port 0 "
+        ">/tmp/controllers.log 2>&1 </dev/null"
+    )

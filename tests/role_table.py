@@ -1,0 +1,13 @@
+"""The table of roles in docs/how-to/access.md."""
+
+from pathlib import Path
+
+PAGE = Path(__file__).parents[1] / "docs/how-to/access.md"
+
+
+def column(title):
+    """The cells of a column, by action."""
+    paragraphs = PAGE.read_text().split("\n\n")
+    (lines,) = (text.splitlines() for text in paragraphs if text.startswith("| Where | Action |"))
+    head, *rows = ([cell.strip() for cell in line.split("|")] for line in lines if line.startswith("| "))
+    return {row[head.index("Action")]: row[head.index(title)] for row in rows}
