@@ -41,7 +41,30 @@ from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.addons.ml.programs.keeper.garage import FLOOR, MARGIN, RESERVE
 from mlops_infra.addons.monitoring.alert_rules import shipped_rules
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/ml/addon.py",
+        "addons/ml/checks.py",
+        "addons/ml/drill.py",
+        "addons/ml/dump.py",
+        "addons/ml/garage.py",
+        "addons/ml/garage_nodes.py",
+        "addons/ml/guards.py",
+        "addons/ml/new_instances.py",
+        "addons/ml/object_store.py",
+        "addons/ml/programs/keeper",
+        "addons/ml/restore.py",
+        "addons/ml/shared.py",
+        "addons/ml/stages.py",
+        "addons/ml/status.py",
+        "addons/ml/stores.py",
+        "addons/ml/templates",
+        "docs/tutorials/train-and-serve.md",
+    ),
+]
 
 DOCS = EXAMPLES.parent / "docs"
 _ANONYMOUS = """

@@ -13,7 +13,13 @@ from ml_site import User, install
 
 from mlops_infra.pod.snapshots.snapshot import PACK_SIZE
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(6000)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(6000),
+    pytest.mark.covers("addons/ml/collect.py", "addons/ml/programs/server", "pod/snapshots"),
+    pytest.mark.independent,
+]
 
 FILES = "/api/2.0/mlflow-artifacts/artifacts"
 LARGE = random.Random(0).randbytes(2 * PACK_SIZE + 5)

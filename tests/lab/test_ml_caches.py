@@ -6,7 +6,20 @@ import pytest
 from ml_site import keeper, wait_until_healthy
 from platform_lab import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/workbench/checks.py",
+        "addons/workbench/keeper.py",
+        "addons/workbench/report.py",
+        "addons/workbench/templates/manifests/node-keeper.yaml.j2",
+        "pod/node_cache",
+        "pod/node_keeper.py",
+    ),
+    pytest.mark.independent,
+]
 
 CACHE = "/var/lib/mlops-infra/cache/apps"
 DOWNLOADS = """

@@ -12,7 +12,12 @@ from ml_site import HOSTS, ml_platform, up
 from platform_lab import PlatformLab
 from workbench_site import Member
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers("client/base/session.py", "pod/common/contract.py"),
+]
 
 RELEASE = "e7e25aec"
 COUNT = ("--cpus=0.1", "sh", "-c", "echo step >>outputs/steps; cat outputs/steps")

@@ -14,7 +14,12 @@ from platform_lab import wait_for
 from site_stores import site_stores
 from workbench_site import Member
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers("addons/ml/site_stores.py", "examples/two-workers"),
+]
 
 WORKERS = HOSTS["workers"]
 

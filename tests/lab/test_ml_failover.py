@@ -14,7 +14,18 @@ import pytest
 from ml_site import User, ml_platform, primary, wait_until_healthy
 from platform_lab import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/ml/database.py",
+        "addons/ml/programs/keeper/nodes.py",
+        "addons/ml/programs/keeper/postgres.py",
+        "addons/ml/streaming.py",
+        "addons/ml/templates/manifests/postgres.yaml.j2",
+    ),
+]
 
 CLIENT = Path(__file__).with_name("ml_client.py")
 

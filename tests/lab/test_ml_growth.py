@@ -13,7 +13,14 @@ from ml_site import DOMAIN, EXAMPLES, LB, ml_platform, program_on_path, up, wait
 from platform_lab import wait_for
 from workbench_site import Member, serves_wine
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "examples/train-and-serve", "model/entrance.py", "phases/lb/phase.py", "phases/passes/compact.py"
+    ),
+]
 
 MASTER = "10.119.42.11"
 POOL = "10.119.42.100"

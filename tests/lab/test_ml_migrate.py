@@ -25,7 +25,19 @@ from ml_site import (
 )
 from platform_lab import PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/ml/copier.py",
+        "addons/ml/migrate.py",
+        "addons/ml/seaweedfs.py",
+        "addons/ml/templates/manifests/copier.yaml.j2",
+        "addons/ml/templates/manifests/seaweedfs-pod.yaml.j2",
+        "addons/ml/templates/seaweedfs.sh.j2",
+    ),
+]
 
 RELEASE = "0561805f"
 

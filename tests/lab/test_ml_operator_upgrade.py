@@ -11,7 +11,12 @@ from earlier_release import earlier_release
 from ml_site import User, ml_platform, primary, up, wait_until_healthy
 from platform_lab import PlatformLab, wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers("addons/ml/database.py", "addons/ml/release.toml"),
+]
 
 RELEASE = "3498d24c"
 STEP = "mlops-infra upgrade apply cloudnative-pg"

@@ -14,7 +14,20 @@ from workbench_site import WITH_GPUS
 from mlops_infra.mirror.layout import MirrorLayout, default_directory
 from mlops_infra.mirror.uv import uv_program
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(1800),
+    pytest.mark.covers(
+        "addons/gpu/labels.py",
+        "client/base/gpu_types.py",
+        "client/base/room.py",
+        "client/project",
+        "pod/common/program.py",
+        "pod/install",
+    ),
+    pytest.mark.independent,
+]
 
 VERSION = "import sys; print('Python %d.%d' % sys.version_info[:2])\n"
 PROJECT = '[project]\nname = "shop"\nversion = "1"\nrequires-python = ">=3.10"\ndependencies = ["six==1.16.0"]\n'

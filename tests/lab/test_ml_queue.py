@@ -12,7 +12,13 @@ from failure_site import configure
 from ml_site import WORKERS, ml_platform, up
 from platform_lab import wait_for
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers("addons/queue", "kube/queue.py"),
+    pytest.mark.independent,
+]
 
 DONGLE, HOST = "example.com/dongle", "kubernetes.io/hostname"
 MARK = {"test": "queue"}

@@ -23,7 +23,28 @@ from mlops_infra.client.serving.language_models import CPU_ENGINE, LLAMA_CPP
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/workbench/alerts",
+        "client/own_wheel.py",
+        "client/runs/inside.py",
+        "client/runs/schedules.py",
+        "client/runs/sweeps.py",
+        "client/runs/timetable.py",
+        "client/serving/language_models.py",
+        "client/serving/model_files.py",
+        "pod/install/inner_client.py",
+        "pod/jobs/children.py",
+        "pod/jobs/schedule.py",
+        "pod/jobs/sweep.py",
+        "pod/jobs/trials.py",
+        "pod/node_cache/weights.py",
+        "pod/starter.py",
+    ),
+]
 
 BRIDGE, CHAT_MODEL = "10.119.42.1", "HuggingFaceTB/SmolLM2-135M-Instruct"
 GGUF_COMMIT = "1" * 40

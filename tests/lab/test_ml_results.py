@@ -14,7 +14,23 @@ from ml_site import WORKERS, wait_until_healthy
 from platform_lab import wait_for
 from workbench_site import Member
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/queue/programs/pauses.py",
+        "client/runs/pull.py",
+        "client/runs/save_status.py",
+        "pod/agent.py",
+        "pod/fetch.py",
+        "pod/node_keeper.py",
+        "pod/saving",
+        "pod/snapshots",
+        "pod/watchdogs/disk.py",
+    ),
+    pytest.mark.independent,
+]
 
 CACHE = "/var/lib/mlops-infra/cache/apps"
 ON_CUE = "echo ready; until [ -e /tmp/go ]; do sleep 0.2; done; mkdir runs; head -c 3000000 /dev/urandom >runs/best.pt"

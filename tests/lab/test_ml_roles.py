@@ -14,7 +14,23 @@ from ruamel.yaml import YAML
 
 from role_table import column
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/ml/former_team.py",
+        "addons/ml/login.py",
+        "addons/ml/logins.py",
+        "addons/ml/programs/keeper/logins.py",
+        "addons/ml/programs/server/operators.py",
+        "addons/ml/programs/server/places.py",
+        "addons/ml/programs/server/workspaces.py",
+        "addons/ml/tracking.py",
+        "app/access",
+        "docs/how-to/access.md",
+    ),
+]
 
 CLIENT = Path(__file__).with_name("ml_rights.py")
 INSIDE = {

@@ -14,7 +14,25 @@ from ml_site import User, install, wait_until_healthy
 from platform_lab import wait_for
 from workbench_site import Member
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "client/api.py",
+        "client/base",
+        "client/cli/attached.py",
+        "client/main.py",
+        "client/runs",
+        "docs/reference/python-client.md",
+        "pod/agent.py",
+        "pod/common",
+        "pod/jobs/objects.py",
+        "pod/saving/resume.py",
+        "pod/watchdogs",
+    ),
+    pytest.mark.independent,
+]
 
 COUNTS = """
     import os, pathlib, sys, time

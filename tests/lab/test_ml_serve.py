@@ -16,7 +16,25 @@ from ml_site import DOMAIN, EXAMPLES, install, ml_platform, series, up
 from platform_lab import wait_for
 from workbench_site import Member
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "client/serving/endpoint_keys.py",
+        "client/serving/endpoint_logs.py",
+        "client/serving/endpoints.py",
+        "client/serving/gateway.py",
+        "client/serving/kept_options.py",
+        "client/serving/releases.py",
+        "client/serving/served_model.py",
+        "client/serving/serving_objects.py",
+        "pod/gateway_helper.py",
+        "pod/inference",
+        "pod/model_server.py",
+        "pod/serving",
+    ),
+]
 
 WINE = [14.2, 1.7, 2.4, 15.6, 127, 2.8, 3.1, 0.3, 2.3, 5.6, 1, 3.9, 1065]
 SMALL = ("--cpus=0.1", "--replicas=1", "--max-replicas=1")

@@ -12,7 +12,20 @@ from platform_lab import wait_for
 
 from mlops_infra.kube.objects import quantity
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(5400)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(5400),
+    pytest.mark.covers(
+        "addons/ml/programs/server/downloads.py",
+        "addons/ml/programs/server/transfers.py",
+        "addons/ml/programs/server/uploads.py",
+        "addons/ml/registry.py",
+        "addons/ml/templates/manifests/garage-pod.yaml.j2",
+        "addons/ml/templates/manifests/mlflow.yaml.j2",
+        "addons/ml/templates/manifests/registry.yaml.j2",
+    ),
+]
 
 MIB, MOST_MIB = 4096, 512
 SLOWLY = 660

@@ -14,7 +14,24 @@ from ml_site import DOMAIN, LB, WORKERS, ml_platform, up, wait_until_healthy, wh
 from platform_lab import wait_for
 from workbench_site import WITH_GPUS, Member
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/ml/archives.py",
+        "addons/ml/salts.py",
+        "addons/queue/programs/orphans.py",
+        "addons/workbench/addon.py",
+        "addons/workbench/archive_check.py",
+        "addons/workbench/guards.py",
+        "addons/workbench/rotation.py",
+        "addons/workbench/shared_secrets.py",
+        "addons/workbench/templates/manifests/team.yaml.j2",
+        "addons/workbench/templates/manifests/tokens.yaml.j2",
+        "phases/earlier_operators.py",
+    ),
+]
 
 TEAMS = [{"name": name, "gpus": 2} for name in ("vision", "speech")]
 SERVER = ("--port=8000", "--cpus=0.05", "--replicas=1", "--max-replicas=1", "--canary=1s")

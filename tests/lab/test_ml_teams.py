@@ -18,7 +18,29 @@ from workbench_site import WITH_GPUS, Member
 from console_blocks import examples_of, matches
 from mlops_infra.addons.ml.addon import ADDON
 
-pytestmark = [pytest.mark.lab, pytest.mark.long, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.long,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "addons/ml/alerts",
+        "addons/ml/dashboards.yaml",
+        "addons/queue/programs/teams.py",
+        "addons/queue/programs/usage.py",
+        "addons/workbench/host.py",
+        "addons/workbench/templates/tools",
+        "client/base/gpus.py",
+        "client/cli",
+        "client/runs/ssh.py",
+        "client/self_test.py",
+        "docs/how-to/queue.md",
+        "docs/how-to/run.md",
+        "docs/how-to/schedule.md",
+        "docs/how-to/serve.md",
+        "kube/guarantees.py",
+        "pod/node_cache/data.py",
+    ),
+]
 
 TRAIN = """
     import glob, pickle, random, signal, sys, time
