@@ -14,7 +14,7 @@ from mlops_infra.app.site.record import Applied, ask_masters, digest_of
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied
 from mlops_infra.errors import InfraError, UnreachableError
-from mlops_infra.model.edit import replace_file
+from mlops_infra.files import replace_file
 from mlops_infra.model.sections.timeouts import without_timeouts
 from mlops_infra.transport import Transport
 

@@ -8,7 +8,18 @@ from typing import Any
 from mlops_infra.core import ApiList, Facts
 from mlops_infra.kube.objects import Object
 
-__all__ = ["DRAINED", "MAINTENANCE", "NODES", "REBOOT", "REMOVAL", "UPGRADE", "Node", "nodes_in"]
+__all__ = [
+    "DRAINED",
+    "GPU_MEMORY",
+    "GPU_PRODUCT",
+    "MAINTENANCE",
+    "NODES",
+    "REBOOT",
+    "REMOVAL",
+    "UPGRADE",
+    "Node",
+    "nodes_in",
+]
 
 NODES = ApiList("nodes", api_version="v1")
 UPGRADE = "mlops-infra/upgrade"
@@ -16,6 +27,9 @@ UPGRADE = "mlops-infra/upgrade"
 MAINTENANCE, REBOOT, REMOVAL = "mlops-infra/maintenance", "mlops-infra/reboot", "mlops-infra/removal"
 """Their value is the time when that began, in UTC."""
 DRAINED = "mlops-infra/drained"
+GPU_PRODUCT = "nvidia.com/gpu.product"
+GPU_MEMORY = "nvidia.com/gpu.memory"
+"""The labels of a node with GPUs, which `up` or NVIDIA's operator sets. The memory is in MiB."""
 
 
 class Node(Object):

@@ -2,14 +2,30 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
-from decimal import Decimal, InvalidOperation
+from decimal import Decimal
 from typing import Any
 
-__all__ = ["Object", "all_hold", "node_of_volume", "quantity", "selector_text", "selects"]
+__all__ = [
+    "WORKLOAD_KINDS",
+    "Object",
+    "all_hold",
+    "node_of_volume",
+    "parse_quantity",
+    "quantity",
+    "selector_text",
+    "selects",
+]
 
-_UNITS = {"m": Decimal("0.001"), "k": Decimal(10**3), "M": Decimal(10**6), "G": Decimal(10**9), "T": Decimal(10**12)}
-_UNITS |= {"Ki": Decimal(2**10), "Mi": Decimal(2**20), "Gi": Decimal(2**30), "Ti": Decimal(2**40)}
+WORKLOAD_KINDS = ("Deployment", "DaemonSet", "StatefulSet")
+"""The kinds that keep pods running."""
+_FACTORS = {
+    **{f"{prefix}i": Decimal(1024) ** n for n, prefix in enumerate("KMGTPE", 1)},
+    **{prefix: Decimal(1000) ** n for n, prefix in enumerate(("n", "u", "m", "", "k", "M", "G", "T", "P", "E"), -3)},
+}
+_NUMBER = r"[+-]?(?:[0-9]{1,20}(?:\.[0-9]*)?|\.[0-9]+)"
+_QUANTITY = re.compile(rf"({_NUMBER})(?:([KMGTPE]i|[numkMGTPE]|)|[eE]([+-]?[0-9]{{1,2}}))")
 
 
 class Object:
@@ -65,13 +81,17 @@ def node_of_volume(volume: Mapping[str, Any]) -> str:
     return ""
 
 
+def parse_quantity(text: str) -> Decimal | None:
+    """Returns a Kubernetes quantity such as 10Gi, 1.5G or 500m as a number, and None for other text."""
+    found = _QUANTITY.fullmatch(text)
+    if found is None:
+        return None
+    number, suffix, exponent = found.groups()
+    if exponent:
+        return Decimal(number) * Decimal(10) ** int(exponent)
+    return Decimal(number) * _FACTORS[suffix]
+
+
 def quantity(text: object) -> Decimal:
     """A Kubernetes quantity ("500m", "2Gi") as a number; zero if it is none."""
-    word = str(text)
-    for unit in sorted(_UNITS, key=len, reverse=True):
-        if word.endswith(unit):
-            return quantity(word.removesuffix(unit)) * _UNITS[unit]
-    try:
-        return Decimal(word)
-    except InvalidOperation:
-        return Decimal(0)
+    return parse_quantity(str(text).strip()) or Decimal(0)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
-import secrets
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -13,12 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.errors import ConfigError
+from mlops_infra.files import replace_file
 from mlops_infra.model.load import load_text
 from mlops_infra.model.loading.problem import ConfigProblems
 from mlops_infra.model.loading.splice import with_value, without_value
 from mlops_infra.model.loading.tree import Keys, parse_tree, read_tree, spell
 
-__all__ = ["REMOVED", "changed_text", "edited_text", "exact_text", "remove_value", "replace_file", "set_value"]
+__all__ = ["REMOVED", "changed_text", "edited_text", "exact_text", "remove_value", "set_value"]
 
 REMOVED = object()
 """The value that removes a key or an item."""
@@ -86,30 +85,6 @@ def edited_text(path: Path, edit: Callable[[Path], None]) -> str:
             error.brief = error.brief.replace(str(copy), str(path))
             raise
         return copy.read_text("utf-8")
-
-
-def replace_file(path: Path, content: bytes, mode: int = 0o644) -> None:
-    """Replaces a file atomically. An existing file keeps its mode and owner."""
-    try:
-        before = path.stat()
-    except FileNotFoundError:
-        before = None
-    # For a symbolic link, replace its target.
-    target = path.resolve()
-    temporary = target.with_name(f".{target.name}.{secrets.token_hex(4)}")
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
-    try:
-        with os.fdopen(descriptor, "wb") as out:
-            out.write(content)
-            os.fchmod(out.fileno(), before.st_mode & 0o7777 if before else mode)
-            if before and os.geteuid() == 0:
-                os.fchown(out.fileno(), before.st_uid, before.st_gid)
-            out.flush()
-            os.fsync(out.fileno())
-        temporary.replace(target)
-    except BaseException:
-        temporary.unlink(missing_ok=True)
-        raise
 
 
 def _edit_file(path: Path, keys: Sequence[str | int], value: Any) -> None:

@@ -20,6 +20,7 @@ from dataclasses import replace
 from pathlib import Path
 from threading import Thread
 
+from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.contract import ORDER_FILE, Needs, Order, Result, Rollout
 from mlops_infra.pod.common.environment import CODE, CONTROL, DRIVER, ENVIRONMENT, SCRATCH
 from mlops_infra.pod.common.job import (
@@ -29,7 +30,6 @@ from mlops_infra.pod.common.job import (
     Job,
     RunError,
     StoppedError,
-    conditions,
     is_leaving,
     state_of,
 )

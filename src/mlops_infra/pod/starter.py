@@ -11,7 +11,7 @@ from datetime import datetime
 from pathlib import Path
 
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.contract import ORDER_FILE, RESULT, SCHEDULE_LOGIN, Order, Result
+from mlops_infra.pod.common.contract import ORDER_FILE, RESULT, SCHEDULE_LOGIN, Order, Result, job_name_of
 from mlops_infra.pod.common.job import (
     ID,
     IS_SEEN,
@@ -49,6 +49,7 @@ class Starter:
         assert order.recipe.timetable
         self._order, self._own, self._api, self._tracking = order, own, api, tracking
         self._name, self._id = order.recipe.name, run_id_of(own)
+        self._job_name = job_name_of("run", self._id)
         self._deadline = _creation_of(own) + order.recipe.timetable.deadline
         self._has_started, self._obstacle = HAS_STARTED in own["metadata"].get("annotations", {}), ""
         self._has_seen_job = False
@@ -78,7 +79,7 @@ class Starter:
         others = []
         for job in self._unfinished():
             name = job["metadata"]["name"]
-            if name == f"run-{self._id}" and not job["spec"].get("suspend"):
+            if name == self._job_name and not job["spec"].get("suspend"):
                 self._api("PATCH", f"jobs/{name}", {"spec": {"activeDeadlineSeconds": 1}})
             else:
                 others.append(job)
@@ -86,7 +87,7 @@ class Starter:
 
     def _result_of_run(self) -> Result | None:
         """Raises RunError if the run cannot get its image."""
-        if job := self._api("GET", f"jobs/run-{self._id}"):
+        if job := self._api("GET", f"jobs/{self._job_name}"):
             self._has_seen_job = True
             if (code := exit_code_of(job)) is not None:
                 return Result.of_job(job) or Result(code)
@@ -109,7 +110,7 @@ class Starter:
 
     def _start_if_wanted(self) -> bool:
         """Starts the run when it is its turn. Returns False if the schedule was paused, changed or removed."""
-        if not self._api("GET", f"jobs/run-{self._id}"):
+        if not self._api("GET", f"jobs/{self._job_name}"):
             own_secret = self._api("GET", f"secrets/{secret_name(self._order)}")
             if not own_secret or not self._is_wanted(since=_creation_of(own_secret)):
                 return False

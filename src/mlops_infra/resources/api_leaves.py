@@ -5,12 +5,11 @@ Only leaves of the manifest count: the API server and other field managers add t
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
-from decimal import Decimal
 from typing import Any
 
 from mlops_infra.core import MASK
+from mlops_infra.kube.objects import parse_quantity
 
 __all__ = ["differences", "shown_object", "undeclared_entries"]
 
@@ -28,12 +27,6 @@ _KEYS: tuple[tuple[str, ...], ...] = (
 """The keys that identify an element of a list, tried in this order: the API's merge keys of the lists used here."""
 
 _SERVER_SET = frozenset({("status",), ("metadata", "creationTimestamp"), ("metadata", "namespace")})
-_SUFFIXES = {
-    "n": Decimal("1e-9"), "u": Decimal("1e-6"), "m": Decimal("1e-3"), "k": Decimal(10**3), "M": Decimal(10**6),
-    "G": Decimal(10**9), "T": Decimal(10**12), "P": Decimal(10**15), "E": Decimal(10**18), "Ki": Decimal(2**10),
-    "Mi": Decimal(2**20), "Gi": Decimal(2**30), "Ti": Decimal(2**40), "Pi": Decimal(2**50), "Ei": Decimal(2**60),
-}  # fmt: skip
-_QUANTITY = re.compile(r"([+-]?\d+(?:\.\d*)?|[+-]?\.\d+)(?:([numkMGTPE]|[KMGTPE]i)|[eE]([+-]?\d+))?")
 _QUANTITY_PARENTS = frozenset({"limits", "requests", "capacity", "hard", "allocatable", "max", "min", "default"})
 _QUANTITY_KEYS = frozenset({"sizeLimit", "storage", "cpu", "memory", "divisor", "ephemeral-storage", "weight"})
 _SHOWN = 120
@@ -156,22 +149,14 @@ def _same(new: Any, old: Any, path: Path) -> bool:
     if str(new) == str(old):
         return True
     if _is_quantity(path):
-        left, right = _quantity(new), _quantity(old)
+        left = parse_quantity(str(new).strip())
+        right = parse_quantity(str(old).strip())
         return left is not None and left == right
     return False
 
 
 def _is_quantity(path: Path) -> bool:
     return (len(path) > 1 and path[-2] in _QUANTITY_PARENTS) or (bool(path) and path[-1] in _QUANTITY_KEYS)
-
-
-def _quantity(value: Any) -> Decimal | None:
-    match = _QUANTITY.fullmatch(str(value).strip())
-    if not match:
-        return None
-    number, suffix, exponent = match.groups()
-    scale = _SUFFIXES[suffix] if suffix else Decimal(10) ** int(exponent or 0)
-    return Decimal(number) * scale
 
 
 def _is_nothing(value: Any) -> bool:

@@ -26,7 +26,6 @@ __all__ = [
     "lines_of",
     "one_line",
     "printable",
-    "size_text",
     "style_for",
     "table",
     "width",
@@ -88,18 +87,6 @@ def style_for(stream: TextIO) -> Style:
 def control(sequence: str) -> str:
     """A control sequence of ours without its introducer (`31m`, `2K`), as `write` and `printable` recognise it."""
     return f"\x1b{_KEY}{sequence}\x1b"
-
-
-def size_text(size: float | None) -> str:
-    """A number of bytes with its unit; empty if it is unknown."""
-    if size is None:
-        return ""
-    amount = float(size)
-    for unit in ("B", "KiB", "MiB"):
-        if amount < 1024:
-            return f"{amount:.0f} {unit}" if unit == "B" else f"{amount:.1f} {unit}"
-        amount /= 1024
-    return f"{amount:.1f} GiB"
 
 
 def width(text: str) -> int:

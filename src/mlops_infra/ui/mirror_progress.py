@@ -8,7 +8,8 @@ from collections.abc import Callable
 from typing import Any, TextIO
 
 from mlops_infra.core import Activity
-from mlops_infra.ui.console import is_terminal, one_line, printable, size_text
+from mlops_infra.pod.common.text import size_text
+from mlops_infra.ui.console import is_terminal, one_line, printable
 from mlops_infra.ui.redact import redact
 
 __all__ = ["MirrorProgress"]

@@ -8,7 +8,8 @@ from mlops_infra.app.backup.create import NewBundle
 from mlops_infra.app.json_shapes import results_shape
 from mlops_infra.app.nodes.reset import ResetDone, ResetPlan
 from mlops_infra.errors import ExitCode
-from mlops_infra.ui.console import Style, joined, size_text
+from mlops_infra.pod.common.text import size_text
+from mlops_infra.ui.console import Style, joined
 from mlops_infra.ui.plan import hosts_text
 from mlops_infra.ui.report import results_text
 from mlops_infra.ui.terminal import View, as_note, as_text

@@ -97,8 +97,9 @@ def disk(free, total, **more):
 def test_the_size_that_is_suggested_for_the_store_fits():
     (found,) = disk_findings(one_server(), Facts(), disk(180, 200))
     assert found.severity == "warn"
-    assert "room for 138 GiB" in found.brief
-    assert "100 GiB for `ml.volume`, 100 GiB for its copy for backups, 10 GiB for `ml.database_volume`" in found.brief
+    assert "room for 138.0 GiB" in found.brief
+    parts = "100.0 GiB for `ml.volume`, 100.0 GiB for its copy for backups, 10.0 GiB for `ml.database_volume`"
+    assert parts in found.brief
     size = int(found.remedy.removeprefix("set `ml.volume: ").partition("Gi`")[0])
     for gib, is_too_large in ((size, False), (size + 1, True)):
         cluster = one_server(ml={"tracking": True, "volume": f"{gib}Gi"})

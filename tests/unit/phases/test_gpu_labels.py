@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from mlops_infra.addons.gpu.addon import ADDON
-from mlops_infra.addons.gpu.labels import MEMORY, OWNED, PRODUCT, GpuLabels, StaleGpuLabels, labels_phase
+from mlops_infra.addons.gpu.labels import OWNED, GpuLabels, StaleGpuLabels, labels_phase
 from mlops_infra.addons.gpu.report import REPORT, status_line
 from mlops_infra.core import (
     ABSENT,
@@ -26,13 +26,16 @@ from mlops_infra.core import (
 )
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.run import Engine, Settings
-from mlops_infra.kube.node import NODES
+from mlops_infra.kube.node import GPU_MEMORY, GPU_PRODUCT, NODES
 from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.programs import install_phases
 from mlops_infra.testing.platform import FakePlatform, FakeWire
 
 H100, T4, GB10 = "NVIDIA H100 80GB HBM3, 81559", "Tesla T4, 15360", "NVIDIA GB10, [N/A]"
-OF_H100, OF_T4 = {PRODUCT: "NVIDIA-H100-80GB-HBM3", MEMORY: "81559"}, {PRODUCT: "Tesla-T4", MEMORY: "15360"}
+OF_H100, OF_T4 = (
+    {GPU_PRODUCT: "NVIDIA-H100-80GB-HBM3", GPU_MEMORY: "81559"},
+    {GPU_PRODUCT: "Tesla-T4", GPU_MEMORY: "15360"},
+)
 LABELS, THERE = GpuLabels("w"), StatFact("file", 0o600, "root", "root", 1)
 
 
@@ -103,9 +106,9 @@ def converge(run):
     [
         ([H100, H100], OF_H100),
         ([H100, T4, GB10], OF_T4),
-        ([GB10], {PRODUCT: "NVIDIA-GB10"}),
-        (["NVIDIA  RTX (TM) A/1_b.c, Max-Q, 8192"], {PRODUCT: "NVIDIA-RTX-TM-A1_b.c-Max-Q", MEMORY: "8192"}),
-        (["A" * 62 + " long, 1"], {PRODUCT: "A" * 62, MEMORY: "1"}),
+        ([GB10], {GPU_PRODUCT: "NVIDIA-GB10"}),
+        (["NVIDIA  RTX (TM) A/1_b.c, Max-Q, 8192"], {GPU_PRODUCT: "NVIDIA-RTX-TM-A1_b.c-Max-Q", GPU_MEMORY: "8192"}),
+        (["A" * 62 + " long, 1"], {GPU_PRODUCT: "A" * 62, GPU_MEMORY: "1"}),
     ],
 )
 def test_a_node_gets_the_labels_of_its_smallest_gpu(converge, gpus, expected):
@@ -114,7 +117,7 @@ def test_a_node_gets_the_labels_of_its_smallest_gpu(converge, gpus, expected):
 
 def test_a_replaced_gpu_gives_new_labels(converge):
     assert converge(LABELS, labelled(OF_T4), report(H100)) == OF_H100
-    assert converge(LABELS, labelled(OF_T4), report(GB10)) == {PRODUCT: "NVIDIA-GB10"}
+    assert converge(LABELS, labelled(OF_T4), report(GB10)) == {GPU_PRODUCT: "NVIDIA-GB10"}
 
 
 def test_the_patch_is_repeated_while_the_api_is_away(converge):
@@ -143,11 +146,11 @@ def test_a_node_that_cannot_be_read_stops_nothing(answer):
 
 
 def test_the_labels_of_the_file_win(converge, site, context):
-    (step,) = labels_phase(site(gpu="nvidia", labels={PRODUCT: "mine"}), context).steps
-    both = labelled({PRODUCT: "mine", MEMORY: "1"})
-    assert converge(step.resources[0], both, report(T4)) == {PRODUCT: "mine", MEMORY: "15360"}
-    assert converge(StaleGpuLabels.of(site()), both) == {PRODUCT: "mine"}
-    assert converge(StaleGpuLabels.of(site(labels={MEMORY: "15360"})), labelled(OF_T4)) == {MEMORY: "15360"}
+    (step,) = labels_phase(site(gpu="nvidia", labels={GPU_PRODUCT: "mine"}), context).steps
+    both = labelled({GPU_PRODUCT: "mine", GPU_MEMORY: "1"})
+    assert converge(step.resources[0], both, report(T4)) == {GPU_PRODUCT: "mine", GPU_MEMORY: "15360"}
+    assert converge(StaleGpuLabels.of(site()), both) == {GPU_PRODUCT: "mine"}
+    assert converge(StaleGpuLabels.of(site(labels={GPU_MEMORY: "15360"})), labelled(OF_T4)) == {GPU_MEMORY: "15360"}
 
 
 @pytest.mark.parametrize("gpu", [None, {"vendor": "nvidia", "operator": True}])
@@ -155,7 +158,7 @@ def test_only_our_own_labels_go_with_the_setting(converge, site, context, gpu):
     steps = {step.id: step for phase in install_phases(site(gpu=gpu), context) for step in phase.steps}
     assert StepId("gpu-labels", "w") not in steps
     stale = steps[StepId("gpu", API)].resources[0]
-    ours = node({**OF_T4, "rack": "7"}, f"{PRODUCT},{MEMORY},rack")
+    ours = node({**OF_T4, "rack": "7"}, f"{GPU_PRODUCT},{GPU_MEMORY},rack")
     assert converge(stale, ours) == {"rack": "7"}
     assert ours["metadata"]["annotations"] == {}
     assert stale.diff(facts(UNKNOWN, node(OF_T4))) is None
@@ -169,7 +172,7 @@ def test_different_gpus_get_a_warning(site):
 
     (found,) = findings(H100, T4)
     assert found.severity == "warn" and found.brief.endswith("the smallest: Tesla T4 (15360 MiB)")
-    assert findings(H100, H100) == findings(GB10) == findings(H100, T4, labels={PRODUCT: "mixed"}) == []
+    assert findings(H100, H100) == findings(GB10) == findings(H100, T4, labels={GPU_PRODUCT: "mixed"}) == []
 
 
 def test_the_status_shows_a_gpu_without_memory(site):

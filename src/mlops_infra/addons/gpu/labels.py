@@ -16,7 +16,7 @@ from typing import Any
 from mlops_infra.addons.gpu.host import gpu_hosts, is_managed
 from mlops_infra.addons.gpu.report import REPORT, GpuType, gpu_types
 from mlops_infra.core import Absent, Change, Command, Facts, FailurePolicy, Kind, Phase, Probe, Shell, Step, scaled
-from mlops_infra.kube.node import NODES, Node, nodes_in
+from mlops_infra.kube.node import GPU_MEMORY, GPU_PRODUCT, NODES, Node, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.phases.context import PhaseContext
@@ -25,10 +25,9 @@ from mlops_infra.phases.joins import join_of
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.resources import kubectl_prelude
 
-__all__ = ["MEMORY", "OWNED", "PRODUCT", "GpuLabels", "StaleGpuLabels", "labels_phase", "mixed_gpu_findings"]
+__all__ = ["OWNED", "GpuLabels", "StaleGpuLabels", "labels_phase", "mixed_gpu_findings"]
 
 NAME = "gpu-labels"
-PRODUCT, MEMORY = "nvidia.com/gpu.product", "nvidia.com/gpu.memory"
 OWNED = "mlops-infra/gpu-labels"
 """The annotation of a Node that lists the labels that `up` has set. Those of NVIDIA's operator are never removed."""
 _AS_KUBELET = f"kubectl --kubeconfig {JOINED.path} --request-timeout={scaled(5)}s"
@@ -148,7 +147,7 @@ def _patch(node: Node, wanted: Mapping[str, str], declared: tuple[str, ...]) -> 
     """The patch that sets the `wanted` labels and removes our others, unless they are `declared`; None if all is so."""
     owned_before, owned = node.annotations.get(OWNED), ",".join(wanted) or None
     labels: dict[str, str | None] = {}
-    for key in (PRODUCT, MEMORY):
+    for key in (GPU_PRODUCT, GPU_MEMORY):
         is_ours = key in wanted or (key in (owned_before or "").split(",") and key not in declared)
         if is_ours and node.labels.get(key) != wanted.get(key):
             labels[key] = wanted.get(key)
@@ -162,9 +161,9 @@ def _labels_of(gpu: GpuType) -> dict[str, str]:
     # As `sanitise` in internal/lm/resource.go of NVIDIA's k8s-device-plugin.
     product = "-".join(re.sub(r"[^A-Za-z0-9_. -]", "", gpu.name).split())
     # Unlike there, the result is always a value that the API accepts.
-    labels = {PRODUCT: product[:_LONGEST_VALUE].strip("-_.")}
+    labels = {GPU_PRODUCT: product[:_LONGEST_VALUE].strip("-_.")}
     if gpu.memory is not None:
-        labels[MEMORY] = str(gpu.memory)
+        labels[GPU_MEMORY] = str(gpu.memory)
     return labels
 
 
@@ -180,11 +179,11 @@ def labels_phase(cluster: Cluster, _: PhaseContext) -> Phase:
 def mixed_gpu_findings(host: Host, facts: Facts) -> Iterator[PreflightFinding]:
     """A warning for a host with different GPUs, unless cluster.yaml says which type its node has."""
     types = gpu_types(facts)
-    if is_managed(host) and len(types) > 1 and PRODUCT not in host.labels:
+    if is_managed(host) and len(types) > 1 and GPU_PRODUCT not in host.labels:
         yield PreflightFinding(
             host.name,
             "warn",
             f"its GPUs differ, so its node gets the labels of the smallest: {types[0]}",
             f"a pod may get any of them: {', '.join(map(str, types))}",
-            f"use one type of GPU in each host, or set `{PRODUCT}` in its `labels`",
+            f"use one type of GPU in each host, or set `{GPU_PRODUCT}` in its `labels`",
         )

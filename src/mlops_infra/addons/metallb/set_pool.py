@@ -11,7 +11,7 @@ from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.up import Converge, Converged
 from mlops_infra.core import API
 from mlops_infra.errors import ExitCode, InfraError
-from mlops_infra.model.edit import replace_file
+from mlops_infra.files import replace_file
 
 __all__ = ["ApplyPool", "PoolSet", "SetPool"]
 

@@ -15,6 +15,7 @@ from mlops_infra.phases.addon.capabilities import host_needs
 from mlops_infra.phases.preflight.demand import eviction_reserve
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.phases.preflight.report import HostReport
+from mlops_infra.pod.common.text import size_text
 
 __all__ = ["disk_findings"]
 
@@ -72,13 +73,9 @@ def _shortage(cluster: Cluster, host: Host, room: int) -> Iterator[PreflightFind
     sizes = objects | others
     if sum(sizes.values()) <= room:
         return
-    parts = ", ".join(f"{_in_gib(size)} for {what}" for what, size in sizes.items())
-    brief = f"the disk of {cluster.storage.path} has room for {_in_gib(room)} beside what must stay free"
+    parts = ", ".join(f"{size_text(size)} for {what}" for what, size in sizes.items())
+    brief = f"the disk of {cluster.storage.path} has room for {size_text(room)} beside what must stay free"
     fitting = (room - sum(others.values())) // len(objects) // _GIB if objects else 0
     lower = f"set `ml.volume: {fitting}Gi`" if fitting > 0 else "lower these sizes"
     remedy = f"{lower} in cluster.yaml, or mount a larger disk at `storage.path`"
     yield PreflightFinding(host.name, "warn", f"{brief}, but the volumes may grow to {parts}", "", remedy)
-
-
-def _in_gib(size: int) -> str:
-    return f"{round(size / _GIB, 1):g} GiB"

@@ -12,7 +12,8 @@ from mlops_infra.addons.ml.restore import MlRestore
 from mlops_infra.addons.ml.status import MlState, Service
 from mlops_infra.kube.queue import QueuedJob, amount_text
 from mlops_infra.model.sections.ml import GARAGE, SEAWEEDFS, SINGLE_GARAGE
-from mlops_infra.ui.console import Style, size_text, table
+from mlops_infra.pod.common.text import size_text
+from mlops_infra.ui.console import Style, table
 from mlops_infra.ui.volumes import RENAME_OBJECTS, left_out_lines, left_out_shape
 
 __all__ = [

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from mlops_infra.core.secret import Secret
 from mlops_infra.errors import ConfigError
+from mlops_infra.files import replace_file
 from mlops_infra.model.checks.text import control_character
-from mlops_infra.model.edit import replace_file
 from mlops_infra.model.limits import SECRET_BYTES
 from mlops_infra.model.loading.files import Unreadable, read_text
 from mlops_infra.model.references import referenced_path

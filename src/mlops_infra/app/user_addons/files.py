@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from mlops_infra.errors import ConfigError
+from mlops_infra.kube.objects import WORKLOAD_KINDS
 from mlops_infra.model.limits import ADDON_BYTES, MONITORING_FILES
 from mlops_infra.model.loading.files import Unreadable, read_text
 from mlops_infra.model.loading.kubernetes import kubernetes_documents
@@ -30,7 +31,7 @@ _SHAPES: dict[str, Mapping[str, type]] = {
     "Secret": {"data": dict, "stringData": dict},
     "ConfigMap": {"data": dict},
     "CustomResourceDefinition": {"spec": dict, "spec.names": dict, "spec.versions": list},
-    **dict.fromkeys(("Deployment", "DaemonSet", "StatefulSet"), _WORKLOAD),
+    **dict.fromkeys(WORKLOAD_KINDS, _WORKLOAD),
 }
 
 

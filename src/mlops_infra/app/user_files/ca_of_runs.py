@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from cryptography import x509
 
 from mlops_infra.model.checks.finding import ConfigFinding
+from mlops_infra.pod.common.text import some_of
 
 __all__ = ["KEYS", "check_ca_of_runs"]
 
@@ -33,11 +34,13 @@ def check_ca_of_runs(name: str, certificates: Sequence[x509.Certificate]) -> Ite
         if faults := list(_strict_faults(certificate)):
             faulty.append(f"{subject} ({', '.join(faults)})")
     if faulty:
-        message = f"downloads in runs fail with Python 3.13 or later, which refuses a CA of {name}: {_some_of(faulty)}"
+        named = some_of(faulty, _MOST_NAMED, "; ")
+        message = f"downloads in runs fail with Python 3.13 or later, which refuses a CA of {name}: {named}"
         hint = "have the CA's certificate reissued without these faults; until then use `mlops run --python 3.12`"
         yield ConfigFinding(KEYS, message, hint, warning=True)
     if rootless:
-        message = f"downloads in runs fail with Python 3.12 or earlier: {name} lacks the issuer of {_some_of(rootless)}"
+        named = some_of(rootless, _MOST_NAMED, "; ")
+        message = f"downloads in runs fail with Python 3.12 or earlier: {name} lacks the issuer of {named}"
         yield ConfigFinding(KEYS, message, "append the certificate of the root CA", warning=True)
 
 
@@ -62,10 +65,3 @@ def _strict_faults(ca: x509.Certificate) -> Iterator[str]:
         yield "no subject key identifier"
     if ca.issuer != ca.subject and x509.AuthorityKeyIdentifier not in extensions:
         yield "no authority key identifier"
-
-
-def _some_of(texts: Sequence[str]) -> str:
-    named = "; ".join(texts[:_MOST_NAMED])
-    if len(texts) > _MOST_NAMED:
-        return f"{named}; and {len(texts) - _MOST_NAMED} more"
-    return named

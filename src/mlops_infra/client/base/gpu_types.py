@@ -9,13 +9,11 @@ from decimal import Decimal
 from itertools import combinations
 
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.node import Node
+from mlops_infra.kube.node import GPU_MEMORY, GPU_PRODUCT, Node
 from mlops_infra.pod.common.contract import Gpus, Recipe
 from mlops_infra.pod.common.web import Json
 
 WHOLE, SHARED = "nvidia.com/gpu", "nvidia.com/gpu.shared"
-_PRODUCT, _MEMORY = "nvidia.com/gpu.product", "nvidia.com/gpu.memory"
-"""The labels of a node, which `up` or NVIDIA's operator sets. The memory is in MiB."""
 _HOST_NAME = "kubernetes.io/hostname"
 _TIME_SLICED = "shared"
 """The type in --gpus that stands for the resource SHARED."""
@@ -50,7 +48,7 @@ def _affinity_for(types: Sequence[GpuType]) -> Json:
     """Returns the part of a pod's affinity that keeps it on the nodes with these types."""
     terms = []
     for kind in types:
-        labels = {_PRODUCT: kind.name, _MEMORY: kind.memory}
+        labels = {GPU_PRODUCT: kind.name, GPU_MEMORY: kind.memory}
         equal = [{"key": key, "operator": "In", "values": [str(value)]} for key, value in labels.items() if value]
         terms.append({"matchExpressions": equal})
     return _required(terms)
@@ -66,12 +64,12 @@ def gpu_types(nodes: Sequence[Node], used: Used | None) -> list[GpuType]:
     """Returns the types, those with the least memory first. Only the queue knows what is `used`."""
     counts: dict[tuple[str, int | None, bool], list[tuple[int, int]]] = {}
     for node in nodes:
-        memory = node.labels.get(_MEMORY, "")
+        memory = node.labels.get(GPU_MEMORY, "")
         is_in_service = node.is_ready and not node.is_cordoned
         for resource in (WHOLE, SHARED):
             if total := int(node.allocatable.get(resource, 0)):
                 held = int(Decimal((used or {}).get(node.name, {}).get(resource, 0)))
-                key = node.labels.get(_PRODUCT, ""), int(memory) if memory.isdigit() else None, resource == SHARED
+                key = node.labels.get(GPU_PRODUCT, ""), int(memory) if memory.isdigit() else None, resource == SHARED
                 counts.setdefault(key, []).append((total, max(total - held, 0) if is_in_service else 0))
     found = []
     for (name, size, shared), by_node in counts.items():

@@ -388,7 +388,7 @@ def stop(
     from mlops_infra.client.cli.attached import report_stopped
     from mlops_infra.client.runs import runs
     from mlops_infra.client.runs.schedules import list_schedules
-    from mlops_infra.client.serving.endpoints import has_keys, list_endpoints
+    from mlops_infra.client.serving.endpoints import keys_secret, list_endpoints
 
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
@@ -399,7 +399,7 @@ def stop(
         try:
             found.append(runs.find_run(session, name))
         except InfraError:
-            if not has_keys(session, name):
+            if keys_secret(session, name) is None:
                 raise
             endpoints.append(name)
     serious = [f"the endpoint {name}" if keep_keys else f"the endpoint {name} with its keys" for name in endpoints]

@@ -11,11 +11,11 @@ from pathlib import Path
 from mlops_infra.client.project.tree import Tree
 from mlops_infra.client.project.tree_files import Part
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.tracking import DAMAGED_CODE, Tracking, tags_of
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.snapshots.packs import SMALL, digest_of, in_parallel, write_entries
 from mlops_infra.pod.snapshots.snapshot import FILE, LINK, LIST_SUFFIX, PACK_SIZE, Entry, FormatError, Piece, Snapshot
-from mlops_infra.ui.console import size_text
 
 _TIME = 946684800 * 10**9
 """All files get this time, so that the same content has the same list. A wheel cannot hold files from before 1980."""

@@ -18,7 +18,7 @@ from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.project.tree_files import Files, Part
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.environment import CODE, SENT_FILES
-from mlops_infra.ui.console import size_text
+from mlops_infra.pod.common.text import size_text
 
 LARGEST = 2 * 2**30
 _GENERATED = ("__pycache__/", ".ipynb_checkpoints/", ".venv/", ".pixi/", "mlruns/")

@@ -17,8 +17,9 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
+from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.contract import ABOUT, ORDER, SHARED_CLAIM, WITH_PROGRAM, Result
-from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, conditions, has_ended, is_final
+from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, has_ended, is_final
 from mlops_infra.pod.common.notes import Note, read_notes
 from mlops_infra.pod.common.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.pod.common.web import Json, RequestError

@@ -16,7 +16,7 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import Run, as_stopped, find_run, run_of
 from mlops_infra.client.runs.timetable import next_time
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
-from mlops_infra.pod.common.contract import ORDER, Result
+from mlops_infra.pod.common.contract import ORDER, Result, job_name_of
 from mlops_infra.pod.common.job import SCHEDULE, exit_code_of
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.children import stop_jobs
@@ -110,7 +110,7 @@ def start_now(session: Session, name: str, say: Callable[[str], None]) -> Run:
     path, id_ = f"jobs/{starter['metadata']['name']}", run_id_of(starter)
     say(f"starting {id_}")
     for _ in range(_LONGEST_START):
-        if job := session.api("GET", f"jobs/run-{id_}"):
+        if job := session.api("GET", f"jobs/{job_name_of('run', id_)}"):
             return run_of(job)
         if (starter := session.api("GET", path)) is None:
             raise InfraError(f"{name} was changed or removed meanwhile", remedy="mlops ps")

@@ -10,9 +10,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from mlops_infra.client.base.session import ExistsError, Session
+from mlops_infra.client.serving.endpoints import keys_secret
 from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.contract import METRICS_PORT
-from mlops_infra.pod.common.job import conditions, is_leaving
+from mlops_infra.pod.common.job import is_leaving
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving import keys
@@ -96,9 +98,8 @@ class Keys:
         return f"mlops key {self._endpoint} --{option} {caller}"
 
     def _secret(self) -> Json:
-        is_name = re.fullmatch(r"[a-z0-9-]+", self._endpoint)
-        found: Json | None = self._session.api("GET", self._path) if is_name else None
-        if not found or ENDPOINT not in found["metadata"].get("labels", {}):
+        found = keys_secret(self._session, self._endpoint)
+        if found is None:
             raise InfraError(f"There is no endpoint {self._endpoint}", remedy="`mlops ps` lists the endpoints.")
         return found
 

@@ -133,17 +133,21 @@ def _refuse_lost_keys(session: Session, template: Json) -> None:
         )
 
 
-def has_keys(session: Session, name: str) -> bool:
-    """Whether an endpoint of this name has keys. They may be all that is left of it."""
-    secret = session.api("GET", f"secrets/serve-{name}") if NAME.fullmatch(name) else None
-    return secret is not None and ENDPOINT in secret["metadata"].get("labels", {})
+def keys_secret(session: Session, name: str) -> Json | None:
+    """Returns the Secret with an endpoint's keys, if there is one. It may be all that is left of the endpoint."""
+    if not NAME.fullmatch(name):
+        return None
+    secret: Json | None = session.api("GET", f"secrets/serve-{name}")
+    if secret is None or ENDPOINT not in secret["metadata"].get("labels", {}):
+        return None
+    return secret
 
 
 def remove(session: Session, name: str, *, keep_keys: bool = False) -> None:
     """Removes an endpoint. Its Deployment goes last, so that an interrupted removal can be repeated."""
     selected, was_released = f"{ENDPOINT}={name}", NAME.fullmatch(name) and _stop_releases(session, name)
     # A first release cleans up when it is stopped, and an earlier removal may have left the keys.
-    is_partly_gone = was_released or has_keys(session, name)
+    is_partly_gone = was_released or keys_secret(session, name) is not None
     if not is_partly_gone or session.api("GET", f"deployments/serve-{name}"):
         for template in _templates(_deployment(session, name)):
             session.tracking.delete(template["metadata"]["annotations"][STORED])

@@ -16,7 +16,7 @@ from mlops_infra.model.loading.suggest import nearest
 from mlops_infra.model.loading.tree import Keys, spell
 from mlops_infra.model.sections.units import milliseconds_of, quantity_of
 
-__all__ = ["check_kubelet"]
+__all__ = ["DEFAULT_EVICTION", "check_kubelet"]
 
 _AT: Keys = ("kubelet", "config")
 _MOST = 2**31 - 1
@@ -29,12 +29,13 @@ _RANGES = {
     "containerLogMaxFiles": (2, _MOST), "containerLogMaxWorkers": (1, _MOST), "maxParallelImagePulls": (1, _MOST),
     "nodeStatusMaxImages": (-1, _MOST), "oomScoreAdj": (-1000, 1000),
 }  # fmt: skip
-_DEFAULT_EVICTION = {
+DEFAULT_EVICTION = {
     "memory.available": "100Mi", "nodefs.available": "10%", "nodefs.inodesFree": "5%", "imagefs.available": "15%",
     "imagefs.inodesFree": "5%",
 }  # fmt: skip
+"""The kubelet's defaults. It drops all of them when its configuration names a threshold."""
 _SIGNALS = (
-    *_DEFAULT_EVICTION, "allocatableMemory.available", "pid.available", "containerfs.available",
+    *DEFAULT_EVICTION, "allocatableMemory.available", "pid.available", "containerfs.available",
     "containerfs.inodesFree",
 )  # fmt: skip
 _RESOURCES = ("cpu", "memory", "ephemeral-storage", "pid")
@@ -121,7 +122,7 @@ def _eviction(config: Config, flags: Mapping[str, str]) -> Iterator[ConfigFindin
         keys = ("kubelet", "extra_args", "eviction-hard")
     if isinstance(hard, dict) and hard and not config.get("mergeDefaultEvictionSettings"):
         # Inodes are often left out, also by Kubernetes' own examples: they are named, but are no reason to warn.
-        off = {name: value for name, value in _DEFAULT_EVICTION.items() if name not in hard}
+        off = {name: value for name, value in DEFAULT_EVICTION.items() if name not in hard}
         if any(name.endswith(".available") for name in off):
             message = f"`{keys[-1]}` replaces all defaults: no pod is evicted for {', '.join(off)}"
             hint = "add " + ", ".join(f'`{name}: "{value}"`' for name, value in off.items())

@@ -9,6 +9,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator
 
+from mlops_infra.kube.objects import parse_quantity
 from mlops_infra.model.sections.values import example
 
 __all__ = ["Days", "Delay", "Duration", "Size", "Span", "milliseconds_of", "quantity_of", "seconds_of", "size_of"]
@@ -16,11 +17,6 @@ __all__ = ["Days", "Delay", "Duration", "Size", "Span", "milliseconds_of", "quan
 _SECONDS = {"y": 31536000, "w": 604800, "d": 86400, "h": 3600, "min": 60, "m": 60, "s": 1}
 _MICROSECONDS = {**{unit: n * 10**6 for unit, n in _SECONDS.items()}, "ms": 1000, "us": 1}
 _PART = re.compile(r"([0-9]{1,20}(?:\.[0-9]{1,9})?) ?([a-z]{1,3}) ?")
-_FACTORS = {
-    **{f"{prefix}i": Decimal(1024) ** n for n, prefix in enumerate("KMGTPE", 1)},
-    **{prefix: Decimal(1000) ** n for n, prefix in enumerate(("n", "u", "m", "", "k", "M", "G", "T", "P", "E"), -3)},
-}
-_QUANTITY = re.compile(r"\+?([0-9]{1,20}(?:\.[0-9]*)?|\.[0-9]+)(?:([KMGTPE]i|[numkMGTPE]|)|[eE]([+-]?[0-9]{1,2}))")
 
 
 def seconds_of(text: str) -> int:
@@ -34,11 +30,10 @@ def milliseconds_of(text: str) -> Decimal:
 
 
 def quantity_of(text: str) -> Decimal | None:
-    """A quantity of Kubernetes such as 10Gi, 1.5G or 500m; None for other text."""
-    found = _QUANTITY.fullmatch(text)
-    if found is None:
+    """A quantity of Kubernetes such as 10Gi, 1.5G or 500m; None for a negative one, and for other text."""
+    if text.startswith("-"):
         return None
-    return Decimal(found[1]) * (Decimal(10) ** int(found[3]) if found[3] else _FACTORS[found[2]])
+    return parse_quantity(text)
 
 
 def size_of(text: str) -> int:

@@ -9,7 +9,7 @@ from math import ceil
 from typing import Any
 
 from mlops_infra.core import Phase, Resource
-from mlops_infra.kube.objects import quantity
+from mlops_infra.kube.objects import WORKLOAD_KINDS, quantity
 from mlops_infra.kube.sizes import COMPACT_SHARE
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.resources import ApiObjects
@@ -41,7 +41,7 @@ def _compacted(manifest: Mapping[str, Any]) -> Mapping[str, Any]:
 
 def _requests_with_cpu(manifest: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
     sized = []
-    if manifest["kind"] in ("Deployment", "DaemonSet", "StatefulSet"):
+    if manifest["kind"] in WORKLOAD_KINDS:
         pod = manifest["spec"]["template"]["spec"]
         sized = [*pod.get("initContainers", ()), *pod["containers"]]
     elif manifest["kind"] == "Cluster":

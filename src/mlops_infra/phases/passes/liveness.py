@@ -12,6 +12,7 @@ from math import ceil
 from typing import Any
 
 from mlops_infra.core import Phase, Resource
+from mlops_infra.kube.objects import WORKLOAD_KINDS
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.resources import ApiObjects
 
@@ -41,7 +42,7 @@ def _patient(manifest: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _probes(manifest: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
-    if manifest["kind"] in ("Deployment", "DaemonSet", "StatefulSet"):
+    if manifest["kind"] in WORKLOAD_KINDS:
         for container in manifest["spec"]["template"]["spec"]["containers"]:
             if "livenessProbe" in container:
                 yield container["livenessProbe"]

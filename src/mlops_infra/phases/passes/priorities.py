@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from mlops_infra.core import Phase, Resource
+from mlops_infra.kube.objects import WORKLOAD_KINDS
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.resources import ApiObjects
 
@@ -39,7 +40,7 @@ def with_priorities(phase: Phase, cluster: Cluster) -> Phase:
 
 
 def _has_no_class(manifest: Manifest) -> bool:
-    is_workload = manifest["kind"] in ("Deployment", "DaemonSet", "StatefulSet")
+    is_workload = manifest["kind"] in WORKLOAD_KINDS
     return is_workload and "priorityClassName" not in manifest["spec"]["template"]["spec"]
 
 

@@ -11,6 +11,7 @@ from mlops_infra.core import Phase, SystemFact
 from mlops_infra.kube.fit import Amounts, matches, requests_of
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity
+from mlops_infra.model.checks.kubelet import DEFAULT_EVICTION
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import CONTROL_PLANE_TAINT, Host
 from mlops_infra.phases.nodes import EXCLUDED
@@ -22,8 +23,6 @@ _MIB = 2**20
 _CONTROL_PLANE = {"cpu": Decimal("0.65"), "memory": Decimal(100 * _MIB)}
 """What kubeadm's four static pods request together."""
 _COREDNS = {"requests": {"cpu": "100m", "memory": "70Mi"}}
-_EVICTION_HARD = {"memory.available": "100Mi", "nodefs.available": "10%", "imagefs.available": "15%"}
-"""The kubelet's defaults. It drops all of them when its configuration names a threshold."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,9 +66,9 @@ def eviction_reserve(cluster: Cluster, signal: str, capacity: int) -> int:
     """Returns the bytes of a memory or a disk that have to stay free, or the kubelet evicts pods."""
     thresholds = cluster.kubelet.config.get("evictionHard")
     if not isinstance(thresholds, Mapping):
-        thresholds = _EVICTION_HARD
+        thresholds = DEFAULT_EVICTION
     elif cluster.kubelet.config.get("mergeDefaultEvictionSettings"):
-        thresholds = {**_EVICTION_HARD, **thresholds}
+        thresholds = {**DEFAULT_EVICTION, **thresholds}
     text = str(thresholds.get(signal, 0))
     if text == "100%":  # This switches the threshold off.
         return 0

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from mlops_infra.core import Absent, ApiObject, Change, Facts, Probe, Shell
+from mlops_infra.kube.objects import WORKLOAD_KINDS
 from mlops_infra.model.sections.addons import UserAddon
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.render import render
@@ -88,8 +89,8 @@ class Lookup:
 
 def workloads(objects: Iterable[Manifest]) -> tuple[Manifest, ...]:
     """Those whose pods can be waited for."""
-    kinds = ("Deployment", "DaemonSet", "StatefulSet")
-    specs = ((one, one.get("spec") or {}) for one in objects if one["kind"] in kinds and one["apiVersion"] == "apps/v1")
+    found = (one for one in objects if one["kind"] in WORKLOAD_KINDS and one["apiVersion"] == "apps/v1")
+    specs = ((one, one.get("spec") or {}) for one in found)
     return tuple(
         one
         for one, spec in specs

@@ -41,6 +41,12 @@ def content_type(method: str, body: object) -> str:
     return "application/json-patch+json" if isinstance(body, list) else "application/merge-patch+json"
 
 
+def conditions(resource: Json) -> dict[str, Json]:
+    """Returns the conditions of an object that hold, by type."""
+    listed = resource.get("status", {}).get("conditions", ())
+    return {condition["type"]: condition for condition in listed if condition["status"] == "True"}
+
+
 class Api:
     """A client of the API.
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
-from typing import Any
+from typing import Any, TypeVar
 
 FORMAT = 1
 
@@ -62,6 +62,10 @@ BATCH_HINT = "with --batch"
 
 class NewerFormatError(ValueError):
     """A later release has written something that this one cannot read."""
+
+
+def job_name_of(kind: str, id_: str) -> str:
+    return f"{kind}-{id_}"
 
 
 def _read(text: str | bytes) -> dict[str, Any]:
@@ -307,9 +311,24 @@ class Gpus:
     affinity: dict[str, Any] = field(default_factory=dict)
 
 
+_Value = TypeVar("_Value", bound="_OfOneRelease")
+
+
 @dataclass(frozen=True, kw_only=True)
-class Inside:
-    """What the `mlops` inside a run knows about that run. Both are of one release, so it has no format number."""
+class _OfOneRelease:
+    """A value whose writer and reader are of one release, so that it needs no format number."""
+
+    def to_json(self) -> str:
+        return json.dumps(asdict(self))
+
+    @classmethod
+    def from_json(cls: type[_Value], text: str) -> _Value:
+        return cls(**json.loads(text))
+
+
+@dataclass(frozen=True, kw_only=True)
+class Inside(_OfOneRelease):
+    """What the `mlops` inside a run knows about that run."""
 
     id: str
     person: str
@@ -319,13 +338,6 @@ class Inside:
     mlflow_url: str
     has_own_store: bool
     """Whether the run's variables for S3 are those of another store."""
-
-    def to_json(self) -> str:
-        return json.dumps(asdict(self))
-
-    @classmethod
-    def from_json(cls, text: str) -> Inside:
-        return cls(**json.loads(text))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -344,8 +356,8 @@ class Rollout:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Gateway:
-    """What `mlops` tells the helper of a replica's gateway. Both are of one release, so it has no format number."""
+class Gateway(_OfOneRelease):
+    """What `mlops` tells the helper of a replica's gateway."""
 
     endpoint: str
     version: str
@@ -363,17 +375,10 @@ class Gateway:
     has_engine_metrics: bool = False
     """Whether the program is vLLM or llama.cpp, which count tokens."""
 
-    def to_json(self) -> str:
-        return json.dumps(asdict(self))
-
-    @classmethod
-    def from_json(cls, text: str) -> Gateway:
-        return cls(**json.loads(text))
-
 
 @dataclass(frozen=True, kw_only=True)
-class ServedModel:
-    """What `mlops` tells the model server. Both are of one release, so it has no format number."""
+class ServedModel(_OfOneRelease):
+    """What `mlops` tells the model server."""
 
     name: str
     version: str
@@ -384,13 +389,6 @@ class ServedModel:
     gpus: int = 0
     memory: int = 0
     """The limit in bytes, if there is one."""
-
-    def to_json(self) -> str:
-        return json.dumps(asdict(self))
-
-    @classmethod
-    def from_json(cls, text: str) -> ServedModel:
-        return cls(**json.loads(text))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -406,7 +404,7 @@ class Order:
 
     @property
     def job_name(self) -> str:
-        return f"{self.recipe.kind}-{self.identity.id}"
+        return job_name_of(self.recipe.kind, self.identity.id)
 
     def to_json(self) -> str:
         values = {"format": FORMAT, **asdict(self.recipe), **asdict(self.identity)}

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from threading import Event
 from typing import NoReturn
 
-from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.api import Api, conditions
 from mlops_infra.pod.common.contract import RESULT, Order, Result
 from mlops_infra.pod.common.web import Json
 
@@ -46,12 +46,6 @@ class RunError(Exception):
 
 class StoppedError(Exception):
     """This pod has to end, but not because of its program."""
-
-
-def conditions(resource: Json) -> dict[str, Json]:
-    """Returns the conditions of an object that hold, by type."""
-    listed = resource.get("status", {}).get("conditions", ())
-    return {condition["type"]: condition for condition in listed if condition["status"] == "True"}
 
 
 def exit_code_of(job: Json) -> int | None:

@@ -1,4 +1,4 @@
-"""Sizes, times and lists of paths as the messages of a run write them, and texts as a pod's spec needs them."""
+"""Sizes, times and lists of paths as our messages write them, and texts as a pod's spec needs them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,10 @@ import time
 from collections.abc import Iterable
 
 
-def size_text(size: float) -> str:
+def size_text(size: float | None) -> str:
+    """Returns a number of bytes with its unit, and an empty text if it is unknown."""
+    if size is None:
+        return ""
     for unit, factor in (("GiB", 2**30), ("MiB", 2**20), ("KiB", 2**10)):
         if size >= factor:
             return f"{size / factor:.1f} {unit}"
@@ -19,10 +22,10 @@ def time_text(seconds: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(seconds))
 
 
-def some_of(names: Iterable[str], most: int = 5) -> str:
+def some_of(names: Iterable[str], most: int = 5, separator: str = ", ") -> str:
     """Returns the first few names, and the number of the others."""
     listed = list(names)
-    shown = ", ".join(listed[:most])
+    shown = separator.join(listed[:most])
     return shown if len(listed) <= most else f"{shown} and {len(listed) - most} more"
 
 

@@ -8,9 +8,10 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 
+from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.contract import BATCH_HINT, Rollout
 from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT
-from mlops_infra.pod.common.job import Job, RunError, StoppedError, conditions
+from mlops_infra.pod.common.job import Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.tracking import Tracking

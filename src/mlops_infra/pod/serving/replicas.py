@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.api import Api, conditions
 from mlops_infra.pod.common.contract import METRICS_PORT
-from mlops_infra.pod.common.job import conditions, is_leaving
+from mlops_infra.pod.common.job import is_leaving
 from mlops_infra.pod.common.web import Json, RequestError, address, request
 from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.switching import VERSION

@@ -5,8 +5,6 @@ Its argument is a JSON file with its settings, which addons/logging/store.py wri
 
 import json
 import sys
-import threading
-import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -15,25 +13,17 @@ from mlops_infra.addons.logging.programs.output import say
 from mlops_infra.addons.logging.programs.search import Search
 from mlops_infra.addons.logging.programs.server import Server
 from mlops_infra.addons.logging.programs.victorialogs import VictoriaLogs
+from mlops_infra.pod.common.background import repeat_in_background
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
 
 
 def repeat(work: Callable[[], None], seconds: float) -> None:
     """Repeats work in the background, for ever. A failure is printed once, and tried again soon."""
 
-    def loop() -> None:
-        last_failure = ""
-        while True:
-            try:
-                work()
-                last_failure = ""
-            except Exception as error:
-                if repr(error) != last_failure:
-                    say(f"cannot {work.__name__}, trying again: {error!r}")
-                last_failure = repr(error)
-            time.sleep(3 if last_failure else seconds)
+    def report(failure: str) -> None:
+        say(f"cannot {work.__name__}, trying again: {failure}")
 
-    threading.Thread(target=loop, daemon=True).start()
+    repeat_in_background(work, report, seconds=seconds, seconds_after_failure=3)
 
 
 def main() -> None:

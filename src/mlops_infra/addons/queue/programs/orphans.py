@@ -9,7 +9,7 @@ import logging
 from mlops_infra.addons.queue.programs.placement import KUEUE, QUEUED_CLASS
 from mlops_infra.kube.guarantees import JOB_UID, WORKLOAD
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.api import Api, path_of
 
 log = logging.getLogger("sidecar")
 
@@ -21,7 +21,7 @@ def end_orphans(api: Api, workloads: list[Object], pods: list[Object]) -> None:
     for pod in pods:
         was_queued = _workload_of(pod) in names or pod.spec.get("priorityClassName") == QUEUED_CLASS
         if was_queued and not _has_job(pod):
-            _delete(api, f"/api/v1/namespaces/{pod.namespace}/pods/{pod.name}", pod)
+            _delete(api, path_of(pod.namespace, f"pods/{pod.name}"), pod)
     in_use = set(map(_workload_of, pods))
     for workload in orphaned:
         if workload.full_name not in in_use:

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from mlops_infra.kube.fit import requests_of, reserved_nodes
 from mlops_infra.kube.guarantees import PERSON, WORKLOAD
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.api import GROUPS, Api
+from mlops_infra.pod.common.api import GROUPS, Api, path_of
 from mlops_infra.pod.common.web import Json
 
 KUEUE = f"/apis/{GROUPS['workloads']}"
@@ -125,7 +125,7 @@ def _node_terms(api: Api, namespace: str, spec: Json) -> Iterator[list[Json]]:
     if name := spec.get("nodeName"):
         yield [{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]}]
     for source in filter(None, (volume.get("persistentVolumeClaim") for volume in spec.get("volumes", ()))):
-        claim = api.get(f"/api/v1/namespaces/{namespace}/persistentvolumeclaims/{quote(source['claimName'], safe='')}")
+        claim = api.get(path_of(namespace, f"persistentvolumeclaims/{quote(source['claimName'], safe='')}"))
         if not claim or not claim["spec"].get("volumeName"):
             continue
         volume = api.get(f"/api/v1/persistentvolumes/{claim['spec']['volumeName']}")

@@ -21,7 +21,7 @@ from mlops_infra.addons.queue.programs.teams import Teams
 from mlops_infra.addons.queue.programs.usage import Usage
 from mlops_infra.addons.queue.programs.webhooks import WebhookServer
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.api import Api, path_of
 from mlops_infra.pod.common.metrics import MetricsHandler, MetricsServer, as_text
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.web import Json, RequestError
@@ -78,12 +78,12 @@ def mark_started(api: Api, workloads: list[Json]) -> None:
         ]
         if not starting or "Admitted" not in holds or "Finished" in holds:
             continue
-        inside = f"namespaces/{meta['namespace']}"
-        jobs = (api.get(f"/apis/batch/v1/{inside}/jobs/{owner['name']}") for owner in meta.get("ownerReferences", ()))
+        owners = meta.get("ownerReferences", ())
+        jobs = (api.get(path_of(meta["namespace"], f"jobs/{owner['name']}")) for owner in owners)
         if any(job and job["status"].get("failedIndexes") for job in jobs):
             starting[0]["reason"] = "WaitForRecovery"
             changes = {"metadata": {"resourceVersion": meta["resourceVersion"]}, "status": {"conditions": conditions}}
-            api.patch(f"{KUEUE}/{inside}/workloads/{meta['name']}/status", changes)
+            api.patch(path_of(meta["namespace"], f"workloads/{meta['name']}/status"), changes)
 
 
 def watch(api: Api, since: str) -> set[str]:

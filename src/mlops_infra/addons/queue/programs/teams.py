@@ -9,10 +9,10 @@ from mlops_infra.addons.queue.programs.placement import KUEUE
 from mlops_infra.kube.fit import is_of_platform, used_on_nodes
 from mlops_infra.kube.guarantees import JOB_UID, Consumer, Shares, person_of
 from mlops_infra.kube.objects import Object
-from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.api import Api, path_of
 from mlops_infra.pod.common.web import Json
 
-CONFIG_MAPS = "/api/v1/namespaces/kueue-system/configmaps"
+CONFIG_MAPS = path_of("kueue-system", "configmaps")
 _START_TIMEOUT, _PAUSE = 180, 1800
 """Who has not started within the first number of seconds lacks something else, such as a volume. It then stops nobody
 until the second has passed."""

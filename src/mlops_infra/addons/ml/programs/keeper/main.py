@@ -7,13 +7,13 @@ COMMANDS, which gets the words after its name.
 
 import json
 import sys
-import threading
-import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from mlops_infra.addons.ml.programs.keeper import buckets, dump, garage, garage_watch, logins, nodes, postgres
 from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.background import repeat_in_background
 from mlops_infra.pod.common.metrics import MetricsServer, as_text
 from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.web import Json, RequestError
@@ -39,18 +39,12 @@ COMMANDS: dict[str, Callable[..., None]] = {
 """Other releases of mlops-infra, and the scripts that they have left on the masters, use these names too."""
 
 
-def repeat(name: str, api: Api, settings: Json, memory: Json) -> None:
-    """Calls a watcher for ever. A failure is printed once."""
-    last_failure = ""
-    while True:
-        try:
-            WATCHERS[name](api, settings, memory)
-            last_failure = ""
-        except Exception as error:  # one odd answer must not stop the watch
-            if repr(error) != last_failure:
-                last_failure = repr(error)
-                print(f"{name}: {last_failure}", flush=True)
-        time.sleep(PERIOD)
+def start_watcher(name: str, api: Api, settings: Json, memory: Json) -> None:
+    def report(failure: str) -> None:
+        print(f"{name}: {failure}", flush=True)
+
+    work = partial(WATCHERS[name], api, settings, memory)
+    repeat_in_background(work, report, seconds=PERIOD, seconds_after_failure=PERIOD)
 
 
 def watch(api: Api, settings: Json) -> None:
@@ -60,7 +54,7 @@ def watch(api: Api, settings: Json) -> None:
         return "".join(as_text(memory.get("metrics", {}), "mlops_infra_ml_") for memory in memories.values())
 
     for name, memory in memories.items():
-        threading.Thread(target=repeat, args=(name, api, settings, memory), daemon=True).start()
+        start_watcher(name, api, settings, memory)
     exit_at_sigterm()
     MetricsServer(settings["port"], metrics).serve_forever()
 

@@ -11,10 +11,5 @@ def path_of(resource: str) -> str:
     return api.path_of(NAMESPACE, resource)
 
 
-def holds(resource: Json, condition_type: str) -> bool:
-    conditions = resource.get("status", {}).get("conditions", ())
-    return any(condition["type"] == condition_type and condition["status"] == "True" for condition in conditions)
-
-
 def is_ready(pod: Json) -> bool:
-    return holds(pod, "Ready") and not pod["metadata"].get("deletionTimestamp")
+    return "Ready" in api.conditions(pod) and not pod["metadata"].get("deletionTimestamp")

@@ -10,8 +10,8 @@ import time
 from dataclasses import dataclass
 
 from mlops_infra.addons.ml.programs.keeper.nodes import heartbeats
-from mlops_infra.addons.ml.programs.keeper.objects import holds, is_ready, path_of
-from mlops_infra.pod.common.api import Api
+from mlops_infra.addons.ml.programs.keeper.objects import is_ready, path_of
+from mlops_infra.pod.common.api import Api, conditions
 from mlops_infra.pod.common.web import Json, RequestError, address, request
 
 CLUSTER = path_of("clusters/postgres")
@@ -197,7 +197,7 @@ def retry_failed_copy(api: Api, instances: set[str]) -> None:
     """
     for job in api.items(path_of("jobs"), "cnpg.io/cluster=postgres,cnpg.io/jobRole=join"):
         name = job["metadata"]["labels"]["cnpg.io/instanceName"]
-        if not holds(job, "Failed") or name in instances:
+        if "Failed" not in conditions(job) or name in instances:
             continue
         path = path_of(f"persistentvolumeclaims/{name}")
         if claim := api.get(path):
