@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import signal
-import sys
 import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping
@@ -14,6 +13,7 @@ from functools import partial
 from pathlib import Path
 from threading import Thread
 
+from mlops_infra.pod.common.sigterm import exit_at_sigterm
 from mlops_infra.pod.common.text import size_text, some_of
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import Json
@@ -172,7 +172,7 @@ def repeat(name: str, work: Callable[[], None], seconds: float) -> None:
 def main() -> None:
     settings = json.loads(Path("/etc/mlops/settings/settings.json").read_bytes())
     caches = {namespace: Path(folder) for namespace, folder in settings["caches"].items()}
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+    exit_at_sigterm()
     signal.signal(signal.SIGIO, signal.SIG_IGN)
     # One team's large upload must not hold up the others.
     for namespace, cache in caches.items():
