@@ -1,9 +1,8 @@
-"""The cache directory, and in it the code that dataclasses and Jinja would compile in every run (decision 0020)."""
+"""The cache directory, and in it the templates that would be compiled in every run (decision 0020)."""
 
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 import marshal
 import os
 import stat
@@ -11,14 +10,13 @@ import sys
 import zlib
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from mlops_infra import __version__
 
 __all__ = ["COMPILED", "cache_directory", "keeping_compiled_code"]
 
 COMPILED: dict[str, bytes] = {}
-"""Compiled code by its source, or by a key that names the source. It contains no values of cluster.yaml."""
+"""Jinja's code by a key that names the template, and parsed YAML by its text. It contains no values of cluster.yaml."""
 _LARGEST = 4_000_000
 """Bytes. A larger cache is mostly from earlier installations, and starts again."""
 
@@ -30,30 +28,17 @@ def cache_directory() -> Path:
 
 @contextlib.contextmanager
 def keeping_compiled_code() -> Iterator[None]:
-    """Reads COMPILED, lets new dataclasses use it, and writes it if it has changed. For the program's own process.
+    """Reads COMPILED, and writes it if it has changed. For the program's own process.
 
     A cache that is damaged, or cannot be read or written, only costs time.
     """
     with contextlib.suppress(OSError, RuntimeError, EOFError):
         COMPILED.update(_read(_file()))
     before = dict(COMPILED)
-    # dataclasses has no option for this. A Python in which it no longer calls `exec` compiles as usual.
-    vars(dataclasses)["exec"] = _execute
-    try:
-        yield
-    finally:
-        del vars(dataclasses)["exec"]
+    yield
     if before != COMPILED:
         with contextlib.suppress(OSError, RuntimeError):
             _write(_file())
-
-
-def _execute(source: Any, *scopes: Any, **named: Any) -> None:
-    if isinstance(source, str):
-        if source not in COMPILED:
-            COMPILED[source] = marshal.dumps(compile(source, "<string>", "exec", dont_inherit=True))
-        source = marshal.loads(COMPILED[source])  # noqa: S302 - see _read
-    exec(source, *scopes, **named)  # noqa: S102 - on behalf of dataclasses
 
 
 def _file() -> Path:
@@ -68,7 +53,7 @@ def _read(path: Path) -> dict[str, bytes]:
             return {}
         checksum, content = file.read(4), file.read()
     is_usable = len(content) < _LARGEST and checksum == _checksum(content)
-    return dict(marshal.loads(content)) if is_usable else {}  # noqa: S302 - as above
+    return dict(marshal.loads(content)) if is_usable else {}  # noqa: S302 - its owner and mode are checked
 
 
 def _write(path: Path) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 PROGRAM = """
-import dataclasses, pathlib, sys, jinja2
+import pathlib, sys, jinja2
 from mlops_infra.cache import keeping_compiled_code
 from mlops_infra.render import environment
 
@@ -20,14 +20,8 @@ compiled = []
 with keeping_compiled_code():
     environment.template_environment(".sh")
     sys.addaudithook(lambda event, details: event == "compile" and compiled.append(details[1]))
-
-    @dataclasses.dataclass(frozen=True, slots=True)
-    class Word:
-        "A word."
-        text: str = sys.argv[1]
-
-    texts = [environment.render(name, word=Word().text) for name in ("a.sh.j2", "a.service.j2")]
-    print(sum(name == "<string>" or name.endswith(".j2") for name in compiled), *texts, sep="|", end="")
+    texts = [environment.render(name, word=sys.argv[1]) for name in ("a.sh.j2", "a.service.j2")]
+    print(sum(name.endswith(".j2") for name in compiled), *texts, sep="|", end="")
 """
 
 
@@ -47,7 +41,7 @@ def run(home: Path, word: str = "a b") -> tuple[int, list[str]]:
 
 
 def test_a_second_run_compiles_nothing_and_has_its_own_values(home: Path) -> None:
-    assert run(home, "a secret")[0] > 4
+    assert run(home, "a secret")[0] == 4
     assert run(home) == (0, ["'a b' 'c d'", "a b c d"])
     (file,) = home.glob("mlops-infra/*")
     assert b"a secret" not in file.read_bytes()
