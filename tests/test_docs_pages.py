@@ -58,13 +58,19 @@ def test_pages_that_messages_and_comments_name_exist() -> None:
     assert not [page for page in sorted(named) if not (ROOT / page).exists()]
 
 
+def test_each_finding_is_named_by_what_rests_on_it() -> None:
+    texts = "".join(file.read_text() for file in (*PAGES, *ROOT.glob("src/**/*.py")))
+    named = set(re.findall(r"findings/([\w-]+\.sh)", texts))
+    assert named == {file.name for file in (ROOT / "docs/decisions/findings").iterdir()}
+
+
 def test_the_map_names_every_package_and_nothing_that_does_not_exist() -> None:
     text = MAP.read_text()
     packages = {p.parent.name for p in (ROOT / "src/mlops_infra").glob("*/__init__.py")}
     assert packages <= set(re.findall(r"^\| `src/mlops_infra/(\w+)/`", text, re.MULTILINE))
     example = {"src/mlops_infra/phases/banner.py"}
     paths = set(re.findall(r"`((?:src|templates|tests|examples|bench|docs)/[\w./-]+)`", text)) - example
-    paths |= {f"src/mlops_infra/{path}" for path in re.findall(r"`((?:app|cli|phases)/[\w/]+\.py)`", text)}
+    paths |= {f"src/mlops_infra/{path}" for path in re.findall(r"`((?:app|cli|client|phases|pod)/[\w/]+\.py)`", text)}
     assert not [path for path in sorted(paths) if not re.search("[A-Z]{3}", path) and not (ROOT / path).exists()]
 
 

@@ -66,7 +66,8 @@ put() { # number mode owner group directory name check
     set -e
     [ -d "$5/" ] || (umask 022; mkdir -p "$5/")
     install -m "$2" -o "$3" -g "$4" "$d/f/$1" "$staged"
-    # uutils 0.8 (Ubuntu 26.04) sets the owner last, which removes the set-user-ID bit.
+    # uutils 0.8 (Ubuntu 26.04) sets the owner last, which removes the set-user-ID bit:
+    # docs/decisions/findings/uutils-install-drops-set-user-id.sh
     case $2 in 0*) ;; *) chmod "$2" "$staged" ;; esac
     [ -z "$7" ] || timeout -k 10 $((50 * scale)) sh -c "$7" sh "$staged"
     mv -f -T "$staged" "$5/$6"
