@@ -145,6 +145,16 @@ def by_backups(url, folder):
         return store._client.get_object(Bucket="bucket", Key="key")["Body"].read()
 
 
+@pytest.mark.parametrize("port", [40312, 40412])
+def test_a_port_is_not_read_as_the_status_of_an_answer(port, tmp_path):
+    url = f"https://127.0.0.1:{port}"
+    place = S3Destination(endpoint=url, bucket="bucket", access_key={"env": "A"}, secret_key={"env": "A"})
+    store = S3CopyStore("cloud", place, Secret("a"), Secret("b"), tmp_path)
+    with pytest.raises(InfraError) as caught, store._explained("read"):
+        raise OSError(f"Could not connect to the endpoint URL: {url}")
+    assert "cannot be reached" in caught.value.cause
+
+
 def raise_at_once(caught_exception, **_):
     if caught_exception:
         raise caught_exception

@@ -121,11 +121,13 @@ class S3CopyStore:
     def _problem(self, what: str, details: str) -> InfraError:
         where = self._place.endpoint or "Amazon S3"
         cause = "The store is down or cannot be reached, or its address is wrong."
-        if any(word in details for word in ("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "403")):
+        # A status is the whole text, or in brackets. Other digits belong to a port, a size or the time in a file's name.
+        refusals = ("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "(403)")
+        if details == "403" or any(word in details for word in refusals):
             cause = "The keys are wrong, or lack the permission."
         elif "SSL validation failed" in details:
             cause = "The TLS handshake has failed. If the store has your company's CA, set its `ca_file`."
-        elif "NoSuchBucket" in details or "404" in details:
+        elif details == "404" or "NoSuchBucket" in details or "(404)" in details:
             cause = "The bucket or the file does not exist. This program creates no buckets."
         return InfraError(
             f"the bucket {self._place.bucket} at {where}: cannot {what}",
