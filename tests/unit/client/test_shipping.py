@@ -81,9 +81,16 @@ def test_a_pod_gives_the_runs_that_it_starts_the_programs_that_it_has(tmp_path):
     assert json.loads(output_in(tmp_path, "-c", code)) == template
 
 
-def test_the_command_in_a_stored_recipe_of_release_0_4_finds_its_module():
-    """The recipe of a served model has the whole command. A later `mlops` runs that with its own programs."""
-    assert "mlops_infra.pod.model_server.py" in objects.programs()["data"]
+def test_each_version_of_the_programs_has_its_own_config_map(monkeypatch):
+    """So the Jobs, schedules and endpoints of another release keep their modules, under the names of that release."""
+    present = objects.programs()
+    monkeypatch.setattr(objects, "_programs", lambda: Programs("mlops_infra.pod.agent"))
+    assert objects.programs.__wrapped__()["metadata"]["name"] != present["metadata"]["name"]
+    assert present["immutable"]
+
+
+def test_the_programs_of_the_entry_files_are_where_pods_of_release_0_4_have_them():
+    assert {KEEPER, "mlops_infra.addons.ml.programs.server.admin"} <= set(PROGRAMS)
     assert shipping.FOLDER == "/etc/mlops/programs"
 
 

@@ -121,7 +121,7 @@ class S3CopyStore:
     def _problem(self, what: str, details: str) -> InfraError:
         where = self._place.endpoint or "Amazon S3"
         cause = "The store is down or cannot be reached, or its address is wrong."
-        # A status is the whole text, or in brackets. Other digits belong to a port, a size or the time in a file's name.
+        # A status is the whole text, or in brackets. Other digits belong to a port, a size or a file's name.
         refusals = ("AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "(403)")
         if details == "403" or any(word in details for word in refusals):
             cause = "The keys are wrong, or lack the permission."
