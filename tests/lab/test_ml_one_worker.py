@@ -10,7 +10,13 @@ from failure_site import configure, vault
 from ml_site import EXAMPLES, HOSTS, LB, User, ml_platform, program_on_path, up, wait_until_healthy
 from workbench_site import Member, serves_wine
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(3600)]
+pytestmark = [
+    pytest.mark.lab,
+    pytest.mark.timeout(3600),
+    pytest.mark.covers(
+        "pod/*.py", "pod/common", "client/*.py", "client/base", "client/cli", "addons/ml/*.py", "addons/workbench/*.*"
+    ),
+]
 
 SHOP = """
     import os

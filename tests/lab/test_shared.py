@@ -18,7 +18,8 @@ UP = ("--lab", "up", "--yes", "--no-smoke", "--only", "shared")
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
     ml = {"tracking": False, "registry": False, "shared": {"path": PATH}}
-    with ml_platform(tmp_path_factory.mktemp("shared"), ml=ml, teams=[{"name": "vision"}, {"name": "speech"}]) as made:
+    teams = [{"name": "vision"}, {"name": "speech"}]
+    with ml_platform(tmp_path_factory.mktemp("shared"), ml=ml, teams=teams, monitoring={"enabled": True}) as made:
         yield made
         made.kubectl("delete pods -A -l test=shared --grace-period=1")
 

@@ -17,7 +17,8 @@ _COMMENTS = {
     ".j2": r"(?m)^\s*#(?!!|.*\{[{%]).*$|\{#(?s:.*?)#\}",
 }
 """By suffix. Comments at the end of a line count as code, since only a parser of each language could find them."""
-_CODE_BLOCK = re.compile(r"(?ms)^ *```.*?^ *```")
+_CODE_OF_PAGE = re.compile(r"(?m)^ *```(?s:.*?)^ *```|^ {4}.*|^\|.*")
+"""Blocks of code, fenced or indented, and tables: tests run the first and compare the second."""
 
 
 def covered_files(root, names):
@@ -97,7 +98,7 @@ def _digest_of_file(file, _version):
         return _digest(repr(_meaning(ast.parse(file.read_bytes(), file))))
     text = file.read_text("latin-1")
     if file.suffix == ".md":
-        text = "\n".join(_CODE_BLOCK.findall(text))
+        text = "\n".join(_CODE_OF_PAGE.findall(text))
     elif file.suffix in _COMMENTS:
         text = re.sub(_COMMENTS[file.suffix], "", text)
     return _digest("\n".join(line for line in text.splitlines() if line.strip()))
