@@ -10,8 +10,9 @@ from functools import partial
 from typing import Any
 
 from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.app.guards.unread import unread_findings
 from mlops_infra.app.inputs.phase_inputs import phase_context
-from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse
+from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse, refuse_late
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import ProbesByHost, Request, check_names, merged, scope, selected_phases, without_hosts
 from mlops_infra.app.site.context import SiteContext, open_site
@@ -32,6 +33,7 @@ from mlops_infra.app.user_files.before_apply import (
 from mlops_infra.core import API, Emit, Event, Phase, Plan, Probe, Secret, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.errors import SelectionRefused
+from mlops_infra.engine.late_guard import ApiGuard
 from mlops_infra.engine.lock import RunLock
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
@@ -221,9 +223,11 @@ class Platform:
         doubts = judge_files(self.context, self.request, self.record)
         if self.request.phases is None:
             self._preconnect()
-        queries = merged(status_probes(self.cluster), preflight_probes(self.cluster))
+        of_guards = preflight_probes(self.cluster)
+        queries = merged(status_probes(self.cluster), of_guards)
         phases, engine, plan, seen = self._first_plan(queries)
         seed = choose_seed(self.cluster, seen.facts)
+        first_answers = seen.api
         context, kept, away = as_running(self.context, seen, self.request.upgrade)
         if self.cluster.addons and seen.api_host and not plan.is_empty:
             from mlops_infra.app.masters import at_api
@@ -258,6 +262,7 @@ class Platform:
             phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
         found = (*self.truth.findings(running.context, self.request, seen), *kept, *doubts, *downloads)
+        found += tuple(unread_findings(of_guards, seen))
         plan, findings = judged(
             plan,
             context=running.context,
@@ -268,6 +273,10 @@ class Platform:
             earlier_findings=found,
             notes=away,
         )
+        late = partial(
+            refuse_late, declared=self.context, assumed=context, request=self.request, phases=phases, seen=seen
+        )
+        engine.guard_api(ApiGuard(of_guards[API], late), first_answers)
         proposal = running._proposal(plan, findings, phases, seen, engine)
         return replace(proposal, containerd=containerd, record=self.truth.record)
 

@@ -10,13 +10,14 @@ from typing import Any
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.app.guards.namespaces import access_findings, access_probes
 from mlops_infra.app.guards.objects import object_findings
+from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import Request, selected_phases
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.guards import downgrade_findings
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
 from mlops_infra.app.site.signing_keys import fetch_document
 from mlops_infra.app.status import orphans_of
-from mlops_infra.core import API, HostProblem, Phase, Plan, Probe
+from mlops_infra.core import API, Facts, HostProblem, Phase, Plan, Probe
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.selection import Selection
 from mlops_infra.errors import ExitCode, InfraError
@@ -24,6 +25,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.adopted import left_alone
+from mlops_infra.phases.kubeadm.drift import drift
 from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.preflight.capacity import capacity_findings
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
@@ -31,7 +33,16 @@ from mlops_infra.phases.preflight.repositories import repository_findings
 from mlops_infra.phases.running_versions import version_probes
 from mlops_infra.phases.user_addons.resources import BROKEN
 
-__all__ = ["exit_code_of_plan", "judged", "preflight_probes", "problems_of", "refuse", "refuse_problems", "remarks_of"]
+__all__ = [
+    "exit_code_of_plan",
+    "judged",
+    "preflight_probes",
+    "problems_of",
+    "refuse",
+    "refuse_late",
+    "refuse_problems",
+    "remarks_of",
+]
 
 ALL = "all hosts"
 
@@ -69,10 +80,8 @@ def judged(
         *judge(cluster, {**seen.facts, API: seen.api}, adopt=request.adopt, replace=request.replace),
         *earlier_findings,
         *_size_findings(cluster, request, phases, plan, seen),
-        *downgrade_findings(cluster, request, phases, plan, seen),
         *_broken_addons(plan),
-        *object_findings(context, request, phases, plan, seen.api),
-        *access_findings(cluster, seen.api),
+        *_api_findings(context, request, phases, plan, seen),
         *repository_findings(cluster, phases, plan, seen.facts, fetch=fetch_document, now=datetime.now(UTC)),
     )
     orphans = (
@@ -89,6 +98,43 @@ def judged(
         notes=(*plan.notes, *remarks_of(findings), *notes, *stay, *orphans),
     )
     return plan, findings
+
+
+def refuse_late(
+    plan: Plan,
+    api: Facts,
+    *,
+    declared: SiteContext,
+    assumed: SiteContext,
+    request: Request,
+    phases: tuple[Phase, ...],
+    seen: Observation,
+) -> None:
+    """Raises InfraError if the guards refuse `plan`, now that the API answers. It did not in `seen`.
+
+    `assumed`: what the phases were made for, without knowing the versions and stores that run.
+    """
+    seen = replace(seen, api=api)
+    running, _, _ = as_running(declared, seen, request.upgrade)
+    if running.cluster != assumed.cluster:
+        reasons = ["the cluster has versions or settings that `up` has to keep"]
+    else:
+        findings = (*drift(assumed.cluster, api), *_api_findings(assumed, request, phases, plan, seen))
+        reasons = [finding.brief for finding in findings if finding.severity == "refuse"]
+    if reasons:
+        raise InfraError(
+            "the API did not answer when the plan was made, and needs a new plan",
+            details="\n".join(reasons),
+            remedy="mlops-infra up",
+        )
+
+
+def _api_findings(
+    context: SiteContext, request: Request, phases: tuple[Phase, ...], plan: Plan, seen: Observation
+) -> Iterable[PreflightFinding]:
+    yield from downgrade_findings(context.cluster, request, phases, plan, seen)
+    yield from object_findings(context, request, phases, plan, seen.api)
+    yield from access_findings(context.cluster, seen.api)
 
 
 def _size_findings(

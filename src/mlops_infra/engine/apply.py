@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from mlops_infra.core import API, Change, Facts, Outcome, Probe, Step, StepId, StepResult, Unknown
@@ -148,9 +149,8 @@ class GroupRun:
         found = {s.id: [c for r in s.resources if (c := r.diff(facts)) is not None] for s in self.group.steps}
         return {step: changes for step, changes in found.items() if changes}
 
-    def _unread(self, *, has_work: bool) -> FailedReads:
+    def _unread(self, facts: Facts, *, has_work: bool = False) -> FailedReads:
         """The failed reads that matter now. Those of custom types may need the work of this group first."""
-        facts = self.exchanges.world.of(self.group.scope)
         failed = {probe: reason for step in self.group.steps for probe, reason in unread_of(step, facts).items()}
         return {probe: reason for probe, reason in failed.items() if not has_work or is_built_in(probe)}
 
@@ -159,31 +159,10 @@ class GroupRun:
 
         Without this, a list that could not be read would count as empty, and be written without its entries.
         """
-        unread = self._unread(has_work=has_work)
-        if not unread:
+        if not self._unread(self.exchanges.world.of(self.group.scope)):
             return False
-        is_api = self.group.scope == API
-        # An API server that this run has just repaired can take minutes to start.
-        pauses = PAUSES * 3 if is_api else PAUSES[:2]
-        for pause in (0,) if is_api and self.program.api_is_down.is_set() else (0, *pauses):
-            time.sleep(pause * self.exchanges.connections.time_scale)
-            if is_api:
-                self._ask_masters(self.group.host, self.probes())
-            else:
-                self.observe_again()
-            unread = self._unread(has_work=has_work)
-            if not unread:
-                if is_api:
-                    self.program.api_is_down.clear()
-                return True
-        if is_api:
-            self.program.api_is_down.set()
-        if is_api and self.exchanges.world.api_host is None:
-            details = "\n".join(sorted(set(unread.values())))
-            raise InfraError(
-                "no API server responds", host=self.group.host, details=details, remedy="mlops-infra status"
-            )
-        raise unread_error(unread, self.group.host)
+        self.read_until_answered(partial(self._unread, has_work=has_work), self.probes())
+        return True
 
     def _differing(self, applied: set[str]) -> frozenset[Probe[Any]]:
         """The probes of those `applied` resources that the latest facts do not show as declared."""
@@ -311,6 +290,38 @@ class GroupRun:
         queries = frozenset(p for p in probes if is_api_probe(p))
         host = self.exchanges.world.api_host
         return self._ask_masters(host, queries) if queries and host and self.group.scope != API else Facts()
+
+    def read_until_answered(self, unread_in: Callable[[Facts], FailedReads], probes: frozenset[Probe[Any]]) -> None:
+        """Queries `probes` until `unread_in` finds no failed read. Raises InfraError if that takes too long."""
+        if self.group.scope != API:
+            self._read_host_until_answered(unread_in, probes)
+            return
+        world = self.exchanges.world
+        # An API server that this run has just repaired can take minutes to start.
+        pauses = () if self.program.api_is_down.is_set() else PAUSES * 3
+        for pause in (0, *pauses):
+            time.sleep(pause * self.exchanges.connections.time_scale)
+            self._ask_masters(self.group.host, probes)
+            unread = unread_in(world.of(API))
+            if not unread:
+                self.program.api_is_down.clear()
+                return
+        self.program.api_is_down.set()
+        if world.api_host is not None:
+            raise unread_error(unread, self.group.host)
+        details = "\n".join(sorted(set(unread.values())))
+        raise InfraError("no API server responds", host=self.group.host, details=details, remedy="mlops-infra status")
+
+    def _read_host_until_answered(
+        self, unread_in: Callable[[Facts], FailedReads], probes: frozenset[Probe[Any]]
+    ) -> None:
+        for pause in (0, *PAUSES[:2]):
+            time.sleep(pause * self.exchanges.connections.time_scale)
+            self.exchanges.observe(self.group.host, probes)
+            unread = unread_in(self.exchanges.world.of(self.group.host))
+            if not unread:
+                return
+        raise unread_error(unread, self.group.host)
 
     def _ask_masters(self, host: str, queries: frozenset[Probe[Any]]) -> Facts:
         # That API server may have stopped since, e.g. because this run has removed its master.

@@ -110,8 +110,9 @@ def read_again(
             hosts[host] = frozenset(failed)
     members = [master.name for master in masters if observation.has_control_plane([master.name])]
     api = frozenset(failed_reads(observation.api, observation.api) if with_api and members else ())
-    for name in members if api else ():
-        hosts[name] = hosts.get(name, frozenset()) | {ADMIN_KUBECONFIG}
+    if api:
+        for name in members:
+            hosts[name] = hosts.get(name, frozenset()) | {ADMIN_KUBECONFIG}
     if not hosts:
         return observation
     again = observe_all(connections, wire, ProbeSet(hosts, api), masters, lambda event: None)

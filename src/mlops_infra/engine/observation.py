@@ -8,6 +8,7 @@ from typing import Any
 
 from mlops_infra.core import (
     API,
+    Absent,
     ApiList,
     ApiObject,
     Facts,
@@ -107,10 +108,10 @@ class Observation:
 
     def etcd_members(self, masters: Iterable[str]) -> frozenset[str]:
         """Reachable masters that run an etcd member."""
-        return frozenset(m for m in masters if self.facts.get(m, Facts()).value(ETCD_MANIFEST) is not None)
+        return frozenset(m for m in masters if self._may_have(m, ETCD_MANIFEST))
 
     def has_control_plane(self, masters: Iterable[str]) -> bool:
-        return any(self.facts.get(m, Facts()).value(ADMIN_KUBECONFIG) is not None for m in masters)
+        return any(self._may_have(m, ADMIN_KUBECONFIG) for m in masters)
 
     def with_facts(self, host: str, newer: Mapping[Probe[Any], Any]) -> Observation:
         """A copy in which `host` (or the API) has newer answers."""
@@ -118,6 +119,10 @@ class Observation:
             return replace(self, api=self.api.merged(newer))
         merged = self.facts.get(host, Facts()).merged(newer)
         return replace(self, facts={**self.facts, host: merged})
+
+    def _may_have(self, host: str, file: Stat) -> bool:
+        """A file whose `stat` has failed was there a moment before."""
+        return not isinstance(self.facts.get(host, Facts()).answer(file), Absent | Unknown)
 
 
 def all_steps(phases: Iterable[Phase]) -> tuple[Step, ...]:

@@ -13,6 +13,7 @@ from mlops_infra.core import (
     API,
     Emit,
     Event,
+    Facts,
     HostProblem,
     Outcome,
     Phase,
@@ -26,8 +27,9 @@ from mlops_infra.engine.apply import RunContext
 from mlops_infra.engine.connect import Connections, Master, observe_all, problem_of
 from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.exchange import Exchanges
-from mlops_infra.engine.failed_reads import read_again, unread_error, unread_of
+from mlops_infra.engine.failed_reads import failed_reads, read_again, unread_error, unread_of
 from mlops_infra.engine.journal import Journal, new_run_id, prune
+from mlops_infra.engine.late_guard import ApiGuard, LateGuard
 from mlops_infra.engine.latest_facts import LatestFacts
 from mlops_infra.engine.lock import RunLock, this_holder
 from mlops_infra.engine.lock_and_observe import lock_and_observe
@@ -88,6 +90,7 @@ class Engine:
         self._steps = all_steps(self.phases)
         self._queries = self._needed_probes(targets)
         self._planned: tuple[Observation, Plan] | None = None
+        self._late_guard: LateGuard | None = None
         self._observed = 0.0
         self._interrupts = 0
         self._stop_reason = ""
@@ -123,6 +126,18 @@ class Engine:
             if wanted(plan, observation):
                 raise AssertionError("a resource wants a third query")
         return plan
+
+    def guard_api(self, guard: ApiGuard, earlier: Facts) -> None:
+        """If the last plan lacks answers of an existing cluster, `apply` runs this guard before it changes the API.
+
+        `earlier`: the answers of the API from which the phases were made.
+        """
+        seen = self.observation
+        if seen is None or not seen.has_control_plane(master.name for master in self.settings.masters):
+            return
+        late = LateGuard(guard, self.phases, self._selected.chosen)
+        if late.unread(seen.api) or failed_reads(earlier, guard.probes):
+            self._late_guard = late
 
     # ---- writing -----------------------------------------------------------------------------------------------
 
@@ -309,7 +324,7 @@ class Engine:
         schedule.give_up({p.host: p for p in observation.problems})
         schedule.broken(broken_steps(self.phases, observation, chosen=self._selected.chosen))
         try:
-            return run_schedule(schedule, program, exchanges, stopped=lambda: self._stop_reason)
+            return run_schedule(schedule, program, exchanges, stopped=lambda: self._stop_reason, guard=self._late_guard)
         finally:
             self.observation = world.observation
 

@@ -13,8 +13,9 @@ from mlops_infra.engine.apply import Group, GroupRun, RunContext
 from mlops_infra.engine.connect import MAX_THREADS
 from mlops_infra.engine.exchange import Exchanges
 from mlops_infra.engine.failed_reads import unread_of
+from mlops_infra.engine.late_guard import LateGuard
 from mlops_infra.engine.latest_facts import LatestFacts
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, step_probes
+from mlops_infra.engine.observation import step_probes
 from mlops_infra.engine.planner import is_settled
 from mlops_infra.engine.protocol.redact import redact
 from mlops_infra.engine.run_operation import OperationsRun
@@ -25,7 +26,12 @@ __all__ = ["run_schedule"]
 
 
 def run_schedule(
-    schedule: Schedule, program: RunContext, exchanges: Exchanges, *, stopped: Callable[[], str]
+    schedule: Schedule,
+    program: RunContext,
+    exchanges: Exchanges,
+    *,
+    stopped: Callable[[], str],
+    guard: LateGuard | None,
 ) -> tuple[StepResult, ...]:
     """Run all steps. When `stopped` returns a reason, no further steps are started, and running ones end normally."""
     threads = min(MAX_THREADS, len(program.queries.hosts) + 1)  # one group per host, and one for the API
@@ -39,7 +45,7 @@ def run_schedule(
             for group in schedule.ready():
                 unfinished = schedule.pending_on(group[0].host)
                 is_stale = _is_stale(group[0], schedule, ended_at, exchanges.world)
-                work = partial(_run_group, group, unfinished, program, exchanges, report=report)
+                work = partial(_run_group, group, unfinished, program, exchanges, report=report, guard=guard)
                 running[pool.submit(work, is_stale=is_stale)] = group
             report(schedule.results.values())
             if not running:
@@ -71,6 +77,7 @@ def _run_group(
     exchanges: Exchanges,
     *,
     is_stale: bool,
+    guard: LateGuard | None,
     report: Callable[[Iterable[StepResult]], None],
 ) -> list[StepResult]:
     """Run one group in its own thread. Each of its steps gets a result, also after an exception.
@@ -98,6 +105,8 @@ def _run_group(
         exchanges.emit(Event(time.time(), EventKind.STEP_STARTED, host, step.id))
     run = GroupRun(program, exchanges, group)
     try:
+        if guard is not None and group.scope == API:
+            guard.check(run)
         if is_done and not is_unread:
             exchanges.observe(host, step_probes(steps[0]), api=True)
         run.apply_resources()
@@ -133,7 +142,7 @@ def _machine(step: Step, exchanges: Exchanges) -> str | None:
     if step.host != API:
         return step.host
     world = exchanges.world
-    able = [m for m in exchanges.masters if world.of(m).value(ADMIN_KUBECONFIG) is not None]
+    able = [m for m in exchanges.masters if world.observation.has_control_plane([m])]
     known = [m for m in able if m == world.api_host]
     for master in [*known, *able]:
         try:

@@ -64,6 +64,12 @@ def refused(namespace, was_team, deployments, schedules=(), runs=(), severity="r
     return [found.brief for found in findings if found.severity == severity]
 
 
+def test_an_unread_inventory_is_refused_unless_no_api_answers():
+    (found,) = guards.refusals(cluster(teams=VISION), Facts({ENDPOINTS: ()}))
+    assert found.severity == "refuse" and "cannot be read" in found.brief
+    assert not list(guards.refusals(cluster(teams=VISION), Facts()))
+
+
 @pytest.mark.parametrize(
     ("namespace", "was_team", "change"),
     [("vision", False, "become a team"), ("apps", True, "stop being a team"), ("speech", True, "leave cluster.yaml")],

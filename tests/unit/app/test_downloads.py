@@ -11,9 +11,10 @@ from mlops_infra.app import up
 from mlops_infra.app.downloads.containerd import nearest_containerd
 from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.platform import Platform, Request
+from mlops_infra.app.preflight_report import preflight_probes
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.upgrade.downloads import download_findings
-from mlops_infra.core import ABSENT, Facts, Package, PackageFact, Plan, StatFact, System, SystemFact
+from mlops_infra.core import ABSENT, API, Facts, Package, PackageFact, Plan, StatFact, System, SystemFact
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.planner import plan_steps
 from mlops_infra.phases.host.running_node import JOINED
@@ -90,13 +91,16 @@ class World:
             for host in context.cluster.nodes
         }
         objects = {probe_of(m): m for r in resources if isinstance(r, ApiObjects) for m in r.manifests}
-        return Observation(facts, Facts(objects if self.joined else {}))
+        of_guards = dict.fromkeys(preflight_probes(context.cluster)[API], ABSENT)
+        return Observation(facts, Facts(of_guards | objects if self.joined else {}))
 
     def engine(self, _transport, _targets, phases, settings, **_):
         seen = self.observation()
         plan = plan_steps(phases, seen, cluster="c", chosen=frozenset(s.id for p in phases for s in p.steps))
         plan = plan if self.only is None else Plan("c", tuple(s for s in plan.steps if s.id.host in self.only))
-        return SimpleNamespace(settings=settings, observation=seen, plan=lambda **_: plan, close=lambda: None)
+        return SimpleNamespace(
+            settings=settings, observation=seen, plan=lambda **_: plan, close=lambda: None, guard_api=lambda *_: None
+        )
 
 
 @pytest.fixture

@@ -129,7 +129,9 @@ def proposed(
             return Plan("site", changes)
 
         seen = Observation({"m1": facts}, api or Facts())
-        return SimpleNamespace(settings=args[3], observation=seen, plan=look, close=lambda: None)
+        return SimpleNamespace(
+            settings=args[3], observation=seen, plan=look, close=lambda: None, guard_api=lambda *_: None
+        )
 
     def phases(cluster: Cluster, _: object) -> list[Phase]:
         (versions if versions is not None else []).append(cluster.versions.kubernetes)
@@ -181,7 +183,9 @@ def test_masters_leave_haproxy_where_their_api_servers_restart(tmp_path: Path, m
     def engine(*args: Any, **_: Any) -> Any:
         made.append([phase.name for phase in args[2]])
         seen = Observation({"lb": Facts(), "m1": Facts(), "m2": Facts()})
-        return SimpleNamespace(settings=args[3], observation=seen, plan=lambda **_: plan, close=lambda: None)
+        return SimpleNamespace(
+            settings=args[3], observation=seen, plan=lambda **_: plan, close=lambda: None, guard_api=lambda *_: None
+        )
 
     steps = (Step("runtime", "m1"), Step("runtime", "m2"))
     phases = [Phase("runtime", "", steps), Phase("lb", "", (Step("lb", "lb"),))]

@@ -15,7 +15,7 @@ from mlops_infra.app.nodes import reset
 from mlops_infra.app.nodes.reset import Reset, ResetPlan
 from mlops_infra.app.platform import Platform, Request
 from mlops_infra.app.site.context import open_site
-from mlops_infra.core import CommandFact, Facts, HostProblem, Plan, PlannedStep, StatFact
+from mlops_infra.core import CommandFact, Facts, HostProblem, Plan, PlannedStep, StatFact, Unreadable
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
 from mlops_infra.errors import Declined, ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import NODES
@@ -67,6 +67,7 @@ class Site:
 
     def engine_over(self, names: Any) -> Any:
         there = {ADMIN_KUBECONFIG: StatFact("file", 0o600, "root", "root", 1), MEMBERS: CommandFact(0, self.members)}
+        there |= self.more
         seen = Observation({name: Facts(there) for name in names}, Facts({NODES: self.nodes} if self.nodes else {}))
         return nullcontext(SimpleNamespace(observe=lambda _: seen))
 
@@ -100,6 +101,13 @@ def test_hosts_of_another_platform_are_left_alone(site: Site) -> None:
     with pytest.raises(InfraError) as refused:
         site.reset(loses_volumes=True).refuse(site.plan(loses_volumes=True))
     assert "m1 belongs to the platform other" in refused.value.details
+
+
+def test_so_are_hosts_that_do_not_show_whose_they_are(site: Site) -> None:
+    site.more = {MANIFEST: Unreadable("cannot be read")}
+    with pytest.raises(InfraError) as refused:
+        site.reset(loses_volumes=True).refuse(site.plan(loses_volumes=True))
+    assert "m1 may belong to another platform" in refused.value.details
 
 
 def test_a_host_that_the_cluster_uses_is_refused_with_the_command_that_removes_it(site: Site) -> None:

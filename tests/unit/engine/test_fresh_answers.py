@@ -2,7 +2,7 @@
 
 import pytest
 
-from mlops_infra.core import API, Change, Kind, Outcome, Phase, Shell, Step
+from mlops_infra.core import API, ApiObject, Change, Kind, Outcome, Phase, Shell, Step, Unknown
 from mlops_infra.engine import apply
 from mlops_infra.testing.platform import FakePlatform, FakeWire
 
@@ -81,3 +81,32 @@ def test_a_failed_read_after_another_step_does_not_cancel_a_removal(world, monke
     found = run(world, JOIN, FIRST, Step("old", API, (Removed("old"),), after=needs(("first", API))))
     assert found["old", API] is (Outcome.CHANGED if returns else Outcome.FAILED)
     assert (Applied("old").probe in world.platform.api) is not returns
+
+
+def test_the_steps_of_the_api_wait_for_a_server_that_the_run_has_repaired(world, monkeypatch):
+    monkeypatch.setattr(apply, "PAUSES", (0,))
+    create(world, "old")
+    world.platform.serving.clear()
+    starts = iter([lambda: None, lambda: None, lambda: world.serve("m1")])
+
+    def observe(*arguments, original=FakeWire.observe):
+        if "/done/join" in world.platform.hosts["w1"].files:
+            next(starts, lambda: None)()
+        return original(*arguments)
+
+    monkeypatch.setattr(FakeWire, "observe", observe)
+    world.platform.scripts["remove"] = lambda _: delete(world, "old")
+    assert run(world, JOIN, Step("old", API, (Removed("old"),), after=JOINED))["old", API] is Outcome.CHANGED
+
+
+def test_a_step_may_repair_the_webhook_without_which_its_custom_objects_cannot_be_read(world):
+    class Custom(Removed):
+        probe = ApiObject("example.test/v1", "Pool", "one")
+
+    def repair(_):
+        create(world, "first")
+        del world.platform.api[Custom.probe]
+
+    world.platform.api[Custom.probe] = Unknown("conversion webhook failed")
+    world.platform.scripts["apply first"] = repair
+    assert run(world, Step("both", API, (Applied("first"), Custom("pool"))))["both", API] is Outcome.CHANGED

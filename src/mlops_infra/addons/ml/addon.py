@@ -16,7 +16,7 @@ from mlops_infra.addons.ml.guards import refusals
 from mlops_infra.addons.ml.object_store import STORE_PROBES, as_observed, servers_of
 from mlops_infra.addons.ml.registry import REGISTRY
 from mlops_infra.addons.ml.shared import NAMESPACE, ROOT, Stores, has_dump, public_host, secret_sources
-from mlops_infra.addons.ml.stages import STORES, stages
+from mlops_infra.addons.ml.stages import STORES, own_stores, stages
 from mlops_infra.addons.ml.tool import LOGIN_LABEL, hosts_phase
 from mlops_infra.addons.ml.tracking import MLFLOW
 from mlops_infra.app.capabilities.data import ManagesCopies
@@ -89,7 +89,7 @@ class MlServices(
         return replace(context, texts={**context.texts, **texts})
 
     def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
-        return STORE_PROBES | garage_nodes.probes(cluster) if self.is_on(cluster) else ()
+        return (*STORE_PROBES, *garage_nodes.probes(cluster), *own_stores(cluster)) if self.is_on(cluster) else ()
 
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
         return refusals(cluster, api, request.rotate) if self.is_on(cluster) else ()

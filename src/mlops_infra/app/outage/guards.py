@@ -9,8 +9,9 @@ from mlops_infra.app.outage.leaving import Leaving, names_of
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.core import UnitFact
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
+from mlops_infra.engine.failed_reads import failed_reads
 from mlops_infra.engine.manifest import read_manifest
-from mlops_infra.engine.observation import Observation
+from mlops_infra.engine.observation import MANIFEST, Observation
 from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.placement import Stranded
@@ -48,7 +49,12 @@ def foreign_platform(cluster: Cluster, seen: Observation, name: str) -> _Found:
     """Reports a machine that has the files of another platform, or of a cluster that no master of this one has."""
     manifest, ca = read_manifest(seen.of(name)), seen.of(name).value(CLUSTER_CA)
     ours = {seen.of(master.name).value(CLUSTER_CA) for master in cluster.hosts.masters if master.name != name} - {None}
-    if manifest is not None and manifest.cluster != cluster.name:
+    if failed_reads(seen.of(name), {MANIFEST} & seen.of(name).keys()):
+        yield (
+            f"{name} may belong to another platform: {MANIFEST.path} could not be read",
+            "run again, or correct its address",
+        )
+    elif manifest is not None and manifest.cluster != cluster.name:
         yield f"{name} belongs to the platform {manifest.cluster}", "correct its address"
     elif ca and ours and ca not in ours:
         yield f"{name} belongs to another cluster: it has another CA", "correct its address"

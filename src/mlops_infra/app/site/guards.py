@@ -23,7 +23,14 @@ from mlops_infra.phases.running_versions import CONTAINERD, WORKLOADS, installed
 from mlops_infra.resources import ApiObjects, Packages, parts_of
 from mlops_infra.resources.api_objects import probe_of
 
-__all__ = ["downgrade_findings", "format_findings", "recipient_findings", "secret_findings", "unknown_secrets"]
+__all__ = [
+    "downgrade_findings",
+    "format_findings",
+    "recipient_findings",
+    "secret_findings",
+    "unknown_secrets",
+    "unread_record_findings",
+]
 
 
 def format_findings(written: int) -> Iterator[PreflightFinding]:
@@ -36,6 +43,13 @@ def format_findings(written: int) -> Iterator[PreflightFinding]:
             f"It has format {written}. This release knows format {FORMAT}, and could undo its work.",
             "upgrade mlops-infra on this machine: docs/how-to/upgrade-the-tool.md",
         )
+
+
+def unread_record_findings(record: Record) -> Iterator[PreflightFinding]:
+    """Refuses to go on without the record, which shows a stale cluster.yaml and a later release."""
+    for name in record.unread:
+        brief = "the record of the platform in /var/lib/mlops-infra could not be read"
+        yield PreflightFinding(name, "refuse", brief, "", "Run again. If it fails again: mlops-infra doctor")
 
 
 def unknown_secrets(record: Record, generated: Generated, seen: Observation) -> PreflightFinding | None:

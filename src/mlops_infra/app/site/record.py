@@ -16,6 +16,7 @@ from typing import Any
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret
+from mlops_infra.engine.failed_reads import failed_reads
 from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST
 from mlops_infra.engine.protocol.wire import ShWire
@@ -89,6 +90,8 @@ class Record:
     """The masters that did not respond, or whose secrets cannot be read."""
     format: int = 1
     """The highest format that a release has written to the platform."""
+    unread: tuple[str, ...] = ()
+    """The masters on which a part of the record could not be read, unless another one has shown all of it."""
 
 
 def digest_of(config: str) -> str:
@@ -105,6 +108,8 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
     # The timer's list begins with the platform's own key, in all releases.
     own = [key for one in newest for key in (*_keys(one, _TIMER), *_keys(one, RECIPIENT))]
     named = _PUBLIC_KEY.findall(re.sub("#.*", "", configs[0])) if configs else ()
+    unread = tuple(name for name, one in ours.items() if failed_reads(one, PROBES & one.keys()))
+    is_whole = any(one.value(_CONFIG) for name, one in ours.items() if name not in unread)
     return Record(
         configs[0] if configs else "",
         _history(newest, configs),
@@ -114,6 +119,7 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
         tuple(name for name, one in ours.items() if one.value(ADMIN_KUBECONFIG) is not None),
         tuple(name for name in names if name not in facts or _is_damaged(facts[name])),
         max((format_in(facts.value(FORMAT_FILE) or "") for facts in newest), default=1),
+        () if is_whole else unread,
     )
 
 

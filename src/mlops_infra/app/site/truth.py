@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.generated import Generated, SecretGenerator, generated_for
-from mlops_infra.app.site.guards import format_findings, recipient_findings, secret_findings
+from mlops_infra.app.site.guards import format_findings, recipient_findings, secret_findings, unread_record_findings
 from mlops_infra.app.site.record import Record
 from mlops_infra.app.site.staleness import doubt_about, note_applied, noted_as_applied, stale_findings
 from mlops_infra.engine.observation import Observation
@@ -41,7 +41,7 @@ class Truth:
     def staleness(self, site: Site, record: Record, *, overwrite: bool) -> tuple[PreflightFinding, ...]:
         """What speaks against this release, or against cluster.yaml unless this command has edited it itself."""
         self.has_compared = True
-        if refusals := tuple(format_findings(record.format)):
+        if refusals := (*format_findings(record.format), *unread_record_findings(record)):
             return refusals
         return () if record.config == self._edited_from else tuple(stale_findings(site, record, overwrite=overwrite))
 

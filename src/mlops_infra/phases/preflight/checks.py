@@ -8,6 +8,8 @@ from statistics import median
 from typing import Any
 
 from mlops_infra.core import ABSENT, API, Command, Facts, Package, PackageFact, Probe, Stat, System, SystemFact
+from mlops_infra.engine.failed_reads import failed_reads
+from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
@@ -84,6 +86,8 @@ def judge(
             if report.kubeadm and not has_configuration:
                 found += _kubelet(cluster, host, facts[host.name].value(Package("kubelet")))
             found += _missing_files(cluster, host, facts)
+        elif host.name in facts:
+            found += _unreported(cluster, host, facts[host.name])
     found += firewall_findings(cluster, reports)
     found += tcp_findings(cluster, reports)
     found += udp_findings(cluster, reports)
@@ -122,6 +126,16 @@ def _command(cluster: Cluster, host: Host) -> Command:
         volumes=cluster.storage.path if cluster.ml.has_own_stores and cluster.runs_pods(host) else "",
     )
     return Command("preflight", used_script(cluster, host) + text, timeout=35)
+
+
+def _unreported(cluster: Cluster, host: Host, facts: Facts) -> Iterator[PreflightFinding]:
+    """A host that may be somebody else's is not changed unchecked. One of ours may need `up` to repair it."""
+    for reason in failed_reads(facts, [_command(cluster, host)]).values():
+        is_ours = read_manifest(facts) is not None
+        remedy = f"run again, or look for what hangs: mlops-infra doctor --limit {host.name}"
+        yield PreflightFinding(
+            host.name, "warn" if is_ours else "refuse", "preflight's checks did not end", reason, remedy
+        )
 
 
 def _mounted(cluster: Cluster, host: Host) -> tuple[Stat, ...]:

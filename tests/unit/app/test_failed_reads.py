@@ -1,0 +1,171 @@
+"""Each read of `up` fails in turn. It must then fail, or end as it does without the fault; and the next `up` must."""
+
+import json
+import random
+
+import pytest
+from flaky_site import ALWAYS, WHOLE, Fault, FlakySite
+
+from mlops_infra.core import API, ApiObject, Command, ReadText
+from mlops_infra.engine.observation import MANIFEST
+from mlops_infra.phases.record import CONFIG_COPY
+from mlops_infra.resources.api_inventory import Inventory
+
+HOSTS = """\
+name: site
+ssh: {user: ops}
+hosts:
+  masters: [{name: m1, address: 192.0.2.11}]
+  workers: [{name: w1, address: 192.0.2.21}]
+versions: {kubernetes: "1.31.4"}
+ingress: {domain: ml.example.test}
+"""
+BEFORE = f"""{HOSTS}\
+metrics: {{enabled: true}}
+teams: [{{name: vision}}, {{name: speech}}]
+mirrors: {{registries: {{docker.io: "https://mirror.example.test"}}}}
+addons:
+  - {{name: shop, namespace: shop, manifests: [two.json]}}
+  - {{name: old, namespace: shop, manifests: [old.json]}}
+"""
+AFTER = f"""{HOSTS}\
+metrics: {{enabled: false}}
+teams: [{{name: vision}}]
+addons:
+  - {{name: shop, namespace: shop, manifests: [one.json]}}
+"""
+ONLY_SWITCHED_OFF = BEFORE.replace("enabled: true", "enabled: false")
+REMOVED = {
+    "a component that is switched off": ApiObject("apps/v1", "Deployment", "metrics-server", "kube-system"),
+    "a team's role": ApiObject("rbac.authorization.k8s.io/v1", "ClusterRole", "mlops-infra:team:speech:member"),
+    "an object of the user": ApiObject("v1", "ConfigMap", "second", "shop"),
+    "an add-on of the user": ApiObject("v1", "ConfigMap", "old", "shop"),
+    "a file": ("w1", "/etc/containerd/certs.d/docker.io/hosts.toml"),
+}
+LISTS = [
+    *((API, Inventory(name, ()).probe) for name in ("metrics", "access", "addon-shop")),
+    ("w1", MANIFEST),
+]
+API_IS_DOWN_FOR_THE_PLAN = (Fault(API, WHOLE, 1), Fault(API, WHOLE, 2))
+SEED = 88
+
+
+def write_maps(path, *names):
+    maps = [{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {"a": "b"}} for name in names]
+    path.write_text("\n---\n".join(map(json.dumps, maps)))
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    write_maps(tmp_path / "two.json", "first", "second")
+    write_maps(tmp_path / "one.json", "first")
+    write_maps(tmp_path / "old.json", "old")
+    made = FlakySite(tmp_path, monkeypatch, BEFORE)
+    assert made.state().keys() >= set(REMOVED.values())
+    return made
+
+
+class Sweep:
+    """Runs the `up` that removes all of REMOVED, always from the same state. `faults`: one for each of its reads."""
+
+    def __init__(self, site):
+        self.site = site
+        site.config.write_text(AFTER)
+        self.restore = site.saved()
+        assert site.up() == []
+        self.expected = site.state()
+        assert not self.expected.keys() & set(REMOVED.values())
+        faults = (Fault(*read, nth) for read, count in site.reads.items() for nth in range(count + 1))
+        self.faults = sorted(faults, key=repr)
+
+    def problem(self, fault):
+        """Returns what is wrong after an `up` with this fault; empty if nothing is."""
+        self.restore()
+        errors = self.site.up(fault)
+        if any("internal error" in error for error in errors):
+            return f"{fault}: {errors}"
+        if not errors and self.site.state() != self.expected:
+            return f"{fault}: a success with another state"
+        if errors and (self.site.up() or self.site.state() != self.expected):
+            return f"{fault}: the next `up` does not converge"
+        if errors and fault.nth != ALWAYS:
+            return f"{fault}: it was not read again: {errors}"
+        return ""
+
+    def problems(self, faults):
+        return list(filter(None, map(self.problem, faults)))
+
+
+def test_a_sample_of_failed_reads_changes_nothing_in_the_end(site):
+    sweep = Sweep(site)
+    of_lists = [fault for fault in sweep.faults if fault[:2] in LISTS and fault.nth in (ALWAYS, 2)]
+    assert len(of_lists) == 2 * len(LISTS)
+    assert sweep.problems(of_lists + random.Random(SEED).sample(sweep.faults, 12)) == []
+
+
+@pytest.mark.long
+def test_no_failed_read_changes_anything_in_the_end(site):
+    sweep = Sweep(site)
+    assert sweep.problems(sweep.faults) == []
+
+
+def test_an_up_without_changes_reads_everything_once(site):
+    assert site.up() == []
+    assert set(site.reads.values()) == {1}
+
+
+def test_nothing_to_do_is_no_success_while_an_inventory_is_unread(site):
+    site.config.write_text(ONLY_SWITCHED_OFF)
+    assert site.up(phases=frozenset({"record"})) == []
+    (error,) = site.up(Fault(API, Inventory("metrics", ()).probe, ALWAYS))
+    assert error.startswith("ConfigMap kube-system/mlops-infra-metrics could not be read")
+
+
+def test_a_run_that_begins_without_the_api_still_removes_everything(site):
+    sweep = Sweep(site)
+    sweep.restore()
+    assert site.up(*API_IS_DOWN_FOR_THE_PLAN) == []
+    assert site.state() == sweep.expected
+
+
+def test_a_run_that_begins_without_the_api_deletes_no_data_unasked(site):
+    data = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data", "namespace": "shop"}}
+    site._store(data)
+    inventory = site.stored[Inventory("metrics", ()).probe]["data"]
+    inventory["objects"] += "v1 PersistentVolumeClaim shop/data\n"
+    before = set(site.stored)
+    errors = site.up(*API_IS_DOWN_FOR_THE_PLAN)
+    assert "needs a new plan PersistentVolumeClaim shop/data would be deleted" in errors[0]
+    assert set(site.stored) == before
+    assert site.up(*API_IS_DOWN_FOR_THE_PLAN, allow_data_loss=True) == []
+    assert ApiObject("v1", "PersistentVolumeClaim", "data", "shop") not in site.stored
+
+
+def test_a_run_that_begins_without_the_api_upgrades_no_add_on(site):
+    running = site.stored[REMOVED["a component that is switched off"]]
+    container = running["spec"]["template"]["spec"]["containers"][0]
+    container["image"] = older = f"{container['image'].partition(':')[0]}:v0.6.0"
+    assert "versions or settings that `up` has to keep" in site.up(*API_IS_DOWN_FOR_THE_PLAN)[0]
+    assert older in json.dumps(site.stored[REMOVED["a component that is switched off"]])
+
+
+@pytest.mark.parametrize(
+    "read", [("m1", ReadText(CONFIG_COPY, 4 << 20)), (API, ApiObject("v1", "Namespace", "vision"))], ids=["host", "API"]
+)
+def test_a_guard_without_its_answer_refuses(site, read):
+    site.config.write_text(AFTER)
+    before = site.state()
+    (error,) = site.up(Fault(*read, ALWAYS))
+    assert error.startswith("Nothing was changed") and "could not be read" in error
+    assert site.state() == before
+
+
+@pytest.mark.parametrize("is_ours", [True, False])
+def test_only_a_host_of_ours_is_changed_without_the_checks_of_preflight(site, is_ours):
+    of_worker = (probe for host, probe in site.reads if host == "w1" and isinstance(probe, Command))
+    (checks,) = (probe for probe in of_worker if probe.id == "preflight")
+    site.config.write_text(ONLY_SWITCHED_OFF)
+    if not is_ours:
+        del site.hosts["w1"].files[MANIFEST.path]
+    errors = site.up(Fault("w1", checks, ALWAYS))
+    assert errors == [] if is_ours else "w1: preflight's checks did not end" in errors[0]
