@@ -52,7 +52,8 @@ PARSES_FIRST = (*BUILT, "systemctl", "journalctl", "timedatectl", "dmesg", "df")
 """Programs that read all options before they do anything: with `--help` they only check them."""
 
 
-def printed() -> Iterator[str]:
+@cache
+def printed() -> frozenset[str]:
     """The remedies of all findings in the tests of the checks, without the remark behind them."""
 
     def of(found: tuple[Diagnosed, ...]) -> Iterator[str]:
@@ -60,10 +61,12 @@ def printed() -> Iterator[str]:
             yield one.finding.remedy.partition("   #")[0]
             yield from of(one.follows)
 
+    remedies: set[str] = set()
     for makers in PRODUCED.values():
         for make in makers:
             diagnosis = make().diagnosis()
-            yield from (*of(diagnosis.findings), *of(diagnosis.advice))
+            remedies.update(of(diagnosis.findings), of(diagnosis.advice))
+    return frozenset(remedies)
 
 
 def written() -> Iterator[str]:
@@ -114,7 +117,7 @@ def commands(script: str) -> Iterator[list[str]]:
 def scripts() -> frozenset[str]:
     """What runs on hosts."""
     found = {*written(), *elsewhere()}
-    for remedy in set(printed()):
+    for remedy in printed():
         if remedy.startswith("mlops-infra "):
             for words in split(remedy):
                 if words[:2] == ["hosts", "exec"]:
