@@ -126,6 +126,8 @@ def serve():
     def started(trust=None):
         server = ThreadingHTTPServer(("127.0.0.1", 0), Api)
         server.asked = []
+        # Closing the server then waits for its handlers.
+        server.daemon_threads = False
         if trust:
             server.socket = trust.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()

@@ -228,13 +228,18 @@ class StandInPlatform:
             self._enter_pod(patch, name, work)
             program = agent.Program(agent.CONTROL)
             self.agent = agent.Agent(Order.from_json(pod["metadata"]["annotations"][contract.ORDER]), program)
-            add = self.agent.log.add
-            patch.setattr(self.agent.log, "add", lambda text: (add(text), on_output(self.agent, text)))
+            log = self.agent.log
+            add = log.add
+            patch.setattr(log, "add", lambda text: (add(text), on_output(self.agent, text)))
             self.containers = [_start(container, work) for container in pod["spec"]["containers"][1:]]
             code = self.agent.main()
             program.skip(code)
             for container in self.containers:
                 container.wait(60)
+            assert not program.started.is_set() or program.ended.wait(60)
+            # In a pod these close with the agent's process.
+            os.close(log._file)
+            os.close(program._alive)
         pod["status"]["phase"] = "Failed" if code else "Succeeded"
         return code
 

@@ -68,7 +68,8 @@ def test_its_requirements_are_those_of_the_whole_tool(wheel):
 
 def test_it_has_each_module_of_ours_that_the_client_imports(wheel):
     graph = grimp.build_graph("mlops_infra", cache_dir=None)
-    packed = {name.removeprefix("_mlops_infra_client/") for name in zipfile.ZipFile(wheel).namelist()}
+    with zipfile.ZipFile(wheel) as archive:
+        packed = {name.removeprefix("_mlops_infra_client/") for name in archive.namelist()}
     for module in graph.find_upstream_modules("mlops_infra.client", as_package=True):
         path = module.replace(".", "/")
         assert {f"{path}.py", f"{path}/__init__.py"} & packed, module

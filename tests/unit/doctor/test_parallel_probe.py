@@ -107,10 +107,12 @@ def test_a_lost_dns_query_is_repeated(code: int, found: int, said: str) -> None:
                 asked.append(question)
             server.sendto(question[:2] + struct.pack("!5H", 0x8180 | code, 1, found, 0, 0) + question[12:], who)
 
-        threading.Thread(target=serve, daemon=True).start()
+        thread = threading.Thread(target=serve, daemon=True)
+        thread.start()
         assert called(f"dns:127.0.0.1:{server.getsockname()[1]}:kubernetes.default.svc.cluster.local") == [
             f"dns\t{said}"
         ]
+        thread.join()
     assert b"\x0akubernetes\x07default\x03svc\x07cluster\x05local\x00\x00\x01\x00\x01" in asked[0]
 
 
