@@ -68,7 +68,6 @@ def test_the_program_is_paused_before_it_gets_the_signal(container, tmp_path):
     (program := Program(tmp_path / "control")).start("", output.append)
     while not output:
         time.sleep(0.05)
-    time.sleep(0.2)
     shell.terminate()
     while not program.is_paused:
         time.sleep(0.05)

@@ -32,11 +32,11 @@ read -r line <&4
 {{ read -r line <&4; while kill -TERM $$; do sleep 1; done; }} &
 watchdog=$!
 exec >{folder}/output 2>&1 4<&-
+trap 'true >{folder}/stopped' TERM
 "$@" &
 program=$!
 tenths=$((MLOPS_GRACE_SECONDS * 10)) others=$program
 [ $$ != 1 ] || others=-1
-trap 'true >{folder}/stopped' TERM
 [ -e {folder}/stopped ] || wait $program; code=$?
 {{ kill -KILL $watchdog; wait $watchdog; }} 2>/dev/null
 send() {{
