@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: demo demo-ml test-ml test-init env test test-lab test-vm test-full test-changed changed lint help setup packages dist docs releases upstream root fit
+.PHONY: demo demo-ml test-ml test-init env test test-random test-lab test-vm test-full test-changed changed lint help setup packages dist docs releases upstream root fit
 export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -64,6 +64,13 @@ test: lint  ## Style, types, and the tests that need neither root nor apt: about
 	$(PARALLEL) -q $(NO_SKIPS) -m "not long and not tools" $(UNIT)
 	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need root, packages or downloads.'
 	@echo '`make test-lab` runs those that are not marked `long`, and `make test-full` all.'
+
+test-random: RUNS ?= 5
+test-random: setup  ## The tests of `make test` in random order, RUNS=5 times; SEED=N repeats an order.
+	@for _ in $$(seq $(RUNS)); do \
+	  seed=$(or $(SEED),$$RANDOM); echo "The seed is $$seed. The output is also in $(CACHE)/test-random.txt"; \
+	  $(PARALLEL) -q --no-loadscope-reorder --random-order-seed=$$seed -m "not long and not tools" $(UNIT) 2>&1 | tee $(CACHE)/test-random.txt; \
+	done
 
 # The lab is first, because some of the other tests use the Kubernetes and the etcd that it builds.
 test-lab: root packages setup $(VENV)/.go  ## The tests that need root, without those marked `long`: under an hour. Needs root.
