@@ -51,7 +51,7 @@ def first_up() -> Part:
     for is_earlier in (True, False):
         with tempfile.TemporaryDirectory() as folder:
             program = partial(earlier_release, RELEASE, directory=Path(folder, "source")) if is_earlier else None
-            with ml_platform(Path(folder), program) as lab:
+            with ml_platform(Path(folder), program, monitoring={"enabled": True}) as lab:
                 times.append(seconds_to_ready(lab))
     before, now = times
     line = f"- in a first `up` they are ready after {now:.0f} s; with version 0.2 after {before:.0f} s"
@@ -182,7 +182,10 @@ def all_parts(lab: PlatformLab, without: float) -> tuple[list[str], list[str]]:
 
 def main() -> int:
     receivers = [{"name": "hook", "webhook": {"url": f"http://{BRIDGE}:{PORT}/alerts"}}]
-    settings = {"ml": dict.fromkeys(PARTS, False), "monitoring": {"replicas": 2, "receivers": receivers}}
+    settings = {
+        "ml": dict.fromkeys(PARTS, False),
+        "monitoring": {"enabled": True, "replicas": 2, "receivers": receivers},
+    }
     started, late = measured({"first up": first_up})
     with tempfile.TemporaryDirectory() as folder, ml_platform(Path(folder), **settings) as lab:
         time.sleep(20)

@@ -14,6 +14,8 @@ hosts:
     - {name: worker-3, address: 10.119.42.23}
 network: {service_cidr: 10.96.0.0/16, backend: vxlan-direct}
 metallb: {enabled: false}
+# It causes a fifth of the load, so a test that asks Prometheus enables it.
+monitoring: {enabled: false}
 ingress: {domain: ml.example.test}
 kubelet: {config: {imageGCHighThresholdPercent: 70, imageGCLowThresholdPercent: 60}}
 ml: {tracking: true, registry: true, queue: true}

@@ -134,7 +134,7 @@ def actions(domain, theirs):
         "read the Secrets of the ML services": [lambda: kubectl("-n", "mlops-ml", "get", "secrets")],
         "claim a free host name": [lambda: ingress(f"roles.{domain}")],
         "claim a host name of the platform": [
-            lambda name=name: ingress(f"{name}.{domain}") for name in ("mlflow", "registry", "s3", "grafana")
+            lambda name=name: ingress(f"{name}.{domain}") for name in ("mlflow", "registry", "s3")
         ],
         "claim one by a wildcard or an alias": [
             lambda: ingress(f"*.{domain}"),

@@ -79,7 +79,7 @@ for path in ("8333/datasets/first", "3903/v2/ListKeys", "3903/v2/GetClusterStatu
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("ml"), workbench={"enabled": True}) as made:
+    with ml_platform(tmp_path_factory.mktemp("ml"), monitoring={"enabled": True}, workbench={"enabled": True}) as made:
         yield made
 
 

@@ -27,7 +27,7 @@ SHOP = ("--name=shop", "--port=8000", "--replicas=1", "--max-replicas=1", "--cpu
 @pytest.fixture(scope="module")
 def earlier(tmp_path_factory, can_have_a_lab):
     directory = tmp_path_factory.mktemp("clients")
-    changes = {"hosts": {"workers": HOSTS["workers"][:1]}, "ml": {"registry": False}, "monitoring": {"enabled": False}}
+    changes = {"hosts": {"workers": HOSTS["workers"][:1]}, "ml": {"registry": False}}
     release = partial(earlier_release, RELEASE, directory=directory / "source")
     with ml_platform(directory, release, workbench={"enabled": True}, **changes) as lab:
         yield lab

@@ -28,9 +28,7 @@ WORKERS = HOSTS["workers"]
 def lab(tmp_path_factory, can_have_a_lab):
     changes = {"hosts": {"workers": WORKERS[:2]}, "versions": {"kubernetes": "1.32.3"}}
     changes["ingress"] = {"controller": "traefik"}  # what `init` writes; test_ml.py has the other one
-    with ml_platform(
-        tmp_path_factory.mktemp("ml"), monitoring={"enabled": False}, workbench={"enabled": True}, **changes
-    ) as made:
+    with ml_platform(tmp_path_factory.mktemp("ml"), workbench={"enabled": True}, **changes) as made:
         yield made
 
 

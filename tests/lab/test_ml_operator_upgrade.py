@@ -25,11 +25,7 @@ STEP = "mlops-infra upgrade apply cloudnative-pg"
 @pytest.fixture(scope="module")
 def earlier(tmp_path_factory, can_have_a_lab):
     directory = tmp_path_factory.mktemp("operator")
-    changes = {
-        "ml": {"registry": False, "queue": False},
-        "monitoring": {"enabled": False},
-        "metrics": {"enabled": False},
-    }
+    changes = {"ml": {"registry": False, "queue": False}, "metrics": {"enabled": False}}
     with ml_platform(directory, partial(earlier_release, RELEASE, directory=directory / "source"), **changes) as lab:
         yield lab
 

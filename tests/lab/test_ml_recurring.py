@@ -112,7 +112,11 @@ def lab(tmp_path_factory, can_have_a_lab):
         "teams": [{"name": team, "gpus": 2} for team in ("vision", "speech")],
         "workbench": {"enabled": True, "ca_file": "hub.crt"},
     }
-    changes |= {"hosts": {"workers": WITH_GPUS}, "monitoring": {"receivers": receivers}, "ml": {"registry": False}}
+    changes |= {
+        "hosts": {"workers": WITH_GPUS},
+        "monitoring": {"enabled": True, "receivers": receivers},
+        "ml": {"registry": False},
+    }
     with ml_platform(folder, **changes) as made:
         yield made
 

@@ -45,6 +45,7 @@ def lab(tmp_path_factory, can_have_a_lab):
     changes = {
         "ingress": {"controller": "traefik"},
         "ml": {"shared": {"path": "/mnt/ml"}},
+        "monitoring": {"enabled": True},
         "workbench": {"enabled": True},
     }
     with ml_platform(tmp_path_factory.mktemp("serve"), **changes) as made:

@@ -78,7 +78,7 @@ READ = """
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
     changes = {"teams": [{"name": name, "gpus": 2} for name in ("vision", "speech")], "workbench": {"enabled": True}}
-    changes |= {"hosts": {"workers": WITH_GPUS}, "ml": {"shared": {"path": "/mnt/ml"}}}
+    changes |= {"hosts": {"workers": WITH_GPUS}, "ml": {"shared": {"path": "/mnt/ml"}}, "monitoring": {"enabled": True}}
     with ml_platform(tmp_path_factory.mktemp("teams"), **changes) as made:
         yield made
 
