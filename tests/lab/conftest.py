@@ -6,15 +6,13 @@ import os
 import re
 import shutil
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 import what_ran
-from ml_site import ml_platform
+from ml_platforms import SHARED, ada, logged_in, one_node, three_workers  # noqa: F401
 from platform_lab import UPGRADES, PlatformLab, verbose_sshd
 from small_lab import SmallLab
-from workbench_site import WITH_GPUS, Member
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[1]
@@ -128,31 +126,6 @@ def minimal(lab: PlatformLab) -> Iterator[PlatformLab]:
     verbose_sshd(lab)
 
 
-@pytest.fixture(scope="session")
-def workbench(tmp_path_factory: pytest.TempPathFactory, can_have_a_lab: None) -> Iterator[PlatformLab]:
-    """A platform with the ML services and two GPU workers, for all tests of `mlops` that leave cluster.yaml alone."""
-    changes = {
-        "hosts": {"workers": WITH_GPUS},
-        "kubelet": {"config": {"evictionPressureTransitionPeriod": "30s"}},
-        "monitoring": {"enabled": False},
-        "workbench": {"enabled": True},
-    }
-    with ml_platform(tmp_path_factory.mktemp("workbench"), **changes) as lab:
-        yield lab
-
-
-@pytest.fixture(scope="session")
-def operator_of_workbench(workbench: PlatformLab) -> Member:
-    return Member.logged_in(workbench, "ada")
-
-
-@pytest.fixture
-def ada(operator_of_workbench: Member, tmp_path: Path) -> Iterator[Member]:
-    """An operator on `workbench` with an empty project. Her runs are deleted after the test."""
-    yield replace(operator_of_workbench, folder=tmp_path)
-    operator_of_workbench.lab.kubectl("-n apps delete jobs -l mlops/id")
-
-
 _unbuilt: list[str] = []
 """The error of a failed installation. Other test modules report it at once instead of trying again."""
 
@@ -177,7 +150,7 @@ def _skip_where_no_lab_can_be() -> None:
         pytest.skip(f"not installed: {', '.join(missing)} (mlops-infra lab up --install)")
 
 
-SHARED_LABS = ("seven_hosts", "workbench")
+SHARED_LABS = ("seven_hosts", *SHARED)
 """The session's fixtures that run a lab. A file uses at most one of them."""
 _ON_SEVEN_HOSTS = ("platform", "shipped", "minimal")
 """In this order each platform is built once: `shipped` adds to `platform`, and `minimal` starts from bare hosts."""

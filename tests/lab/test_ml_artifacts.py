@@ -33,8 +33,8 @@ MODEL = {"MLmodel": digest(b"flavors: {}\n"), "weights": digest(LARGE)}
 
 
 @pytest.fixture(scope="module")
-def lab(workbench):
-    return workbench
+def lab(one_node):
+    return one_node
 
 
 @pytest.fixture(scope="module")

@@ -50,10 +50,10 @@ UPLOADS = """
 
 
 @pytest.fixture(scope="module")
-def lab(workbench):
-    if "/dev/loop" not in workbench.on("worker-1", "df /var/lib/kubelet"):
+def lab(three_workers):
+    if "/dev/loop" not in three_workers.on("worker-1", "df /var/lib/kubelet"):
         pytest.skip("the hosts have no disks of their own, and a run would fill that of this machine")
-    return workbench
+    return three_workers
 
 
 @pytest.fixture

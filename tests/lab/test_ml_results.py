@@ -1,4 +1,4 @@
-"""A run's results survive evictions, a dead node, a store that is away or full, and the end of a grant.
+"""A run's results survive evictions, a store that is away, and the end of a grant.
 
 conda-forge's builds of PyTorch, transformers and Lightning stand in for PyPI's, with their gigabytes of CUDA.
 """
@@ -10,8 +10,10 @@ from pathlib import Path
 
 import pytest
 from conda_image import stand_in
-from ml_site import WORKERS, wait_until_healthy
+from ml_platforms import NODE
+from ml_site import wait_until_healthy
 from platform_lab import wait_for
+from run_programs import HALF_A_CHECKPOINT, ON_CUE, cue, pod_of, pulled, started
 from workbench_site import Member
 
 pytestmark = [
@@ -27,37 +29,14 @@ pytestmark = [
         "pod/node_keeper.py",
         "pod/saving",
         "pod/snapshots",
-        "pod/watchdogs/disk.py",
     ),
     pytest.mark.independent,
 ]
 
-CACHE = "/var/lib/mlops-infra/cache/apps"
-ON_CUE = "echo ready; until [ -e /tmp/go ]; do sleep 0.2; done; mkdir runs; head -c 3000000 /dev/urandom >runs/best.pt"
-
 
 @pytest.fixture(scope="module")
-def lab(workbench):
-    return workbench
-
-
-def started(member, *words):
-    id_ = member.json("run", "-d", *words)["id"]
-    member.until_logged(id_, "ready\n")
-    return id_
-
-
-def pod_of(lab, id_):
-    return lab.kubectl(f"-n apps get pods -l mlops/id={id_} --field-selector status.phase=Running -o name").strip()
-
-
-def cue(lab, id_):
-    lab.kubectl(f"-n apps exec {pod_of(lab, id_)} -c program -- touch /tmp/go")
-
-
-def pulled(member, id_, **options):
-    top = f"outputs/{id_}/"
-    return sorted(name.removeprefix(top) for name in member.json("pull", id_, **options)["files"])
+def lab(one_node):
+    return one_node
 
 
 @contextmanager
@@ -102,54 +81,24 @@ def test_a_run_is_continued_after_its_time_feeds_the_next_and_is_served(ada):
         ada("stop", "shop", "--yes")
 
 
-@pytest.mark.parametrize("loss", ["eviction", "out of memory", "agent", "power"])
+@pytest.mark.parametrize("loss", ["eviction", "out of memory", "agent"])
 def test_half_a_checkpoint_replaces_nothing(lab, ada, loss):
-    ada.write(
-        "train.py",
-        """
-        import os, pathlib, shutil, time
-        if os.path.exists("runs"):
-            print("with", *sorted(f"{file}={file.read_text()}" for file in pathlib.Path().glob("runs/*/*")))
-            raise SystemExit
-        os.makedirs("runs/checkpoint-1")
-        for name in ("state", "weights"):
-            pathlib.Path("runs/checkpoint-1", name).write_text("1")
-        time.sleep(20)
-        shutil.rmtree("runs/checkpoint-1")
-        os.mkdir("runs/checkpoint-2")
-        pathlib.Path("runs/checkpoint-2/state").write_text("2")
-        with open("runs/checkpoint-2/weights", "w", buffering=1) as file:
-            file.write("half\\n")
-            time.sleep(20)
-            print("ready")
-            while not os.path.exists("/tmp/go"):
-                time.sleep(0.2)
-            b"x" * 2**29
-        """,
-    )
+    ada.write("train.py", HALF_A_CHECKPOINT)
     id_ = started(ada, "--memory", "128M", "sh", "-c", "python train.py && true")
-    (node,), pod = ada.nodes_of(f"mlops/id={id_}"), pod_of(lab, id_)
-    try:
-        if loss == "eviction":
-            lab.kubectl(f"-n apps delete {pod}")
-        elif loss == "agent":
-            lab.on(node, "pkill -KILL -f 'mlops_infra[.]pod[.]agent'")
-        elif loss == "power":
-            lab("lab", "fail", "cable", node)
-            lab("lab", "fail", "power", node)
-        else:
-            cue(lab, id_)
-            assert "ended while it was writing runs/checkpoint-2" in ada("logs", "-f", id_, rc=137).stdout
-            id_ = ada.json("run", "-d", "--resume", id_)["id"]
-        assert "with runs/checkpoint-1/state=1 runs/checkpoint-1/weights=1\n" in ada("logs", "-f", id_).stdout
-    finally:
-        lab("lab", "heal")
-    wait_until_healthy(lab)
+    if loss == "eviction":
+        lab.kubectl(f"-n apps delete {pod_of(lab, id_)}")
+    elif loss == "agent":
+        lab.on(NODE, "pkill -KILL -f 'mlops_infra[.]pod[.]agent'")
+    else:
+        cue(lab, id_)
+        assert "ended while it was writing runs/checkpoint-2" in ada("logs", "-f", id_, rc=137).stdout
+        id_ = ada.json("run", "-d", "--resume", id_)["id"]
+    assert "with runs/checkpoint-1/state=1 runs/checkpoint-1/weights=1\n" in ada("logs", "-f", id_).stdout
 
 
 def test_without_mlflow_files_and_runs_wait_and_hold_no_gpu(lab, ada):
-    ending, stopped = (started(ada, "--gpus", "2", "sh", "-c", script) for script in (ON_CUE, f"{ON_CUE}; sleep 600"))
-    queued = ada.json("run", "-d", "--gpus", "2", "echo", "at last")["id"]
+    ending, stopped = (started(ada, "--gpus", "1", "sh", "-c", script) for script in (ON_CUE, f"{ON_CUE}; sleep 600"))
+    queued = ada.json("run", "-d", "--gpus", "1", "echo", "at last")["id"]
     with without_mlflow(lab):
         cue(lab, ending)
         cue(lab, stopped)
@@ -163,31 +112,6 @@ def test_without_mlflow_files_and_runs_wait_and_hold_no_gpu(lab, ada):
     assert pulled(ada, ending) == pulled(ada, stopped) == ["runs/best.pt"]
     assert ada.tracked(ada.listed(ending)["run"])["info"]["status"] == "FINISHED"
     assert ada("logs", "-f", queued).stdout.endswith("at last\n")
-
-
-def test_a_full_store_is_waited_for_and_a_loss_is_reported(lab, ada):
-    saved, lost = (started(ada, "sh", "-c", ON_CUE) for _ in range(2))
-    fill = (
-        "set -- $(stat -f -c '%a %b %S' /var/lib/kubelet); fallocate -l $((($1 - $2 / 5) * $3)) /var/lib/kubelet/filler"
-    )
-    lab.on("worker-3", fill)
-    try:
-        wait_for(lambda: "no key writes" in lab.kubectl("-n mlops-ml logs deployment/keeper --tail 1"), 120, 3)
-        for id_ in (saved, lost):
-            cue(lab, id_)
-        for id_ in (saved, lost):
-            wait_for(lambda id_=id_: ada.listed(id_)["state"] == "saving", 120, 3)
-        assert "store is full" in ada("ps").stdout and "not saved yet" in ada("pull", saved, rc=1).stderr
-        for node in WORKERS:
-            lab.on(node, f"touch -c -d '25 hours ago' {CACHE}/unsaved/run-{lost}-*/*")
-        wait_for(lambda: ada.listed(lost)["state"] == "failed", 60, 3)
-    finally:
-        lab.on("worker-3", "rm /var/lib/kubelet/filler")
-    ada("logs", "-f", saved)
-    assert pulled(ada, saved) == ["runs/best.pt"]
-    for command in (("logs", "-f"), ("pull",), ("stop",)):
-        assert "are lost" in ada(*command, lost, rc=1).stderr
-    wait_until_healthy(lab)
 
 
 def test_results_outlast_their_grant_and_a_new_one_lets_a_run_save_again(lab, ada):

@@ -1,4 +1,4 @@
-"""`mlops run` and `mlops notebook`, on a platform with two GPU workers."""
+"""`mlops run` and `mlops notebook`, on a single node with two GPUs."""
 
 import json
 import os
@@ -10,8 +10,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from ml_site import User, install, wait_until_healthy
+from ml_platforms import NODE
+from ml_site import User, install
 from platform_lab import wait_for
+from run_programs import COUNTS
 from workbench_site import Member
 
 pytestmark = [
@@ -28,27 +30,15 @@ pytestmark = [
         "pod/agent.py",
         "pod/common",
         "pod/jobs/objects.py",
-        "pod/saving/resume.py",
         "pod/watchdogs",
     ),
     pytest.mark.independent,
 ]
 
-COUNTS = """
-    import os, pathlib, sys, time
-    file = pathlib.Path("outputs", os.environ.get("RANK", "step"))
-    first = int(file.read_text()) if file.exists() else 0
-    print("from", first)
-    for step in range(first, first + 3 if first else int(sys.argv[1])):
-        file.write_text(str(step))
-        print("step", step)
-        time.sleep(0.5)
-"""
-
 
 @pytest.fixture(scope="module")
-def lab(workbench):
-    return workbench
+def lab(one_node):
+    return one_node
 
 
 def test_a_failed_run_keeps_its_log_and_outputs_after_its_pod(lab, ada):
@@ -97,7 +87,6 @@ def test_a_run_uses_mlflow_and_s3_and_can_be_repeated(ada):
         (["bash", "-c", "echo 1 >/dev/full"], 1, "is full"),
         (["--with", "no-such-package==1", "true"], 1, "dependencies cannot be installed"),
         (["--gpus", "3", "true"], 1, "no node has more than 2"),
-        (["--gpus", "2", "--nodes", "3", "true"], 1, "even empty nodes hold only 2"),
         (["--time", "10s", "sleep", "600"], 124, "Its time is up"),
         (["--image", "docker.io/library/None:1", "true"], 1, "cannot be pulled"),
         (["no-such-program"], 127, "no-such-program is not installed"),
@@ -111,23 +100,12 @@ def test_a_driver_that_is_too_old_is_named_before_anything_is_installed(lab, ada
     ada.write("requirements.txt", "cuda-toolkit>=13,<14\n")
     ada.mirror()
     # The version of Debian 13's driver, in the stand-in for nvidia-smi.
-    for node in ("worker-1", "worker-2"):
-        lab.on(node, "sed -i s/value=580/value=550/ /usr/bin/nvidia-smi")
+    lab.on(NODE, "sed -i s/value=580/value=550/ /usr/bin/nvidia-smi")
     try:
         done = ada("run", "--gpus", "1", "true", rc=1)
     finally:
-        for node in ("worker-1", "worker-2"):
-            lab.on(node, "sed -i s/value=550/value=580/ /usr/bin/nvidia-smi")
+        lab.on(NODE, "sed -i s/value=550/value=580/ /usr/bin/nvidia-smi")
     assert "needs NVIDIA's driver 580" in done.stderr and "installing" not in done.stdout
-
-
-def test_a_run_says_why_it_waits_and_starts_when_another_is_stopped(ada):
-    first = ada.json("run", "-d", "--gpus", "2", "--nodes", "2", "sh", "-c", "echo rank $RANK; exec sleep 600")["id"]
-    ada.until_logged(first, "[1] rank 1")
-    second = ada.json("run", "-d", "--gpus", "1", "echo", "mine")["id"]
-    wait_for(lambda: "no node has any free" in ada.listed(second)["reason"], 30)
-    ada("stop", first)
-    assert ada("logs", "-f", second).stdout == "mine\n"
 
 
 def test_the_program_of_a_shell_script_has_time_for_a_checkpoint(ada):
@@ -166,10 +144,6 @@ def test_the_example_of_the_python_api(ada):
         assert "trained\n" in said and "https://shop." in said and ada.call("shop", "/outputs/model") == (200, "3")
     finally:
         ada("stop", "shop", "--yes", rc=None)
-
-
-def test_a_failing_rank_ends_the_others(ada):
-    ada("run", "--nodes", "2", "sh", "-c", "[ $RANK = 0 ] && exec sleep 600; exit 9", rc=9, timeout=120)
 
 
 @pytest.mark.parametrize(("answer", "left"), [(b"n\n", 1), (b"y\n", 0)])
@@ -215,7 +189,7 @@ def test_a_notebook_works_in_a_browser_and_ends_when_idle(lab, ada, tmp_path_fac
             url = next(line for line in client.stdout if line.startswith("http")).strip()
             (run,) = ada.json("ps")["runs"]
             address = lab.kubectl(f"-n apps get pods -l mlops/id={run['id']} -o jsonpath={{..status.podIP}}")
-            assert lab.on("master-1", f"curl -s {address}:8888; echo $?") == "7\n"
+            assert lab.on(NODE, f"curl -s {address}:8888; echo $?") == "7\n"
             assert ada.shell(f"curl -so /dev/null -w %{{http_code}} {url.partition('/lab')[0]}/api/kernels") == "403"
             lab.on("lb-1", "systemctl restart haproxy")
             ada.run(*browser, url, code, "logged")
@@ -225,36 +199,3 @@ def test_a_notebook_works_in_a_browser_and_ends_when_idle(lab, ada, tmp_path_fac
     ada("pull", run["id"])
     (logged,) = re.findall(r"run (\w{32}) logged", (ada.folder / "Untitled.ipynb").read_text())
     assert ada.tracked(logged)["data"]["metrics"] and not ada.nodes_of(f"mlops/id={run['id']}")
-
-
-@pytest.mark.parametrize(("nodes", "loss"), [(1, "drain"), (2, "drain"), (1, "power")])
-def test_a_run_goes_on_elsewhere_from_its_outputs(lab, ada, nodes, loss):
-    ada.write("count.py", COUNTS)
-    id_ = ada.json("run", "-d", "--nodes", nodes, "python", "count.py", "9999")["id"]
-    ada.until_logged(id_, "step 40" if loss == "power" else "step 4")
-    node = ada.nodes_of(f"mlops/id={id_}")[0]
-    try:
-        if loss == "drain":
-            lab.kubectl(f"drain {node} --pod-selector mlops/id --delete-emptydir-data")
-        else:
-            lab("lab", "fail", "cable", node)
-            lab("lab", "fail", "power", node)
-        log = ada("logs", "-f", id_, timeout=300).stdout
-        lab.kubectl(f"-n apps wait --for=condition=Complete job/run-{id_} --timeout=90s")
-    finally:
-        lab.kubectl(f"uncordon {node}") if loss == "drain" else lab("lab", "heal")
-    assert len(re.findall(r"from [1-9]", log)) == nodes and f"again on {node}" not in log
-    wait_until_healthy(lab)
-
-
-def test_a_run_that_fills_its_node_is_not_repeated_on_the_next(ada):
-    ada.write(
-        "fill.py",
-        """
-        import os, shutil, time
-        disk = shutil.disk_usage(".")
-        os.posix_fallocate(os.open("large", os.O_CREAT | os.O_WRONLY), 0, disk.free - disk.total // 15)
-        time.sleep(600)
-    """,
-    )
-    assert "Its node ran out of disk space" in ada("run", "python", "fill.py", rc=1, timeout=420).stderr

@@ -13,6 +13,7 @@ from ml_site import DOMAIN, EXAMPLES, HOSTS, User, program_on_path
 from platform_lab import MAIN, PlatformLab, wait_for
 
 WITH_GPUS = [*({**one, "gpu": "nvidia"} for one in HOSTS["workers"][:2]), HOSTS["workers"][2]]
+ONE_REPLICA = ("--name=shop", "--replicas=1", "--max-replicas=1", "--cpus=0.05")
 CALLER = Path(__file__).with_name("endpoint_caller.py")
 
 
