@@ -99,6 +99,10 @@ def nothing_is_lost(lab, user, name):
     assert user.does("lost", written(lab, user.does("write", name))) == []
 
 
+def test_no_node_has_all_of_the_clusters_dns(lab):
+    assert len(set(lab.kubectl("-n kube-system get pods -l k8s-app=kube-dns -o jsonpath={..nodeName}").split())) == 2
+
+
 def test_the_services_work_and_are_watched(lab, ada):
     wait_until_healthy(lab)
     nothing_is_lost(lab, ada, "first")

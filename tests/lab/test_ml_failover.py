@@ -7,11 +7,12 @@ import json
 import sys
 import time
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
 import pytest
-from ml_site import User, ml_platform, primary, wait_until_healthy
+from ml_site import User, primary, wait_until_healthy
 from platform_lab import wait_for
 
 pytestmark = [
@@ -25,16 +26,16 @@ pytestmark = [
         "addons/ml/streaming.py",
         "addons/ml/templates/manifests/postgres.yaml.j2",
     ),
+    pytest.mark.independent,
 ]
 
 CLIENT = Path(__file__).with_name("ml_client.py")
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("ml"), monitoring={"enabled": False}) as made:
-        wait_until_healthy(made)
-        yield made
+def lab(three_workers):
+    wait_until_healthy(three_workers)
+    return three_workers
 
 
 @pytest.fixture(scope="module")
@@ -50,6 +51,13 @@ def instances(lab, selector):
 
 def sql(lab, pod, *statements):
     return lab.kubectl(f"-n mlops-ml exec -q {pod} -- psql -At " + " ".join(f'-c "{one}"' for one in statements))
+
+
+@pytest.fixture
+def keeper_log(lab):
+    """A function that returns what the keeper has logged during this test. Earlier tests have broken nodes too."""
+    began = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"
+    return partial(lab.kubectl, f"-n mlops-ml logs deployment/keeper --since-time={began}")
 
 
 @pytest.fixture
@@ -82,24 +90,20 @@ def fault_under_load(lab, user, tmp_path, record, *faults):
     finally:
         load.kill()
         lab("lab", "heal", victim)
-    wait_until_healthy(lab, 600)  # a kubelet reports disk pressure for five more minutes
+    wait_until_healthy(lab, 600)
     assert all(is_ok for _, _, is_ok in done["attempts"][-10:])
     (tmp_path / "written.json").write_text(json.dumps(done["acknowledged"]))
     assert user.does("lost", tmp_path / "written.json") == []
 
 
-def test_no_node_has_all_of_the_clusters_dns(lab):
-    assert len(set(lab.kubectl("-n kube-system get pods -l k8s-app=kube-dns -o jsonpath={..nodeName}").split())) == 2
-
-
-def test_a_primary_with_a_full_disk_steps_down(lab, fault):
+def test_a_primary_with_a_full_disk_steps_down(fault, keeper_log):
     with fault("disk-full"):
-        assert "is full, so its pod is deleted" in lab.kubectl("-n mlops-ml logs deployment/keeper")
+        assert "is full, so its pod is deleted" in keeper_log()
 
 
-def test_a_dead_node_is_noticed_before_the_node_controller_does(lab, fault):
+def test_a_dead_node_is_noticed_before_the_node_controller_does(fault, keeper_log):
     with fault("cable", "power") as victim:
-        assert f"{victim} and its pods do not answer" in lab.kubectl("-n mlops-ml logs deployment/keeper")
+        assert f"{victim} and its pods do not answer" in keeper_log()
 
 
 def test_a_replica_that_cannot_catch_up_does_not_count_and_is_rebuilt(lab):

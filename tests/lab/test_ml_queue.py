@@ -1,4 +1,4 @@
-"""The queue for Jobs, on the example's platform.
+"""The queue for Jobs.
 
 Jobs compete for a resource that the queue does not know and nothing else uses, so the room is the same on any machine.
 """
@@ -9,7 +9,7 @@ import time
 
 import pytest
 from failure_site import configure
-from ml_site import WORKERS, ml_platform, up
+from ml_site import WORKERS, up, wait_until_healthy
 from platform_lab import wait_for
 
 pytestmark = [
@@ -34,22 +34,22 @@ def give_dongles(lab, count):
 
 
 @pytest.fixture(scope="module")
-def platform(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("queue"), monitoring={"enabled": False}) as made:
-        give_dongles(made, "3")
-        yield made
-        give_dongles(made, None)
+def with_dongles(three_workers):
+    wait_until_healthy(three_workers)
+    give_dongles(three_workers, "3")
+    yield three_workers
+    give_dongles(three_workers, None)
 
 
 @pytest.fixture
-def lab(platform):
+def lab(with_dongles):
     """The platform, which afterwards has its earlier cluster.yaml and none of the test's objects."""
-    before = platform.config.read_text()
-    yield platform
-    clean(platform)
-    if platform.config.read_text() != before:
-        platform.config.write_text(before)
-        up(platform)
+    before = with_dongles.config.read_text()
+    yield with_dongles
+    clean(with_dongles)
+    if with_dongles.config.read_text() != before:
+        with_dongles.config.write_text(before)
+        up(with_dongles)
 
 
 def clean(lab):
