@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 import what_ran
-from ml_platforms import SHARED, ada, logged_in, one_node, three_workers  # noqa: F401
+from ml_platforms import SHARED, ada, logged_in, one_node, team_node, three_workers  # noqa: F401
 from platform_lab import UPGRADES, PlatformLab, verbose_sshd
 from small_lab import SmallLab
 

@@ -10,13 +10,17 @@ from pathlib import Path
 
 import pytest
 from failure_site import configure
+from gated_hub import write_certificate
 from ml_site import CLUSTER, HOSTS, ml_platform
+from webhook import PORT
 from workbench_site import WITH_GPUS, Member
 
-SHARED = ("one_node", "three_workers")
+SHARED = ("one_node", "team_node", "three_workers")
 """The names of the fixtures, and of their settings."""
 
 NODE = "master-1"
+BRIDGE = "10.119.42.1"
+"""The address at which pods reach the servers that a test starts in the lab's network."""
 ONE_NODE = {
     # The load balancer is no node and costs little. Stopping it cuts a user off from the API.
     "hosts": {"masters": [{**HOSTS["masters"][0], "taints": [], "gpu": "nvidia"}], "workers": None},
@@ -24,8 +28,21 @@ ONE_NODE = {
     "workbench": {"enabled": True},
 }
 """The changes to ml_cluster.yaml for a single node. It has two GPUs, and CPUs for three runs without --cpus."""
+_TEAMS = ("vision", "speech")
 _SETTINGS = {
     "one_node": ONE_NODE | {"ml": {"registry": False}},
+    "team_node": {
+        **ONE_NODE,
+        "ml": {"registry": False, "shared": {"path": "/mnt/ml"}},
+        "teams": [{"name": team, "gpus": 1} for team in _TEAMS],
+        "monitoring": {
+            "enabled": True,
+            "receivers": [
+                {"name": team, "team": team, "webhook": {"url": f"http://{BRIDGE}:{PORT}/{team}"}} for team in _TEAMS
+            ],
+        },
+        "workbench": {"enabled": True, "ca_file": "hub.crt"},
+    },
     "three_workers": {
         "hosts": {"workers": WITH_GPUS},
         # Otherwise a node that was nearly full takes no pod for five minutes afterwards.
@@ -38,6 +55,8 @@ _SETTINGS = {
 def _write(name, config):
     shutil.copyfile(CLUSTER, config)
     configure(config, **_SETTINGS[name])
+    if "ca_file" in _SETTINGS[name]["workbench"]:
+        write_certificate(config.parent, BRIDGE)
 
 
 def _platform(name, tmp_path_factory):
@@ -48,6 +67,13 @@ def _platform(name, tmp_path_factory):
 def one_node(tmp_path_factory, can_have_a_lab):
     """A single node without teams and without monitoring."""
     with _platform("one_node", tmp_path_factory) as lab:
+        yield lab
+
+
+@pytest.fixture(scope="session")
+def team_node(tmp_path_factory, can_have_a_lab):
+    """A single node with monitoring, /shared, and two teams with one guaranteed GPU each."""
+    with _platform("team_node", tmp_path_factory) as lab:
         yield lab
 
 

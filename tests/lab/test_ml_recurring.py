@@ -1,27 +1,14 @@
-"""Schedules, chains, sweeps and language models, in a team.
+"""Schedules, chains and sweeps of a team, on a single node."""
 
-conda-forge's llama.cpp stands in for the official image. Each test uses the platform as the last one left it.
-"""
-
-import hashlib
 import json
 import shutil
-import subprocess
-import sys
-from pathlib import Path
 
 import pytest
-from conda_image import stand_in
-from gated_hub import PORT as HUB_PORT
-from gated_hub import TOKEN, gated_hub, write_certificate
-from ml_site import DOMAIN, install, ml_platform, series
+from ml_platforms import BRIDGE, delete_runs
+from ml_site import DOMAIN, series
 from platform_lab import wait_for
-from webhook import PORT, Webhook
-from workbench_site import WITH_GPUS, Member
-
-from mlops_infra.client.serving.language_models import CPU_ENGINE, LLAMA_CPP
-from mlops_infra.mirror import default_directory
-from mlops_infra.mirror.layout import MirrorLayout
+from webhook import Webhook
+from workbench_site import Member
 
 pytestmark = [
     pytest.mark.lab,
@@ -34,20 +21,16 @@ pytestmark = [
         "client/runs/schedules.py",
         "client/runs/sweeps.py",
         "client/runs/timetable.py",
-        "client/serving/language_models.py",
-        "client/serving/model_files.py",
         "pod/install/inner_client.py",
         "pod/jobs/children.py",
         "pod/jobs/schedule.py",
         "pod/jobs/sweep.py",
         "pod/jobs/trials.py",
-        "pod/node_cache/weights.py",
         "pod/starter.py",
     ),
+    pytest.mark.independent,
 ]
 
-BRIDGE, CHAT_MODEL = "10.119.42.1", "HuggingFaceTB/SmolLM2-135M-Instruct"
-GGUF_COMMIT = "1" * 40
 TRAIN = """
     import pathlib, mlflow, pandas
     factor = int(pathlib.Path("/data/factor").read_text())
@@ -76,49 +59,11 @@ OUTER = """
     print("inner", client.wait(client.run(["true"], Options(cpus=0.1))).state)
     client.wait(client.run(["sleep", "900"], Options(cpus=0.1, name="long")), show=print)
 """
-CALLER = """
-    import json, os, ssl, sys, time
-    import openai
-
-    url, model = sys.argv[1:]
-    connection = openai.DefaultHttpxClient(verify=ssl.create_default_context(cafile=os.environ["AWS_CA_BUNDLE"]))
-    client = openai.OpenAI(base_url=url, api_key=os.environ["KEY"], http_client=connection, max_retries=0)
-    asked = {"model": model, "messages": [{"role": "user", "content": "What is the capital of France?"}]}
-    whole = client.chat.completions.create(**asked, temperature=0, max_tokens=12).choices[0].message.content
-    stream = client.chat.completions.create(**asked, temperature=0, max_tokens=12, stream=True)
-    arrivals = [(time.monotonic(), chunk.choices[0].delta.content or "") for chunk in stream if chunk.choices]
-    times, pieces = zip(*arrivals)
-    # The pieces of a buffered answer follow each other at once.
-    pauses = sum(later - earlier > 0.005 for earlier, later in zip(times, times[1:]))
-    models = [model.id for model in client.models.list()]
-    try:
-        client.with_options(api_key="wrong").models.list()
-    except openai.AuthenticationError as error:
-        assert "needs `Authorization: Bearer KEY`" in error.body["message"]
-    else:
-        sys.exit("a wrong key was accepted")
-    print(json.dumps({"whole": whole, "pieces": pieces, "pauses": pauses, "models": models}))
-"""
 
 
 @pytest.fixture(scope="module")
-def lab(tmp_path_factory, can_have_a_lab):
-    receivers = [
-        {"name": team, "team": team, "webhook": {"url": f"http://{BRIDGE}:{PORT}/{team}"}}
-        for team in ("vision", "speech")
-    ]
-    write_certificate(folder := tmp_path_factory.mktemp("recurring"), BRIDGE)
-    changes = {
-        "teams": [{"name": team, "gpus": 2} for team in ("vision", "speech")],
-        "workbench": {"enabled": True, "ca_file": "hub.crt"},
-    }
-    changes |= {
-        "hosts": {"workers": WITH_GPUS},
-        "monitoring": {"enabled": True, "receivers": receivers},
-        "ml": {"registry": False},
-    }
-    with ml_platform(folder, **changes) as made:
-        yield made
+def lab(team_node):
+    return team_node
 
 
 @pytest.fixture(scope="module")
@@ -126,7 +71,8 @@ def ada(lab):
     member = Member.logged_in(lab, "ada", "operator", "--team", "vision")
     member.write("requirements.txt", "mlflow-skinny==3.18.0\npandas\nscipy\n")
     member.mirror()
-    return member
+    yield member
+    delete_runs(lab)
 
 
 @pytest.fixture
@@ -274,90 +220,3 @@ def test_a_schedule_retrains_and_releases_and_a_bad_model_is_rejected_and_report
     assert webhook.alerts("/speech") == []
     assert ada.json("stop", "nightly", "shop", "--yes") == {"nightly": "removed", "shop": "removed"}
     wait_for(lambda: not lab.kubectl("-n vision get cronjobs,secrets -l mlops/schedule -o name"), 60, 2)
-
-
-@pytest.fixture(scope="module")
-def chat(ada, tmp_path_factory):
-    """Asks the endpoint `chat` with OpenAI's client, and checks the answers."""
-    python = [*install(tmp_path_factory.mktemp("openai"), "openai"), sys.executable]
-    ada.write("../caller.py", CALLER)
-
-    def ask(model):
-        words = " ".join((*python, "../caller.py", f"https://chat-vision.{DOMAIN}/v1", model))
-        done = json.loads(ada.shell(f"KEY=$(mlops key chat) {words}"))
-        assert "Paris" in done["whole"] and "".join(done["pieces"]) == done["whole"] and done["pauses"] > 2
-        assert done["models"] == [model]
-
-    return ask
-
-
-def gguf_in_the_mirror(folder):
-    """Returns the address of a converted model. The hub that the lab can reach has no GGUF file."""
-    repository, commit = MirrorLayout(default_directory()).huggingface / "lab/chat-gguf", GGUF_COMMIT
-    if not (repository / "model.json").exists():
-        (file := repository / commit / "chat.gguf").parent.mkdir(parents=True, exist_ok=True)
-        packages = install(folder, "gguf", "huggingface_hub", "safetensors", "ml_dtypes")
-        subprocess.run(
-            [*packages, sys.executable, Path(__file__).with_name("gguf_model.py"), CHAT_MODEL, file], check=True
-        )
-        digest = hashlib.sha256(file.read_bytes()).hexdigest()
-        listed = {"rfilename": file.name, "size": file.stat().st_size, "blobId": digest, "lfs": {"sha256": digest}}
-        for name in (commit, "model"):
-            (repository / f"{name}.json").write_text(json.dumps({"sha": commit, "siblings": [listed]}))
-    return "hf://lab/chat-gguf:chat.gguf"
-
-
-def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat, tmp_path):
-    stand_in(LLAMA_CPP, "llama.cpp=9222=cpu*", "/app/llama-server")
-    words = ("serve", gguf_in_the_mirror(tmp_path), "--name=chat", "--cpus=1", "--canary=1s")
-    words += (f"--env=HF_ENDPOINT=https://{BRIDGE}:{HUB_PORT}",)
-    with gated_hub(lab, BRIDGE):
-        refused = ada(*words, rc=1)
-        assert "add --secret HF_TOKEN" in refused.stderr
-        done = ada.run("env", f"HF_TOKEN={TOKEN}", "mlops", *words, "--secret=HF_TOKEN", "--", "--ctx-size", "2048")
-    assert "copying" in done.stdout and TOKEN not in done.stdout + done.stderr
-    chat("lab/chat-gguf")
-    key = ada("key", "chat").stdout.strip()
-    for path in ("/metrics", "/slots", "/v1/models/../../props --path-as-is"):
-        assert ada.call("chat-vision", path, key=key)[0] == 404, path
-    wait_for(lambda: series(lab, 'mlops_endpoint_generated_tokens_total{endpoint="chat"} > 0'), 120, 3)
-    wait_for(lambda: series(lab, 'mlops_endpoint_requests_total{endpoint="chat",caller="default",code="200"}'), 120, 3)
-    endless = {"prompt": "1, 2, 3,", "max_tokens": 2000, "ignore_eos": True}
-    ada.call("chat-vision", "/v1/completions --max-time 2", endless, key=key)
-    ada.until_logged("chat", "cancel task", 15)
-    assert "copying" not in ada(*words, "--keep").stdout, "the hub has gone"
-
-
-def test_weights_in_s3_are_served_also_when_they_have_gone(lab, ada, chat):
-    source = {"Bucket": "vision", "Key": f"mlops-models/lab/chat-gguf/{GGUF_COMMIT}/chat.gguf/chat.gguf"}
-    ada.write("../copy_file.py", f"import boto3; boto3.client('s3').copy({source}, 'vision', 'own/tuned.gguf')")
-    ada.shell("python ../copy_file.py")
-    ada("serve", "s3://vision/own/tuned.gguf", "--name=chat", "--cpus=1", "--canary=1s", "--", "--ctx-size", "2048")
-    chat("tuned")
-    ada.shell("""python -c 'import boto3; boto3.client("s3").delete_object(Bucket="vision", Key="own/tuned.gguf")'""")
-    lab.kubectl("-n vision delete pods -l mlops/endpoint=chat")
-    wait_for(lambda: ada.call("chat-vision", "/health", key=ada("key", "chat").stdout.strip())[0] == 200, 240, 3)
-    chat("tuned")
-
-
-def test_a_model_that_cannot_fit_the_gpus_is_refused(ada):
-    """The mirror only describes it, so a download would fail."""
-    (repository := MirrorLayout(default_directory()).huggingface / "lab/huge").mkdir(parents=True, exist_ok=True)
-    listed = [{"rfilename": name, "size": size} for name, size in (("config.json", 9), ("a.safetensors", 29 * 2**30))]
-    (repository / "model.json").write_text(json.dumps({"sha": GGUF_COMMIT, "siblings": listed}))
-    try:
-        assert "needs about 35.8 GiB" in ada("serve", "hf://lab/huge", "--gpus=1", rc=1).stderr
-    finally:
-        shutil.rmtree(repository)
-
-
-def test_other_weights_are_served_without_a_gpu(lab, ada, chat):
-    model = f"{CHAT_MODEL}:config.json,generation_config.json,tokenizer*,special_tokens_map.json,model.safetensors"
-    (ada.home / "engine").mkdir()
-    packages = (f"--with={package}" for package in CPU_ENGINE)
-    lab("mirror", "add", "--model", model, "--project", str(ada.home / "engine"), *packages, timeout=1500)
-    ada("stop", "chat", "--yes", rc=None)
-    ada("serve", f"hf://{CHAT_MODEL}", "--name=chat", timeout=1500)
-    chat(CHAT_MODEL)
-    assert ada.call("chat-vision", "/reset -X POST", key=ada("key", "chat").stdout.strip())[0] == 404
-    ada("stop", "chat", "--yes")

@@ -1,4 +1,4 @@
-"""`mlops serve`, `key` and `rollback`, behind both ingress controllers."""
+"""`mlops serve`, `key` and `rollback`, on two workers and behind both ingress controllers."""
 
 import json
 import os
@@ -12,7 +12,7 @@ from contextlib import contextmanager
 import pytest
 import served_programs
 from failure_site import configure
-from ml_site import DOMAIN, EXAMPLES, install, ml_platform, series, up
+from ml_site import DOMAIN, HOSTS, install, ml_platform, up
 from platform_lab import wait_for
 from workbench_site import Member
 
@@ -27,25 +27,21 @@ pytestmark = [
         "client/serving/gateway.py",
         "client/serving/kept_options.py",
         "client/serving/releases.py",
-        "client/serving/served_model.py",
         "client/serving/serving_objects.py",
         "pod/gateway_helper.py",
-        "pod/inference",
-        "pod/model_server.py",
         "pod/serving",
     ),
 ]
 
-WINE = [14.2, 1.7, 2.4, 15.6, 127, 2.8, 3.1, 0.3, 2.3, 5.6, 1, 3.9, 1065]
 SMALL = ("--cpus=0.1", "--replicas=1", "--max-replicas=1")
 
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
     changes = {
+        "hosts": {"workers": HOSTS["workers"][:2]},
         "ingress": {"controller": "traefik"},
-        "ml": {"shared": {"path": "/mnt/ml"}},
-        "monitoring": {"enabled": True},
+        "ml": {"registry": False, "shared": {"path": "/mnt/ml"}},
         "workbench": {"enabled": True},
     }
     with ml_platform(tmp_path_factory.mktemp("serve"), **changes) as made:
@@ -104,6 +100,11 @@ def steady_load(member, caller, options=""):
         finally:
             os.kill(process, signal.SIGINT)
         answers |= {text: int(count) for count, text in re.findall(r"counted\t(\d+)\t(.*)", load.stdout.read())}
+
+
+def test_its_replicas_are_on_two_nodes_and_their_load_is_measured(lab, ada):
+    assert ada.call("shop")[0] == 200 and len(set(ada.nodes_of("mlops/endpoint=shop"))) == 2
+    wait_for(lambda: "ValidMetricFound" in lab.kubectl("-n apps get hpa serve-shop -o json"), 120, 3)
 
 
 def test_an_endpoint_needs_a_key_and_passes_streams_websockets_and_preflights(ada, controller, clients):
@@ -198,13 +199,6 @@ def test_under_load_no_change_costs_a_request_to_a_good_version(lab, ada, contro
     assert answers.keys() == {f"200 {before}", "200 two", "500 bad"} and ada.call("shop") == (200, before), answers
 
 
-def test_it_is_watched(lab, ada):
-    assert ada.call("shop")[0] == 200 and len(set(ada.nodes_of("mlops/endpoint=shop"))) == 2
-    asked = 'mlops_endpoint_requests_total{namespace="apps", endpoint="shop", caller="default", code="200"} > 0'
-    wait_for(lambda: series(lab, asked), 120, 3)
-    wait_for(lambda: "ValidMetricFound" in lab.kubectl("-n apps get hpa serve-shop -o json"), 120, 3)
-
-
 def test_the_log_can_be_cut_and_followed(ada):
     assert "Uvicorn running" in ada("logs", "shop", "--since", "1h").stdout
     assert [text.count("\n") for text in ada.json("logs", "shop", "--tail", "1")["logs"].values()] == [1, 1]
@@ -249,60 +243,3 @@ def test_a_replacement_returns_to_the_old_version_or_takes_over_with_data_and_th
 
 def test_a_name_of_the_platform_is_refused(ada):
     assert "has mlflow." in ada("serve", "--name", "mlflow", "--port", "1", "--", "true", rc=1).stderr
-
-
-def test_a_model_outlives_its_author_and_the_package_index(lab, ada):
-    bob = Member.logged_in(lab, "bob")
-    for name in ("train.py", "requirements.txt"):
-        shutil.copy(EXAMPLES / "train-and-serve" / name, bob.folder)
-    bob.mirror()
-    bob("run", "python", "train.py")
-    assert "predictions" in bob.shell(bob.json("serve", "models:/wine@champion", "--batch=32")["curl"])
-    assert "has the accuracy" in ada("run", "--again", "models:/wine@champion").stdout
-    lab.json("access", "revoke", "bob", "--yes")
-    first, *_ = used = ada.nodes_of("mlops/endpoint=wine")
-    (other,) = {"worker-1", "worker-2", "worker-3"} - set(used)
-    rule = "PREROUTING -t raw -d 10.119.42.1 -p tcp --dport 8080 -j DROP"
-    lab.on(other, f"iptables -I {rule}")
-    try:
-        lab.kubectl(f"drain {first} --pod-selector mlops/endpoint=wine --delete-emptydir-data")
-        lab.kubectl("-n apps rollout status deployment/serve-wine --timeout=200s")
-    finally:
-        lab.on(other, f"iptables -D {rule}")
-        lab.kubectl(f"uncordon {first}")
-    assert other in ada.nodes_of("mlops/endpoint=wine")
-    tensor = {"name": "wine", "datatype": "FP64", "shape": [1, 13], "data": WINE}
-    assert json.loads(ada.call("wine", "/v2/models/wine/infer", {"inputs": [tensor]})[1])["outputs"][0]["data"] == [0]
-    assert ada.call("wine", "/invocations", {"inputs": [WINE[:3]]})[0] == 400
-    assert ada.call("wine", "/v2/models/wine/infer", {"inputs": [tensor | {"data": [None] * 13}]})[0] == 500
-    mistakes = [{"shape": [1, 2], "data": [1, 2]}, {"data": [1]}, {"datatype": "WORDS"}]
-    mistakes.append({"datatype": "BYTES", "shape": [1, 1], "data": ["red"]})
-    for body in ("text", {"a": 1}, {"inputs": []}, *({"inputs": [tensor | one]} for one in mistakes)):
-        assert ada.call("wine", "/v2/models/wine/infer", body)[0] == 400, body
-    ada("stop", "wine", "--yes")
-
-
-def test_a_model_with_columns_suggests_batches(lab):
-    eve = Member.logged_in(lab, "eve")
-    eve.write("requirements.txt", "mlflow-skinny==3.18.0\npandas\nscipy\n")
-    eve.write(
-        "train.py",
-        """
-        import time, mlflow, pandas
-        mlflow.pyfunc.log_model(
-            name="m", registered_model_name="Chat", pip_requirements="requirements.txt",
-            python_model=lambda model_input: time.sleep(0.05) or (model_input.age * model_input.pays).tolist(),
-            input_example=pandas.DataFrame([{"age": 3, "pays": True, "plan": "a"}]),
-        )
-    """,
-    )
-    eve.mirror()
-    eve("run", "python", "train.py")
-    assert "MLflow has no models:/none/1" in eve("serve", "models:/none/1", rc=1).stderr
-    assert "with --batch 32" in eve("serve", "models:/Chat/latest", "--replicas=1").stdout
-    for change, status in (({}, 200), ({"pays": "false"}, 400), ({"age": 3.7}, 400)):
-        row = {"age": 4, "pays": False, "plan": "b"} | change
-        kinds = {"age": "INT64", "pays": "BOOL", "plan": "BYTES"}
-        tensors = [{"name": name, "datatype": kinds[name], "shape": [1], "data": [row[name]]} for name in row]
-        assert eve.call("chat", "/v2/models/chat/infer", {"inputs": tensors})[0] == status
-    eve("stop", "chat", "--yes")

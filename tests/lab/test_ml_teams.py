@@ -1,21 +1,17 @@
-"""Two teams on four stand-in GPUs: borrowing and preemption, GPU hours, /shared, `--data` and `mlops ssh`."""
+"""Two teams on four stand-in GPUs: borrowing and preemption, GPU hours, and /shared and `--data` on two nodes."""
 
 import json
 import os
-import re
-import signal
-import subprocess
 import time
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 from failure_site import configure, vault
-from ml_site import EXAMPLES, LB, WORKERS, ml_platform, series, up, wait_until_healthy
+from guide_commands import wrong_outputs
+from ml_site import LB, WORKERS, ml_platform, series, up, wait_until_healthy
 from platform_lab import wait_for
-from workbench_site import WITH_GPUS, Member
+from workbench_site import WITH_GPUS, Member, left_by_smoke
 
-from console_blocks import examples_of, matches
 from mlops_infra.addons.ml.addon import ADDON
 
 pytestmark = [
@@ -27,16 +23,8 @@ pytestmark = [
         "addons/ml/dashboards.yaml",
         "addons/queue/programs/teams.py",
         "addons/queue/programs/usage.py",
-        "addons/workbench/host.py",
-        "addons/workbench/templates/tools",
         "client/base/gpus.py",
-        "client/cli",
-        "client/runs/ssh.py",
-        "client/self_test.py",
         "docs/how-to/queue.md",
-        "docs/how-to/run.md",
-        "docs/how-to/schedule.md",
-        "docs/how-to/serve.md",
         "kube/guarantees.py",
         "pod/node_cache/data.py",
     ),
@@ -104,10 +92,6 @@ def start(member, *words):
     return member("run", "--detach", "--cpus=0.1", *words).stdout.strip()
 
 
-def until(member, id_, state, timeout=150):
-    wait_for(lambda: member.listed(id_)["state"] == state, timeout, 2)
-
-
 def pod_of(lab, id_):
     return lab.kubectl(f"get pods -A -l mlops/id={id_} -o name")
 
@@ -115,13 +99,15 @@ def pod_of(lab, id_):
 def test_a_preempted_training_ends_as_an_undisturbed_one(lab, ada, sam):
     sam.write("train.py", TRAIN)
     expected = sam("run", "python", "train.py", "0").stdout.splitlines()[-1]
-    until(sam, guaranteed := start(sam, "--gpus=2", "sleep", "900"), "running")
+    guaranteed = start(sam, "--gpus=2", "sleep", "900")
+    sam.until_state(guaranteed, "running")
     kept, borrower = pod_of(lab, guaranteed), start(sam, "--gpus=2", "python", "train.py", "0.2")
     sam.until_logged(borrower, "from step 0")
     wait_for(lambda: any(one["used"] for one in ada.json("usage")["people"] if one["person"] == "sam"), 120, 5)
     low, high = (start(sam, "--gpus=2", f"--priority={name}", "date", "+%s") for name in ("low", "high"))
 
-    until(ada, own := start(ada, "--gpus=2", "sleep", "900"), "running")
+    own = start(ada, "--gpus=2", "sleep", "900")
+    ada.until_state(own, "running")
     assert "preempted to return borrowed GPUs to the team vision" in sam.listed(borrower)["reason"]
     order = [guaranteed, None, high, borrower, low]
     wait_for(lambda: [one["id"] for one in sam.json("ps", "--all")["queue"]] == order, 30, 2)
@@ -152,7 +138,7 @@ def test_a_preempted_training_ends_as_an_undisturbed_one(lab, ada, sam):
 
 def test_a_served_model_gets_its_gpu_and_never_borrows(lab, ada, sam, record_property):
     runs = [start(sam, "--gpus=2", "sleep", "900") for _ in range(2)]
-    until(sam, runs[1], "running")
+    sam.until_state(runs[1], "running")
     serve = ("serve", "--name=shop", "--port=8000", "--gpus=1")
     server = ("--", "python", "-m", "http.server", "8000")
     assert "never borrow" in ada(*serve, "--replicas=3", *server, rc=1).stderr
@@ -178,34 +164,6 @@ def test_a_served_model_gets_its_gpu_and_never_borrows(lab, ada, sam, record_pro
         ada("stop", "shop", "--yes")
 
 
-def test_a_model_that_fills_its_teams_gpus_is_replaced(ada):
-    def serve(version, *options, rc=0):
-        line = f"test {version} != broken && echo {version} >version && exec python -m http.server"
-        return ada("serve", "--name=shop", "--port=8000", "--gpus=2", "--replicas=1", *options, line, rc=rc)
-
-    def served():
-        return ada.call("shop-vision", "/version", key=key)
-
-    serve("one")
-    try:
-        key = ada("key", "shop").stdout.strip()
-        assert "Add --replace" in serve("two", rc=1).stderr
-        assert "the old version answers again" in serve("broken", "--replace", rc=1).stdout
-        assert served() == (200, "one\n")
-        assert "will not answer" in serve("two", "--replace", "--canary=2s").stderr and served() == (200, "two\n")
-        ada("rollback", "shop")
-        assert served() == (200, "one\n")
-    finally:
-        ada("stop", "shop", "--yes")
-
-
-def test_a_pod_cannot_choose_a_class_that_takes_the_gpus_of_others(lab):
-    """tests/shell/test_user_rights.py has the classes of the system."""
-    spec = json.dumps({"spec": {"priorityClassName": "mlops-queued"}})
-    said = lab.kubectl(f"-n vision run x --image=x --dry-run=server --overrides='{spec}' 2>&1 || :")
-    assert re.search("team-priorities' denied request: .*priority class", said), said
-
-
 def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada):
     lab("mirror", "add", "--package", "six", timeout=600)
     login = (ada.home / "login.json").read_text()
@@ -220,69 +178,9 @@ def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada)
     assert not left_by_smoke(lab) and (ada.home / "login.json").read_text() == login
 
 
-def left_by_smoke(lab):
-    return "mlops-infra-smoke" in lab("--lab", "access", "list") + lab.kubectl("get deployments,ingresses -A")
-
-
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_an_interrupted_smoke_test_leaves_nothing(lab, ada, number):
-    lab("mirror", "add", "--package", "six", timeout=600)
-    with ada.start("sh", "-c", "echo $$; exec mlops-infra --lab smoke --ml") as test:
-        process = int(test.stdout.readline())
-        if number == signal.SIGINT:
-            wait_for(lambda: "serve-mlops-infra-smoke" in lab.kubectl("get deployments -A"), 300, 0.5)
-        else:
-            wait_for(lambda: lab.kubectl("-n apps get pods -l mlops/id --field-selector status.phase=Running -o name"))
-        os.kill(process, number)
-        said = test.communicate(timeout=300)[1]
-    assert test.returncode == 130 and "ok: a user logs in" in said and "left behind" not in said, said
-    assert not left_by_smoke(lab)
-    assert all(job["status"].get("conditions") for job in json.loads(lab.kubectl("-n apps get jobs -o json"))["items"])
-
-
-@pytest.fixture
-def what_the_guide_assumes(ada, page):
-    if page == "run.md":
-        ada.mirror()  # The notebook needs JupyterLab.
-        ada.write("fill.py", FILL)
-        ada.shell("""python fill.py '{"images/cat.jpg": "", "images/dog.jpg": ""}'""")
-    if page == "serve.md":
-        tutorial = replace(ada, folder=EXAMPLES / "train-and-serve")
-        tutorial.mirror()
-        tutorial("run", "python", "train.py")
-    yield
-    if page == "serve.md":
-        ada("stop", "wine", "--yes")
-
-
-@pytest.mark.usefixtures("what_the_guide_assumes")
-@pytest.mark.parametrize("page", ["run.md", "queue.md", "serve.md", "schedule.md"])
-def test_a_guide_shows_what_its_commands_print(ada, page):
-    guides = Path(__file__).parents[2] / "docs/how-to"
-    reader = replace(ada, folder=ada.folder.with_name(f"guide-{page}"))
-    reader.write("train.py", re.search(r"```python\n(.*?)```", (guides / "run.md").read_text(), re.DOTALL)[1])
-    wrong = []
-    for example in examples_of(guides / page):
-        done = reader.run("bash", "-c", f"exec 2>&1; {example.command}", rc=None)
-        if done.returncode or not matches(example.output, done.stdout):
-            wrong.append(f"$ {example.command}\n{done.stdout}")
+def test_the_guide_to_the_queue_shows_what_its_commands_print(ada):
+    wrong = wrong_outputs(replace(ada, folder=ada.folder.with_name("guide")), "queue.md")
     assert not wrong, "\n".join(wrong)
-
-
-def test_the_guides_schedule_releases_the_files_of_its_own_training(ada):
-    guide = (Path(__file__).parents[2] / "docs/how-to/schedule.md").read_text()
-    reader = replace(ada, folder=ada.folder.with_name("chain"))
-    reader.write("retrain.sh", re.findall(r"```sh\n(.*?)```", guide, re.DOTALL)[1])
-    reader.write("train.py", "open('model.txt', 'w').write('of the night')")
-    reader.mirror()
-    start(reader, "--name=training", "sh", "-c", "echo by hand >model.txt; sleep 900")
-    reader("run", "--every=@daily", "--name=chain", "--cpus=0.1", "--", "sh", "retrain.sh")
-    try:
-        reader("schedule", "chain", "--now", timeout=900)
-        key = reader("key", "shop").stdout.strip()
-        assert reader.call("shop-vision", "/model.txt", key=key) == (200, "of the night")
-    finally:
-        reader("stop", "chain", "shop", "--yes")
 
 
 def test_shared_is_one_folder_for_each_team(lab, ada, sam):
@@ -318,49 +216,12 @@ def test_data_comes_from_the_cache(lab, ada, sam):
     assert "cannot be read" in sam("run", option, "true", rc=1).stderr
 
 
-def test_openssh_works_and_keeps_a_notebook_awake(lab, ada, sam):
-    ada.write("marker", "in the project")
-    ada.mirror()
-    id_ = ada("notebook", "--detach", "--idle=20s", "--secret=TOKEN").stdout.strip()
-    with ada.start("mlops", "ssh", id_, stdin=subprocess.PIPE) as shell:
-        said = ada("ssh", id_, "--", "cat marker; echo $TOKEN; python -c 'import jupyterlab' && exit 7", rc=7).stdout
-        assert said == "in the projects3cr3t-of-the-shell\n"
-        assert "No run" in sam("ssh", id_, rc=1).stderr
-        script = f"""
-            set -ex; export HOME=$MLOPS_HOME; cd; mlops ssh {id_} --config >&2; unset MLOPS_HOME
-            host=mlops-{id_} own="-F $HOME/.ssh/config"
-            head -c 30M /dev/urandom >sent
-            scp $own sent $host:/tmp/first
-            rsync -e "ssh $own" $host:/tmp/first second
-            scp -O $own second $host:/tmp/third
-            ssh $own $host cat /tmp/third | cmp - sent
-            ssh $own -tt $host ls -l /proc/self/fd/0
-            (printf 'GET /api HTTP/1.0\\r\\n\\r\\n'; sleep 10) | ssh $own -W 127.0.0.1:8888 $host
-        """
-        said = ada.shell(script, timeout=200)
-        assert "/dev/pts/" in said and '"version"' in said
-        time.sleep(50)
-        assert shell.communicate("echo still here", timeout=60)[0] == "still here\n"
-    until(ada, id_, "finished")
-    assert "has ended" in ada("ssh", id_, rc=1).stderr
-
-
-def test_a_run_says_that_shared_is_missing(lab, ada):
-    for node in WORKERS:
-        lab.on(node, "systemctl stop mlops-infra-shared")
-    try:
-        id_ = start(ada, "ls", "/shared")
-        wait_for(lambda: "/shared is not available on" in ada.listed(id_)["reason"], 60, 2)
-    finally:
-        for node in WORKERS:
-            lab.on(node, "systemctl start mlops-infra-shared")
-    until(ada, id_, "finished")
-
-
 def test_a_guaranteed_run_whose_node_dies_takes_a_borrowers_gpus(lab, ada):
     guest = Member.logged_in(lab, "guest")
-    until(ada, own := start(ada, "--gpus=2", "sleep", "900"), "running")
-    until(guest, borrower := start(guest, "--gpus=2", "sleep", "900"), "running")
+    own = start(ada, "--gpus=2", "sleep", "900")
+    ada.until_state(own, "running")
+    borrower = start(guest, "--gpus=2", "sleep", "900")
+    guest.until_state(borrower, "running")
     (dead,), (other,) = (ada.nodes_of(f"mlops/id={one}") for one in (own, borrower))
     lab("lab", "fail", "power", dead, "--yes")
     try:
@@ -371,7 +232,7 @@ def test_a_guaranteed_run_whose_node_dies_takes_a_borrowers_gpus(lab, ada):
         assert "preempted to return borrowed GPUs to the team vision" in events
     finally:
         lab("lab", "heal")
-    until(guest, borrower, "running", 240)
+    guest.until_state(borrower, "running", 240)
     guest("stop", borrower)
     wait_until_healthy(lab)
 

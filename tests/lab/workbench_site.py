@@ -84,6 +84,9 @@ class Member:
     def listed(self, id_):
         return next(one for one in self.json("ps", "--all")["runs"] if one["id"] == id_)
 
+    def until_state(self, id_, state, timeout=150):
+        wait_for(lambda: self.listed(id_)["state"] == state, timeout, 2)
+
     def until_logged(self, id_, text, timeout=180):
         wait_for(lambda: text in self("logs", id_).stdout, timeout, 2)
 
@@ -121,3 +124,7 @@ class Member:
 def serves_wine(lab):
     """Whether the tutorial's endpoint answers the tutorial's user."""
     return "predictions" in Member(lab, lab.state / "ada", EXAMPLES / "train-and-serve").shell("./ask.sh", rc=None)
+
+
+def left_by_smoke(lab):
+    return "mlops-infra-smoke" in lab("--lab", "access", "list") + lab.kubectl("get deployments,ingresses -A")
