@@ -11,3 +11,8 @@ def column(title):
     (lines,) = (text.splitlines() for text in paragraphs if text.startswith("| Where | Action |"))
     head, *rows = ([cell.strip() for cell in line.split("|")] for line in lines if line.startswith("| "))
     return {row[head.index("Action")]: row[head.index(title)] for row in rows}
+
+
+def column_without_teams(title):
+    """The cells of a column that a platform without teams has."""
+    return {action: cell for action, cell in column(title).items() if not action.endswith(("`speech`", "`vision`"))}

@@ -1,18 +1,18 @@
-"""Every cell of the table of roles in docs/how-to/access.md."""
+"""Every cell of the table of roles in docs/how-to/access.md, on a single node that gets its first teams."""
 
 import json
 import shlex
-import sys
 from datetime import UTC, datetime
-from pathlib import Path
 
 import pytest
 from failure_site import configure
+from ml_platforms import NODE, ONE_NODE
 from ml_site import DOMAIN, User, keeper, ml_platform, running_lab, up
 from platform_lab import wait_for
+from roles_site import CLIENT, client, rights
 from ruamel.yaml import YAML
 
-from role_table import column
+from role_table import column, column_without_teams
 
 pytestmark = [
     pytest.mark.lab,
@@ -26,13 +26,11 @@ pytestmark = [
         "addons/ml/programs/server/operators.py",
         "addons/ml/programs/server/places.py",
         "addons/ml/programs/server/workspaces.py",
-        "addons/ml/tracking.py",
         "app/access",
         "docs/how-to/access.md",
     ),
 ]
 
-CLIENT = Path(__file__).with_name("ml_rights.py")
 INSIDE = {
     "MLFLOW_TRACKING_URI": "http://mlflow.mlops-ml:5000",
     "REGISTRY_URL": "http://registry.mlops-ml:5000",
@@ -42,24 +40,13 @@ INSIDE = {
 }
 
 
-def client(user, *words, changes=()):
-    """`changes`: the arguments of `env`."""
-    done = user.run("env", *changes, sys.executable, CLIENT, *words)
-    assert done.returncode == 0, done.stderr[-3000:]
-    return done.stdout
-
-
-def rights(user, theirs, changes=()):
-    return json.loads(client(user, "rights", DOMAIN, theirs, changes=changes))
-
-
 def listed(lab, user):
     return next((one for one in lab.json("access", "list")["grants"] if one["id"] == user.id), None)
 
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("roles"), workbench={"enabled": True}) as made:
+    with ml_platform(tmp_path_factory.mktemp("roles"), **ONE_NODE) as made:
         yield made
 
 
@@ -98,8 +85,7 @@ def viewer(lab):
 
 @pytest.mark.parametrize("role", ["viewer", "operator"])
 def test_before_the_first_team(lab, before_teams, role):
-    cells = {action: cell for action, cell in column(role).items() if not action.endswith(("`speech`", "`vision`"))}
-    assert rights(User.granted(lab, "early", role), before_teams) == cells
+    assert rights(User.granted(lab, "early", role), before_teams) == column_without_teams(role)
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator"])
@@ -187,7 +173,7 @@ def test_a_team_that_leaves_keeps_its_data_until_it_is_deleted(lab, tmp_path):
 
     lab.json("ml", "delete-team-data", "third", "--yes")
     assert "third" not in keeper(lab, "list(store.buckets())") and "third" not in lab.kubectl("get namespaces,pv")
-    assert "third" not in lab.on("worker-1", "ls /var/lib/mlops-infra/cache") and listed(lab, member) is None
+    assert "third" not in lab.on(NODE, "ls /var/lib/mlops-infra/cache") and listed(lab, member) is None
 
 
 def test_an_expired_grant(lab, expiring, theirs):
