@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from failure_site import configure
 from gated_hub import write_certificate
-from ml_site import CLUSTER, HOSTS, ml_platform
+from ml_site import CLUSTER, HOSTS, RECOVERS_QUICKLY, ml_platform
 from webhook import PORT
 from workbench_site import WITH_GPUS, Member
 
@@ -45,8 +45,7 @@ _SETTINGS = {
     },
     "three_workers": {
         "hosts": {"workers": WITH_GPUS},
-        # Otherwise a node that was nearly full takes no pod for five minutes afterwards.
-        "kubelet": {"config": {"evictionPressureTransitionPeriod": "30s"}},
+        "kubelet": RECOVERS_QUICKLY,
         "workbench": {"enabled": True},
     },
 }

@@ -23,6 +23,8 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 CLUSTER = Path(__file__).with_name("ml_cluster.yaml")
 HOSTS = YAML(typ="safe").load(CLUSTER)["hosts"]
 LB, DOMAIN, WORKERS = "10.119.42.10", "ml.example.test", ("worker-1", "worker-2", "worker-3")
+RECOVERS_QUICKLY = {"config": {"evictionPressureTransitionPeriod": "30s"}}
+"""A section `kubelet`. Without it a node that was nearly full takes no pod for five minutes afterwards."""
 
 
 def running_lab():
@@ -78,6 +80,14 @@ def up(lab):
     lab.json("up", "--yes", "--no-smoke", timeout=1500)
     plan = lab.json("plan")
     assert plan["empty"], lab.changes(plan)
+
+
+def use_controller(lab, name):
+    """Changes the platform's ingress controller, unless it is this one."""
+    if json.loads(lab("--lab", "config", "show", "--json"))["ingress"]["controller"] != name:
+        configure(lab.config, ingress={"controller": name})
+        lab("lab", "up", "--yes", timeout=3000)
+        up(lab)
 
 
 def wait_until_healthy(lab, timeout=300):

@@ -20,6 +20,7 @@ from ml_site import (
     EXAMPLES,
     HOSTS,
     LB,
+    RECOVERS_QUICKLY,
     WORKERS,
     User,
     install,
@@ -27,19 +28,16 @@ from ml_site import (
     ml_platform,
     primary,
     program_on_path,
-    series,
     up,
     wait_until_healthy,
     whole_instances,
 )
 from platform_lab import wait_for
 from ruamel.yaml import YAML
-from workbench_site import serves_wine
+from workbench_site import Member, serves_wine
 
 from console_blocks import examples_of, matches, outputs_of
-from mlops_infra.addons.ml.addon import ADDON as ML
 from mlops_infra.addons.ml.programs.keeper.garage import FLOOR, MARGIN, RESERVE
-from mlops_infra.addons.monitoring.alert_rules import shipped_rules
 
 pytestmark = [
     pytest.mark.lab,
@@ -79,7 +77,7 @@ for path in ("8333/datasets/first", "3903/v2/ListKeys", "3903/v2/GetClusterStatu
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    with ml_platform(tmp_path_factory.mktemp("ml"), monitoring={"enabled": True}, workbench={"enabled": True}) as made:
+    with ml_platform(tmp_path_factory.mktemp("ml"), kubelet=RECOVERS_QUICKLY, workbench={"enabled": True}) as made:
         yield made
 
 
@@ -103,7 +101,7 @@ def test_no_node_has_all_of_the_clusters_dns(lab):
     assert len(set(lab.kubectl("-n kube-system get pods -l k8s-app=kube-dns -o jsonpath={..nodeName}").split())) == 2
 
 
-def test_the_services_work_and_are_watched(lab, ada):
+def test_the_services_work(lab, ada):
     wait_until_healthy(lab)
     nothing_is_lost(lab, ada, "first")
     checks = {one["id"]: one["result"] for one in lab.json("smoke", "--full", timeout=900)["checks"]}
@@ -112,13 +110,6 @@ def test_the_services_work_and_are_watched(lab, ada):
     assert all(one["used"] and one["free"] for one in lab.json("ml", "status")["volumes"])
     assert whole_instances(lab) == 3
     assert lab.on("worker-1", "nsenter -n -t $(pgrep -f '^/garage ') sysctl -n net.ipv4.tcp_retries2") == "6\n"
-    for query in (query for graph in ML.all_dashboards()[0]["graphs"] for query in graph["queries"].values()):
-        # This platform has no GPU. test_ml_teams.py checks these graphs.
-        if "mlops_gpu_" not in query:
-            wait_for(lambda q=query: series(lab, q), 120, 5)
-    for name in sorted(set(re.findall(r"garage_local\w+|mlops_infra_ml_\w+|\(garage_\)\?\w+", shipped_rules()["ml"]))):
-        assert series(lab, f'{{__name__=~"{name}", namespace="mlops-ml"}}'), name
-    assert not series(lab, 'ALERTS{alertname=~"Ml(Database|Service|Queue|Copies).*"}')
 
 
 def test_a_second_sync_deletes_nothing(ada, tmp_path):
@@ -232,6 +223,23 @@ def test_the_commands_that_free_space(lab, ada):
     nothing_is_lost(lab, ada, "collected")
 
 
+def test_a_platform_with_a_newer_format_is_not_changed(lab, ada):
+    lab.on("master-1", "cp /var/lib/mlops-infra/format /root && echo 99 >/var/lib/mlops-infra/format")
+    try:
+        for words in (
+            "up",
+            "up --overwrite",
+            "ml apply",
+            "access rotate",
+            f"access revoke {ada.id}",
+            "workers remove worker-2",
+        ):
+            refused = lab.run("--lab", *words.split(), "--yes")
+            assert refused.returncode and "upgrade mlops-infra" in refused.stdout + refused.stderr, words
+    finally:
+        lab.on("master-1", "cp /root/format /var/lib/mlops-infra")
+
+
 def test_nothing_is_lost_when_the_primary_loses_power(lab, ada):
     victim, load = primary(lab), ada.start(sys.executable, Path(__file__).with_name("ml_client.py"), "load")
     time.sleep(10)
@@ -266,11 +274,7 @@ def test_a_dead_worker_is_removed(lab, ada):
     lab("lab", "fail", "power", "worker-3")
     wait_for(lambda: not lab.nodes()["worker-3"], 120, 3)
     wait_for(lambda: primary(lab) not in ("", "worker-3"), 240, 3)
-    # Prometheus' volume may be there too.
-    is_alone = all(
-        one["namespace"] == "mlops-ml" for one in lab.json("storage", "status")["claims"] if one["node"] == "worker-3"
-    )
-    lab.json("workers", "remove", "worker-3", "--yes", *(() if is_alone else ("--allow-volume-loss",)), timeout=1500)
+    lab.json("workers", "remove", "worker-3", "--yes", timeout=1500)
     assert YAML().load(lab.config)["ml"]["replicas"] == 3
     assert whole_instances(lab) == 2
     nothing_is_lost(lab, ada, "two-workers")
@@ -331,3 +335,29 @@ def test_the_stores_go_back_to_their_backup(lab, ada, tmp_path):
     lab.json("ml", "restore", "--yes", timeout=1500)
     assert ada.does("lost", later) == json.loads(later.read_text())
     nothing_is_lost(lab, ada, "restored")
+
+
+def test_garage_gets_only_its_nodes_and_no_disk_that_is_too_small(lab):
+    # A replica that moved to the small disk would need room for its packages.
+    Member(lab, lab.state / "ada", EXAMPLES / "train-and-serve")("stop", "wine", "--yes")
+    workers = HOSTS["workers"]
+    small = {"name": "worker-4", "address": "10.119.42.24"}
+    configure(lab.config, hosts={"workers": [*workers, small]})
+    lab("lab", "up", "--yes", timeout=900)
+    up(lab)
+    lab.on("worker-4", "set -- $(stat -f -c '%a %b %S' /var); fallocate -l $((($1 - $2 / 5) * $3)) /var/filler")
+    refused = lab.run("--lab", "workers", "remove", "worker-3", "--yes")
+    assert refused.returncode and "worker-4" in refused.stderr and "has room for only 0.0 GiB" in refused.stderr
+
+    configure(lab.config, ml={"object_store_nodes": {"disk": "large"}})
+    assert "but not the labels of `ml.object_store_nodes`" in lab.run("--lab", "up", "--yes").stderr
+    configure(lab.config, hosts={"workers": [*(host | {"labels": {"disk": "large"}} for host in workers), small]})
+    up(lab)
+    lab.json("workers", "remove", "worker-3", "--yes", timeout=1500)
+    nodes = lab.kubectl("-n mlops-ml get pods -l app.kubernetes.io/name=garage -o jsonpath={..spec.nodeName}")
+    assert sorted(nodes.split()) == ["worker-1", "worker-2"]
+
+    lab.on("worker-4", "rm /var/filler")
+    configure(lab.config, hosts={"workers": [host | {"labels": {"disk": "large"}} for host in (*workers[:2], small)]})
+    up(lab)
+    wait_for(lambda: whole_instances(lab) == 3, 300, 5)

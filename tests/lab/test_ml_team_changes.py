@@ -1,6 +1,6 @@
 """Teams and their data when things change: a deleted Job, a leaver, a new team, an older tool, and a restore.
 
-Each test uses the platform as the last one left it.
+The platform has a master that takes no pods, and one worker. Each test uses it as the last one left it.
 """
 
 import json
@@ -10,7 +10,7 @@ from contextlib import contextmanager
 import pytest
 from earlier_release import earlier_release
 from failure_site import configure, vault
-from ml_site import DOMAIN, LB, WORKERS, ml_platform, up, wait_until_healthy, whole_instances
+from ml_site import DOMAIN, LB, ml_platform, up, wait_until_healthy
 from platform_lab import wait_for
 from workbench_site import WITH_GPUS, Member
 
@@ -33,7 +33,7 @@ pytestmark = [
     ),
 ]
 
-TEAMS = [{"name": name, "gpus": 2} for name in ("vision", "speech")]
+TEAMS = [{"name": name, "gpus": 1} for name in ("vision", "speech")]
 SERVER = ("--port=8000", "--cpus=0.05", "--replicas=1", "--max-replicas=1", "--canary=1s")
 ANSWER = """
     from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -63,10 +63,8 @@ CONTAINER = {"name": "main", "image": "python:3.13-slim", "command": ["sleep", "
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory, can_have_a_lab):
-    changes = {"teams": TEAMS, "workbench": {"enabled": True}, "hosts": {"workers": WITH_GPUS}}
-    changes |= {"monitoring": {"enabled": False}, "ml": {"registry": False}}
-    # Otherwise a node that was nearly full takes no pod for five minutes afterwards.
-    changes["kubelet"] = {"config": {"evictionPressureTransitionPeriod": "30s"}}
+    changes = {"teams": TEAMS, "workbench": {"enabled": True}, "hosts": {"workers": WITH_GPUS[:1]}}
+    changes["ml"] = {"registry": False}
     with ml_platform(tmp_path_factory.mktemp("changes"), **changes) as made:
         configure(made.config, backup={"copies": [vault(made.on, address=LB)], "volumes": {"enabled": True}})
         made("lab", "up", "--yes", timeout=900)  # The mirror gets rclone.
@@ -132,7 +130,7 @@ def settings(lab, **changes):
 
 
 def test_a_job_that_is_deleted_without_its_pod_gives_its_gpus_back(lab):
-    main = CONTAINER | {"resources": {"limits": {"nvidia.com/gpu": 2}}}
+    main = CONTAINER | {"resources": {"limits": {"nvidia.com/gpu": 1}}}
     pod = {"restartPolicy": "Never", "terminationGracePeriodSeconds": 1, "containers": [main]}
     job = {"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "orphan"}, "spec": {"template": {"spec": pod}}}
     assert "created" in create(lab, "speech", job)
@@ -235,23 +233,6 @@ def test_the_last_release_refuses_the_platform(lab, tmp_path):
     assert lab.json("plan")["empty"]
 
 
-def test_a_platform_with_a_newer_format_is_not_changed(lab, olga):
-    lab.on("master-1", "cp /var/lib/mlops-infra/format /root && echo 99 >/var/lib/mlops-infra/format")
-    try:
-        for words in (
-            "up",
-            "up --overwrite",
-            "ml apply",
-            "access rotate",
-            "access revoke olga",
-            "workers remove worker-2",
-        ):
-            refused = lab.run("--lab", *words.split(), "--yes")
-            assert refused.returncode and "upgrade mlops-infra" in refused.stdout + refused.stderr, words
-    finally:
-        lab.on("master-1", "cp /root/format /var/lib/mlops-infra")
-
-
 def test_a_store_that_has_gone_back_does_not_replace_its_dump(lab, ada, olga):
     lab.json("backup", "volumes")
     go_back = "COMMENT ON TABLE mlops_infra_in_use IS '2020-01-01 00:00:00 UTC'"
@@ -290,7 +271,7 @@ def test_bare_hosts_get_the_endpoints_and_the_training_back_but_no_revoked_grant
     lab.json("backup", "etcd")
     (revoked,) = lab.json("access", "revoke", "eve", "--yes")["revoked"]
     shutil.rmtree(lab.state / "revoked")  # As on another workstation.
-    lab("lab", "reset", "master-1", *WORKERS, "--yes", timeout=600)
+    lab("lab", "reset", "master-1", "worker-1", "--yes", timeout=600)
     lab("lab", "up", "--yes", timeout=900)  # It installs NVIDIA's driver.
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
     assert (done["endpoints"], done["revoked_again"]) == (["apps/shop", "vision/shop"], [revoked["id"]]), done
@@ -317,26 +298,3 @@ def test_a_namespace_that_becomes_a_team_loses_its_operators_and_their_logins(la
     member = Member.logged_in(lab, "ines", "operator", "--team", "apps")
     serve(member, "inside")
     assert version_at(member, "shop-apps", key) == (200, "inside")
-
-
-def test_garage_gets_only_its_nodes_and_no_disk_that_is_too_small(lab):
-    small = {"name": "worker-4", "address": "10.119.42.24"}
-    configure(lab.config, hosts={"workers": [*WITH_GPUS, small]})
-    lab("lab", "up", "--yes", timeout=900)
-    up(lab)
-    lab.on("worker-4", "set -- $(stat -f -c '%a %b %S' /var); fallocate -l $((($1 - $2 / 5) * $3)) /var/filler")
-    refused = lab.run("--lab", "workers", "remove", "worker-3", "--yes")
-    assert refused.returncode and "worker-4" in refused.stderr and "has room for only 0.0 GiB" in refused.stderr
-
-    configure(lab.config, ml={"object_store_nodes": {"disk": "large"}})
-    assert "but not the labels of `ml.object_store_nodes`" in lab.run("--lab", "up", "--yes").stderr
-    configure(lab.config, hosts={"workers": [*(host | {"labels": {"disk": "large"}} for host in WITH_GPUS), small]})
-    up(lab)
-    lab.json("workers", "remove", "worker-3", "--yes", timeout=1500)
-    nodes = lab.kubectl("-n mlops-ml get pods -l app.kubernetes.io/name=garage -o jsonpath={..spec.nodeName}")
-    assert sorted(nodes.split()) == ["worker-1", "worker-2"]
-
-    lab.on("worker-4", "rm /var/filler")
-    configure(lab.config, hosts={"workers": [host | {"labels": {"disk": "large"}} for host in (*WITH_GPUS[:2], small)]})
-    up(lab)
-    wait_for(lambda: whole_instances(lab) == 3, 300, 5)

@@ -2,17 +2,19 @@
 
 import json
 import os
+import re
 import time
 from dataclasses import replace
 
 import pytest
 from failure_site import configure, vault
 from guide_commands import wrong_outputs
-from ml_site import LB, WORKERS, ml_platform, series, up, wait_until_healthy
+from ml_site import LB, WORKERS, User, ml_platform, series, up, wait_until_healthy
 from platform_lab import wait_for
 from workbench_site import WITH_GPUS, Member, left_by_smoke
 
 from mlops_infra.addons.ml.addon import ADDON
+from mlops_infra.addons.monitoring.alert_rules import shipped_rules
 
 pytestmark = [
     pytest.mark.lab,
@@ -176,6 +178,18 @@ def test_the_smoke_test_runs_resumes_and_serves_and_skips_the_stand_in(lab, ada)
     }
     assert any("worker-3" in note and "containerd://" in note for note in report["notes"])
     assert not left_by_smoke(lab) and (ada.home / "login.json").read_text() == login
+
+
+def test_the_services_are_watched(lab):
+    wait_until_healthy(lab)
+    User.granted(lab, "writer", "operator", "--team", "speech").does("write", "watched")
+    for query in (query for graph in ADDON.all_dashboards()[0]["graphs"] for query in graph["queries"].values()):
+        # The test of preemption checks the graphs of GPUs.
+        if "mlops_gpu_" not in query:
+            wait_for(lambda q=query: series(lab, q), 120, 5)
+    for name in sorted(set(re.findall(r"garage_local\w+|mlops_infra_ml_\w+|\(garage_\)\?\w+", shipped_rules()["ml"]))):
+        assert series(lab, f'{{__name__=~"{name}", namespace="mlops-ml"}}'), name
+    assert not series(lab, 'ALERTS{alertname=~"Ml(Database|Service|Queue|Copies).*"}')
 
 
 def test_the_guide_to_the_queue_shows_what_its_commands_print(ada):
