@@ -1,6 +1,5 @@
 """`mlops serve`, `key` and `rollback`, on two workers and behind both ingress controllers."""
 
-import json
 import os
 import re
 import shutil
@@ -11,8 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 import served_programs
-from failure_site import configure
-from ml_site import DOMAIN, HOSTS, install, ml_platform, up
+from ml_site import DOMAIN, HOSTS, install, ml_platform, use_controller
 from platform_lab import wait_for
 from workbench_site import Member
 
@@ -51,10 +49,7 @@ def lab(tmp_path_factory, can_have_a_lab):
 @pytest.fixture(scope="module", params=["traefik", "nginx"])
 def controller(request, lab):
     """Changes the platform's ingress controller, while the endpoints go on."""
-    if json.loads(lab("--lab", "config", "show", "--json"))["ingress"]["controller"] != request.param:
-        configure(lab.config, ingress={"controller": request.param})
-        lab("lab", "up", "--yes", timeout=3000)
-        up(lab)
+    use_controller(lab, request.param)
     return request.param
 
 
