@@ -25,9 +25,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.pluginmanager.register(Recorder(config))
+    recorder = Recorder(config)
+    config.pluginmanager.register(recorder)
     if config.getoption("--changed") or config.getoption("--list-changed"):
-        config.pluginmanager.register(Changed(config, config.getoption("--minutes")))
+        config.pluginmanager.register(Changed(config, recorder))
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:

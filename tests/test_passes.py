@@ -94,6 +94,18 @@ def test_a_failure_voids_the_tests_that_continue_from_it_but_not_independent_one
     assert selected(checkout) == ["test_apart.py::test_b", *(f"test_story.py::test_{name}" for name in "abc")]
 
 
+def test_tests_are_recorded_in_the_order_in_which_their_parameters_run(checkout):
+    tests = """
+@pytest.fixture(scope='module', params=['traefik', 'nginx'])
+def controller(): pass
+def test_a(controller): pass
+def test_b(controller): pass
+"""
+    write(checkout, STORY, FILES[STORY].replace(TESTS, tests))
+    pytest_in(checkout, STORY)
+    assert recorded(checkout) == {STORY: ["test_a[nginx]", "test_a[traefik]", "test_b[nginx]", "test_b[traefik]"]}
+
+
 def test_a_failure_removes_an_earlier_pass(checkout):
     pytest_in(checkout, APART)
     pytest_in(checkout, APART, "-k", "test_b", FAIL="1")
@@ -113,6 +125,7 @@ def test_ends_badly(bad_end): pass
     write(checkout, APART, FILES[APART].replace(TESTS, tests))
     pytest_in(checkout, APART)
     assert recorded(checkout) == {APART: ["test_known"]}
+    assert last_passes(read_passes(checkout)[APART])["test_known"]["xfail"] is True
 
 
 @pytest.mark.parametrize("words", [(f"{STORY}::test_c", f"{APART}::test_c"), ("tests", "-k", "test_c")])
@@ -137,6 +150,17 @@ def test_a_file_that_would_take_too_long_is_left_out(checkout):
     slow = [{"date": "2020-01-01T00:00Z", "commit": "0" * 8, "seconds": 7200, "tests": {}}]
     write(checkout, RECORD, json.dumps({STORY: slow}))
     assert selected(checkout, "--minutes", "30") == [f"test_apart.py::test_{name}" for name in "abc"]
+
+
+def test_with_little_time_the_latest_change_comes_first_and_a_run_of_nothing_fails(checkout):
+    done = pytest_in(checkout, "--changed", "--minutes", "1", "tests")
+    assert done.returncode != 0 and f"left out for lack of time: {APART} {STORY}" in done.stdout
+    pytest_in(checkout, STORY)
+    passes = read_passes(checkout)
+    passes[STORY][0]["tests"]["test_a"]["setup"] = 600
+    write(checkout, RECORD, json.dumps(passes))
+    write(checkout, AGENT, "CHANGED = True")
+    assert selected(checkout, "--minutes", "20") == [f"test_story.py::test_{name}" for name in "abc"]
 
 
 @pytest.mark.parametrize(

@@ -25,7 +25,9 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(1500),
     pytest.mark.long,
-    pytest.mark.covers("app/access", "phases/access.py", "templates/access", "app/kubeconfig.py"),
+    pytest.mark.covers(
+        "examples/ml-service", "app/access", "phases/access.py", "templates/access", "app/kubeconfig.py"
+    ),
 ]
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "ml-service"

@@ -60,6 +60,8 @@ pytestmark = [
         "addons/ml/status.py",
         "addons/ml/stores.py",
         "addons/ml/templates",
+        "docs/how-to/ml-data.md",
+        "docs/how-to/object-store.md",
         "docs/tutorials/train-and-serve.md",
     ),
 ]

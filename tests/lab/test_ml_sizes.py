@@ -32,8 +32,8 @@ pytestmark = [
 MIB, MOST_MIB = 4096, 512
 SLOWLY = 660
 """Seconds: more than Traefik allows without the ML stores, and than nginx's old workers would live after a reload."""
-SLOW_MIB = 128
-"""The slow upload sends one of these every five seconds, so that no proxy takes it for idle."""
+SLOW_MIB = 768
+"""More than MOST_MIB, so that a proxy which kept a slow client's body in memory would fail the test."""
 WATCHED = {"garage", "registry", "python3"}
 """Names of processes; the last one is MLflow, and also the keeper."""
 NAMESPACES = ("mlops-ml", "cnpg-system", "kueue-system")

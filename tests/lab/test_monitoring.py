@@ -27,7 +27,7 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.timeout(1800),
     pytest.mark.long,
-    pytest.mark.covers("addons/monitoring", "addons/storage", "addons/metrics"),
+    pytest.mark.covers("examples/ml-service", "addons/monitoring", "addons/storage", "addons/metrics"),
 ]
 
 SETTINGS = {

@@ -1,41 +1,46 @@
 """The plugin of pytest for `--changed`, which selects the lab and VM tests that have no pass with today's code."""
 
+from datetime import datetime
+
 import pytest
 
 from record.passes import last_passes, read_passes
-from record.recorded_tests import recorded_tests
 
 _UNKNOWN_SECONDS = 900
 """The guess for a file that has never passed."""
 
 
 class Changed:
-    """`minutes`: leaves out the files that would not end in this time, those with the newest pass first."""
+    """With `--minutes`, it leaves out the files that would not end in this time. `recorder` knows the tests."""
 
-    def __init__(self, config, minutes):
+    def __init__(self, config, recorder):
         self.config = config
-        self.minutes = minutes
+        self.recorder = recorder
+        self.minutes = config.getoption("--minutes")
+        self.left_out = []
         self.passes = read_passes(config.rootpath)
         self.lines = []
 
-    @pytest.hookimpl(wrapper=True)
+    @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items):
-        tests = recorded_tests(self.config, items)
-        result = yield
+        tests = self.recorder.tests
         candidates = [tests[item.nodeid] for item in items if item.nodeid in tests]
         wanted = self._within_time(self._outdated_by_file(candidates, tests))
         if self.config.getoption("--list-changed"):
             wanted = set()
         self.config.hook.pytest_deselected(items=[item for item in items if item.nodeid not in wanted])
         items[:] = [item for item in items if item.nodeid in wanted]
-        return result
 
     def pytest_report_collectionfinish(self):
         return self.lines
 
     def pytest_sessionfinish(self, session):
-        if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+        if session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED and not self.left_out:
             session.exitstatus = pytest.ExitCode.OK
+
+    def pytest_terminal_summary(self, terminalreporter):
+        if self.left_out:
+            terminalreporter.write_line(f"These files were left out for lack of time: {' '.join(self.left_out)}")
 
     def _outdated_by_file(self, candidates, tests):
         """Returns the outdated tests of each file, with the tests that must run before them."""
@@ -50,12 +55,13 @@ class Changed:
     def _within_time(self, by_file):
         wanted = set()
         total = 0
-        for file in sorted(by_file, key=self._date_of):
+        for file in sorted(by_file, key=self._priority):
             minutes = self._expected_seconds(file, by_file[file].values()) / 60
             last = f"last pass on {self._date_of(file)[:10]}" if file in self.passes else "no recorded pass"
             line = f"  {file}: {len(by_file[file])} of its tests, about {minutes:.0f} min, {last}"
             if self.minutes is not None and total + minutes > self.minutes:
                 self.lines.append(f"{line}; left out for lack of time")
+                self.left_out.append(file)
                 continue
             self.lines.append(line)
             wanted.update(by_file[file])
@@ -66,6 +72,12 @@ class Changed:
         else:
             self.lines.append("Each of these tests has a pass with today's code.")
         return wanted
+
+    def _priority(self, file):
+        """The newest passes come first, because the latest change has outdated them. Then the oldest or missing."""
+        if last_passes(self.passes.get(file, [])):
+            return 0, -datetime.fromisoformat(self._date_of(file)).timestamp()
+        return 1, self._date_of(file)
 
     def _date_of(self, file):
         return self.passes[file][-1]["date"] if file in self.passes else ""

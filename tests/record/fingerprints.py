@@ -38,16 +38,22 @@ def _is_source(file, root):
 
 
 def helpers_of(test_file):
-    """Returns the files beside a test file that it imports or names in a string, also through another helper."""
+    """Returns the files that a test file imports or names in a string, also through another helper.
+
+    They are beside it, or they are modules directly in tests/.
+    """
+    folder = test_file.parent
     found = set()
     pending = [test_file]
     while pending:
         for name in _names_in(pending.pop()):
-            for path in (test_file.parent / name, test_file.parent / f"{name}.py"):
+            for path in (folder / name, folder / f"{name}.py", folder.parent / f"{name}.py"):
                 if path.exists() and path.stem not in _HARNESS and path not in (*found, test_file):
                     found.add(path)
                     if path.suffix == ".py":
                         pending.append(path)
+    if "ml_site" in _names_in(test_file):
+        found.add(folder / "ml_cluster.yaml")
     return found
 
 

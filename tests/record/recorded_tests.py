@@ -7,6 +7,15 @@ import pytest
 from record.fingerprints import fingerprint
 from record.passes import recorded_files
 
+_ML_PLATFORM = ("tests/lab/ml_platforms.py", "tests/lab/ml_cluster.yaml")
+_FILES_OF_PLATFORMS = {
+    "seven_hosts": ("cluster.yaml",),
+    "one_node": _ML_PLATFORM,
+    "team_node": _ML_PLATFORM,
+    "three_workers": _ML_PLATFORM,
+}
+"""By fixture, the files that define a shared platform."""
+
 
 @dataclass(frozen=True)
 class RecordedTest:
@@ -29,6 +38,8 @@ class RecordedTest:
     def fingerprint(self):
         """Returns the fingerprint that the test has now."""
         covers = [name for mark in self.item.iter_markers("covers") for name in mark.args]
+        for fixture in self.item.fixturenames:
+            covers += _FILES_OF_PLATFORMS.get(fixture, ())
         functions = [item.originalname for item in (*self.earlier, self.item)]
         return fingerprint(self.item.config.rootpath, self.item.path, covers, functions)
 

@@ -53,7 +53,7 @@ def _why_not_recorded(config):
 class Recorder:
     """Records each test as soon as it has passed, and forgets the pass of one that fails.
 
-    A test marked `xfail` may fail. A skip changes nothing.
+    A test marked `xfail` may fail, and the record then says so. A skip changes nothing.
     """
 
     def __init__(self, config):
@@ -61,17 +61,16 @@ class Recorder:
         self.tests = {}
         self.fingerprints = {}
         """By node id, as they were before the first test."""
-        self.seconds = {}
-        """By node id and phase, for the tests of which every phase has passed so far."""
+        self.results = {}
+        """By node id: the seconds of each phase, for the tests of which every phase has passed so far."""
         self.passed = set()
         self.run = {}
         self.obstacle = ""
         self.not_recorded = []
 
-    @pytest.hookimpl(wrapper=True)
     def pytest_collection_modifyitems(self, items):
+        """pytest calls this after it has grouped the tests by their fixtures' parameters, and before it deselects."""
         self.tests = recorded_tests(self.config, items)
-        return (yield)
 
     def pytest_collection_finish(self, session):
         selected = [item.nodeid for item in session.items if item.nodeid in self.tests]
@@ -89,14 +88,16 @@ class Recorder:
             return
         test = self.tests[report.nodeid]
         if report.when == "setup":
-            self.seconds[report.nodeid] = {}
+            self.results[report.nodeid] = {}
         is_expected_failure = report.when == "call" and hasattr(report, "wasxfail")
         if not (report.passed or is_expected_failure):
-            self.seconds.pop(report.nodeid, None)
+            self.results.pop(report.nodeid, None)
             if report.failed:
                 forget_pass(self.config.rootpath, test.file, test.name)
-        elif report.nodeid in self.seconds:
-            self.seconds[report.nodeid][report.when] = round(report.duration)
+        elif report.nodeid in self.results:
+            self.results[report.nodeid][report.when] = round(report.duration)
+            if is_expected_failure and report.skipped:
+                self.results[report.nodeid]["xfail"] = True
             if report.when == "teardown":
                 self._record(test, dict(report.user_properties).get("versions", []))
 
@@ -112,7 +113,7 @@ class Recorder:
             self.not_recorded.append(f"The pass of {node} was not recorded: {reason}.")
             return
         self.passed.add(node)
-        passed = {"fingerprint": self.fingerprints[node], **self.seconds[node]}
+        passed = {"fingerprint": self.fingerprints[node], **self.results[node]}
         note_pass(self.config.rootpath, test.file, test.name, passed, {**self.run, "versions": versions})
 
     def _why_not_a_pass(self, test):
