@@ -70,7 +70,7 @@ def helm_from_conda(cache: Cache) -> Path:
 
 def program_from_conda(file: str, sha256: str, program: str, cache: Cache) -> Path:
     """A static program of the package `file`.conda. Raises ArtifactError."""
-    item = Artifact(program, file, f"{CHANNEL}/{file}.conda", sha256, f"conda-forge/{file}.conda")
+    item = _package(program, file, file, sha256)
     recipe = {"kind": "conda", "sha256": sha256}
     return cache.product(program, recipe, lambda into: _unpack(item, (program,), into, cache)) / program
 
@@ -78,7 +78,7 @@ def program_from_conda(file: str, sha256: str, program: str, cache: Cache) -> Pa
 def unpack_from_conda(file: str, sha256: str, into: Path, cache: Cache) -> None:
     """Unpacks all files of the package `file`.conda, and its folder `info`. Raises ArtifactError."""
     name, version, _ = file.rsplit("-", 2)
-    item = Artifact(name, version, f"{CHANNEL}/{file}.conda", sha256, f"conda-forge/{file}.conda")
+    item = _package(name, version, file, sha256)
     for part in ("pkg", "info"):
         unpack = ["tar", "--extract", "--zstd", "--no-same-owner"]
         run(unpack, cwd=into, stdin=_tarball(item, part, cache), what=f"unpack {item.filename}")
@@ -96,4 +96,8 @@ def _unpack(item: Artifact, programs: tuple[str, ...], into: Path, cache: Cache)
 
 
 def _artifact(file: str, version: str) -> Artifact:
-    return Artifact("kubernetes", version, f"{CHANNEL}/{file}.conda", PACKAGES[file], f"conda-forge/{file}.conda")
+    return _package("kubernetes", version, file, PACKAGES[file])
+
+
+def _package(name: str, version: str, file: str, sha256: str) -> Artifact:
+    return Artifact(name, version, f"{CHANNEL}/{file}.conda", sha256, f"conda-forge/{file}.conda")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 from mlops_infra.builds.addon_images import AddonImages
@@ -14,6 +13,7 @@ from mlops_infra.mirror.oci import Image, LayerFile, layer_of_files
 from mlops_infra.mirror.uv import uv_program
 from mlops_infra.mirror.versions import Versions
 from mlops_infra.model.releases.addons import addon_images
+from mlops_infra.pod.jobs.objects import with_python_of
 from mlops_infra.render.catalogue import ArtifactError
 
 __all__ = ["RECIPE", "uv_images"]
@@ -25,7 +25,7 @@ _WITH_LANG = ("3.10", "3.11", "3.12")
 def uv_images(versions: Versions) -> dict[str, str]:
     """The name of uv's image for each minor release of Python."""
     reference = addon_images("workbench", versions)["uv"]
-    return {minor: re.sub(r"-python[\d.]+", f"-python{minor}", reference) for minor in PYTHONS}
+    return {minor: with_python_of(reference, minor) for minor in PYTHONS}
 
 
 def _images(maker: AddonImages, _: str) -> Iterator[Image]:
