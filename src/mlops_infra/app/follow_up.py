@@ -67,6 +67,10 @@ class _Confirmed(Converge):
                 remedy="mlops-infra up",
             )
 
+    def apply(self, platform: Platform, person: Person, planned: Proposal) -> Converged:
+        planned.engine.set_confirmed(self.shown.plan)
+        return Converge.apply(self, platform, person, planned)
+
 
 def plan_follow_up(platform: Platform, without: str = "") -> FollowUp:
     """`platform`: as it will be after the change. `without`: a host whose steps are not known before that."""

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from mlops_infra.app.guards.capability import GuardsPlans
-from mlops_infra.app.guards.unread import unread_findings
+from mlops_infra.app.guards.unread import probes_needed_for, unread_findings
 from mlops_infra.app.inputs.phase_inputs import phase_context
 from mlops_infra.app.preflight_report import exit_code_of_plan, judged, preflight_probes, refuse, refuse_late
 from mlops_infra.app.running import as_running
@@ -276,7 +276,7 @@ class Platform:
         late = partial(
             refuse_late, declared=self.context, assumed=context, request=self.request, phases=phases, seen=seen
         )
-        engine.guard_api(ApiGuard(of_guards[API], late), first_answers)
+        engine.guard_api(ApiGuard(of_guards[API], partial(probes_needed_for, self.cluster), late), first_answers)
         proposal = running._proposal(plan, findings, phases, seen, engine)
         return replace(proposal, containerd=containerd, record=self.truth.record)
 

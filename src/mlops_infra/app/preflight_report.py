@@ -9,7 +9,7 @@ from typing import Any
 
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.app.guards.namespaces import access_findings, access_probes
-from mlops_infra.app.guards.objects import object_findings
+from mlops_infra.app.guards.objects import deletions, object_findings
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import Request, selected_phases
 from mlops_infra.app.site.context import SiteContext
@@ -103,6 +103,7 @@ def judged(
 def refuse_late(
     plan: Plan,
     api: Facts,
+    confirmed: Plan | None,
     *,
     declared: SiteContext,
     assumed: SiteContext,
@@ -112,6 +113,7 @@ def refuse_late(
 ) -> None:
     """Raises InfraError if the guards refuse `plan`, now that the API answers. It did not in `seen`.
 
+    `confirmed`: the plan that the user has agreed to. Nothing is deleted beyond it.
     `assumed`: what the phases were made for, without knowing the versions and stores that run.
     """
     seen = replace(seen, api=api)
@@ -121,6 +123,9 @@ def refuse_late(
     else:
         findings = (*drift(assumed.cluster, api), *_api_findings(assumed, request, phases, plan, seen))
         reasons = [finding.brief for finding in findings if finding.severity == "refuse"]
+    if confirmed is not None:
+        shown = deletions(confirmed)
+        reasons += [f"it would delete {title}" for title in deletions(plan) if title not in shown]
     if reasons:
         raise InfraError(
             "the API did not answer when the plan was made, and needs a new plan",

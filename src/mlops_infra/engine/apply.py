@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any
 
-from mlops_infra.core import API, Change, Facts, Outcome, Probe, Step, StepId, StepResult, Unknown
+from mlops_infra.core import API, Change, Event, EventKind, Facts, Outcome, Probe, Step, StepId, StepResult, Unknown
 from mlops_infra.engine.errors import InDoubt, VerifyFailed, action_failed
 from mlops_infra.engine.exchange import Exchanges
-from mlops_infra.engine.failed_reads import FailedReads, is_built_in, unread_error, unread_of
+from mlops_infra.engine.failed_reads import FailedReads, failed_reads, is_built_in, unread_error, unread_of
 from mlops_infra.engine.manifest import manifest_change
 from mlops_infra.engine.observation import (
     ADMIN_KUBECONFIG,
@@ -41,6 +41,8 @@ PAUSES = (1, 2, 4, 8, 15, 30, 30)
 """Seconds between the reads of an API that does not answer, e.g. because etcd elects a leader while a master joins."""
 WRITE_PAUSES = (5, 15, 30)
 """The same for writes."""
+API_PATIENCE = 270.0
+"""Seconds after which a step starts no further read. An API server that the run has repaired takes minutes to start."""
 FINAL = 65
 """The exit status of a write that must not be repeated, whatever its output says."""
 _PASSING = (*BUSY, "was refused", "connection refused", "accessor error")
@@ -60,6 +62,8 @@ class RunContext:
     counter: Callable[[], int] = field(default_factory=lambda: itertools.count(1).__next__)
     api_is_down: threading.Event = field(default_factory=threading.Event)
     """Set while the last wait for the API was in vain. Later steps then ask once, and do not wait again."""
+    stopped: threading.Event = field(default_factory=threading.Event)
+    """Set when the run is to end, e.g. by Ctrl-C."""
 
 
 @dataclass(slots=True)
@@ -297,20 +301,39 @@ class GroupRun:
             self._read_host_until_answered(unread_in, probes)
             return
         world = self.exchanges.world
-        # An API server that this run has just repaired can take minutes to start.
-        pauses = () if self.program.api_is_down.is_set() else PAUSES * 3
-        for pause in (0, *pauses):
-            time.sleep(pause * self.exchanges.connections.time_scale)
-            self._ask_masters(self.group.host, probes)
-            unread = unread_in(world.of(API))
-            if not unread:
-                self.program.api_is_down.clear()
-                return
+        patience = API_PATIENCE * self.exchanges.connections.time_scale
+        deadline = time.monotonic() + patience
+        self._ask_masters(self.group.host, probes)
+        unread = unread_in(world.of(API))
+        if unread and not self.program.api_is_down.is_set():
+            note = f"waiting up to {patience:.0f} s for the API: {unread_error(unread, API).brief}"
+            self.exchanges.emit(Event(time.time(), EventKind.NOTE, self.group.host, self.group.steps[0].id, note))
+            for pause in PAUSES * 3:
+                if not unread or not self._pause(pause, deadline):
+                    break
+                self._ask_masters(self.group.host, probes)
+                unread = unread_in(world.of(API))
+        if not unread:
+            self.program.api_is_down.clear()
+            return
         self.program.api_is_down.set()
         if world.api_host is not None:
             raise unread_error(unread, self.group.host)
         details = "\n".join(sorted(set(unread.values())))
         raise InfraError("no API server responds", host=self.group.host, details=details, remedy="mlops-infra status")
+
+    def read_briefly(self, probes: frozenset[Probe[Any]]) -> None:
+        """Repeats the failed reads among these probes of the API for a short time. They may stay unanswered."""
+        deadline = time.monotonic() + sum(PAUSES[:5]) * self.exchanges.connections.time_scale
+        for pause in PAUSES[:4]:
+            if not failed_reads(self.exchanges.world.of(API), probes) or not self._pause(pause, deadline):
+                return
+            self._ask_masters(self.group.host, probes)
+
+    def _pause(self, seconds: float, deadline: float) -> bool:
+        """Waits before another read. Returns False if the deadline has passed, or if the run is stopped."""
+        left = deadline - time.monotonic()
+        return left >= 0 and not self.program.stopped.wait(min(seconds * self.exchanges.connections.time_scale, left))
 
     def _read_host_until_answered(
         self, unread_in: Callable[[Facts], FailedReads], probes: frozenset[Probe[Any]]

@@ -11,7 +11,7 @@ from typing import Any
 
 from mlops_infra.core import Emit, Event, EventKind, Facts, HostProblem, Probe, Unknown, https_url
 from mlops_infra.engine.errors import LockedOut
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation, ProbeSet, known
+from mlops_infra.engine.observation import Observation, ProbeSet, known
 from mlops_infra.engine.protocol.observe import ApiEndpoint
 from mlops_infra.engine.protocol.wire import Wire
 from mlops_infra.errors import InfraError
@@ -230,7 +230,7 @@ def _query_other_masters(
     connections: Connections, wire: Wire, claim: ApiClaim, facts: Mapping[str, Facts], probes: frozenset[Probe[Any]]
 ) -> None:
     """Query the API on all other masters with a kubeconfig, if the first master had no answer."""
-    masters = {m.name: m for m in claim.others() if facts.get(m.name, Facts()).value(ADMIN_KUBECONFIG) is not None}
+    masters = {m.name: m for m in claim.others() if Observation(facts).has_control_plane([m.name])}
 
     def ask(host: str) -> None:
         try:

@@ -28,10 +28,16 @@ from mlops_infra.engine.protocol.wire import Wire
 from mlops_infra.errors import InfraError
 from mlops_infra.resources.pending import PENDING
 
-__all__ = ["FailedReads", "failed_reads", "is_built_in", "read_again", "unread_error", "unread_of"]
+__all__ = ["MANIFEST_REMEDY", "FailedReads", "failed_reads", "is_built_in", "read_again", "unread_error", "unread_of"]
 
 FailedReads = Mapping[Probe[Any], str]
 """The probes without an answer, each with the reason."""
+
+MANIFEST_REMEDY = (
+    f"If it fails again, move the file away on that host: sudo mv {MANIFEST.path} {MANIFEST.path}.broken   "
+    "That loses the record of which platform the host belongs to, and of the files that mlops-infra wrote there: "
+    "those that cluster.yaml no longer needs are then not deleted, and preflight may take the host for a used one."
+)
 
 _IO_ERRORS = (Unreadable("cannot be read"), Unreadable("stat failed"))
 """The other reasons of Unreadable describe the file, such as "not a regular file"."""
@@ -92,11 +98,12 @@ def unread_error(failed: FailedReads, host: str) -> InfraError:
     lines = sorted(f"{_subject(probe)}: {reason}" for probe, reason in failed.items())
     first = min(map(_subject, failed))
     more = f" and {len(failed) - 1} more" if len(failed) > 1 else ""
+    way_out = MANIFEST_REMEDY if MANIFEST in failed else "If it fails again: mlops-infra doctor"
     return InfraError(
         f"{first}{more} could not be read",
         host="" if host == API else host,
         details="\n".join(lines[:10]),
-        remedy="Run again. If it fails again: mlops-infra doctor",
+        remedy=f"Run again. {way_out}",
     )
 
 

@@ -136,8 +136,13 @@ class Engine:
         if seen is None or not seen.has_control_plane(master.name for master in self.settings.masters):
             return
         late = LateGuard(guard, self.phases, self._selected.chosen)
-        if late.unread(seen.api) or failed_reads(earlier, guard.probes):
+        if late.lacks_answers(seen.api) or failed_reads(earlier, guard.probes):
             self._late_guard = late
+
+    def set_confirmed(self, plan: Plan) -> None:
+        """Tells the guard of `guard_api` which plan the user has agreed to."""
+        if self._late_guard is not None:
+            self._late_guard.confirmed = plan
 
     # ---- writing -----------------------------------------------------------------------------------------------
 
@@ -153,6 +158,8 @@ class Engine:
         check_required(self._steps, self._selected, observation)
         plan = self._plan(observation)
         _check_expected(plan, expected)
+        if expected is not None:
+            self.set_confirmed(plan)
         started, run_id = time.monotonic(), new_run_id()
         journal = Journal(self.settings.runs, run_id)
         journal.record("run_started", sync=True, cluster=self.settings.cluster, plan=plan.digest())
@@ -312,6 +319,7 @@ class Engine:
             self._queries,
             {h: tuple(r for s in self._steps if s.host == h for r in s.resources) for h in self._queries.hosts},
             Quorum(frozenset(p.name for p in self.phases if p.quorum), masters),
+            stopped=self._wake,
         )
         schedule = Schedule(
             self.phases,

@@ -12,7 +12,7 @@ from collections import Counter
 from dataclasses import replace
 from typing import NamedTuple
 
-from world import Wire, World
+from world import Person, Wire, World
 
 from mlops_infra.addons.metrics.addon import metrics_phase
 from mlops_infra.app import preflight_report
@@ -68,12 +68,12 @@ class FlakySite(World):
         self.reads = Counter()
         super().__init__(directory, monkeypatch, text)
 
-    def up(self, *faults, **request):
-        """Returns the errors of the run."""
+    def up(self, *faults, yes=True, **request):
+        """Returns the errors of the run. Without `yes` the plan is confirmed after a question."""
         self.faults = faults
         self.reads = Counter()
         try:
-            done = self.run(Converge(), **request)
+            done = self.run(Converge(), Person(yes=yes), **request)
         except InfraError as error:
             return [f"{error.brief} {error.details}"]
         errors = [f"{one.brief} {one.details}" for one in done.run.failed]

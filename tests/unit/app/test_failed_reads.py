@@ -5,9 +5,15 @@ import random
 
 import pytest
 from flaky_site import ALWAYS, WHOLE, Fault, FlakySite
+from world import Person
 
-from mlops_infra.core import API, ApiObject, Command, ReadText
-from mlops_infra.engine.observation import MANIFEST
+from mlops_infra.app.follow_up import plan_follow_up
+from mlops_infra.app.platform import Request, open_platform
+from mlops_infra.app.site.record import record_of
+from mlops_infra.app.up import Converge
+from mlops_infra.core import API, ApiObject, Command, Facts, ReadText, Unreadable
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST
+from mlops_infra.kube.node import NODES
 from mlops_infra.phases.record import CONFIG_COPY
 from mlops_infra.resources.api_inventory import Inventory
 
@@ -141,6 +147,64 @@ def test_a_run_that_begins_without_the_api_deletes_no_data_unasked(site):
     assert ApiObject("v1", "PersistentVolumeClaim", "data", "shop") not in site.stored
 
 
+def test_a_confirmed_plan_deletes_nothing_that_it_did_not_show(site):
+    down = [Fault(API, WHOLE, nth) for nth in range(1, 5)]  # for the plan, and under the lock
+    site.config.write_text(AFTER)
+    before = set(site.stored)
+    errors = site.up(*down, yes=False)
+    assert "needs a new plan it would delete" in errors[0]
+    assert set(site.stored) == before
+    site.config.write_text(BEFORE)
+    assert site.up(*down, yes=False) == []
+
+
+@pytest.mark.parametrize("was_shown", [True, False])
+def test_a_follow_up_without_the_api_deletes_only_what_was_shown(site, was_shown):
+    site.config.write_text(ONLY_SWITCHED_OFF)
+    with open_platform(Request(site.config)) as platform:
+        site.faults = () if was_shown else (Fault(API, WHOLE, ALWAYS),)
+        follow_up = plan_follow_up(platform)
+        site.faults = API_IS_DOWN_FOR_THE_PLAN
+        site.reads.clear()
+        failed = follow_up.apply(platform, Person(yes=True)).run.failed
+    assert any("needs a new plan" in step.brief for step in failed) is not was_shown
+    assert (REMOVED["a component that is switched off"] in site.stored) is not was_shown
+
+
+@pytest.mark.parametrize(
+    ("unread", "kept"),
+    [
+        (ApiObject("v1", "ConfigMap", "first", "shop"), "an object of the user"),
+        (ApiObject("v1", "Namespace", "vision"), "a team's role"),
+    ],
+    ids=["of a step", "of a guard"],
+)
+def test_an_unreadable_object_fails_only_the_step_that_needs_it(site, unread, kept):
+    site.config.write_text(AFTER)
+    (error,) = site.up(Fault(API, unread, ALWAYS))
+    assert f"{unread.name} could not be read" in error
+    assert REMOVED[kept] in site.stored
+    assert REMOVED["a component that is switched off"] not in site.stored
+
+
+def test_the_steps_on_hosts_need_no_answer_about_a_team(site):
+    site.config.write_text(AFTER)
+    assert site.up(Fault(API, ApiObject("v1", "Namespace", "vision"), ALWAYS), phases=frozenset({"hosts"})) == []
+    assert site.hosts["w1"].files["/etc/mlops-infra/name"] == b"('vision',)"
+
+
+def test_a_master_stays_a_member_if_the_stat_of_its_kubeconfig_fails(site):
+    facts = {"m1": Facts({ADMIN_KUBECONFIG: Unreadable("stat failed")})}
+    assert record_of(site.cluster, facts).members == ("m1",)
+
+
+def test_the_remedy_for_an_unreadable_manifest_says_how_to_move_it_away(site):
+    site.config.write_text(AFTER)
+    site.faults = (Fault("w1", MANIFEST, ALWAYS),)
+    remedies = [step.remedy for step in site.run(Converge()).run.failed]
+    assert f"sudo mv {MANIFEST.path} " in remedies[0]
+
+
 def test_a_run_that_begins_without_the_api_upgrades_no_add_on(site):
     running = site.stored[REMOVED["a component that is switched off"]]
     container = running["spec"]["template"]["spec"]["containers"][0]
@@ -149,9 +213,7 @@ def test_a_run_that_begins_without_the_api_upgrades_no_add_on(site):
     assert older in json.dumps(site.stored[REMOVED["a component that is switched off"]])
 
 
-@pytest.mark.parametrize(
-    "read", [("m1", ReadText(CONFIG_COPY, 4 << 20)), (API, ApiObject("v1", "Namespace", "vision"))], ids=["host", "API"]
-)
+@pytest.mark.parametrize("read", [("m1", ReadText(CONFIG_COPY, 4 << 20)), (API, NODES)], ids=["host", "API"])
 def test_a_guard_without_its_answer_refuses(site, read):
     site.config.write_text(AFTER)
     before = site.state()

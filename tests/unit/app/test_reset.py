@@ -127,6 +127,13 @@ def test_without_the_api_nobody_knows_whether_a_single_host_is_in_use(site: Site
     assert len(site.plan().paths) == 6, "the whole platform needs no API"
 
 
+def test_a_master_whose_kubeconfig_cannot_be_examined_may_still_use_a_host(site: Site) -> None:
+    site.nodes = None
+    site.more = {ADMIN_KUBECONFIG: Unreadable("stat failed")}
+    with pytest.raises(InfraError, match="whether the cluster uses w2 is unknown"):
+        site.plan("w2")
+
+
 def test_dead_masters_do_not_stop_a_reset(site: Site) -> None:
     site.down = {"m2", "m3"}
     planned = site.plan()

@@ -2,8 +2,9 @@
 
 import pytest
 
-from mlops_infra.core import API, ApiObject, Change, Kind, Outcome, Phase, Shell, Step, Unknown
-from mlops_infra.engine import apply
+from mlops_infra.core import API, ApiObject, Change, EventKind, Kind, Outcome, Phase, Shell, Step, Unknown, Unreadable
+from mlops_infra.engine import apply, connect
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG
 from mlops_infra.testing.platform import FakePlatform, FakeWire
 
 from .test_run import Applied, Text, World, needs, once, outcomes
@@ -97,6 +98,37 @@ def test_the_steps_of_the_api_wait_for_a_server_that_the_run_has_repaired(world,
     monkeypatch.setattr(FakeWire, "observe", observe)
     world.platform.scripts["remove"] = lambda _: delete(world, "old")
     assert run(world, JOIN, Step("old", API, (Removed("old"),), after=JOINED))["old", API] is Outcome.CHANGED
+
+
+@pytest.mark.parametrize("end", ["deadline", "Ctrl-C"])
+def test_the_wait_for_the_api_is_announced_and_ends(world, monkeypatch, end):
+    notes = []
+
+    def emit(event):
+        if event.kind is EventKind.NOTE:
+            notes.append(event.text)
+            if end == "Ctrl-C":
+                engine.interrupt()
+
+    monkeypatch.setattr(apply, "PAUSES", (5,))
+    if end == "deadline":
+        monkeypatch.setattr(apply, "API_PATIENCE", 0)
+    world.platform.serving.clear()
+    with world.engine([Phase("first", "", (Step("first", API, (Applied("first"),)),))]) as engine:
+        monkeypatch.setattr(engine, "_emit", emit)
+        result = engine.apply()
+    assert [step.brief for step in result.failed] == ["no API server responds"]
+    assert result.seconds < 15, "the pauses alone take that long"
+    assert len(notes) == 1 and notes[0].startswith("waiting up to")
+
+
+def test_the_api_is_read_on_a_master_where_the_stat_of_the_kubeconfig_fails(tmp_path, monkeypatch):
+    monkeypatch.setattr(connect, "MAX_THREADS", 1)  # m1 is queried first
+    world = World(FakePlatform("m1", "m2"), tmp_path, ("m1", "m2"))
+    world.serve("m2")
+    world.platform.hosts["m2"].answers[ADMIN_KUBECONFIG] = Unreadable("stat failed")
+    with world.engine([Phase("first", "", (Step("first", API, (Applied("first"),)),))]) as engine:
+        assert engine.observe().api_host == "m2"
 
 
 def test_a_step_may_repair_the_webhook_without_which_its_custom_objects_cannot_be_read(world):

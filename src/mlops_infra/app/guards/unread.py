@@ -3,28 +3,57 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import Any
 
+from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.app.guards.namespaces import access_probes
 from mlops_infra.app.scope import ProbesByHost
-from mlops_infra.core import API, ReadText, Sha256, Stat
+from mlops_infra.core import API, ApiObject, Probe, ReadText, Sha256, Stat
 from mlops_infra.engine.failed_reads import FailedReads, failed_reads, is_built_in, unread_error
 from mlops_infra.engine.observation import Observation
+from mlops_infra.kube.node import NODES
+from mlops_infra.model.cluster import Cluster
+from mlops_infra.phases.access import NAME as ACCESS
+from mlops_infra.phases.addon.registry import addons, having
+from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
-__all__ = ["unread_findings"]
+__all__ = ["probes_needed_for", "unread_findings"]
+
+_OF_ALL_STEPS: frozenset[Probe[Any]] = frozenset({CLUSTER_CONFIGURATION, NODES})
+"""They show the versions of Kubernetes and containerd, which the steps on hosts have to keep too."""
+
+
+def probes_needed_for(cluster: Cluster, phase: str) -> frozenset[Probe[Any]]:
+    """Returns the probes of the guards without which a step of this phase at the API must not run."""
+    needed = set(_OF_ALL_STEPS)
+    for addon in addons():
+        if phase == addon.name or phase.startswith(f"{addon.name}-"):
+            needed.update(addon.workloads.values())
+            if isinstance(addon, GuardsPlans):
+                needed.update(addon.plan_probes(cluster), access_probes(cluster))
+    if phase == ACCESS:
+        # Once it has recorded a team, the guards of add-ons no longer see that the team is new.
+        of_addons = (probe for addon in having(GuardsPlans) for probe in addon.plan_probes(cluster))
+        needed.update(probe for probe in of_addons if isinstance(probe, ApiObject) and probe.kind == "ConfigMap")
+        needed.update(access_probes(cluster))
+    return frozenset(needed)
 
 
 def unread_findings(asked: ProbesByHost, seen: Observation) -> Iterator[PreflightFinding]:
-    """Refuses a plan for which a part of the guards' reads has failed. `asked`: their probes.
+    """Refuses a plan if a read has failed that the guards need for all steps. `asked`: their probes.
 
-    An API that answers none of them is down, and the plan may be its repair: `Platform.plan` has it judged later.
+    An API that answers none of them is down, and the plan may be its repair. `Platform.plan` has that plan judged
+    later, and also one that lacks the answers for single steps.
     """
     for host, facts in seen.facts.items():
         files = (probe for probe in asked.get(host, ()) if isinstance(probe, Stat | Sha256 | ReadText))
         if failed := failed_reads(facts, files):
             yield _refusal(failed, host)
     failed = failed_reads(seen.api, asked[API])
-    if failed and any(probe not in failed for probe in asked[API] if is_built_in(probe)):
-        yield _refusal(failed, "")
+    needed = failed_reads(seen.api, _OF_ALL_STEPS)
+    if needed and any(probe not in failed for probe in asked[API] if is_built_in(probe)):
+        yield _refusal(needed, "")
 
 
 def _refusal(failed: FailedReads, host: str) -> PreflightFinding:

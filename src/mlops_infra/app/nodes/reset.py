@@ -18,7 +18,7 @@ from mlops_infra.core import API, HostProblem
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
 from mlops_infra.engine.errors import PlanMoved
 from mlops_infra.engine.manifest import read_manifest
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation
+from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError
 from mlops_infra.kube.node import NODES, nodes_in
@@ -201,7 +201,7 @@ def _check_left(platform: Platform, hosts: Sequence[Host]) -> None:
     balancers = {lb.name: frozenset({HAPROXY, KEEPALIVED}) for lb in cluster.hosts.lb}
     seen = platform.look({API: frozenset({NODES}), **masters, **balancers})
     if seen.api.value(NODES) is None:
-        if any(name not in seen.facts or seen.of(name).value(ADMIN_KUBECONFIG) is not None for name in masters):
+        if any(name not in seen.facts for name in masters) or seen.has_control_plane(masters):
             error = no_api(f"whether the cluster uses {', '.join(host.name for host in hosts)}", seen)
             error.remedy = "mlops-infra doctor   To uninstall the whole platform: mlops-infra reset"
             raise error

@@ -9,7 +9,7 @@ from mlops_infra.app.outage.leaving import Leaving, names_of
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.core import UnitFact
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
-from mlops_infra.engine.failed_reads import failed_reads
+from mlops_infra.engine.failed_reads import MANIFEST_REMEDY, failed_reads
 from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import MANIFEST, Observation
 from mlops_infra.engine.quorum import majority
@@ -52,7 +52,7 @@ def foreign_platform(cluster: Cluster, seen: Observation, name: str) -> _Found:
     if failed_reads(seen.of(name), {MANIFEST} & seen.of(name).keys()):
         yield (
             f"{name} may belong to another platform: {MANIFEST.path} could not be read",
-            "run again, or correct its address",
+            f"run again, or correct its address. {MANIFEST_REMEDY}",
         )
     elif manifest is not None and manifest.cluster != cluster.name:
         yield f"{name} belongs to the platform {manifest.cluster}", "correct its address"

@@ -49,7 +49,7 @@ def unread_record_findings(record: Record) -> Iterator[PreflightFinding]:
     """Refuses to go on without the record, which shows a stale cluster.yaml and a later release."""
     for name in record.unread:
         brief = "the record of the platform in /var/lib/mlops-infra could not be read"
-        yield PreflightFinding(name, "refuse", brief, "", "Run again. If it fails again: mlops-infra doctor")
+        yield PreflightFinding(name, "refuse", brief, "", "Run again. To see which file it is: mlops-infra plan")
 
 
 def unknown_secrets(record: Record, generated: Generated, seen: Observation) -> PreflightFinding | None:

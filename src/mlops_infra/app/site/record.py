@@ -18,7 +18,7 @@ from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret
 from mlops_infra.engine.failed_reads import failed_reads
 from mlops_infra.engine.manifest import read_manifest
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
 from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.engine.quorum import majority
 from mlops_infra.errors import InfraError
@@ -116,7 +116,7 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
         {name: secret for one in reversed(newest) for name, secret in secrets_in(one.value(SECRETS) or "").items()},
         own[0] if own else "",
         tuple(dict.fromkeys((*(key for key in scheduled if key != own[0]), *named))),
-        tuple(name for name, one in ours.items() if one.value(ADMIN_KUBECONFIG) is not None),
+        tuple(name for name in ours if Observation(ours).has_control_plane([name])),
         tuple(name for name in names if name not in facts or _is_damaged(facts[name])),
         max((format_in(facts.value(FORMAT_FILE) or "") for facts in newest), default=1),
         () if is_whole else unread,
