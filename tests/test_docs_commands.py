@@ -19,7 +19,7 @@ from mlops_infra.client.cli.commands import app
 from mlops_infra.mirror.versions import ASKED_COMPONENTS, OPTIONAL_COMPONENTS
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = ("README.md", "CHANGELOG.md", "cluster.yaml", "Makefile")
+PAGES = ("README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", "cluster.yaml", "Makefile")
 FOLDERS = ("src", "templates", "docs", "examples")
 
 PROGRAM = re.compile(r"(?:(?<![\w/.@-])(?<!manager )(?<!manager=)|(?<=\s\./)|(?<=bin/))mlops-infra (?=[\w{<$-])")

@@ -14,7 +14,7 @@ from console_blocks import Example, examples_of, matches, outputs_of
 from mlops_infra.cli.main import run
 
 ROOT = Path(__file__).resolve().parent.parent
-PAGES = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *(ROOT / "docs").rglob("*.md")])
+PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
 MAP = ROOT / "docs/explanation/architecture.md"
 
 
