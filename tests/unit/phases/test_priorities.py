@@ -2,7 +2,7 @@
 
 import pytest
 
-from mlops_infra.core import API, Facts, Phase, Step
+from mlops_infra.core import ABSENT, API, Facts, Phase, Step
 from mlops_infra.phases.passes.liveness import with_patient_liveness
 from mlops_infra.phases.passes.priorities import with_priorities
 from mlops_infra.phases.programs import install_phases
@@ -66,5 +66,6 @@ def test_a_pod_with_a_class_of_its_own_outlasts_a_stall_too(make, probe, changes
 
 
 def test_the_class_leaves_with_the_setting(declared):
-    running = Facts({probe_of(one): one for one in declared(protect_platform=True)["Traefik"].manifests})
+    before = declared(protect_platform=True)["Traefik"]
+    running = Facts(dict.fromkeys(before.probes(), ABSENT) | {probe_of(one): one for one in before.manifests})
     assert "priorityClassName: system-cluster-critical → (none)" in declared()["Traefik"].diff(running).diff
