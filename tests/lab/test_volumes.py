@@ -149,5 +149,8 @@ def test_a_volume_comes_back_on_another_node_when_its_own_is_dead(site):
     target = site.json("backup", "restore-volume", CLAIM, "--yes")["to"]
     assert target in {*WORKERS} - {node}
     wait_for_data(site, state, target)
+    # One worker runs no second Prometheus, so a claim that replaces its lost one waits for another node.
+    second = "" if homes(site)["monitoring/prometheus-2"] == node else target
     site.json("workers", "remove", node, "--allow-volume-loss", "--yes", timeout=900)
-    assert {home for claim, home in homes(site).items() if claim.startswith("monitoring/")} == {target}
+    of_monitoring = {claim: home for claim, home in homes(site).items() if claim.startswith("monitoring/")}
+    assert of_monitoring == {"monitoring/prometheus": target, "monitoring/prometheus-2": second}
