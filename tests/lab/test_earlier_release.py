@@ -33,6 +33,12 @@ kubectl get pods -A -o 'jsonpath={range .items[*]}{.metadata.name} {..restartCou
 kubectl get node worker-1 -o 'jsonpath={.metadata.labels.rack}'
 cat /var/lib/mlops-infra/secrets.json /etc/mlops-infra/backup/recipients
 """
+RESTARTED = ("alertmanager-", "grafana-", "node-exporter-", "prometheus-")
+"""The pods whose settings have changed since that release. docs/how-to/upgrade-the-tool.md announces their restart."""
+
+
+def without_announced_restarts(state):
+    return [line for line in state.splitlines() if not line.startswith(RESTARTED)]
 
 
 def test_it_is_carried_on_and_restored(tmp_path):
@@ -52,7 +58,8 @@ def test_it_is_carried_on_and_restored(tmp_path):
         before = lab.on("master-1", STATE)
 
         lab.json("up", "--yes", "--no-smoke")
-        assert lab.on("master-1", STATE) == before, "nothing restarts, and the secrets stay"
+        after = without_announced_restarts(lab.on("master-1", STATE))
+        assert after == without_announced_restarts(before), "nothing else restarts, and the secrets stay"
         assert lab.json("plan")["empty"]
 
         lab("lab", "reset", "--yes", timeout=900)
