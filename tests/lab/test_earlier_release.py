@@ -58,8 +58,11 @@ def test_it_is_carried_on_and_restored(tmp_path):
         before = lab.on("master-1", STATE)
 
         lab.json("up", "--yes", "--no-smoke")
-        after = without_announced_restarts(lab.on("master-1", STATE))
-        assert after == without_announced_restarts(before), "nothing else restarts, and the secrets stay"
+        after = lab.on("master-1", STATE)
+        assert without_announced_restarts(after) == without_announced_restarts(before), "nothing else restarts"
+        for prefix in RESTARTED:
+            pods = [line.split() for line in after.splitlines() if line.startswith(prefix)]
+            assert {count for _, *counts in pods for count in counts} == {"0"}, f"{prefix} is missing or has crashed"
         assert lab.json("plan")["empty"]
 
         lab("lab", "reset", "--yes", timeout=900)
