@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from failure_site import configure
 from gated_hub import write_certificate
-from ml_site import CLUSTER, HOSTS, RECOVERS_QUICKLY, ml_platform
+from ml_site import BRIDGE, CLUSTER, HOSTS, RECOVERS_QUICKLY, ml_platform
 from webhook import PORT
 from workbench_site import WITH_GPUS, Member
 
@@ -19,8 +19,6 @@ SHARED = ("one_node", "team_node", "three_workers")
 """The names of the fixtures, and of their settings."""
 
 NODE = "master-1"
-BRIDGE = "10.119.42.1"
-"""The address at which pods reach the servers that a test starts in the lab's network."""
 ONE_NODE = {
     # The load balancer is no node and costs little. Stopping it cuts a user off from the API.
     "hosts": {"masters": [{**HOSTS["masters"][0], "taints": [], "gpu": "nvidia"}], "workers": None},

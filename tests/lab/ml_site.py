@@ -23,6 +23,8 @@ EXAMPLES = Path(__file__).parents[2] / "examples"
 CLUSTER = Path(__file__).with_name("ml_cluster.yaml")
 HOSTS = YAML(typ="safe").load(CLUSTER)["hosts"]
 LB, DOMAIN, WORKERS = "10.119.42.10", "ml.example.test", ("worker-1", "worker-2", "worker-3")
+BRIDGE = "10.119.42.1"
+"""The address at which pods reach the servers that a test starts in the lab's network."""
 RECOVERS_QUICKLY = {"config": {"evictionPressureTransitionPeriod": "30s"}}
 """A section `kubelet`. Without it a node that was nearly full takes no pod for five minutes afterwards."""
 

@@ -7,12 +7,13 @@ import tempfile
 from contextlib import contextmanager
 from pathlib import Path
 
+from ml_site import BRIDGE
 from platform_lab import wait_for
 
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 
-BRIDGE, PASSWORD = "10.119.42.1", "it's a pass=word"
+PASSWORD = "it's a pass=word"
 
 
 @contextmanager

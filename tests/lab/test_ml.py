@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 from failure_site import configure, vault
+from host_disks import FILLER, fill_disk, require_own_disk
 from ml_site import (
     DOMAIN,
     EXAMPLES,
@@ -141,6 +142,7 @@ def test_uploads_stop_at_the_limit_and_before_a_disk_is_full(lab, ada, tmp_path)
     assert "The object store is full" in ada.run("sh", "-c", upload).stdout
     configure(lab.config, ml={"volume": None})
     up(lab)
+    require_own_disk(lab, "worker-1")
     free, size = map(int, lab.on("worker-1", "df -B1 --output=avail,size /var/lib | tail -n 1").split())
     try:
         # Well between the two limits, because the node frees and takes some space by itself.
@@ -347,7 +349,7 @@ def test_garage_gets_only_its_nodes_and_no_disk_that_is_too_small(lab):
     configure(lab.config, hosts={"workers": [*workers, small]})
     lab("lab", "up", "--yes", timeout=900)
     up(lab)
-    lab.on("worker-4", "set -- $(stat -f -c '%a %b %S' /var); fallocate -l $((($1 - $2 / 5) * $3)) /var/filler")
+    fill_disk(lab, "worker-4", leave=1 / 5)
     refused = lab.run("--lab", "workers", "remove", "worker-3", "--yes")
     assert refused.returncode and "worker-4" in refused.stderr and "has room for only 0.0 GiB" in refused.stderr
 
@@ -359,7 +361,7 @@ def test_garage_gets_only_its_nodes_and_no_disk_that_is_too_small(lab):
     nodes = lab.kubectl("-n mlops-ml get pods -l app.kubernetes.io/name=garage -o jsonpath={..spec.nodeName}")
     assert sorted(nodes.split()) == ["worker-1", "worker-2"]
 
-    lab.on("worker-4", "rm /var/filler")
+    lab.on("worker-4", f"rm {FILLER}")
     configure(lab.config, hosts={"workers": [host | {"labels": {"disk": "large"}} for host in (*workers[:2], small)]})
     up(lab)
     wait_for(lambda: whole_instances(lab) == 3, 300, 5)

@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from host_disks import FILLER, fill_disk, require_own_disk
 from ml_site import keeper, wait_until_healthy
 from platform_lab import wait_for
 
@@ -51,8 +52,7 @@ UPLOADS = """
 
 @pytest.fixture(scope="module")
 def lab(three_workers):
-    if "/dev/loop" not in three_workers.on("worker-1", "df /var/lib/kubelet"):
-        pytest.skip("the hosts have no disks of their own, and a run would fill that of this machine")
+    require_own_disk(three_workers, "worker-1")
     return three_workers
 
 
@@ -122,11 +122,10 @@ def test_a_run_that_is_evicted_for_the_fault_of_another_goes_on(lab, ada):
     wait_for(lambda: ada.json("pull", id_, "--overwrite")["files"], 120, 3)
     (node,) = ada.nodes_of(f"mlops/id={id_}")
     # The kubelet evicts by priority, and then by use. So other pods without a priority may go before this one.
-    leave_a_twelfth = "df -B1 --output=avail,size /var/lib/kubelet | awk 'NR == 2 {printf \"%.0f\", $1 - $2 / 12}'"
-    lab.on(node, f'fallocate -l "$({leave_a_twelfth})" /var/lib/kubelet/filler')
+    fill_disk(lab, node, leave=1 / 12)
     try:
         wait_for(lambda: "Evicted" in lab.kubectl(f"-n apps get pods -l mlops/id={id_} -o json"), 600, 2)
     finally:
-        lab.on(node, "rm /var/lib/kubelet/filler")
+        lab.on(node, f"rm {FILLER}")
     assert "again\n" in ada("logs", "-f", id_).stdout
     wait_until_healthy(lab, 600)

@@ -1,6 +1,7 @@
 """Runs on a platform where a node's disk is nearly full."""
 
 import pytest
+from host_disks import FILLER, fill_disk, require_own_disk
 from ml_site import WORKERS, wait_until_healthy
 from platform_lab import wait_for
 from run_programs import ON_CUE, cue, pulled, started
@@ -18,15 +19,13 @@ CACHE = "/var/lib/mlops-infra/cache/apps"
 
 @pytest.fixture(scope="module")
 def lab(three_workers):
+    require_own_disk(three_workers, "worker-1")
     return three_workers
 
 
 def test_a_full_store_is_waited_for_and_a_loss_is_reported(lab, ada):
     saved, lost = (started(ada, "sh", "-c", ON_CUE) for _ in range(2))
-    fill = (
-        "set -- $(stat -f -c '%a %b %S' /var/lib/kubelet); fallocate -l $((($1 - $2 / 5) * $3)) /var/lib/kubelet/filler"
-    )
-    lab.on("worker-3", fill)
+    fill_disk(lab, "worker-3", leave=1 / 5)
     try:
         wait_for(lambda: "no key writes" in lab.kubectl("-n mlops-ml logs deployment/keeper --tail 1"), 120, 3)
         for id_ in (saved, lost):
@@ -38,7 +37,7 @@ def test_a_full_store_is_waited_for_and_a_loss_is_reported(lab, ada):
             lab.on(node, f"touch -c -d '25 hours ago' {CACHE}/unsaved/run-{lost}-*/*")
         wait_for(lambda: ada.listed(lost)["state"] == "failed", 60, 3)
     finally:
-        lab.on("worker-3", "rm /var/lib/kubelet/filler")
+        lab.on("worker-3", f"rm {FILLER}")
     ada("logs", "-f", saved)
     assert pulled(ada, saved) == ["runs/best.pt"]
     for command in (("logs", "-f"), ("pull",), ("stop",)):

@@ -14,8 +14,8 @@ import pytest
 from conda_image import stand_in
 from gated_hub import PORT as HUB_PORT
 from gated_hub import TOKEN, gated_hub
-from ml_platforms import BRIDGE, delete_runs
-from ml_site import DOMAIN, install, series
+from ml_platforms import delete_runs
+from ml_site import BRIDGE, DOMAIN, install, series
 from platform_lab import wait_for
 from workbench_site import Member
 

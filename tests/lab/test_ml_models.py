@@ -4,7 +4,7 @@ import json
 import shutil
 
 import pytest
-from ml_site import EXAMPLES
+from ml_site import BRIDGE, EXAMPLES
 from workbench_site import Member
 
 pytestmark = [
@@ -34,7 +34,7 @@ def test_a_model_outlives_its_author_and_the_package_index(lab, ada):
     lab.json("access", "revoke", "bob", "--yes")
     first, *_ = used = ada.nodes_of("mlops/endpoint=wine")
     (other,) = {"worker-1", "worker-2", "worker-3"} - set(used)
-    rule = "PREROUTING -t raw -d 10.119.42.1 -p tcp --dport 8080 -j DROP"
+    rule = f"PREROUTING -t raw -d {BRIDGE} -p tcp --dport 8080 -j DROP"
     lab.on(other, f"iptables -I {rule}")
     try:
         lab.kubectl(f"drain {first} --pod-selector mlops/endpoint=wine --delete-emptydir-data")

@@ -4,8 +4,8 @@ import json
 import shutil
 
 import pytest
-from ml_platforms import BRIDGE, delete_runs
-from ml_site import DOMAIN, series
+from ml_platforms import delete_runs
+from ml_site import BRIDGE, DOMAIN, series
 from platform_lab import wait_for
 from webhook import Webhook
 from workbench_site import Member
