@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from mlops_infra.app.change import Person, change
-from mlops_infra.app.guards.objects import deletions
+from mlops_infra.app.guards.objects import unconfirmed_deletions
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.preflight_report import remarks_of
 from mlops_infra.app.up import Converge, Converged
@@ -57,7 +57,7 @@ class _Confirmed(Converge):
 
     def refuse(self, planned: Proposal) -> None:
         Converge.refuse(self, planned)
-        more = [f"it would delete {one}" for one in deletions(planned.plan) if one not in deletions(self.shown.plan)]
+        more = unconfirmed_deletions(planned.plan, self.shown.plan)
         if _inputs(planned.platform) != self.shown.inputs:
             more.append("cluster.yaml, or a secret that it names, was edited meanwhile")
         if more:

@@ -17,7 +17,8 @@ from mlops_infra.app.site.kubeconfig import (
 )
 from mlops_infra.app.status import status_probes
 from mlops_infra.core import Facts
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation
+from mlops_infra.engine.failed_reads import require_reads
+from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.result import RunResult
 from mlops_infra.engine.run import Engine
 from mlops_infra.errors import ExitCode, InfraError
@@ -43,6 +44,8 @@ def fetch_kubeconfig(platform: Platform, *, renewed: bool = False) -> Fetched:
         return Fetched(path, server, None)
     source = _store(platform, seen)
     if source is None:
+        for host, facts in seen.facts.items():
+            require_reads(facts, {ADMIN_CONF} & facts.keys(), host)
         problems = "\n".join(f"{p.host}: {p.brief}" for p in seen.problems)
         raise InfraError(
             "There is no kubeconfig to fetch: no master that responds has /etc/kubernetes/admin.conf",
@@ -77,7 +80,7 @@ def _needed(platform: Platform, seen: Observation, run: RunResult) -> ProbesByHo
     """The probe for the credential, only where it is needed and a master may have it."""
     masters = [host.name for host in platform.cluster.hosts.masters]
     path, server = platform.context.site.kubeconfig, server_url(platform.cluster)
-    there = run.changed or any(seen.of(m).value(ADMIN_KUBECONFIG) is not None for m in masters)
+    there = run.changed or seen.has_control_plane(masters)
     return _from_all_masters(platform) if there and not is_current(path, server, _ca(platform, seen)) else {}
 
 

@@ -19,8 +19,8 @@ from mlops_infra.app.site.context import SiteContext, open_site
 from mlops_infra.app.site.generated import STATS_PASSWORD, Generated
 from mlops_infra.app.site.guards import format_findings, unknown_secrets
 from mlops_infra.app.site.notes import notes_of
+from mlops_infra.app.site.record import FORMAT_FILE, Record, record_of
 from mlops_infra.app.site.record import PROBES as RECORD_PROBES
-from mlops_infra.app.site.record import Record, record_of
 from mlops_infra.app.site.ssh_targets import targets, transport_of
 from mlops_infra.app.site.truth import Truth
 from mlops_infra.app.status import Status, status_of, status_probes
@@ -189,6 +189,7 @@ class Platform:
 
     def refuse_later_format(self) -> None:
         """Raises InfraError if a later release has changed the platform. `refuse_stale_file` does so too."""
+        self.record().require(FORMAT_FILE)
         refuse(format_findings(self.record().format))
 
     def refuse_stale_file(self, note: Callable[[str], None]) -> None:
@@ -262,7 +263,7 @@ class Platform:
             phases, engine = running._phases(seed, seen, restarts)
             plan, seen = _planned(engine, queries)
         found = (*self.truth.findings(running.context, self.request, seen), *kept, *doubts, *downloads)
-        found += tuple(unread_findings(of_guards, seen))
+        found += tuple(unread_findings(self.cluster, of_guards, seen, first_answers))
         plan, findings = judged(
             plan,
             context=running.context,

@@ -9,7 +9,7 @@ from typing import Any
 
 from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.app.guards.namespaces import access_findings, access_probes
-from mlops_infra.app.guards.objects import deletions, object_findings
+from mlops_infra.app.guards.objects import object_findings, unconfirmed_deletions
 from mlops_infra.app.running import as_running
 from mlops_infra.app.scope import Request, selected_phases
 from mlops_infra.app.site.context import SiteContext
@@ -124,8 +124,7 @@ def refuse_late(
         findings = (*drift(assumed.cluster, api), *_api_findings(assumed, request, phases, plan, seen))
         reasons = [finding.brief for finding in findings if finding.severity == "refuse"]
     if confirmed is not None:
-        shown = deletions(confirmed)
-        reasons += [f"it would delete {title}" for title in deletions(plan) if title not in shown]
+        reasons += unconfirmed_deletions(plan, confirmed)
     if reasons:
         raise InfraError(
             "the API did not answer when the plan was made, and needs a new plan",

@@ -9,9 +9,10 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kept import with_earlier_readings
 from mlops_infra.app.site.record import record_of
 from mlops_infra.core import Facts
+from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.node import nodes_in
-from mlops_infra.model.releases.data import minor_of
+from mlops_infra.kube.node import NODES, nodes_in
+from mlops_infra.model.releases.data import minor_of, parse_version
 from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addon.capabilities import KeepsData
 from mlops_infra.phases.addon.registry import having
@@ -40,7 +41,7 @@ def as_running(
     context = _with_running_store(context, seen)
     managed = managed_components(context.cluster)
     # Kubernetes is the first: others follow it.
-    for name, version in running_versions(seen.api).items():
+    for name, version in _versions(context, seen).items():
         wanted = getattr(context.cluster.versions, name)
         if name in managed and name not in upgrade and is_older(version, wanted):
             found.append(pending_upgrade(name, wanted, version))
@@ -60,6 +61,18 @@ def as_running(
         for name, since in away.items()
     )
     return replace(kept, maintenance=frozenset(away)), tuple(found), tuple(notes)
+
+
+def _versions(context: SiteContext, seen: Observation) -> dict[str, str]:
+    """Returns the running versions. While the API cannot list the nodes, their packages show that of containerd."""
+    versions = running_versions(seen.api)
+    masters = (master.name for master in context.cluster.hosts.masters)
+    if seen.api.value(NODES) is None and seen.has_control_plane(masters):
+        # A host that has yet to join may have Docker's containerd.
+        installed = installed_containerd(facts for facts in seen.facts.values() if read_manifest(facts))
+        if installed:
+            versions["containerd"] = max(installed, key=lambda version: parse_version(version) or ())
+    return versions
 
 
 def _with_running_store(context: SiteContext, seen: Observation) -> SiteContext:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import threading
 import time
 from collections.abc import Callable, Iterable
@@ -60,8 +61,8 @@ class RunContext:
     """All resources of a host, from every phase, for the host's manifest."""
     quorum: Quorum
     counter: Callable[[], int] = field(default_factory=lambda: itertools.count(1).__next__)
-    api_is_down: threading.Event = field(default_factory=threading.Event)
-    """Set while the last wait for the API was in vain. Later steps then ask once, and do not wait again."""
+    given_up: set[Probe[Any]] = field(default_factory=set)
+    """The probes of the API that stayed unread during a wait. Later steps ask once for them, and do not wait again."""
     stopped: threading.Event = field(default_factory=threading.Event)
     """Set when the run is to end, e.g. by Ctrl-C."""
 
@@ -166,6 +167,8 @@ class GroupRun:
         if not self._unread(self.exchanges.world.of(self.group.scope)):
             return False
         self.read_until_answered(partial(self._unread, has_work=has_work), self.probes())
+        # Those of custom types are left. The API refuses the first reads of a type that was just defined.
+        self.read_briefly(frozenset(self._unread(self.exchanges.world.of(self.group.scope))))
         return True
 
     def _differing(self, applied: set[str]) -> frozenset[Probe[Any]]:
@@ -298,25 +301,24 @@ class GroupRun:
     def read_until_answered(self, unread_in: Callable[[Facts], FailedReads], probes: frozenset[Probe[Any]]) -> None:
         """Queries `probes` until `unread_in` finds no failed read. Raises InfraError if that takes too long."""
         if self.group.scope != API:
-            self._read_host_until_answered(unread_in, probes)
+            self._read(probes)
+            if unread := self._read_after_pauses(unread_in, probes, PAUSES[:2], math.inf):
+                raise unread_error(unread, self.group.host)
             return
         world = self.exchanges.world
-        patience = API_PATIENCE * self.exchanges.connections.time_scale
-        deadline = time.monotonic() + patience
-        self._ask_masters(self.group.host, probes)
+        given_up = self.program.given_up
+        self._read(probes)
         unread = unread_in(world.of(API))
-        if unread and not self.program.api_is_down.is_set():
+        if unread.keys() - given_up:
+            patience = API_PATIENCE * self.exchanges.connections.time_scale
             note = f"waiting up to {patience:.0f} s for the API: {unread_error(unread, API).brief}"
             self.exchanges.emit(Event(time.time(), EventKind.NOTE, self.group.host, self.group.steps[0].id, note))
-            for pause in PAUSES * 3:
-                if not unread or not self._pause(pause, deadline):
-                    break
-                self._ask_masters(self.group.host, probes)
-                unread = unread_in(world.of(API))
+            unread = self._read_after_pauses(unread_in, probes, PAUSES * 3, API_PATIENCE)
+        failed = failed_reads(world.of(API), probes)
+        given_up.difference_update(probes - failed.keys())
         if not unread:
-            self.program.api_is_down.clear()
             return
-        self.program.api_is_down.set()
+        given_up.update(failed)
         if world.api_host is not None:
             raise unread_error(unread, self.group.host)
         details = "\n".join(sorted(set(unread.values())))
@@ -324,27 +326,33 @@ class GroupRun:
 
     def read_briefly(self, probes: frozenset[Probe[Any]]) -> None:
         """Repeats the failed reads among these probes of the API for a short time. They may stay unanswered."""
-        deadline = time.monotonic() + sum(PAUSES[:5]) * self.exchanges.connections.time_scale
-        for pause in PAUSES[:4]:
-            if not failed_reads(self.exchanges.world.of(API), probes) or not self._pause(pause, deadline):
-                return
+        self._read_after_pauses(partial(failed_reads, probes=probes), probes, PAUSES[:4], sum(PAUSES[:5]))
+
+    def _read_after_pauses(
+        self,
+        unread_in: Callable[[Facts], FailedReads],
+        probes: frozenset[Probe[Any]],
+        pauses: Iterable[float],
+        patience: float,
+    ) -> FailedReads:
+        """Reads after each pause, for up to `patience` seconds or until the run is stopped. Returns what is unread."""
+        world = self.exchanges.world
+        scale = self.exchanges.connections.time_scale
+        deadline = time.monotonic() + patience * scale
+        for pause in pauses:
+            left = deadline - time.monotonic()
+            if left < 0 or not unread_in(world.of(self.group.scope)):
+                break
+            if self.program.stopped.wait(min(pause * scale, left)):
+                break
+            self._read(probes)
+        return unread_in(world.of(self.group.scope))
+
+    def _read(self, probes: frozenset[Probe[Any]]) -> None:
+        if self.group.scope == API:
             self._ask_masters(self.group.host, probes)
-
-    def _pause(self, seconds: float, deadline: float) -> bool:
-        """Waits before another read. Returns False if the deadline has passed, or if the run is stopped."""
-        left = deadline - time.monotonic()
-        return left >= 0 and not self.program.stopped.wait(min(seconds * self.exchanges.connections.time_scale, left))
-
-    def _read_host_until_answered(
-        self, unread_in: Callable[[Facts], FailedReads], probes: frozenset[Probe[Any]]
-    ) -> None:
-        for pause in (0, *PAUSES[:2]):
-            time.sleep(pause * self.exchanges.connections.time_scale)
+        else:
             self.exchanges.observe(self.group.host, probes)
-            unread = unread_in(self.exchanges.world.of(self.group.host))
-            if not unread:
-                return
-        raise unread_error(unread, self.group.host)
 
     def _ask_masters(self, host: str, queries: frozenset[Probe[Any]]) -> Facts:
         # That API server may have stopped since, e.g. because this run has removed its master.

@@ -28,7 +28,17 @@ from mlops_infra.engine.protocol.wire import Wire
 from mlops_infra.errors import InfraError
 from mlops_infra.resources.pending import PENDING
 
-__all__ = ["MANIFEST_REMEDY", "FailedReads", "failed_reads", "is_built_in", "read_again", "unread_error", "unread_of"]
+__all__ = [
+    "MANIFEST_REMEDY",
+    "FailedReads",
+    "failed_reads",
+    "is_built_in",
+    "read_again",
+    "require_reads",
+    "unread_custom_objects",
+    "unread_error",
+    "unread_of",
+]
 
 FailedReads = Mapping[Probe[Any], str]
 """The probes without an answer, each with the reason."""
@@ -93,8 +103,13 @@ def is_built_in(probe: Probe[Any]) -> bool:
     return True
 
 
+def unread_custom_objects(facts: Facts, probes: Iterable[Probe[Any]]) -> FailedReads:
+    """Returns the failed reads of custom types. They do not keep a step from running, unlike all others."""
+    return failed_reads(facts, (probe for probe in probes if not is_built_in(probe)))
+
+
 def unread_error(failed: FailedReads, host: str) -> InfraError:
-    """The error for reads that have failed more than once. `host`: where they ran, or API."""
+    """The error for reads that have failed. `host`: where they ran, or API."""
     lines = sorted(f"{_subject(probe)}: {reason}" for probe, reason in failed.items())
     first = min(map(_subject, failed))
     more = f" and {len(failed) - 1} more" if len(failed) > 1 else ""
@@ -105,6 +120,12 @@ def unread_error(failed: FailedReads, host: str) -> InfraError:
         details="\n".join(lines[:10]),
         remedy=f"Run again. {way_out}",
     )
+
+
+def require_reads(facts: Facts, probes: Iterable[Probe[Any]], host: str) -> None:
+    """Raises InfraError if the read of one of these probes has failed."""
+    if failed := failed_reads(facts, probes):
+        raise unread_error(failed, host)
 
 
 def read_again(

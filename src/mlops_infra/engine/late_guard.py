@@ -65,8 +65,12 @@ class LateGuard:
         chosen = frozenset(step.id for step in (*steps, *readable))
         plan = plan_steps(self._phases, world.observation, chosen=chosen)
         if closer := wanted(plan, world.observation).get(API):
+            # These answers only take objects off the list of deletions, so without them the guard is stricter.
             run.exchanges.observe(run.group.host, closer, api=True)
             plan = plan_steps(self._phases, world.observation, chosen=chosen)
+        if run.program.stopped.is_set():
+            # That has cut the waits short, so the guard may lack answers.
+            raise InfraError("the run was stopped before this step changed anything", remedy="Run again.")
         try:
             self._guard.check(plan, world.of(API), self.confirmed)
         except InfraError as error:

@@ -122,10 +122,14 @@ class Inventory:
 
     def foreign(self, facts: Facts) -> tuple[Owned, ...]:
         """Wanted objects that somebody else made, and that are not adopted yet."""
+        return foreign(self.added(facts), facts)
+
+    def added(self, facts: Facts) -> tuple[Owned, ...]:
+        """Wanted objects that the list is known to lack."""
         if not self.is_read(facts):
             return ()
         noted = {owned.identity for owned in self._noted(facts)}
-        return foreign((owned for owned in self.wanted if owned.identity not in noted), facts)
+        return tuple(owned for owned in self.wanted if owned.identity not in noted)
 
     def is_noted(self, facts: Facts) -> bool:
         """Whether the list in the cluster is right. Where the API does not respond: whether none is needed."""

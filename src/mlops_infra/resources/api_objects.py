@@ -120,6 +120,11 @@ class ApiObjects:
         is_foreign = any("managedFields" in found["metadata"] for found in there) and not any(map(is_applied, there))
         return foreign(map(Owned.of, self.manifests), facts) if is_foreign else ()
 
+    def added(self, facts: Facts) -> tuple[Owned, ...]:
+        """The objects that a change adds to the inventory."""
+        kept = self._kept()
+        return kept.added(facts) if kept else ()
+
     def _kept(self) -> Inventory | None:
         return Inventory(self.inventory, tuple(map(Owned.of, self.manifests))) if self.inventory else None
 

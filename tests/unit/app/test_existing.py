@@ -26,8 +26,9 @@ from mlops_infra.app.init.existing.read import (
     read_cluster,
 )
 from mlops_infra.app.init.new_config import compose
-from mlops_infra.core import ABSENT, Command, CommandFact, Facts
+from mlops_infra.core import ABSENT, Command, CommandFact, Facts, Unreadable
 from mlops_infra.engine.connect import Master
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import NODES
 from mlops_infra.model.cluster import Cluster
@@ -221,6 +222,10 @@ def test_a_master_is_asked_twice_and_the_load_balancer_once(tmp_path: Path, monk
     balancer.down = True
     found = read_cluster(Site(tmp_path / "cluster.yaml"), login, person)
     assert (found.haproxy, found.silent) == (None, "10.0.0.2 refused the connection")
+    master.answers[ADMIN_KUBECONFIG] = Unreadable("stat failed")
+    with pytest.raises(InfraError, match=r"admin\.conf could not be read"):
+        read_cluster(Site(tmp_path / "cluster.yaml"), login, person)
+    del master.answers[ADMIN_KUBECONFIG]
     del master.files["/etc/kubernetes/manifests/kube-apiserver.yaml"]
     with pytest.raises(InfraError, match="not a master"):
         read_cluster(Site(tmp_path / "cluster.yaml"), login, person)

@@ -2,20 +2,41 @@
 
 import json
 import random
+from dataclasses import replace
 
 import pytest
 from flaky_site import ALWAYS, WHOLE, Fault, FlakySite
 from world import Person
 
+from mlops_infra.addons.ml.shared import STATE
 from mlops_infra.app.follow_up import plan_follow_up
+from mlops_infra.app.guards.objects import object_findings
 from mlops_infra.app.platform import Request, open_platform
+from mlops_infra.app.running import as_running
+from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.record import record_of
 from mlops_infra.app.up import Converge
-from mlops_infra.core import API, ApiObject, Command, Facts, ReadText, Unreadable
-from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST
+from mlops_infra.core import (
+    ABSENT,
+    API,
+    ApiObject,
+    Command,
+    Facts,
+    PackageFact,
+    Phase,
+    ReadText,
+    Step,
+    Unknown,
+    Unreadable,
+)
+from mlops_infra.engine.apply import GroupRun
+from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
+from mlops_infra.engine.planner import plan_steps
 from mlops_infra.kube.node import NODES
 from mlops_infra.phases.record import CONFIG_COPY
-from mlops_infra.resources.api_inventory import Inventory
+from mlops_infra.phases.running_versions import CONTAINERD
+from mlops_infra.resources import ApiObjects
+from mlops_infra.resources.api_inventory import Inventory, Owned
 
 HOSTS = """\
 name: site
@@ -142,6 +163,8 @@ def test_a_run_that_begins_without_the_api_deletes_no_data_unasked(site):
     before = set(site.stored)
     errors = site.up(*API_IS_DOWN_FOR_THE_PLAN)
     assert "needs a new plan PersistentVolumeClaim shop/data would be deleted" in errors[0]
+    unread = Fault(API, ApiObject("v1", "PersistentVolumeClaim", "data", "shop"), ALWAYS)
+    assert site.up(*API_IS_DOWN_FOR_THE_PLAN, unread) == errors
     assert set(site.stored) == before
     assert site.up(*API_IS_DOWN_FOR_THE_PLAN, allow_data_loss=True) == []
     assert ApiObject("v1", "PersistentVolumeClaim", "data", "shop") not in site.stored
@@ -231,3 +254,52 @@ def test_only_a_host_of_ours_is_changed_without_the_checks_of_preflight(site, is
         del site.hosts["w1"].files[MANIFEST.path]
     errors = site.up(Fault("w1", checks, ALWAYS))
     assert errors == [] if is_ours else "w1: preflight's checks did not end" in errors[0]
+
+
+def test_no_host_is_changed_while_it_is_unknown_which_store_runs(site):
+    site.config.write_text(f"{AFTER}ml: {{tracking: true}}\n")
+    before = site.state()
+    (error,) = site.up(Fault(API, STATE, ALWAYS), phases=frozenset({"hosts"}))
+    assert f"{STATE.name} could not be read" in error
+    assert site.state() == before
+
+
+def test_a_step_whose_guard_was_stopped_while_it_waited_writes_nothing(site, monkeypatch):
+    monkeypatch.setattr(GroupRun, "read_briefly", lambda run, probes: run.program.stopped.set())
+    site.config.write_text(AFTER)
+    before = dict(site.stored)
+    assert "stopped before this step changed anything" in site.up(*API_IS_DOWN_FOR_THE_PLAN)[0]
+    assert site.stored == before
+
+
+def test_a_new_custom_object_that_cannot_be_read_is_not_overwritten(site):
+    ours = {"apiVersion": "example.test/v1", "kind": "Pool", "metadata": {"name": "main", "namespace": "shop"}}
+    probe = ApiObject("example.test/v1", "Pool", "main", "shop")
+    site.config.with_name("old.json").write_text(json.dumps(ours))
+    read = replace(probe, plural="pools")
+    site.faults = (Fault(API, read, ALWAYS),)
+    (reason,) = (change.reason for step in site.plan(Converge()).plan.steps for change in step.changes)
+    assert reason == "cannot be applied: Pool shop/main could not be read, and may belong to somebody else"
+    assert site.up(*site.faults)
+    assert probe not in site.stored
+
+
+def test_a_component_does_not_take_an_unread_custom_object_for_absent(site):
+    pool = {"apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool", "metadata": {"name": "main"}}
+    phases = (Phase("pools", "", (Step("pools", API, (ApiObjects("pools", (pool,), inventory="pools"),)),)),)
+    listed = {"data": {"objects": f"{Owned.of(pool).line}\n"}}
+    for inventory, refusals in ((ABSENT, 1), (listed, 0)):
+        api = Facts({Inventory("pools", ()).probe: inventory, Owned.of(pool).probe: Unknown("webhook failed")})
+        plan = plan_steps(phases, Observation({}, api, "m1"))
+        found = object_findings(open_site(site.config), Request(site.config), phases, plan, api)
+        assert sum("IPAddressPool main could not be read" in finding.brief for finding in found) == refusals
+
+
+def test_containerd_is_kept_while_the_api_is_down(site):
+    master = {probe: site.hosts["m1"].answer(probe) for probe in (MANIFEST, ADMIN_KUBECONFIG)}
+    facts = {
+        "m1": Facts(master | {CONTAINERD: PackageFact("1.7.20-1", True)}),
+        "w1": Facts({CONTAINERD: PackageFact("1.7.22-1", False)}),  # It is new, and has Docker.
+    }
+    running, _, _ = as_running(open_site(site.config), Observation(facts))
+    assert running.cluster.versions.containerd == "1.7.20"

@@ -142,3 +142,28 @@ def test_a_step_may_repair_the_webhook_without_which_its_custom_objects_cannot_b
     world.platform.api[Custom.probe] = Unknown("conversion webhook failed")
     world.platform.scripts["apply first"] = repair
     assert run(world, Step("both", API, (Applied("first"), Custom("pool"))))["both", API] is Outcome.CHANGED
+
+
+def test_one_unreadable_object_does_not_end_the_patience_with_others(world, monkeypatch):
+    flaky = Applied("second").probe
+    before_reads = iter([lambda: None, lambda: delete(world, "second")])
+
+    def observe(*arguments, original=FakeWire.observe):
+        next(before_reads, lambda: None)()
+        return original(*arguments)
+
+    def first(_):
+        create(world, "first")
+        world.platform.api[flaky] = Unknown("leader changed")
+        monkeypatch.setattr(FakeWire, "observe", observe)
+
+    monkeypatch.setattr(apply, "PAUSES", (0,))
+    world.platform.api[Applied("broken").probe] = Unknown("corrupt")
+    world.platform.scripts.update({"apply first": first, "apply second": lambda _: create(world, "second")})
+    found = run(
+        world,
+        Step("broken", API, (Applied("broken"),)),
+        Step("first", API, (Applied("first"),), after=needs(("broken", API))),
+        Step("second", API, (Applied("second"),), after=needs(("first", API))),
+    )
+    assert (found["broken", API], found["second", API]) == (Outcome.FAILED, Outcome.CHANGED)

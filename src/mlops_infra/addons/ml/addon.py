@@ -119,6 +119,9 @@ class MlServices(
         copies = (dump, *running) if cluster.ml_replicas > 1 else ()
         return AddonData(saved=(dump,) * has_dump(cluster), left_out=(database, *objects.values()), copies=copies)
 
+    def store_probes(self) -> frozenset[Probe[Any]]:
+        return STORE_PROBES
+
     def as_running(self, cluster: Cluster, api: Facts, *, is_new: bool) -> Cluster:
         return as_observed(cluster.with_ml_store("") if is_new else cluster, api)
 

@@ -30,6 +30,7 @@ def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
     # Without any answer there may be no cluster yet.
     has_api = any(not isinstance(api.answer(probe), Unknown) for probe in PROBES)
     if has_api and not (_OWN.is_read(api) and _ROLES.is_read(api)):
+        # All steps wait, because those of the ML services and of the queue apply a change of teams too.
         brief = "the inventories of teams and namespaces cannot be read, so it is unknown which of them would change"
         yield PreflightFinding("", "refuse", brief, "", "mlops-infra doctor")
         return

@@ -8,6 +8,7 @@ from mlops_infra.app.guards.capability import GuardsPlans
 from mlops_infra.app.scope import Request
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.core import API, Change, Facts, Phase, Plan
+from mlops_infra.engine.failed_reads import unread_custom_objects, unread_error
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.addon.declaration import Addon
 from mlops_infra.phases.addon.registry import addons, having
@@ -18,7 +19,7 @@ from mlops_infra.resources import ApiObjects
 from mlops_infra.resources.api_inventory import Owned, some
 from mlops_infra.resources.api_ownership import ADOPTED
 
-__all__ = ["deletions", "object_findings"]
+__all__ = ["deletions", "object_findings", "unconfirmed_deletions"]
 
 _WITH_DATA = ("PersistentVolumeClaim", "Namespace", "CustomResourceDefinition")
 
@@ -26,6 +27,12 @@ _WITH_DATA = ("PersistentVolumeClaim", "Namespace", "CustomResourceDefinition")
 def deletions(plan: Plan) -> tuple[str, ...]:
     """One line for each object of the API that the plan deletes, such as `Namespace monitoring`."""
     return tuple(title for step in plan.steps for change in step.changes for title in change.deletes)
+
+
+def unconfirmed_deletions(plan: Plan, confirmed: Plan) -> list[str]:
+    """One sentence for each object that the plan deletes although the confirmed plan did not."""
+    shown = deletions(confirmed)
+    return [f"it would delete {title}" for title in deletions(plan) if title not in shown]
 
 
 def object_findings(
@@ -46,6 +53,7 @@ def object_findings(
         for resource in step.resources:
             if isinstance(resource, ApiObjects) and (change := changes.get((step.id, resource.id))):
                 taken |= dict.fromkeys(resource.foreign(api))
+                yield from _unknown_owners(part, resource, api)
                 yield from _other_class(resource, api)
                 if not is_allowed and not is_refused_already:
                     yield from _data_loss(cluster, flag, change)
@@ -63,6 +71,14 @@ def _data_loss(cluster: Cluster, option: str, change: Change) -> Iterator[Prefli
         cause = "`storage.class` is none"
     remedy = f"undo the change of cluster.yaml, or accept the loss: mlops-infra up {option}"
     yield PreflightFinding("", "refuse", f"{', '.join(lost)} would be deleted, with the data", cause, remedy)
+
+
+def _unknown_owners(part: str, resource: ApiObjects, api: Facts) -> Iterator[PreflightFinding]:
+    """New objects of custom types that cannot be read."""
+    if failed := unread_custom_objects(api, (owned.probe for owned in resource.added(api))):
+        error = unread_error(failed, API)
+        brief = f"{error.brief}, so `{part}` might overwrite somebody else's object"
+        yield PreflightFinding("", "refuse", brief, min(failed.values()), error.remedy)
 
 
 def _other_class(resource: ApiObjects, api: Facts) -> Iterator[PreflightFinding]:

@@ -16,7 +16,7 @@ from typing import Any
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret
-from mlops_infra.engine.failed_reads import failed_reads
+from mlops_infra.engine.failed_reads import FailedReads, failed_reads, unread_error
 from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
 from mlops_infra.engine.protocol.wire import ShWire
@@ -28,6 +28,8 @@ from mlops_infra.phases.record import CONFIG_COPY, DIRECTORY
 from mlops_infra.transport import Transport
 
 __all__ = [
+    "BACKUP_FILES",
+    "CONFIG_FILES",
     "FORMAT_FILE",
     "PROBES",
     "RECIPIENT",
@@ -51,6 +53,10 @@ PROBES: frozenset[Probe[Any]] = frozenset(
     {SECRETS, RECIPIENT, _CONFIG, _LOG, FORMAT_FILE, _TIMER, MANIFEST, ADMIN_KUBECONFIG}
 )
 """For each master."""
+CONFIG_FILES = (_CONFIG, _LOG)
+"""The files that show which cluster.yaml is the current one."""
+BACKUP_FILES = (RECIPIENT, _TIMER, _CONFIG)
+"""The files that name the keys for which a backup is encrypted."""
 _LINE = re.compile(r"^(-|\d[\dT:.-]+Z) ([0-9a-f]{64}) ?(.*)$", re.MULTILINE)
 _PUBLIC_KEY = re.compile(r"\bage1[0-9a-z]{58}\b")
 
@@ -90,8 +96,14 @@ class Record:
     """The masters that did not respond, or whose secrets cannot be read."""
     format: int = 1
     """The highest format that a release has written to the platform."""
-    unread: tuple[str, ...] = ()
-    """The masters on which a part of the record could not be read, unless another one has shown all of it."""
+    unread: Mapping[str, FailedReads] = field(default_factory=dict)
+    """The files of the record that could not be read, by master; empty if one master has shown all of them."""
+
+    def require(self, *files: ReadText) -> None:
+        """Raises InfraError if one of these files could not be read, because it would look empty."""
+        for master, failed in self.unread.items():
+            if needed := {probe: reason for probe, reason in failed.items() if probe in files}:
+                raise unread_error(needed, master)
 
 
 def digest_of(config: str) -> str:
@@ -108,7 +120,7 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
     # The timer's list begins with the platform's own key, in all releases.
     own = [key for one in newest for key in (*_keys(one, _TIMER), *_keys(one, RECIPIENT))]
     named = _PUBLIC_KEY.findall(re.sub("#.*", "", configs[0])) if configs else ()
-    unread = tuple(name for name, one in ours.items() if failed_reads(one, PROBES & one.keys()))
+    unread = {name: failed for name, one in ours.items() if (failed := failed_reads(one, PROBES & one.keys()))}
     is_whole = any(one.value(_CONFIG) for name, one in ours.items() if name not in unread)
     return Record(
         configs[0] if configs else "",
@@ -119,7 +131,7 @@ def record_of(cluster: Cluster, facts: Mapping[str, Facts]) -> Record:
         tuple(name for name in ours if Observation(ours).has_control_plane([name])),
         tuple(name for name in names if name not in facts or _is_damaged(facts[name])),
         max((format_in(facts.value(FORMAT_FILE) or "") for facts in newest), default=1),
-        () if is_whole else unread,
+        {} if is_whole else unread,
     )
 
 
@@ -141,6 +153,8 @@ def ask_masters(context: SiteContext, transport: Transport) -> Record:
         try:
             with suppress(InfraError), closing(transport.connect(reached[name])) as session:
                 found = ShWire().observe(session, PROBES, None)
+                if failed_reads(found, PROBES):
+                    found = ShWire().observe(session, PROBES, None)
         finally:
             answers.put((name, found))
 
@@ -151,7 +165,8 @@ def ask_masters(context: SiteContext, transport: Transport) -> Record:
         name, found = answers.get()
         if found is not None:
             facts[name] = found
-        if sum(bool(one.value(SECRETS)) for one in facts.values()) >= majority(len(masters)):
+        complete = [one for one in facts.values() if one.value(SECRETS) and not failed_reads(one, PROBES)]
+        if len(complete) >= majority(len(masters)):
             break
     return record_of(context.cluster, facts)
 

@@ -192,6 +192,10 @@ class KeepsData(Addon):
     def data(self, cluster: Cluster) -> AddonData: ...
 
     @abstractmethod
+    def store_probes(self) -> frozenset[Probe[Any]]:
+        """The probes of the API that `as_running` needs."""
+
+    @abstractmethod
     def as_running(self, cluster: Cluster, api: Facts, *, is_new: bool) -> Cluster:
         """The platform with the stores that it has, which cluster.yaml does not say."""
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from mlops_infra.core import ABSENT, MASK, Action, ApiList, Change, Facts, Kind, Probe, PutFile, Shell
 from mlops_infra.engine.apply import FINAL
+from mlops_infra.engine.failed_reads import unread_custom_objects
 from mlops_infra.model.sections.addons import UserAddon
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.user_addons.helm import LABEL, PROGRAM, SECRETS, Revision, revisions
@@ -86,6 +87,9 @@ class Manifests(UserResource):
         foreign = [one.title for one in objects.foreign(facts) if one.kind != "Namespace"]
         if foreign and not self.addon.adopt:
             return self._refusal(f"somebody else made {some(foreign)}; `adopt: true` overwrites them")
+        unread = [one.title for one in objects.added(facts) if unread_custom_objects(facts, [one.probe])]
+        if unread:
+            return self._refusal(f"{some(unread)} could not be read, and may belong to somebody else")
         if change := objects.diff(facts):
             return self._ours(replace(change, actions=(*keep_claims(change.deletes), *change.actions)))
         return self._ours(wait_for(self.addon, self.lookup.objects, facts))

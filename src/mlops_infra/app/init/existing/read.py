@@ -17,6 +17,7 @@ from mlops_infra.app.site.ssh_targets import targets_of, transport_of
 from mlops_infra.app.trust import trust
 from mlops_infra.core import ApiList, ApiObject, Command, Event, Facts, Probe, ReadText
 from mlops_infra.engine.connect import Connections, Master, observe_all
+from mlops_infra.engine.failed_reads import require_reads
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, Observation, ProbeSet
 from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.errors import Declined, InfraError, UsageError
@@ -81,6 +82,7 @@ def read_cluster(site: Site, login: Login, person: Person) -> Existing:
     with _connected(context, login, person) as connections:
         on_host = ProbeSet({name: MANIFESTS | {ADMIN_KUBECONFIG, look}}, frozenset())
         facts = _facts(observe_all(connections, ShWire(), on_host, (), _quietly))
+        require_reads(facts, MANIFESTS | {ADMIN_KUBECONFIG}, login.address)
         manifest = facts.value(_API_SERVER)
         if manifest is None or facts.value(ADMIN_KUBECONFIG) is None:
             raise InfraError(
