@@ -10,7 +10,7 @@ from pathlib import Path
 from mlops_infra.app.change import Person
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.difference import difference
-from mlops_infra.app.site.record import Applied, ask_masters, digest_of
+from mlops_infra.app.site.record import CONFIG_FILES, Applied, ask_masters, digest_of
 from mlops_infra.app.site.secrets import keep
 from mlops_infra.app.site.staleness import note_applied
 from mlops_infra.errors import InfraError, UnreachableError
@@ -32,6 +32,7 @@ class Pulled:
 def pull_config(context: SiteContext, transport: Transport, person: Person) -> Pulled:
     """Raises InfraError if no master has a copy, Declined."""
     site, record = context.site, ask_masters(context, transport)
+    record.require(*CONFIG_FILES)
     if not record.config and record.silent:
         raise UnreachableError(
             f"cluster.yaml cannot be read from {', '.join(record.silent)}", remedy="mlops-infra hosts ping"

@@ -15,6 +15,7 @@ import pyrage
 import pytest
 
 from mlops_infra.app import platform as platform_module
+from mlops_infra.app.backup.create import take_backup
 from mlops_infra.app.backup.shared_key import shared_recipients
 from mlops_infra.app.change import change
 from mlops_infra.app.config_pull import pull_config
@@ -27,11 +28,11 @@ from mlops_infra.app.site.backup_keys import ensure_key, identities, key_path, k
 from mlops_infra.app.site.context import open_site
 from mlops_infra.app.site.difference import difference
 from mlops_infra.app.site.guards import downgrade_findings
-from mlops_infra.app.site.record import PROBES, ask_masters
+from mlops_infra.app.site.record import BACKUP_FILES, CONFIG_FILES, FORMAT_FILE, PROBES, SECRETS, Record, ask_masters
 from mlops_infra.app.site.staleness import why_not_prune
 from mlops_infra.app.up import Converge
 from mlops_infra.cli import main as cli
-from mlops_infra.core import API, Facts, PackageFact, Phase, Shell, Stat, StatFact, Step
+from mlops_infra.core import API, Facts, PackageFact, Phase, Shell, Stat, StatFact, Step, Unreadable
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.plan_json import plan_to_json
 from mlops_infra.engine.planner import plan_steps
@@ -382,6 +383,50 @@ def test_without_a_schedule_a_colleagues_backup_opens_with_the_first_key(world):
         keys = shared_recipients(context, world.over_ssh(), ask_masters(context, world.over_ssh()))
         assert desk.plan().plan.is_empty
     assert pyrage.decrypt(pyrage.encrypt(b"bundle", keys), identities([key_path(first.site)])) == b"bundle"
+
+
+def make_unreadable(world, file, masters=MASTERS):
+    for name in masters:
+        world.hosts[name].answers[file] = Unreadable("cannot be read")
+
+
+@pytest.mark.parametrize("file", BACKUP_FILES, ids=lambda file: file.path)
+def test_no_backup_is_encrypted_while_the_platforms_keys_are_unread(world, first, file):
+    context = open_site(world.desk("second").config)
+    ensure_key(context.site)
+    make_unreadable(world, file, MASTERS[:2])
+    keys = shared_recipients(context, world.over_ssh(), ask_masters(context, world.over_ssh()))
+    assert pyrage.decrypt(pyrage.encrypt(b"bundle", keys), identities([key_path(first.site)])) == b"bundle"
+    make_unreadable(world, file)
+    with pytest.raises(InfraError, match=f"{file.path} could not be read"):
+        shared_recipients(context, world.over_ssh(), ask_masters(context, world.over_ssh()))
+
+
+def test_no_backup_is_encrypted_if_no_master_has_shown_its_keys(world, first):
+    with pytest.raises(InfraError, match="cannot be read from m1, m2, m3"):
+        shared_recipients(open_site(first.config), world.over_ssh(), Record(silent=MASTERS))
+
+
+def test_no_bundle_gets_this_workstations_secrets_in_place_of_unread_ones(world, first):
+    make_unreadable(world, SECRETS)
+    with pytest.raises(InfraError, match=f"{SECRETS.path} could not be read"):
+        take_backup(open_site(first.config), world.over_ssh(), steps=SimpleNamespace(start=lambda name: None))
+
+
+@pytest.mark.parametrize("file", CONFIG_FILES, ids=lambda file: file.path)
+def test_an_unread_record_is_neither_pulled_nor_a_reason_to_prune(world, first, file):
+    context = open_site(first.write(NEWER).config)
+    make_unreadable(world, file)
+    with pytest.raises(InfraError, match=f"{file.path} could not be read"):
+        pull_config(context, world.over_ssh(), Person())
+    assert first.config.read_text() == NEWER
+    assert "could not be read" in why_not_prune(first.site, ask_masters(context, world.over_ssh()))
+
+
+def test_an_unread_format_is_not_taken_for_the_first(world, first):
+    make_unreadable(world, FORMAT_FILE)
+    with open_platform(Request(first.config)) as platform, pytest.raises(InfraError, match="format could not be read"):
+        platform.refuse_later_format()
 
 
 # ---- stale files -----------------------------------------------------------------------------------------------------

@@ -26,7 +26,7 @@ from mlops_infra.app.inputs.site_files import site_files
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.site.backup_keys import KeyState, ensure_key, identities, key_path, key_state
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.record import Record, ask_masters
+from mlops_infra.app.site.record import CONFIG_FILES, SECRETS, Record, ask_masters
 from mlops_infra.app.site.ssh_targets import targets
 from mlops_infra.app.site.staleness import doubt_about, why_not_prune
 from mlops_infra.errors import ExitCode, InfraError, UnreachableError, UsageError
@@ -148,12 +148,14 @@ def take_backup(
         steps.start("look")
         key_is_new = ensure_key(site)
         record = ask_masters(context, transport)
-        public_keys = shared_recipients(context, transport, record)
+        # A restore would apply this workstation's file and secrets, however old they are.
+        record.require(SECRETS, *CONFIG_FILES)
         directory = directory_of(cluster, site)
         with staged(directory) as part:
             observed = _observe(context, transport, source)
             own = {f"cluster/{name}": content for name, content in site_files(context, record).items()}
             member, notes = _choose_member(observed, source)
+            public_keys = shared_recipients(context, transport, record)
             notes = (*notes, *observed.notes)
             if (doubt := doubt_about(site, record)) and doubt.is_stale:
                 # A restore applies the file of its bundle.

@@ -55,6 +55,8 @@ def stale_findings(site: Site, record: Record, *, overwrite: bool) -> Iterator[P
 
 def why_not_prune(site: Site, record: Record) -> str:
     """Why a backup must not remove old ones by this file; empty if it may. Nobody is asked, so a doubt is enough."""
+    if record.unread:
+        return f"the record of the platform could not be read on {', '.join(record.unread)}"
     if not record.config and record.silent:
         return f"{site.config.name} cannot be compared with the applied one on {', '.join(record.silent)}"
     if (doubt := doubt_about(site, record)) is None:
