@@ -25,12 +25,13 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.operations.evidence import evidence_probes
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.adopted import left_alone
+from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.kubeadm.drift import drift
 from mlops_infra.phases.preflight import checks as preflight
 from mlops_infra.phases.preflight.capacity import capacity_findings
 from mlops_infra.phases.preflight.checks import PreflightFinding, judge
 from mlops_infra.phases.preflight.repositories import repository_findings
-from mlops_infra.phases.running_versions import version_probes
+from mlops_infra.phases.running_versions import CONTAINERD, version_probes
 from mlops_infra.phases.user_addons.resources import BROKEN
 
 __all__ = [
@@ -51,6 +52,8 @@ def preflight_probes(cluster: Cluster) -> dict[str, frozenset[Probe[Any]]]:
     """The questions of preflight; on masters their record and whether the cluster lives there, at the API what runs and
     which addresses are in use."""
     asked = {host.name: preflight.probes(cluster, host) for host in cluster.all_hosts}
+    for host in cluster.nodes:
+        asked[host.name] |= {CONTAINERD, JOINED}
     for host in cluster.hosts.masters:
         asked[host.name] |= RECORD_PROBES
         for operation in ("kubeadm-init", "kubeadm-join"):

@@ -9,7 +9,6 @@ from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.kept import with_earlier_readings
 from mlops_infra.app.site.record import record_of
 from mlops_infra.core import Facts
-from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import Observation
 from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.releases.data import minor_of, parse_version
@@ -17,6 +16,7 @@ from mlops_infra.model.releases.upgrade_path import is_older
 from mlops_infra.phases.addon.capabilities import KeepsData
 from mlops_infra.phases.addon.registry import having
 from mlops_infra.phases.adopted import managed_components
+from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.kubeadm.drift import cluster_version
 from mlops_infra.phases.lifecycle.outage import maintained
 from mlops_infra.phases.preflight.finding import PreflightFinding
@@ -41,7 +41,7 @@ def as_running(
     context = _with_running_store(context, seen)
     managed = managed_components(context.cluster)
     # Kubernetes is the first: others follow it.
-    for name, version in _versions(context, seen).items():
+    for name, version in _versions(seen).items():
         wanted = getattr(context.cluster.versions, name)
         if name in managed and name not in upgrade and is_older(version, wanted):
             found.append(pending_upgrade(name, wanted, version))
@@ -63,13 +63,12 @@ def as_running(
     return replace(kept, maintenance=frozenset(away)), tuple(found), tuple(notes)
 
 
-def _versions(context: SiteContext, seen: Observation) -> dict[str, str]:
+def _versions(seen: Observation) -> dict[str, str]:
     """Returns the running versions. While the API cannot list the nodes, their packages show that of containerd."""
     versions = running_versions(seen.api)
-    masters = (master.name for master in context.cluster.hosts.masters)
-    if seen.api.value(NODES) is None and seen.has_control_plane(masters):
+    if seen.api.value(NODES) is None:
         # A host that has yet to join may have Docker's containerd.
-        installed = installed_containerd(facts for facts in seen.facts.values() if read_manifest(facts))
+        installed = installed_containerd(facts for facts in seen.facts.values() if facts.value(JOINED))
         if installed:
             versions["containerd"] = max(installed, key=lambda version: parse_version(version) or ())
     return versions

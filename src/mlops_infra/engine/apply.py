@@ -326,7 +326,8 @@ class GroupRun:
 
     def read_briefly(self, probes: frozenset[Probe[Any]]) -> None:
         """Repeats the failed reads among these probes of the API for a short time. They may stay unanswered."""
-        self._read_after_pauses(partial(failed_reads, probes=probes), probes, PAUSES[:4], sum(PAUSES[:5]))
+        unread_in = partial(failed_reads, probes=probes - self.program.given_up)
+        self._read_after_pauses(unread_in, probes, PAUSES[:4], sum(PAUSES[:5]))
 
     def _read_after_pauses(
         self,

@@ -57,7 +57,7 @@ class LateGuard:
         probes = run.program.queries.api | self._guard.probes
         run.read_until_answered(unread_in, probes)
         # An API server that has just started answers in part, which some guards would refuse.
-        run.read_briefly(self._guard.probes)
+        run.read_briefly(probes)
         if unread_in(world.of(API)):
             run.read_until_answered(unread_in, probes)
         api = world.of(API)

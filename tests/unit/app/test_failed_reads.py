@@ -33,6 +33,7 @@ from mlops_infra.engine.apply import GroupRun
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
 from mlops_infra.engine.planner import plan_steps
 from mlops_infra.kube.node import NODES
+from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.record import CONFIG_COPY
 from mlops_infra.phases.running_versions import CONTAINERD
 from mlops_infra.resources import ApiObjects
@@ -256,7 +257,7 @@ def test_only_a_host_of_ours_is_changed_without_the_checks_of_preflight(site, is
     assert errors == [] if is_ours else "w1: preflight's checks did not end" in errors[0]
 
 
-def test_no_host_is_changed_while_it_is_unknown_which_store_runs(site):
+def test_no_host_is_changed_if_the_api_answers_but_not_which_store_runs(site):
     site.config.write_text(f"{AFTER}ml: {{tracking: true}}\n")
     before = site.state()
     (error,) = site.up(Fault(API, STATE, ALWAYS), phases=frozenset({"hosts"}))
@@ -279,27 +280,36 @@ def test_a_new_custom_object_that_cannot_be_read_is_not_overwritten(site):
     read = replace(probe, plural="pools")
     site.faults = (Fault(API, read, ALWAYS),)
     (reason,) = (change.reason for step in site.plan(Converge()).plan.steps for change in step.changes)
-    assert reason == "cannot be applied: Pool shop/main could not be read, and may belong to somebody else"
-    assert site.up(*site.faults)
+    assert reason.startswith("cannot be applied: Pool shop/main could not be read")
+    site.up(*site.faults)
     assert probe not in site.stored
+    site.config.write_text(BEFORE.replace("[old.json]", "[old.json], adopt: true"))
+    site.up(*site.faults)
+    assert probe in site.stored
 
 
 def test_a_component_does_not_take_an_unread_custom_object_for_absent(site):
     pool = {"apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool", "metadata": {"name": "main"}}
     phases = (Phase("pools", "", (Step("pools", API, (ApiObjects("pools", (pool,), inventory="pools"),)),)),)
     listed = {"data": {"objects": f"{Owned.of(pool).line}\n"}}
-    for inventory, refusals in ((ABSENT, 1), (listed, 0)):
+    for inventory, adopt, refusals in ((ABSENT, False, 1), (ABSENT, True, 0), (listed, False, 0)):
         api = Facts({Inventory("pools", ()).probe: inventory, Owned.of(pool).probe: Unknown("webhook failed")})
         plan = plan_steps(phases, Observation({}, api, "m1"))
-        found = object_findings(open_site(site.config), Request(site.config), phases, plan, api)
+        found = object_findings(open_site(site.config), Request(site.config, adopt=adopt), phases, plan, api)
         assert sum("IPAddressPool main could not be read" in finding.brief for finding in found) == refusals
 
 
 def test_containerd_is_kept_while_the_api_is_down(site):
-    master = {probe: site.hosts["m1"].answer(probe) for probe in (MANIFEST, ADMIN_KUBECONFIG)}
+    master = {JOINED: site.hosts["m1"].answer(JOINED)}
     facts = {
         "m1": Facts(master | {CONTAINERD: PackageFact("1.7.20-1", True)}),
         "w1": Facts({CONTAINERD: PackageFact("1.7.22-1", False)}),  # It is new, and has Docker.
     }
     running, _, _ = as_running(open_site(site.config), Observation(facts))
     assert running.cluster.versions.containerd == "1.7.20"
+
+
+def test_a_plan_is_refused_if_neither_the_api_nor_a_node_shows_its_containerd(site):
+    site.config.write_text(AFTER)
+    (error,) = site.up(*API_IS_DOWN_FOR_THE_PLAN, Fault("m1", CONTAINERD, ALWAYS))
+    assert error.startswith("Nothing was changed") and "containerd.io could not be read" in error

@@ -36,6 +36,7 @@ from mlops_infra.core import API, Facts, PackageFact, Phase, Shell, Stat, StatFa
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.plan_json import plan_to_json
 from mlops_infra.engine.planner import plan_steps
+from mlops_infra.engine.protocol.wire import ShWire
 from mlops_infra.engine.run import Engine
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.phases.backup import RECIPIENTS, backup_phase
@@ -400,6 +401,20 @@ def test_no_backup_is_encrypted_while_the_platforms_keys_are_unread(world, first
     make_unreadable(world, file)
     with pytest.raises(InfraError, match=f"{file.path} could not be read"):
         shared_recipients(context, world.over_ssh(), ask_masters(context, world.over_ssh()))
+
+
+def test_a_failed_read_of_the_record_is_repeated(world, first, monkeypatch):
+    def observe(wire, session, probes, api, original=ShWire.observe):
+        found = original(wire, session, probes, api)
+        if session in asked:
+            return found
+        asked.append(session)
+        return found.merged({SECRETS: Unreadable("cannot be read")})
+
+    asked = []
+    monkeypatch.setattr(ShWire, "observe", observe)
+    record = ask_masters(open_site(first.config), world.over_ssh())
+    assert record.secrets and not record.unread
 
 
 def test_no_backup_is_encrypted_if_no_master_has_shown_its_keys(world, first):

@@ -17,9 +17,9 @@ from mlops_infra.app.backup import encrypt as backup_stream
 from mlops_infra.app.backup.bundle import verify
 from mlops_infra.app.backup.create import NewBundle, StepTimer, back_up_etcd, take_backup
 from mlops_infra.app.backup.store import bundles, new_name, staged
-from mlops_infra.app.site.backup_keys import export_key, identities, key_path, key_state
+from mlops_infra.app.site.backup_keys import export_key, identities, key_path, key_state, new_key
 from mlops_infra.app.site.context import SiteContext
-from mlops_infra.app.site.record import PROBES, digest_of
+from mlops_infra.app.site.record import PROBES, RECIPIENT, digest_of
 from mlops_infra.errors import ConfigError, ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.transport.errors import LinkLost, Refused
 
@@ -88,6 +88,7 @@ def test_a_follower_is_preferred_to_the_leader(context: SiteContext, hosts: Host
 
 def test_the_leader_is_used_if_the_other_masters_are_down(context: SiteContext, hosts: Hosts) -> None:
     hosts.unreachable = {"m2": Refused("no"), "m3": Refused("no")}
+    hosts.record = {RECIPIENT: new_key()[0]}
     done = take(context, hosts)
     assert (done.host, done.exit_code, done.notes) == ("m1", ExitCode.DONE, ())
 

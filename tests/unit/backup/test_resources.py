@@ -24,8 +24,9 @@ from mlops_infra.app.backup.object_files import (
 from mlops_infra.app.backup.resources import APPLY_COMMAND, Selection, differences, put_back, read_objects, save
 from mlops_infra.app.restore import put_back as putting_back
 from mlops_infra.app.restore.put_back import PutBack
-from mlops_infra.app.site.backup_keys import identities, key_path
+from mlops_infra.app.site.backup_keys import identities, key_path, new_key
 from mlops_infra.app.site.context import SiteContext
+from mlops_infra.app.site.record import RECIPIENT
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.testing import FakeTransport
@@ -88,7 +89,7 @@ class Api:
     def _answer(self) -> Callable[[str, bytes], Reply]:
         def answer(command: str, stdin: bytes) -> Reply:
             if b"applied.log" in stdin:
-                return scripted({})(command, stdin)
+                return scripted({RECIPIENT: new_key()[0]})(command, stdin)
             if command == SCRIPT_COMMAND:
                 text = dump({(v, k): items for v, k, items in self.lists}, *self.extra)
                 return Reply(0, gzip.compress(text.encode()), "")

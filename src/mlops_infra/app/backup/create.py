@@ -149,7 +149,9 @@ def take_backup(
         key_is_new = ensure_key(site)
         record = ask_masters(context, transport)
         # A restore would apply this workstation's file and secrets, however old they are.
-        record.require(SECRETS, *CONFIG_FILES)
+        record.require(SECRETS)
+        if doubt := doubt_about(site, record):
+            record.require(*CONFIG_FILES)
         directory = directory_of(cluster, site)
         with staged(directory) as part:
             observed = _observe(context, transport, source)
@@ -157,7 +159,7 @@ def take_backup(
             member, notes = _choose_member(observed, source)
             public_keys = shared_recipients(context, transport, record)
             notes = (*notes, *observed.notes)
-            if (doubt := doubt_about(site, record)) and doubt.is_stale:
+            if doubt and doubt.is_stale:
                 # A restore applies the file of its bundle.
                 own["cluster/cluster.yaml"] = record.config.encode("utf-8", "surrogateescape")
                 notes = (*notes, f"{site.config.name} is stale: the bundle has the masters' file instead")

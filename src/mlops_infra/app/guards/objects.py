@@ -53,7 +53,8 @@ def object_findings(
         for resource in step.resources:
             if isinstance(resource, ApiObjects) and (change := changes.get((step.id, resource.id))):
                 taken |= dict.fromkeys(resource.foreign(api))
-                yield from _unknown_owners(part, resource, api)
+                if not request.adopt:
+                    yield from _unknown_owners(part, resource, api)
                 yield from _other_class(resource, api)
                 if not is_allowed and not is_refused_already:
                     yield from _data_loss(cluster, flag, change)
@@ -78,7 +79,8 @@ def _unknown_owners(part: str, resource: ApiObjects, api: Facts) -> Iterator[Pre
     if failed := unread_custom_objects(api, (owned.probe for owned in resource.added(api))):
         error = unread_error(failed, API)
         brief = f"{error.brief}, so `{part}` might overwrite somebody else's object"
-        yield PreflightFinding("", "refuse", brief, min(failed.values()), error.remedy)
+        remedy = "Run again. If it stays unreadable, allow that it is overwritten: mlops-infra up --adopt"
+        yield PreflightFinding("", "refuse", brief, min(failed.values()), remedy)
 
 
 def _other_class(resource: ApiObjects, api: Facts) -> Iterator[PreflightFinding]:

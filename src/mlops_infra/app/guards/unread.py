@@ -16,8 +16,10 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import NAME as ACCESS
 from mlops_infra.phases.addon.capabilities import KeepsData
 from mlops_infra.phases.addon.registry import addons, having
+from mlops_infra.phases.host.running_node import JOINED
 from mlops_infra.phases.kubeadm.drift import CLUSTER_CONFIGURATION
 from mlops_infra.phases.preflight.finding import PreflightFinding
+from mlops_infra.phases.running_versions import CONTAINERD
 
 __all__ = ["probes_needed_for", "unread_findings"]
 
@@ -48,8 +50,12 @@ def unread_findings(
     `earlier`: the answers of the API from which the phases were made.
     """
     for host, facts in seen.facts.items():
-        files = (probe for probe in asked.get(host, ()) if isinstance(probe, Stat | Sha256 | ReadText))
-        if failed := failed_reads(facts, files):
+        probes: list[Probe[Any]] = [
+            probe for probe in asked.get(host, ()) if isinstance(probe, Stat | Sha256 | ReadText)
+        ]
+        if seen.api.value(NODES) is None and facts.value(JOINED):
+            probes.append(CONTAINERD)
+        if failed := failed_reads(facts, probes):
             yield _refusal(failed, host)
     for api in (seen.api, earlier):
         failed = failed_reads(api, asked[API])

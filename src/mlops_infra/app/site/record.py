@@ -16,7 +16,7 @@ from typing import Any
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.core import ABSENT, Facts, Probe, ReadText, Secret
-from mlops_infra.engine.failed_reads import FailedReads, failed_reads, unread_error
+from mlops_infra.engine.failed_reads import FailedReads, failed_reads
 from mlops_infra.engine.manifest import read_manifest
 from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observation
 from mlops_infra.engine.protocol.wire import ShWire
@@ -102,8 +102,14 @@ class Record:
     def require(self, *files: ReadText) -> None:
         """Raises InfraError if one of these files could not be read, because it would look empty."""
         for master, failed in self.unread.items():
-            if needed := {probe: reason for probe, reason in failed.items() if probe in files}:
-                raise unread_error(needed, master)
+            for file in files:
+                if file in failed:
+                    raise InfraError(
+                        f"{file.path} could not be read",
+                        host=master,
+                        remedy="Run again. If the file is damaged, and you accept that this workstation's settings and "
+                        f"keys are used instead, move it away on that host: sudo mv {file.path} {file.path}.broken",
+                    )
 
 
 def digest_of(config: str) -> str:

@@ -88,8 +88,10 @@ class Manifests(UserResource):
         if foreign and not self.addon.adopt:
             return self._refusal(f"somebody else made {some(foreign)}; `adopt: true` overwrites them")
         unread = [one.title for one in objects.added(facts) if unread_custom_objects(facts, [one.probe])]
-        if unread:
-            return self._refusal(f"{some(unread)} could not be read, and may belong to somebody else")
+        if unread and not self.addon.adopt:
+            return self._refusal(
+                f"{some(unread)} could not be read, and may be somebody else's; `adopt: true` overwrites it"
+            )
         if change := objects.diff(facts):
             return self._ours(replace(change, actions=(*keep_claims(change.deletes), *change.actions)))
         return self._ours(wait_for(self.addon, self.lookup.objects, facts))
