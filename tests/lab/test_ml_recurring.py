@@ -122,7 +122,7 @@ def test_an_evicted_chain_finds_its_runs_again_and_stopping_it_stops_them(lab, a
 
 def test_a_run_that_misses_the_deadline_of_its_schedule_says_so(ada):
     ada("run", "--every=@monthly", "--deadline=40s", "--name=slow", "--cpus=0.1", "sleep", "900")
-    assert "Its time is up" in ada("schedule", "slow", "--now", rc=124).stderr
+    assert "It reached its time limit" in ada("schedule", "slow", "--now", rc=124).stderr
     wait_for(lambda: (ada.json("schedule", "slow")["last"] or {}).get("exit_code") == 124, 30, 2)
     ada("stop", "slow", "--yes")
 
@@ -137,7 +137,7 @@ def test_a_schedule_does_not_overlap_itself_and_reports_a_missed_deadline(lab, a
     wait_for(last_time, 240, 5)
     last = ada.json("schedule", "late", "--pause")["last"]
     assert last["exit_code"] == 124
-    wait_for(lambda: ada.listed(last["id"])["reason"] == "Its time is up.", 30, 2)
+    wait_for(lambda: ada.listed(last["id"])["reason"] == "It reached its time limit.", 30, 2)
     wait_for(lambda: series(lab, 'ALERTS{alertname="MlScheduleFailed",schedule="late"}'), 120, 3)
     ada("stop", "late", "--yes")
 

@@ -87,7 +87,7 @@ def test_a_run_uses_mlflow_and_s3_and_can_be_repeated(ada):
         (["bash", "-c", "echo 1 >/dev/full"], 1, "is full"),
         (["--with", "no-such-package==1", "true"], 1, "dependencies cannot be installed"),
         (["--gpus", "3", "true"], 1, "no node has more than 2"),
-        (["--time", "10s", "sleep", "600"], 124, "Its time is up"),
+        (["--time", "10s", "sleep", "600"], 124, "It reached its time limit"),
         (["--image", "docker.io/library/None:1", "true"], 1, "cannot be pulled"),
         (["no-such-program"], 127, "no-such-program is not installed"),
     ],
@@ -154,7 +154,7 @@ def test_ctrl_c_asks(ada, answer, left):
         assert client.stdout.readline() == "on\n"
         client.send_signal(signal.SIGINT)
         os.write(keyboard, answer)
-        assert client.wait(30) == 130 and b"goes on without you" in os.read(keyboard, 4096)
+        assert client.wait(30) == 130 and b"keeps running in the background" in os.read(keyboard, 4096)
     assert len(ada.json("ps")["runs"]) == left
 
 

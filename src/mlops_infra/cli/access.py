@@ -26,7 +26,7 @@ def kubeconfig(
     role: Literal["viewer", "operator"] = typer.Option(
         "viewer", "--role", help="viewer reads all but Secrets; operator deploys, and is the default with --team."
     ),
-    team: str | None = typer.Option(None, "--team", metavar="NAME", help="Give the role only in this one of `teams`."),
+    team: str | None = typer.Option(None, "--team", metavar="NAME", help="Grant the role only in this team."),
     expires: str = typer.Option("30d", "--expires", metavar="SPAN", help="How long it is valid: 10m to 365d."),
     out_file: Path | None = typer.Option(None, "--out", metavar="FILE", help="The file to write (0600)."),
 ) -> int:
@@ -142,10 +142,10 @@ def rotate(
         False, "--withdraw-keys", help="The old keys of endpoints stop working at once, also for their callers."
     ),
 ) -> int:
-    """Replace the keys and logins that a leaver knows.
+    """Replace the keys and logins that a former user knows.
 
     These are the login of served models, the keys of endpoints, and the tokens of service accounts. Endpoints restart
-    without a pause. Shows what it replaces, and asks. Exit 2: it has named something that it could not replace.
+    without downtime. Shows what it replaces, and asks. Exit 2: it has named something that it could not replace.
     """
     from mlops_infra.addons.workbench.rotation import Rotate, Rotated, Rotation
     from mlops_infra.addons.workbench.rotation_view import rotated_shape, rotated_text, rotation_text

@@ -19,9 +19,9 @@ def restore(
     ctx: typer.Context,
     bundle: str = typer.Argument("last", help="A path, a file name, or `last`."),
     keys: list[Path] = _KEYS,
-    roll_back: bool = typer.Option(False, "--roll-back", help="Restore although etcd works: discards its changes."),
+    roll_back: bool = typer.Option(False, "--roll-back", help="Restore even if etcd works: discards its changes."),
     allow_volume_loss: bool = typer.Option(
-        False, "--allow-volume-loss", help="Go on with empty volumes where their backups cannot be read."
+        False, "--allow-volume-loss", help="Continue with empty volumes where their backups cannot be read."
     ),
 ) -> int:
     """Restore the whole cluster from a bundle.

@@ -39,9 +39,9 @@ def restore_volume(
     node: str = typer.Option("", "--to", metavar="NODE", help="Default: its node; another one if that is down."),
     snapshot: str = typer.Option("", "--snapshot", metavar="ID", help="Default: the newest."),
 ) -> int:
-    """Restore one volume from its backup, also on another node.
+    """Restore one volume from its backup, on any node.
 
-    Shows the snapshot and asks. The present data is moved aside, not deleted; then the pods that use the claim restart.
+    Shows the snapshot and asks. The current data is moved aside, not deleted; then the pods that use the claim restart.
 
     Example:  mlops-infra backup restore-volume shop/database --to worker-2
     """

@@ -34,7 +34,7 @@ def renew(
 
     A timer on each master does the same every week. API servers and etcd are not restarted; controller managers and
     schedulers are, one master after the other. Also renews the administrator's kubeconfigs, on the masters and here,
-    and the certificates of kubelets that have expired. Works without the API, so also when all have expired. CAs are
+    and the certificates of kubelets that have expired. Works without the API, even when all have expired. CAs are
     not renewed.
     """
     from mlops_infra.app.certificates import Renew

@@ -27,9 +27,7 @@ def doctor(
     ctx: typer.Context,
     *,
     only: list[str] = typer.Option([], "--only", metavar="AREA", help="Only these areas or checks (etcd,lb)."),
-    since_last: bool = typer.Option(
-        False, "--since-last", help="Only new findings since the last run; exit 2: there are."
-    ),
+    since_last: bool = typer.Option(False, "--since-last", help="Only new findings since the last run; exit 2 if any."),
     fix: bool = typer.Option(False, "--fix", help="Fix what is safe to fix. Shows a plan and asks (--yes)."),
     watch: bool = typer.Option(False, "-w", "--watch", help="Check again until Ctrl-C."),
     interval: float = typer.Option(15.0, "--interval", min=2.0, help="Seconds between two checks of --watch."),

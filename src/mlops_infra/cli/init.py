@@ -39,7 +39,7 @@ def init(  # noqa: PLR0917 - Typer reads options from parameters
     pool: str = typer.Option("", "--pool", metavar="FIRST-LAST", help="Addresses for MetalLB."),
     kubernetes: str = typer.Option("", "--kubernetes", metavar="VERSION", help="The Kubernetes version."),
     ml: str = typer.Option("", "--ml", metavar="DOMAIN", help="Add MLflow, S3, a registry and a queue at this domain."),
-    gpu: list[str] = typer.Option([], "--gpu", metavar="HOST", help="A node with NVIDIA's GPUs (repeatable)."),
+    gpu: list[str] = typer.Option([], "--gpu", metavar="HOST", help="A node with NVIDIA GPUs (repeatable)."),
     store_size: str = typer.Option(
         "", "--store-size", metavar="SIZE", help="With --ml: the size of the object store, such as 2Ti; default: 100Gi."
     ),

@@ -39,7 +39,7 @@ def up(
 ) -> None:
     """Boot the hosts of cluster.yaml on this machine, and a mirror.
 
-    Real systemd, sshd and apt in network namespaces. Hosts that run already stay. Afterwards `--lab` points any command
+    Real systemd, sshd and apt in network namespaces. Running hosts are kept. Afterwards `--lab` points any command
     at the lab.
 
     Examples:  mlops-infra lab up --install  |  mlops-infra lab up --no-mirror --debian12 worker-1
@@ -121,7 +121,7 @@ def reset(ctx: typer.Context, hosts: list[str] = _HOSTS) -> None:
 def down(ctx: typer.Context) -> None:
     """Remove the lab.
 
-    No process, mount, namespace, cgroup or network link of it remains. Safe to repeat, also after a crash.
+    No process, mount, namespace, cgroup or network link of it remains. Safe to repeat, even after a crash.
     """
     from mlops_infra.lab.lifecycle import down as remove
 

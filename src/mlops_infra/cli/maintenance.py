@@ -27,7 +27,7 @@ def on(ctx: typer.Context, host: str = _NODE, allow_pod_loss: bool = POD_LOSS, e
     """Take a node out of service: you can then switch it off.
 
     Waits for its running Jobs. Then HAProxy stops using it, and its pods move to other nodes within their disruption
-    budgets. It stays out of service until `off`, also after reboots, `up` and upgrades. Refuses if etcd would lose its
+    budgets. It stays out of service until `off`, even after reboots, `up` and upgrades. Refuses if etcd would lose its
     majority, or if its pods could not run on other nodes.
 
     Exit codes: 0 in maintenance, 1 refused or failed.

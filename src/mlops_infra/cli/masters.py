@@ -53,7 +53,7 @@ def replace(
     name: str = typer.Argument(..., metavar="NAME", help="The master; the new machine gets its name."),
     address: str = typer.Option("", "--address", metavar="ADDRESS", help="The new address. Default: the old one."),
     fingerprint: list[str] = typer.Option(
-        [], "--fingerprint", metavar="SHA256:...", help="The new host key's, known from another source."
+        [], "--fingerprint", metavar="SHA256:...", help="The verified fingerprint of the new host key."
     ),
     allow_reset: bool = typer.Option(
         False, "--allow-reset", help="Reset a machine that still has the files of a master."

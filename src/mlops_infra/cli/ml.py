@@ -96,8 +96,8 @@ def migrate(
 def collect(ctx: typer.Context) -> int:
     """Free the space of deleted runs and unused code.
 
-    Deletes for good, in all workspaces: what was deleted in MLflow, the code that no run refers to, and the served
-    versions that no endpoint refers to. Code and versions stay for their first day. Shows how much goes, and asks.
+    Deletes permanently, in all workspaces: what was deleted in MLflow, the code that no run refers to, and the served
+    versions that no endpoint refers to. Code and versions stay for their first day. Shows the size, and asks.
     Exit codes: 0 done, 1 the files of an experiment could not be read or deleted.
     """
     from mlops_infra.addons.ml.collect import Collect, Collected, Garbage
@@ -118,7 +118,8 @@ def collect(ctx: typer.Context) -> int:
 
 @app.command("delete-team-data", epilog="Example:  mlops-infra ml delete-team-data speech")
 def delete_team_data(
-    ctx: typer.Context, team: str = typer.Argument(..., metavar="TEAM", help="A team that has left cluster.yaml.")
+    ctx: typer.Context,
+    team: str = typer.Argument(..., metavar="TEAM", help="A team that was removed from cluster.yaml."),
 ) -> int:
     """Delete a former team's namespace, bucket and workspace.
 

@@ -54,7 +54,7 @@ def password(ctx: typer.Context) -> int:
 def test(ctx: typer.Context) -> int:
     """Send a test alert to every receiver, and wait for delivery.
 
-    It takes the way of a real alert: a rule in a temporary ConfigMap fires in Prometheus, Alertmanager sends it. Takes
+    As with a real alert, a rule in a temporary ConfigMap fires in Prometheus, and Alertmanager sends it. Takes
     one or two minutes. Exit 2: a receiver did not get it.
     """
     from mlops_infra.addons.monitoring.alert_delivery import run_alert_test

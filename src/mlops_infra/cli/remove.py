@@ -14,13 +14,13 @@ __all__ = ["EVICT_JOBS", "ML_DATA_LOSS", "MOVE_VOLUMES", "POD_LOSS", "VOLUME_LOS
 
 VOLUME_LOSS = typer.Option(False, "--allow-volume-loss", help="Accept that the data of local volumes is lost.")
 ML_DATA_LOSS = typer.Option(
-    False, "--allow-ml-data-loss", help="Go on although the node may have the only copy of data of the ML stores."
+    False, "--allow-ml-data-loss", help="Continue even if the node may have the only copy of data of the ML stores."
 )
 POD_LOSS = typer.Option(
     False, "--allow-pod-loss", help="Delete pods without a controller, and those that no other node can run."
 )
 MOVE_VOLUMES = typer.Option(
-    "", "--move-volumes-to", metavar="NODE", help="Move its local volumes to this node, by way of their backups."
+    "", "--move-volumes-to", metavar="NODE", help="Move its local volumes to this node, using their backups."
 )
 EVICT_JOBS = typer.Option(False, "--evict-jobs", help="Evict running Jobs instead of waiting for them.")
 

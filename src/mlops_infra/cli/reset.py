@@ -16,7 +16,7 @@ def reset(
     ctx: typer.Context,
     hosts: list[str] = typer.Argument(None, metavar="HOST", help="Default: the whole platform.", show_default=False),
     allow_volume_loss: bool = VOLUME_LOSS,
-    no_backup: bool = typer.Option(False, "--no-backup", help="Make no backup of the cluster before."),
+    no_backup: bool = typer.Option(False, "--no-backup", help="Do not back up the cluster first."),
 ) -> int:
     """Uninstall the platform from its hosts.
 

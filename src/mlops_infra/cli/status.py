@@ -29,7 +29,7 @@ def status(
 
     Also addresses of Services, the certificate that expires first, and the last backup. Changes nothing.
 
-    Exit codes: 0, also with findings (`doctor` reports those by its exit code); 3 some hosts did not respond, 4 none
+    Exit codes: 0, even with findings (`doctor` reports those by its exit code); 3 some hosts did not respond, 4 none
     did. A part whose group has a `status`, such as `ml status`, has the output and the exit codes of that command.
     """
     from mlops_infra.app.platform import open_platform

@@ -19,7 +19,7 @@ app = typer.Typer()
 def up(
     ctx: typer.Context,
     plan: Path | None = typer.Argument(
-        None, help="A plan from `plan --out`: exactly this one is applied, without a question."
+        None, help="A plan from `plan --out`: exactly this one is applied, without confirmation."
     ),
     *,
     only: list[str] = ONLY,

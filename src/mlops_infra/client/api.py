@@ -70,7 +70,7 @@ class Client:
         self._folder, self._say = Path(folder), say or _ignore
         self._session: Session | None = None
         if not self._folder.is_dir():
-            raise UsageError(f"{folder} is no folder")
+            raise UsageError(f"{folder} is not a folder")
 
     @property
     def session(self) -> Session:
@@ -364,7 +364,7 @@ class Client:
         if options.limits().keys() - {"gpus", "gpu_type", "cpus", "memory"} or options.experiment or options.with_mlops:
             raise UsageError("An endpoint takes no nodes, time, priority, save_limit, experiment or with_mlops")
         if options.name:
-            raise UsageError("The name of an endpoint belongs into EndpointOptions")
+            raise UsageError("The name of an endpoint belongs in EndpointOptions")
         check_version(words, endpoint, resume)
         version = NewVersion.prepare(self.session, words, endpoint, options, self._folder, self._say)
         if resume:

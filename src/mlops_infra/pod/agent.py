@@ -172,7 +172,7 @@ class Agent:
                 fetch_code(self.tracking, self.recipe.code, CODE, cache.CACHE / "code")
             except FormatError as error:
                 self.tracking.post("runs/set-tag", run_id=self.identity.run, key=DAMAGED_CODE, value="true")
-                remedy = "Start it anew from the project's folder, which sends all of the code again."
+                remedy = "Start it again from the project's folder, which sends all of the code again."
                 raise RunError(f"The stored code is not the one that was sent: {error}.", remedy) from None
         (CODE / self.recipe.folder).mkdir(parents=True, exist_ok=True)
         if self.recipe.client:

@@ -92,7 +92,7 @@ def refuse(_):
         ({"text": grant(2001)}, "expired on 2001-01-01"),
         ({"text": grant(variables=None)}, "no login for MLflow"),
         ({"text": grant(variables=VARIABLES | {"MLFLOW_TRACKING_PASSWORD": None})}, "no login for MLflow"),
-        ({"text": grant(), "ca": Path(__file__)}, "no certificate"),
+        ({"text": grant(), "ca": Path(__file__)}, "not a certificate"),
         ({"text": grant(), "verify": refuse}, "revoked"),
     ],
 )

@@ -141,18 +141,18 @@ def test_the_python(read, files, python):
 @pytest.mark.parametrize(
     ("files", "message"),
     [
-        ({TOML: "[project"}, "pyproject.toml has a mistake"),
+        ({TOML: "[project"}, "pyproject.toml is not valid TOML"),
         ({TOML: "project = 1"}, "wrong type"),
-        ({TOML: PROJECT + "requires-python = 3.11"}, "no range"),
-        ({TOML: PROJECT + 'requires-python = "new"'}, "no range"),
+        ({TOML: PROJECT + "requires-python = 3.11"}, "not a version range"),
+        ({TOML: PROJECT + 'requires-python = "new"'}, "not a version range"),
         ({TOML: PROJECT + 'requires-python = "<3.8"'}, "asks for Python <3.8"),
         ({".python-version": "2.7"}, "asks for Python 2.7"),
-        ({"environment.yml": "dependencies: [a"}, "mistake in its YAML"),
+        ({"environment.yml": "dependencies: [a"}, "not valid YAML"),
         ({"environment.yml": "dependencies: numpy"}, "no list"),
-        ({"environment.yml": "dependencies: [{pip: [{a: b}]}]"}, "lists of texts"),
+        ({"environment.yml": "dependencies: [{pip: [{a: b}]}]"}, "lists of strings"),
         ({"pixi.toml": "[dependencies]\na = 1"}, "wrong type"),
         ({LIST: b"# caf\xe9"}, "not UTF-8"),
-        ({"train.py": HEADER.replace('["b"]', '"numpy"')}, "no list"),
+        ({"train.py": HEADER.replace('["b"]', '"numpy"')}, "not a list"),
     ],
 )
 def test_mistakes_are_explained(read, files, message):

@@ -69,7 +69,7 @@ def test_a_notebook_replaces_what_it_got_and_keeps_modes_and_links(fetch):
 def test_local_work_goes_only_with_overwrite(fetch, write, kind, path):
     write({path: "mine"})
     before = files()
-    with pytest.raises(InfraError, match="other content"):
+    with pytest.raises(InfraError, match="different content"):
         fetch("a", "sub/b", "c", kind=kind)
     assert files() == before
     fetch(kind=kind, overwrite=True)
@@ -147,7 +147,7 @@ def test_the_journal_of_an_earlier_pull_does_not_undo_the_database(pulled, store
     pulled()
     assert contents(Path("outputs/a1")) == {"study.db": "22", "rotated": "1"}
     Path("outputs/a1/study.db-wal").write_text("my own")
-    with pytest.raises(InfraError, match="other content"):
+    with pytest.raises(InfraError, match="different content"):
         pulled()
 
 

@@ -230,7 +230,7 @@ def test_omitted_options_are_shown_and_reset_unless_they_are_kept(platform, clie
     monkeypatch.setenv("TOKEN", "that of another project")
     kept = client.serve(["server"], EndpointOptions(name="shop", keep=True, replicas=2), Options(env={"B": "2"}))
     platform.run_pod(kept)
-    assert said[0] == "this changes: --replicas from 3 to 2; --env B has another value"
+    assert said[0] == "this changes: --replicas from 3 to 2; --env B has a different value"
     assert variables_of(platform).items() >= {"A": "1", "B": "2", "PORT": "8000"}.items()
     assert base64.b64decode(platform.kubernetes[f"secrets/version-{kept.id}"]["data"]["TOKEN"]) == b"first"
     said.clear()
@@ -321,7 +321,7 @@ def test_a_canary_that_is_not_ready_any_more_does_not_take_over(platform, client
         ("Pending", [], "1 of 2 new replicas are ready, and one is fetching its files"),
         ("Pending", ["Initialized"], "1 of 2 new replicas are ready, and one is pulling its images"),
         ("Running", ["Initialized"], "1 of 2 new replicas are ready, and the program of one does not answer yet"),
-        ("Running", ["Initialized", "Ready"], "2 of 2 new replicas are ready, and old ones are ending"),
+        ("Running", ["Initialized", "Ready"], "2 of 2 new replicas are ready, and old ones are terminating"),
     ],
 )
 def test_a_slow_release_says_what_it_waits_for(phase, holding, said):

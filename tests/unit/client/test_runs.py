@@ -267,5 +267,5 @@ def test_a_run_is_waited_for_while_mlflow_is_away(platform, client, monkeypatch)
 
 
 def test_a_folder_that_is_none_is_refused(tmp_path):
-    with pytest.raises(UsageError, match="is no folder"):
+    with pytest.raises(UsageError, match="is not a folder"):
         Client(tmp_path / "typo")

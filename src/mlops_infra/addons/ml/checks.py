@@ -159,7 +159,7 @@ _CHECKS = (
         "ml.objects", "host.disk", remedy="mlops-infra ml status",
     ),
     runs_check(
-        ADDON, "ml.tracking", "Does MLflow run?", "Models that are served already go on without it.",
+        ADDON, "ml.tracking", "Does MLflow run?", "Models that are already served keep working without it.",
         "mlflow",
     ),
     runs_check(

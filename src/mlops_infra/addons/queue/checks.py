@@ -35,5 +35,5 @@ def smoke_tests(cluster: Cluster) -> list[SmokeTest]:
     return [_job_test] if cluster.ml.queue else []
 
 
-_EFFECT = "Without it operators cannot create Jobs; running ones go on."
+_EFFECT = "Without it operators cannot create Jobs; running ones continue."
 CHECKS = {LAST: (runs_check(ADDON, "queue.kueue", "Does Kueue run?", _EFFECT, group="ml"),)}

@@ -31,10 +31,10 @@ def explained(error: Exception) -> InfraError | None:
         remedy = "If your site has its own CA: mlops login FILE --ca CA-FILE"
         return InfraError(f"The certificate of {error.url} is not trusted", details=error.message, remedy=remedy)
     if "store is full" in error.message:
-        remedy = "Ask who runs the platform for `mlops-infra ml status`, and try again when there is room."
+        remedy = "Ask your administrator to run `mlops-infra ml status`, and try again when there is free space."
         return InfraError("The object store is full", details=error.message, remedy=remedy)
     if 0 < error.status < 500:
         remedy = NEW_GRANT if error.status in (401, 403) else ""
-        return InfraError("MLflow refuses this", details=error.message, remedy=remedy)
-    remedy = "Try again. If your network and DNS work, ask who runs the platform for `mlops-infra ml status`."
+        return InfraError("MLflow rejected the request", details=error.message, remedy=remedy)
+    remedy = "Try again. If your network and DNS work, ask your administrator to run `mlops-infra ml status`."
     return UnreachableError(f"MLflow at {error.url} does not answer", details=error.message, remedy=remedy)

@@ -112,14 +112,14 @@ def fits(wanted: str, kind: GpuType) -> bool:
 
 
 def _no_such_type(wanted: str, types: Sequence[GpuType]) -> InfraError:
-    remedy = "Choose one of these by a word of its name, or by its least memory, such as 24G:1."
+    remedy = "Choose one of these by a word of its name, or by its minimum memory, such as 24G:1."
     if not types:
-        remedy = "Leave out --gpus, or ask who runs the platform for `mlops-infra doctor`."
+        remedy = "Leave out --gpus, or ask your administrator to run `mlops-infra doctor`."
     elif wanted == _TIME_SLICED:
         remedy = "None of these is time-sliced. Ask for a whole one: --gpus 1"
     elif not all(kind.name for kind in types):
-        remedy = "Give only a number, or ask who runs the platform for `mlops-infra up`, which records the types."
-    details = "\n".join(kind.text for kind in types) or "The platform has no GPU that works."
+        remedy = "Give only a number, or ask your administrator to run `mlops-infra up`, which records the types."
+    details = "\n".join(kind.text for kind in types) or "The platform has no working GPU."
     return InfraError(
         f"No node has a GPU for --gpus {wanted.upper() if wanted[0].isdigit() else wanted}",
         details=details,

@@ -63,5 +63,5 @@ def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:
 
 def refuse_without_queue(session: Session, why: str) -> None:
     if not session.settings.has_queue:
-        remedy = "Ask who runs the platform for `ml.queue: true` and `mlops-infra up`."
+        remedy = "Ask your administrator to set `ml.queue: true` and run `mlops-infra up`."
         raise InfraError(f"{why}, which this platform lacks", remedy=remedy)

@@ -21,7 +21,7 @@ from mlops_infra.model.loading.files import Unreadable, read_text
 from mlops_infra.pod.common.contract import INSIDE, Inside
 from mlops_infra.pod.common.wait_for_platform import present_login
 
-NEW_GRANT = "Ask who runs the platform for a file of `mlops-infra access kubeconfig`, then run: mlops login FILE"
+NEW_GRANT = "Ask your administrator for a file from `mlops-infra access kubeconfig`, then run: mlops login FILE"
 _BESIDE = "$mlops_infra_files/"
 
 
@@ -150,7 +150,7 @@ def _unpack(file: Path, folder: Path, namespace: str, ca: Path | None) -> Login:
         try:
             x509.load_pem_x509_certificates(trusted.encode())
         except ValueError:
-            raise ConfigError(f"The CA of {ca or file} is no certificate in PEM format") from None
+            raise ConfigError(f"The CA of {ca or file} is not a certificate in PEM format") from None
     texts["KUBECONFIG"] = json.dumps({**config, "extensions": []})
     variables |= {name: _write(folder / name.lower(), text) for name, text in texts.items()}
     return Login(person, platform, namespace, expires.isoformat(), variables)

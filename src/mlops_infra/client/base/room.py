@@ -19,7 +19,7 @@ Taken = Mapping[str, Amounts]
 """The requests that will not end while a pod waits, by node."""
 _STEPS = {"cpu": Decimal("0.01"), "memory": Decimal(16 * 2**20)}
 """The least values of --cpus and --memory."""
-_ASK_FOR_LESS = "Ask for less with --gpus, --cpus or --memory, or for fewer copies."
+_ASK_FOR_LESS = "Ask for less with --gpus, --cpus or --memory, or for fewer nodes or replicas."
 
 
 def platform_requests(session: Session) -> Taken:

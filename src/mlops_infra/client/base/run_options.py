@@ -45,7 +45,7 @@ class Options:
     def __post_init__(self) -> None:
         if self.name != "" and not (isinstance(self.name, str) and is_run_name(self.name)):
             remedy = "Use up to 63 letters, digits, `.`, `_` and `-`, which do not look like an id."
-            raise UsageError(f"--name {self.name} is no name for a run", remedy=remedy)
+            raise UsageError(f"--name {self.name} is not a valid run name", remedy=remedy)
         _check_count("--nodes", self.nodes, least=1)
         if self.cpus is not None and not (isinstance(self.cpus, int | float) and 0.01 <= self.cpus <= 10_000):
             raise UsageError(f"--cpus takes a number from 0.01 to 10000, and not {self.cpus!r}")
@@ -61,7 +61,7 @@ class Options:
             raise UsageError("With --image nothing is installed, not even `mlops`", remedy="Give it to the inner runs.")
         check_type("env", self.env, Mapping, "a dictionary")
         if not all(_VARIABLE.fullmatch(name) and isinstance(value, str) for name, value in self.env.items()):
-            raise UsageError("--env takes NAME=VALUE, and the value is a text")
+            raise UsageError("--env takes NAME=VALUE, and the value must be a string")
         if not all(map(_VARIABLE.fullmatch, self.secrets)):
             remedy = "export NAME=…, then use --secret NAME."
             raise UsageError("--secret takes only the name of a variable", remedy=remedy)
@@ -131,7 +131,7 @@ class EndpointOptions:
     def __post_init__(self) -> None:
         _check_count("--port", self.port, least=0, most=65535)
         if self.port in (GATEWAY_PORT, METRICS_PORT):
-            raise UsageError(f"The gateway has the port {self.port}", remedy="Let your server listen on another.")
+            raise UsageError(f"The gateway uses port {self.port}", remedy="Let your server listen on another port.")
         _check_count("--batch", self.batch, least=1, most=1000)
         _check_count("--replicas", self.replicas, least=1)
         _check_count("--max-replicas", self.max_replicas, least=1)
@@ -140,7 +140,9 @@ class EndpointOptions:
         for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower"):
             check_type(name, getattr(self, name), bool | None, "True or False")
         if self.grpc and self.health:
-            raise UsageError("--health does not go with --grpc", remedy="Open the port only when the server is ready.")
+            raise UsageError(
+                "--health cannot be combined with --grpc", remedy="Open the port only when the server is ready."
+            )
         seconds_of(self.value("canary"), "--canary")
         seconds_of(self.value("start_timeout"), "--start-timeout")
 
@@ -169,9 +171,9 @@ def check_type(name: str, value: object, expected: type | UnionType, in_words: s
 def check_words(name: str, words: Sequence[str]) -> None:
     """Raises UsageError unless these are texts. Python would take one text for a list of its letters."""
     if isinstance(words, str):
-        raise UsageError(f"{name} is a list of texts, and not one text")
+        raise UsageError(f"{name} must be a list of strings, not one string")
     if not all(isinstance(word, str) for word in words):
-        raise UsageError(f"Only texts can be given as {name}")
+        raise UsageError(f"Only strings can be given as {name}")
 
 
 def is_run_name(text: str) -> bool:
@@ -186,7 +188,7 @@ def seconds_of(text: str, option: str) -> int:
     if re.fullmatch(r"([0-9]{1,6}[smhd])+", str(text)):
         seconds = sum(int(number) * units[unit] for number, unit in re.findall(r"(\d+)(\w)", text))
     if not seconds:
-        raise UsageError(f"{option} {text} is no time span", remedy="Write it as 30s, 90m, 12h or 2d.")
+        raise UsageError(f"{option} {text} is not a duration", remedy="Write it as 30s, 90m, 12h or 2d.")
     return seconds
 
 
@@ -238,12 +240,12 @@ def _memory_of(text: str) -> str:
     """Returns a size as Kubernetes writes it."""
     mebibytes = (_bytes_of(text) or 0) // 2**20
     if mebibytes < 16:
-        raise UsageError(f"--memory {text} is no size of at least 16M", remedy="Write it as 512M or 16G.")
+        raise UsageError(f"--memory {text} is not a size of at least 16M", remedy="Write it as 512M or 16G.")
     return f"{mebibytes}Mi" if mebibytes % 1024 else f"{mebibytes // 1024}Gi"
 
 
 def _save_limit_of(text: str) -> int:
     limit = 0 if text == "0" else _bytes_of(text)
     if limit is None:
-        raise UsageError(f"--save-limit {text} is no size", remedy="Write it as 500M, 20G or 0.")
+        raise UsageError(f"--save-limit {text} is not a size", remedy="Write it as 500M, 20G or 0.")
     return limit

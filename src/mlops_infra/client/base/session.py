@@ -73,8 +73,8 @@ class Session:
         if found is None or not self._is_for_login(found):
             spaces = ", ".join(self._namespaces())
             if found and not spaces:
-                raise InfraError(f"This grant is not for the present team of {self.namespace}", remedy=NEW_GRANT)
-            enable = "Ask who runs the platform to set `workbench.enabled: true` in cluster.yaml."
+                raise InfraError(f"This grant is not for the current team of {self.namespace}", remedy=NEW_GRANT)
+            enable = "Ask your administrator to set `workbench.enabled: true` in cluster.yaml."
             brief = f"The namespace {self.namespace} is not set up" if spaces else "The platform is not set up"
             raise InfraError(
                 f"{brief} for `mlops` with this grant",
@@ -116,8 +116,8 @@ class Session:
             cause = "The grant was revoked, is that of a viewer, or is for other namespaces."
             raise ForbiddenError("Your grant does not allow this", details=message, cause=cause, remedy=NEW_GRANT)
         if answer.status_code == 409:
-            raise ExistsError("The platform refuses this", details=message)
-        raise InfraError("The platform refuses this", details=message)
+            raise ExistsError("The platform rejected the request", details=message)
+        raise InfraError("The platform rejected the request", details=message)
 
     def items(self, kind: str, labels: str = "", *, namespace: str | None = None, **query: object) -> list[Json]:
         found = self.api("GET", kind, None, namespace=namespace, labelSelector=labels, **query)
@@ -187,7 +187,7 @@ class Session:
             brief = f"The server at the API's address does not have a valid certificate of {self.login.platform}"
         remedy = "Check your network or VPN, and try again."
         if getproxies().keys() & {"https", "all"}:
-            remedy += " To go past your proxy, put the API's name or address into NO_PROXY; a range has no effect."
+            remedy += " To bypass your proxy, put the API's name or address into NO_PROXY; a range has no effect."
         return UnreachableError(brief, details=details, remedy=remedy)
 
 

@@ -39,14 +39,14 @@ def follow(follower: Follower, screen: Screen, each_step: Callable[[], None] = l
 
 
 def _offer_to_stop(session: Session, screen: Screen, run: Run) -> None:
-    if not (screen.can_ask and screen.agrees(f"Stop {run.id}? If not, it goes on without you.")):
+    if not (screen.can_ask and screen.agrees(f"Stop {run.id}? If not, it keeps running in the background.")):
         screen.say(_how_to_return(run))
         return
     stopped = stop_with_children(session, run)
     if not any(each.has_program for each in stopped):
         screen.say(f"{run.id} is stopped")
         return
-    screen.say(f"{run.id} is stopped, and saves its last files also if you press Ctrl-C again")
+    screen.say(f"{run.id} is stopped, and saves its last files even if you press Ctrl-C again")
     try:
         wait_until_saved(session, stopped, screen.say)
         report_stopped(session, screen, stopped)
@@ -67,7 +67,7 @@ def report_stopped(session: Session, screen: Screen, runs: Sequence[Run]) -> int
 
 def _how_to_return(run: Run) -> str:
     back = "notebook" if run.kind == "notebook" else "logs -f"
-    return f"{run.id} goes on. To return to it: mlops {back} {run.id}   To end it: mlops stop {run.id}"
+    return f"{run.id} is still running. To reattach: mlops {back} {run.id}   To stop it: mlops stop {run.id}"
 
 
 def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> None:
@@ -117,7 +117,7 @@ def _tell_what_is_kept(session: Session, screen: Screen, kept: Kept, *, has_name
 
 def open_notebook(session: Session, screen: Screen, run: Run, listener: socket, *, browser: bool) -> int:
     if run.kind != "notebook" or run.has_ended:
-        raise InfraError(f"{run.id} is no running notebook", remedy=f"`mlops pull {run.id}` fetches its files.")
+        raise InfraError(f"{run.id} is not a running notebook", remedy=f"`mlops pull {run.id}` fetches its files.")
     follower = Follower(session, run, screen.log, screen.say)
     forward, is_open = Forward(follower, listener), False
 

@@ -21,8 +21,8 @@ app = typer.Typer(
     help="""Train and serve models on your team's platform, from the project in the current folder.
 
     \b
-    First, with the file from who runs the platform:  mlops login ada.kubeconfig
-    Then, in a project:                               mlops run -- python train.py
+    First, with the file from your administrator:  mlops login ada.kubeconfig
+    Then, in a project:                            mlops run -- python train.py
     """,
     rich_markup_mode=None,
     no_args_is_help=True,
@@ -44,12 +44,12 @@ def command_line() -> Any:
 
 @app.command()
 def login(
-    file: Path = typer.Argument(..., metavar="FILE", help="The kubeconfig that you got from who runs the platform."),
-    namespace: str = typer.Option("", "--namespace", metavar="NAME", help="Where to work. Default: the grant's first."),
+    file: Path = typer.Argument(..., metavar="FILE", help="The kubeconfig that you got from your administrator."),
+    namespace: str = typer.Option("", "--namespace", metavar="NAME", help="Default: the first one in your grant."),
     ca: Path | None = typer.Option(None, "--ca", metavar="FILE", help="The site's own CA, if this machine lacks it."),
     as_json: bool = shared.JSON,
 ) -> None:
-    """Check your grant, and keep it for the other commands."""
+    """Log in with your grant: the kubeconfig from your administrator."""
     from mlops_infra.client.base.login import log_in
     from mlops_infra.client.base.session import Session
     from mlops_infra.client.runs.submit import renew_logins
@@ -93,7 +93,9 @@ def run(
     gpus: str | None = shared.GPUS,
     cpus: float | None = shared.CPUS,
     memory: str | None = shared.MEMORY,
-    nodes: int | None = typer.Option(None, "--nodes", metavar="N", help="Copies that start together, for torchrun."),
+    nodes: int | None = typer.Option(
+        None, "--nodes", metavar="N", help="Nodes (pods) for distributed training, such as DDP with torchrun."
+    ),
     time: str | None = shared.TIME,
     priority: Priority | None = shared.PRIORITY,
     data: list[str] = shared.DATA,
@@ -107,23 +109,31 @@ def run(
         "", "--again", metavar="ID", help="Repeat a run, or the one that made models:/NAME/NUMBER."
     ),
     resume: str = typer.Option(
-        "", "--resume", metavar="ID", help="Start with that run's files. Without a command, go on with its own."
+        "",
+        "--resume",
+        metavar="ID",
+        help="Resume from that run's checkpoints and other files. The command defaults to that run's.",
     ),
     save_limit: str | None = shared.SAVE_LIMIT,
     with_mlops: bool = typer.Option(False, "--with-mlops", help="Let the command use `mlops` and its Python API."),
     each: list[str] = typer.Option(
-        [], "--each", metavar="NAME=VALUES", help="Sweep: a run for each of 0.1,0.01 or 1..5 as {NAME} (repeatable)."
+        [],
+        "--each",
+        metavar="NAME=VALUES",
+        help="Hyperparameter sweep: one run per value (0.1,0.01 or 1..5), which replaces {NAME} (repeatable).",
     ),
-    at_most: int | None = typer.Option(None, "--at-most", metavar="N", help="Runs of a sweep at a time. Default: 4."),
+    at_most: int | None = typer.Option(
+        None, "--at-most", metavar="N", help="Maximum parallel runs of a sweep. Default: 4."
+    ),
     every: str | None = typer.Option(
-        None, "--every", metavar="CRON", help='Schedule it, such as "0 3 * * *". This needs --name.'
+        None, "--every", metavar="CRON", help='Run on a cron schedule, such as "0 3 * * *". Needs --name.'
     ),
     time_zone: str = typer.Option("", "--time-zone", metavar="ZONE", help="For --every. Default: this machine's."),
     deadline: str | None = typer.Option(
         None,
         "--deadline",
         metavar="SPAN",
-        help="For --every: the time to wait and run. Default: 24h, or twice --time if that is longer.",
+        help="For --every: the limit on queueing plus running. Default: 24h, or twice --time if that is longer.",
     ),
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
@@ -174,13 +184,13 @@ def run(
 
 @app.command()
 def notebook(
-    id_: str = typer.Argument("", metavar="ID", help="Return to this notebook instead of starting one."),
+    id_: str = typer.Argument("", metavar="ID", help="Reconnect to this notebook instead of starting one."),
     name: str = shared.NAME,
     gpus: str | None = shared.GPUS,
     cpus: float | None = shared.CPUS,
     memory: str | None = shared.MEMORY,
     time: str | None = shared.TIME,
-    idle: str = typer.Option("1h", "--idle", metavar="SPAN", help="It ends after this time without use."),
+    idle: str = typer.Option("1h", "--idle", metavar="SPAN", help="Stop the notebook after this idle time."),
     priority: Priority | None = shared.PRIORITY,
     data: list[str] = shared.DATA,
     env: list[str] = shared.ENV,
@@ -200,7 +210,7 @@ def notebook(
 ) -> int:
     """Open JupyterLab on the platform, with this project's files.
 
-    `mlops pull` brings your changes home.
+    `mlops pull` downloads your changes.
     """
     options = Options(
         gpus=gpus, cpus=cpus, memory=memory, time=time, priority=priority, save_limit=save_limit,
@@ -208,7 +218,7 @@ def notebook(
         experiment=experiment, name=name,
     )  # fmt: skip
     if id_ and (any(options.limits().values()) or options.changes_environment or name or detach or dry_run):
-        raise UsageError("A notebook that runs cannot be changed", remedy=f"mlops notebook {id_}")
+        raise UsageError("A running notebook cannot be changed", remedy=f"mlops notebook {id_}")
     from mlops_infra.client.cli.attached import announce, open_notebook
     from mlops_infra.client.project.defaults import with_defaults
     from mlops_infra.client.runs.last_run import remember_run
@@ -235,11 +245,11 @@ def notebook(
 @app.command()
 def ps(
     all_: bool = typer.Option(
-        False, "--all", "-a", help="Also ended runs and those of sweeps, the types of GPUs, and who holds them."
+        False, "--all", "-a", help="Also show ended runs, the runs of sweeps, and GPU types and usage."
     ),
     as_json: bool = shared.JSON,
 ) -> None:
-    """List runs, notebooks, schedules and endpoints. It says why a run waits."""
+    """List runs, notebooks, schedules and endpoints. Shows why a run is waiting."""
     from mlops_infra.client.base.gpus import gpu_queue
     from mlops_infra.client.runs.runs import all_runs, own_jobs, under_way
     from mlops_infra.client.runs.schedules import list_schedules
@@ -257,7 +267,7 @@ def ps(
 
 @app.command()
 def usage(
-    days: int = typer.Option(30, "--days", min=1, max=400, metavar="N", help="Today (in UTC) and the days before it."),
+    days: int = typer.Option(30, "--days", min=1, max=400, metavar="N", help="Number of days, including today (UTC)."),
     as_json: bool = shared.JSON,
 ) -> None:
     """Show held and used GPU hours, by team and person."""
@@ -271,7 +281,7 @@ def usage(
 def ssh(
     id_: str = typer.Argument(..., metavar="ID", help="A run or notebook."),
     command: list[str] | None = typer.Argument(None, metavar="-- COMMAND", help="Default: a shell."),
-    rank: int = typer.Option(0, "--rank", min=0, metavar="N", help="Which copy of a run with --nodes."),
+    rank: int = typer.Option(0, "--rank", min=0, metavar="N", help="The node rank in a distributed run."),
     config: bool = typer.Option(False, "--config", help="Add a host to ~/.ssh/config, for scp, rsync and editors."),
     stdio: str = typer.Option("", "--stdio", hidden=True),
     as_json: bool = shared.JSON,
@@ -305,10 +315,10 @@ def logs(
     name: str | None = typer.Argument(None, metavar="ID | ENDPOINT", help="Default: this project's last run."),
     follows: bool = typer.Option(False, "--follow", "-f", help="Show new lines too. For a run, return its exit code."),
     since: str | None = typer.Option(
-        None, "--since", metavar="SPAN", help="Only an endpoint's lines of this time, such as 10m."
+        None, "--since", metavar="SPAN", help="For an endpoint: only lines newer than this, such as 10m."
     ),
     tail: int | None = typer.Option(
-        None, "--tail", metavar="N", help="Of an endpoint, each replica's last N lines. Default without --since: 200."
+        None, "--tail", metavar="N", help="For an endpoint: each replica's last N lines. Default without --since: 200."
     ),
     as_json: bool = shared.JSON,
 ) -> int:
@@ -339,7 +349,7 @@ def logs(
         name = newest_run(session, schedule)
     if seconds or tail is not None:
         raise UsageError(
-            f"--since and --tail are for endpoints, and {name} is none", remedy=f"mlops logs {name} | tail"
+            f"--since and --tail are for endpoints, and {name} is not one", remedy=f"mlops logs {name} | tail"
         )
     if as_json and not follows:
         screen.answer({"logs": client.logs(name)})
@@ -362,7 +372,7 @@ def pull(
     to: Path | None = typer.Option(
         None, "--to", metavar="FOLDER", help="Default: outputs/ID; for a notebook, the project."
     ),
-    overwrite: bool = typer.Option(False, "--overwrite", help="Replace files that have other content here."),
+    overwrite: bool = typer.Option(False, "--overwrite", help="Overwrite local files that differ."),
     as_json: bool = shared.JSON,
 ) -> int:
     """Fetch the files that a run or a notebook has written."""
@@ -380,7 +390,7 @@ def pull(
 @app.command()
 def stop(
     names: list[str] = typer.Argument(..., metavar="ID | NAME", help="From `mlops ps`."),
-    yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask before anything but your own runs ends."),
+    yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask for confirmation."),
     keep_keys: bool = typer.Option(False, "--keep-keys", help="Keep an endpoint's keys for the next one of its name."),
     as_json: bool = shared.JSON,
 ) -> int:

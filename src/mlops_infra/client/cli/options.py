@@ -13,18 +13,18 @@ if TYPE_CHECKING:
     from mlops_infra.client.api import Client
     from mlops_infra.client.cli.screen import Screen
 
-JSON = typer.Option(False, "--json", help="Print the result as JSON, and all else to standard error.")
+JSON = typer.Option(False, "--json", help="Print the result as JSON, and messages to standard error.")
 NAME = typer.Option("", "--name", metavar="NAME", help="A name that other commands take in place of its id.")
 GPUS = typer.Option(
-    None, "--gpus", metavar="[TYPE:]N", help="GPUs for each copy of the program, such as 1, h100:2, 40G:1 or shared:1."
+    None, "--gpus", metavar="[TYPE:]N", help="GPUs per node or replica, such as 1, h100:2, 40G:1 or shared:1."
 )
 CPUS = typer.Option(None, "--cpus", metavar="N", help="CPUs to reserve. It may use idle ones too.")
 MEMORY = typer.Option(None, "--memory", metavar="SIZE", help="Memory to reserve, such as 16G. This is also its limit.")
 TIME = typer.Option(None, "--time", metavar="SPAN", help="Stop it after this time, such as 90m, 12h or 2d.")
-ENV = typer.Option([], "--env", "-e", metavar="NAME=VALUE", help="Set a variable, which others can read (repeatable).")
-SECRET = typer.Option(
-    [], "--secret", metavar="NAME", help="Pass on this variable of your shell as a secret (repeatable)."
+ENV = typer.Option(
+    [], "--env", "-e", metavar="NAME=VALUE", help="Set an environment variable; others can read it (repeatable)."
 )
+SECRET = typer.Option([], "--secret", metavar="NAME", help="Pass this environment variable as a secret (repeatable).")
 WITH = typer.Option(
     [],
     "--with",
@@ -34,18 +34,18 @@ WITH = typer.Option(
 PYTHON = typer.Option("", "--python", metavar="VERSION", help="Use this Python instead of the project's.")
 IMAGE = typer.Option("", "--image", metavar="IMAGE", help="Use this image, and install nothing.")
 EXPERIMENT = typer.Option(
-    "", "--experiment", metavar="NAME", help="In MLflow. Default: the script's, or the project's name."
+    "", "--experiment", metavar="NAME", help="The MLflow experiment. Default: the script's, or the project's name."
 )
 DATA = typer.Option(
-    [], "--data", metavar="s3://BUCKET/PATH:FOLDER", help="A read-only folder from the node's cache (repeatable)."
+    [], "--data", metavar="s3://BUCKET/PATH:FOLDER", help="Mount a dataset read-only, cached on the node (repeatable)."
 )
 SAVE_LIMIT = typer.Option(
-    None, "--save-limit", metavar="SIZE", help="The most that is kept outside outputs/, such as 20G. Default: 5G."
+    None, "--save-limit", metavar="SIZE", help="Size limit for saved files outside outputs/, such as 20G. Default: 5G."
 )
 PRIORITY = typer.Option(
-    None, "--priority", metavar="low|normal|high", help="Its place among your team's runs. Default: normal."
+    None, "--priority", metavar="low|normal|high", help="Priority in your team's queue. Default: normal."
 )
-DETACH = typer.Option(False, "--detach", "-d", help="Print the id, and return at once.")
+DETACH = typer.Option(False, "--detach", "-d", help="Print the id, and run in the background.")
 DRY_RUN = typer.Option(False, "--dry-run", help="Print the Kubernetes objects, and start nothing.")
 
 

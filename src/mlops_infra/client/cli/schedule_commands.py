@@ -21,11 +21,9 @@ app = typer.Typer()
 @app.command()
 def schedule(
     name: str = typer.Argument(..., metavar="NAME", help="Its name."),
-    now: bool = typer.Option(False, "--now", help="Start a run now, also while it is paused, and follow it."),
-    pause: bool = typer.Option(False, "--pause", help="Start no more runs. One that is under way goes on."),
-    resume: bool = typer.Option(
-        False, "--resume", help="End the pause. If it has missed a time, a run starts at once."
-    ),
+    now: bool = typer.Option(False, "--now", help="Start a run now, even if paused, and follow it."),
+    pause: bool = typer.Option(False, "--pause", help="Start no new runs. An active run continues."),
+    resume: bool = typer.Option(False, "--resume", help="Resume the schedule. If a run was missed, one starts now."),
     detach: bool = shared.DETACH,
     as_json: bool = shared.JSON,
 ) -> int:

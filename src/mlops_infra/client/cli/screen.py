@@ -103,7 +103,9 @@ class Screen:
         tables = ["\n".join(table(part, style)) for part in parts if len(part) > 1]
         shape = {"runs": list(map(asdict, runs)), "endpoints": list(map(asdict, endpoints)), **(gpus or {})}
         shape["schedules"] = list(map(asdict, schedules))
-        self.answer(shape, "\n\n".join(tables) or "Nothing runs. `mlops ps --all` has the runs of the last day too.")
+        self.answer(
+            shape, "\n\n".join(tables) or "Nothing is running. `mlops ps --all` also lists the runs of the last day."
+        )
 
     def callers(self, callers: Sequence[Caller]) -> None:
         rows = [
@@ -142,7 +144,7 @@ def _schedule_rows(schedules: Sequence[Schedule]) -> list[tuple[str, ...]]:
     for schedule in schedules:
         upcoming = "paused" if schedule.is_paused else schedule.next[:16].replace("T", " ")
         if schedule.present:
-            upcoming += f", {schedule.present.id} is under way"
+            upcoming += f", {schedule.present.id} is active"
         result = "none yet"
         if last := schedule.last:
             state = f"{last.state} ({last.exit_code})" if last.exit_code else last.state

@@ -20,31 +20,33 @@ def serve(
     context: typer.Context,
     what: list[str] = typer.Argument(..., metavar="MODEL | -- COMMAND", help="What to serve."),
     name: str = typer.Option(
-        "", "--name", metavar="NAME", help="The start of its host name. Default: the model's name."
+        "", "--name", metavar="NAME", help="The first part of its host name. Default: the model's name."
     ),
-    port: int = typer.Option(0, "--port", metavar="PORT", show_default=False, help="Where the command listens."),
+    port: int = typer.Option(
+        0, "--port", metavar="PORT", show_default=False, help="The port that the command listens on."
+    ),
     health: str = typer.Option(
-        "", "--health", metavar="PATH", help="It is ready when this path answers. Default: its port."
+        "", "--health", metavar="PATH", help="The path of the readiness probe. Default: a TCP check."
     ),
-    public: bool = typer.Option(False, "--public/--no-public", show_default=False, help="Ask callers for no key."),
+    public: bool = typer.Option(False, "--public/--no-public", show_default=False, help="Do not require an API key."),
     grpc: bool | None = typer.Option(None, "--grpc/--no-grpc", help="The command serves gRPC, without TLS."),
     sticky: bool | None = typer.Option(
         None, "--sticky/--no-sticky", help="Keep each browser on one replica. Default: for Streamlit and Gradio."
     ),
     batch: int | None = typer.Option(
-        None, "--batch", metavar="N", help="Predict up to N waiting requests together. Its rows must be independent."
+        None, "--batch", metavar="N", help="Batch up to N waiting requests. Rows must be independent."
     ),
     replicas: int = typer.Option(
-        2, "--replicas", metavar="N", help="The least number of replicas; 1 on a compact platform."
+        2, "--replicas", metavar="N", help="The minimum number of replicas; 1 on a compact platform."
     ),
     max_replicas: int | None = typer.Option(
-        None, "--max-replicas", metavar="N", help="Default: twice as many; with GPUs, as many."
+        None, "--max-replicas", metavar="N", help="Autoscaling limit. Default: twice --replicas; with GPUs, --replicas."
     ),
-    canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="The longest trial of a new version."),
-    start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="The time to become ready."),
+    canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="Maximum duration of the canary test."),
+    start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="Time limit for becoming ready."),
     allow_slower: bool = typer.Option(False, "--allow-slower", help="Accept a version that is much slower."),
-    replace: bool = typer.Option(False, "--replace", help="End the old version first, with a pause and no canary."),
-    keep: bool = typer.Option(False, "--keep", help="Reuse the endpoint's options, as far as they are not given."),
+    replace: bool = typer.Option(False, "--replace", help="Stop the old version first, with downtime and no canary."),
+    keep: bool = typer.Option(False, "--keep", help="Reuse the endpoint's options, except those given here."),
     gpus: str | None = shared.GPUS,
     cpus: float | None = shared.CPUS,
     memory: str | None = shared.MEMORY,
@@ -119,7 +121,7 @@ def _is_typed(context: typer.Context, option: str) -> bool:
 @app.command()
 def rollback(
     name: str = typer.Argument(..., metavar="ENDPOINT", help="Its name."),
-    to: str = typer.Option("", "--to", metavar="VERSION", help="One of its last two versions, also after a rollback."),
+    to: str = typer.Option("", "--to", metavar="VERSION", help="One of its last two versions, even after a rollback."),
     as_json: bool = shared.JSON,
 ) -> None:
     """Serve the previous version of an endpoint again.
@@ -147,7 +149,7 @@ def key(
     header: bool = typer.Option(False, "--header", help="As the HTTP header, for `curl -H @-`."),
     as_json: bool = shared.JSON,
 ) -> None:
-    """Print or change the keys that the callers of an endpoint need.
+    """Print or change the API keys of an endpoint.
 
     A change restarts nothing, and has taken effect when the command ends.
 

@@ -75,7 +75,7 @@ def of_environment(name: str, text: str) -> CondaFile:
             pip += entry.get("pip") or ()
             packages += (entry[key] for key in ("sel(linux)", "sel(unix)") if key in entry)
     if not isinstance(named, list) or not all(isinstance(entry, str) for entry in (*named, *packages, *pip)):
-        raise ConfigError(f"`channels`, `dependencies` and `pip` in {name} have to be lists of texts")
+        raise ConfigError(f"`channels`, `dependencies` and `pip` in {name} have to be lists of strings")
     asks_for_anaconda = any(channel in _OF_ANACONDA for channel in named)
     pins: list[str] = []
     if asks_for_anaconda or not named:
@@ -122,7 +122,7 @@ def _yaml(name: str, text: str) -> object:
     try:
         return YAML(typ="base").load(text)
     except YAMLError as error:
-        raise ConfigError(f"{name} has a mistake in its YAML", details=str(error)) from None
+        raise ConfigError(f"{name} is not valid YAML", details=str(error)) from None
 
 
 def pixi_tables(tree: Tree, path: PurePosixPath) -> list[Json]:

@@ -30,7 +30,7 @@ def with_defaults(options: Options, kind: str, folder: Path, say: Callable[[str]
         defaults = Options(**{_FIELDS[key]: value for key, value in table.items()})
     except (UsageError, TypeError) as error:
         brief = f"[tool.mlops] in {path} has a wrong value"
-        remedy = 'Put texts in quotes, as in: python = "3.10", with = ["six"], env = {A = "1"}.'
+        remedy = 'Put strings in quotes, as in: python = "3.10", with = ["six"], env = {A = "1"}.'
         raise ConfigError(brief, details=str(error), remedy=getattr(error, "remedy", "") or remedy) from None
     merged, taken = merged_with(options, defaults, [_FIELDS[key] for key in table if key in _KEYS[kind]])
     if keys := [key for key in table if _FIELDS[key] in taken]:
@@ -68,7 +68,7 @@ def _nearest_table(here: Path) -> tuple[Path, dict[str, Any]]:
         if "tool.mlops" in text:
             table = toml(str(path), text).get("tool", {}).get("mlops", {})
             if not isinstance(table, dict):
-                raise ConfigError(f"[tool.mlops] in {path} is no table")
+                raise ConfigError(f"[tool.mlops] in {path} is not a table")
             return path, table
         if folder == root:
             break

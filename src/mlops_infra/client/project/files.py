@@ -49,7 +49,7 @@ def toml(name: str, text: str) -> Json:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise ConfigError(f"{name} has a mistake in its TOML: {error}") from None
+        raise ConfigError(f"{name} is not valid TOML: {error}") from None
 
 
 def tool(table: Json, name: str) -> Json:

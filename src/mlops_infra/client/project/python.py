@@ -63,7 +63,7 @@ def _allowed_by(required: str) -> list[str]:
     try:
         ranges = [SpecifierSet(alternative) for alternative in required.split("||")]
     except (InvalidSpecifier, AttributeError):
-        raise ConfigError(f"`requires-python` is no range of versions: {required}") from None
+        raise ConfigError(f"`requires-python` is not a version range: {required}") from None
 
     def is_allowed(minor: str) -> bool:
         return any(f"{minor}.{patch}" in allowed for allowed in ranges for patch in range(40))

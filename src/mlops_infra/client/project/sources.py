@@ -137,7 +137,7 @@ def _of_script(tree: Tree, words: Sequence[str], more: Sequence[str]) -> Source 
         table = toml(script, re.sub(r"(?m)^# ?", "", header[1]))
         packages = table.get("dependencies", [])
         if not isinstance(packages, list):
-            raise ConfigError(f"`dependencies` in the header of {script} is no list")
+            raise ConfigError(f"`dependencies` in the header of {script} is not a list")
         needs = Needs(
             folder=tree.folder, packages=[*packages, *more], indexes=uv_project.indexes_of(table), is_script=True
         )

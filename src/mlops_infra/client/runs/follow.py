@@ -66,7 +66,7 @@ class Follower:
             except (UnreachableError, RequestError) as error:
                 if _is_refusal(error):
                     raise
-                self._tell("the connection is lost; the run goes on, and its log will continue here")
+                self._tell("the connection is lost; the run is not affected, and its log will continue here")
             yield self.run
             time.sleep(min(0.15 + (time.monotonic() - start) / 60, 2))
 

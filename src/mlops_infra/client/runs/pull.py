@@ -150,7 +150,7 @@ def _refuse_changed_files(session: Session, run: Run, names: list[str], staged: 
             changed = [name for name in changed if name not in same]
     if changed:
         raise InfraError(
-            f"Nothing was fetched: these files in {folder} have other content",
+            f"Nothing was fetched: these files in {folder} have different content",
             details="\n".join(changed[:20]),
             remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER, or --overwrite to lose them.",
         )

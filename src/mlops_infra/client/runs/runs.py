@@ -97,10 +97,10 @@ def run_of(job: Json) -> Run:
         state = "failed" if result.exit_code else "finished"
         return replace(run, state=state, exit_code=result.exit_code, reason=result.problem, remedy=result.remedy)
     if failure := holding.get("Failed") or holding.get("FailureTarget"):
-        run = replace(run, state="failed", remedy=f"To go on from its files: mlops run --resume {run.id}")
+        run = replace(run, state="failed", remedy=f"To resume from its files: mlops run --resume {run.id}")
         if failure["reason"] == "DeadlineExceeded":
-            remedy = f"To go on from its files: mlops run --resume {run.id} --time SPAN"
-            return replace(run, exit_code=TIMED_OUT, reason="Its time is up.", remedy=remedy)
+            remedy = f"To resume from its files: mlops run --resume {run.id} --time SPAN"
+            return replace(run, exit_code=TIMED_OUT, reason="It reached its time limit.", remedy=remedy)
         return replace(run, exit_code=1, reason="Its pods were lost too often.")
     if holding.keys() & {"Complete", "SuccessCriteriaMet"}:
         return replace(run, state="finished", exit_code=0)
@@ -205,7 +205,7 @@ def _mount_failures(session: Session, pods: Sequence[Pod]) -> dict[str, str]:
         if pod is None:
             continue
         if SHARED_CLAIM in message:
-            remedy = "ask who runs the platform for `mlops-infra doctor`"
+            remedy = "ask your administrator to run `mlops-infra doctor`"
             found[pod.owner] = f"/shared is not available on {pod.node}; {remedy}"
         elif not re.search("no relationship found|failed to sync \\w+ cache", message):  # These pass.
             found.setdefault(pod.owner, f"{pod.node} cannot mount a volume: {message}")

@@ -54,7 +54,7 @@ class Schedule:
 
 def check_name(name: str) -> None:
     if not _NAME.fullmatch(name):
-        brief = f"`{name}` is no name for a schedule" if name else "A schedule needs a name"
+        brief = f"`{name}` is not a valid schedule name" if name else "A schedule needs a name"
         raise UsageError(brief, remedy="Give --name up to 42 of a-z, 0-9 and `-`.")
 
 

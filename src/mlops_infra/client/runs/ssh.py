@@ -57,7 +57,7 @@ class Target:
         while True:
             for pod in session.items("pods", f"{ID}={self.run.id},{RANK}={self.rank}"):
                 if all(volume["name"] != TOOLS_CLAIM for volume in pod["spec"]["volumes"]):
-                    remedy = "Start a new run. If that does not help, ask who runs the platform for `mlops-infra up`."
+                    remedy = "Start a new run. If that does not help, ask your administrator to run `mlops-infra up`."
                     raise InfraError(f"{self.run.id} was started without sshd", remedy=remedy)
                 if pod["status"]["phase"] == "Succeeded":
                     raise InfraError(f"The program of {self.host} has ended", remedy=f"mlops logs {self.run.id}")

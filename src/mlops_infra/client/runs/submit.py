@@ -70,7 +70,8 @@ _LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_K
 GRANT_EXPIRES = "your grant expires on"
 _OLDER_PLATFORM = (
     "this platform is older than your `mlops`: MLflow's page does not show a run's files, and they cannot wait on a "
-    "node while the store is away. Ask who runs it to upgrade mlops-infra, and to run `mlops-infra up`."
+    "node while the object store is unavailable. Ask your administrator to upgrade mlops-infra, and to run "
+    "`mlops-infra up`."
 )
 
 
@@ -78,15 +79,17 @@ def check_request(command: Sequence[str], options: Options, folder: Path, *, aga
     """Raises UsageError unless these arguments of `mlops run` go together."""
     is_changed = options.changes_environment or options.experiment
     if again and resume:
-        raise UsageError("--again and --resume exclude each other", remedy=f"To go on: mlops run --resume {resume}")
+        raise UsageError("--again cannot be combined with --resume", remedy=f"To resume: mlops run --resume {resume}")
     if again and (command or is_changed):
         remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority."
-        raise UsageError("--again repeats a run as it was", remedy=remedy)
+        raise UsageError("--again cannot be combined with a new command, environment or experiment", remedy=remedy)
     if resume and is_changed and not command:
         remedy = "Change only its GPUs, CPUs, memory, nodes, time or priority, or give the command too."
-        raise UsageError("--resume without a command goes on with the run as it was", remedy=remedy)
+        raise UsageError("--resume without a command cannot change the environment or experiment", remedy=remedy)
     if command and command[0].endswith(".py") and "/" not in command[0] and (folder / command[0]).is_file():
-        raise UsageError(f"{command[0]} is no command", remedy=f"Put `python` before it: python {shlex.join(command)}")
+        raise UsageError(
+            f"{command[0]} is not a command", remedy=f"Put `python` before it: python {shlex.join(command)}"
+        )
     if not (again or resume or command):
         raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
 
@@ -104,7 +107,7 @@ def recipe_of(session: Session, run: Run) -> Recipe:
 
 def trials_of(session: Session, run: Run) -> list[Trial]:
     if not (sweep := recipe_of(session, run).sweep):
-        raise UsageError(f"{run.id} is no sweep")
+        raise UsageError(f"{run.id} is not a sweep")
     return read_trials(session.tracking, run.id, sweep.values)
 
 
@@ -234,7 +237,7 @@ class Submission:
             raise UsageError(f"{run.id} is a {recipe.kind}", remedy=f"`mlops pull {run.id}` fetches what it has saved.")
         if recipe.sweep:
             if not all(each.has_ended for each in (run, *map(run_of, session.items("jobs", f"{PARENT}={run.id}")))):
-                raise InfraError(f"{run.id} has not ended", remedy=f"Wait for it, or end it: mlops stop {run.id}")
+                raise InfraError(f"{run.id} has not ended", remedy=f"Wait for it, or stop it: mlops stop {run.id}")
             trials = read_trials(session.tracking, run.id, recipe.sweep.values)
             if not (left := [trial.values for trial in trials if trial.state != "finished"]):
                 raise InfraError(
@@ -289,7 +292,7 @@ class Submission:
         """Has this run start with the files of an earlier one. Raises InfraError if that has none, or still runs."""
         session, say = self.session, self.say
         if run.state in ("waiting", "running"):
-            remedy = f"Wait for its end with `mlops logs -f {run.id}`, or end it with `mlops stop {run.id}`."
+            remedy = f"Wait for it with `mlops logs -f {run.id}`, or stop it with `mlops stop {run.id}`."
             raise InfraError(f"{run.id} has not ended, so its files still change", remedy=remedy)
         wait_until_saved(session, [run], say)
         notes = [note for note in notes_by_run(session).get(run.id, ()) if not note.has_expired(time.time())]
@@ -301,7 +304,9 @@ class Submission:
         elif earlier.resumes:
             resumes = earlier.resumes  # It has ended before its program started.
         else:
-            raise InfraError(f"{run.id} has saved no files", remedy=f"To start it anew: mlops run --again {run.id}")
+            raise InfraError(
+                f"{run.id} has saved no files", remedy=f"To start it from scratch: mlops run --again {run.id}"
+            )
         if loss := kept.loss():
             say(f"{run.id}: {loss}")
         if earlier.folder != self.recipe.folder:
@@ -350,7 +355,7 @@ class Submission:
         if self.recipe.priority != "normal":
             refuse_without_queue(self.session, "--priority orders the queue")
         if (self.client or self.recipe.launches) and not self.session.settings.can_launch:
-            remedy = "Ask who runs it to upgrade mlops-infra, and to run `mlops-infra up`."
+            remedy = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
             raise InfraError("This platform is too old for schedules, sweeps and `mlops` inside a run", remedy=remedy)
         first = with_values(self.recipe, self.recipe.sweep.values[0]) if self.recipe.sweep else self.recipe
         self._check_data(first)
@@ -439,7 +444,7 @@ class Submission:
         expires = datetime.fromisoformat(self.session.login.expires)
         if expires < datetime.now(UTC) + timedelta(days=7):
             when = f"{expires:%Y-%m-%d at %H:%M} UTC"
-            self.say(f"{GRANT_EXPIRES} {when}; `mlops login` with a new one hands that to your runs")
+            self.say(f"{GRANT_EXPIRES} {when}; `mlops login` with a new one also renews it for your runs")
 
     def _order(self, identity: Identity, rollout: Rollout | None) -> Order:
         settings = self.session.settings

@@ -40,7 +40,7 @@ def _expanded(text: str) -> list[str]:
     ends = re.fullmatch(r"(-?[0-9]{1,12})\.\.(-?[0-9]{1,12})", text)
     if not ends or not 0 <= int(ends[2]) - int(ends[1]) < MOST_RUNS:
         remedy = f"Write it as 1..5, with up to {MOST_RUNS} whole numbers, or list the values: 0.1,0.2,0.3"
-        raise UsageError(f"{text} in --each is no range that a sweep can have", remedy=remedy)
+        raise UsageError(f"{text} in --each is not a valid range", remedy=remedy)
     width = len(ends[1]) if ends[1].startswith("0") else 0
     return [f"{number:0{width}}" for number in range(int(ends[1]), int(ends[2]) + 1)]
 
@@ -63,7 +63,7 @@ def sweep_of(each: Mapping[str, Sequence[object]], at_most: int, command: Sequen
         raise UsageError(f"All runs would get the same {min(unused)}", remedy=remedy)
     count = math.prod(map(len, texts.values()))
     if count > MOST_RUNS:
-        raise UsageError(f"These are {count} runs, and a sweep has at most {MOST_RUNS}", remedy="Split it.")
+        raise UsageError(f"This would be {count} runs, and a sweep has at most {MOST_RUNS}", remedy="Split it.")
     values = [dict(zip(texts, combination, strict=True)) for combination in product(*texts.values())]
     if len(repr(values)) > _LONGEST_VALUES:
         raise UsageError("The values of these runs are too long for one sweep", remedy="Split it.")
@@ -72,7 +72,7 @@ def sweep_of(each: Mapping[str, Sequence[object]], at_most: int, command: Sequen
 
 def _texts_of(name: str, values: Sequence[object]) -> list[str]:
     if not (isinstance(name, str) and _NAME.fullmatch(name)):
-        raise UsageError(f"`{name}` in --each is no name", remedy="Use letters, digits and `_`.")
+        raise UsageError(f"`{name}` in --each is not a valid name", remedy="Use letters, digits and `_`.")
     if isinstance(values, str) or not isinstance(values, Sequence) or not values:
         raise UsageError(f"{name} needs a list of values")
     texts = [str(value) for value in values]

@@ -23,15 +23,17 @@ def timetable_of(every: str, time_zone: str, deadline: str | None, run_seconds: 
     check_words("every and time_zone", [every, time_zone])
     cron, zone = " ".join(_NAMED.get(every, every).split()), time_zone or _local_zone()
     if not _is_zone(zone):
-        raise UsageError(f"--time-zone {zone} is no time zone", remedy="Write it as Europe/Berlin or UTC.")
+        raise UsageError(f"--time-zone {zone} is not a time zone", remedy="Write it as Europe/Berlin or UTC.")
     if len(cron.split()) != 5:
         raise UsageError(f"--every {every} does not have the five fields of cron", remedy=_REMEDY)
     try:
         upcoming = next_time(cron, zone)
     except CronSimError as error:
-        raise UsageError(f"--every {every} is not a time of cron: {str(error).lower()}", remedy=_REMEDY) from None
+        raise UsageError(
+            f"--every {every} is not a valid cron expression: {str(error).lower()}", remedy=_REMEDY
+        ) from None
     if not upcoming:
-        raise UsageError(f"--every {every} never comes", remedy=_REMEDY)
+        raise UsageError(f"--every {every} never matches a date", remedy=_REMEDY)
     seconds = max(_DAY, 2 * run_seconds) if deadline is None else seconds_of(deadline, "--deadline")
     if seconds < run_seconds:
         raise UsageError("--deadline is shorter than --time", remedy="It also includes the wait in the queue.")

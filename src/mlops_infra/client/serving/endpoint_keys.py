@@ -59,7 +59,7 @@ class Keys:
 
     def add(self, caller: str) -> str:
         if not _CALLER.fullmatch(caller):
-            raise UsageError(f"`{caller}` is no name for a caller", remedy="Use up to 50 of a-z, 0-9, `-` and `_`.")
+            raise UsageError(f"`{caller}` is not a valid caller name", remedy="Use up to 50 of a-z, 0-9, `-` and `_`.")
         secret, key = self._secret(), keys.new_key()
         if keys.entry_of(caller) in secret["data"]:
             raise InfraError(f"{caller} has a key already", remedy=f"To print it: {self._command('caller', caller)}")

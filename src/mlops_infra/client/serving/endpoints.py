@@ -80,7 +80,7 @@ def roll_back(session: Session, name: str, say: Callable[[str], None], to: str =
         deployment = _deployment(session, name)
         reasons = [condition["reason"] for condition in deployment["status"].get("conditions", ())]
         if "ProgressDeadlineExceeded" in reasons:
-            raise InfraError(f"The earlier version of {name} does not become ready", remedy=f"mlops logs {name}")
+            raise InfraError(f"The earlier version of {name} did not become ready", remedy=f"mlops logs {name}")
     conclude(session.api, deployment)
     time.sleep(INGRESS_DELAY)  # Until then the withdrawn version may still get a request.
     return _endpoint(session, deployment)
@@ -129,7 +129,7 @@ def _refuse_lost_keys(session: Session, template: Json) -> None:
     if others := sorted({caller_of(entry) for entry in secret.get("data", ()) if entry != DEFAULT_ENTRY}):
         raise InfraError(
             f"That version has the gateway of an earlier `mlops`, which would refuse keys of {', '.join(others)}",
-            remedy=f"Release it anew ({_serves(template)}) with `mlops serve --keep`, or first withdraw those keys.",
+            remedy=f"Release it again ({_serves(template)}) with `mlops serve --keep`, or first withdraw those keys.",
         )
 
 

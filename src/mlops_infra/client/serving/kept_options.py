@@ -56,7 +56,7 @@ class Earlier:
     def kept(self, endpoint: EndpointOptions, options: Options, *, is_model: bool) -> tuple[EndpointOptions, Options]:
         """Returns the options with the earlier value of each that is not given. Raises InfraError."""
         if self._problem:
-            brief = "The options of the version that serves cannot be read"
+            brief = "The options of the current version cannot be read"
             raise InfraError(brief, details=str(self._problem), remedy="Give all of them, without --keep.")
         unfit = _ONLY_OF_COMMANDS if is_model else _ONLY_OF_MODELS
         values = {name: value for name, value in self.values.items() if name not in unfit}
@@ -95,7 +95,9 @@ class Earlier:
             yield from (f"without {option} {item}" for item in old if item not in new)
             yield from (f"with {option} {item}" for item in new if item not in old)
             if name == "env":
-                yield from (f"{option} {key} has another value" for key in old if key in new and old[key] != new[key])
+                yield from (
+                    f"{option} {key} has a different value" for key in old if key in new and old[key] != new[key]
+                )
         elif isinstance(old, bool) or isinstance(new, bool):
             yield f"with {option}" if new else f"without {option}"
         else:

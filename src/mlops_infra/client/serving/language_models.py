@@ -59,7 +59,7 @@ def engine_for(  # noqa: PLR0917
     _check_words(words)
     if (whole := sum(files.weights.sizes.values())) > settings.cache_size:
         brief = f"{files.name} has {size_text(whole)}, and a node caches at most {size_text(settings.cache_size)}"
-        raise InfraError(brief, remedy="Ask who runs the platform for a larger `workbench.cache_size`.")
+        raise InfraError(brief, remedy="Ask your administrator for a larger `workbench.cache_size`.")
     # The engine needs room for the context and its own code besides the weights.
     needed, folder = int(1.2 * files.size) + _GIB, f"{_FOLDER}/{files.name}"
     if recipe.gpus and not any(word.partition("=")[0] in _NEEDS_LESS for word in words):

@@ -96,7 +96,7 @@ def _in_s3(session: Session, url: str) -> ModelFiles:
 def _copies(session: Session) -> str:
     """Returns the address of the folder with the copies of all models."""
     if not (bucket := session.settings.bucket):
-        remedy = "Ask who runs it to upgrade mlops-infra, and for a bucket in `ml.buckets`."
+        remedy = "Ask your administrator to upgrade mlops-infra, and for a bucket in `ml.buckets`."
         raise InfraError("The platform names no bucket for the weights of models", remedy=remedy)
     return f"s3://{bucket}/mlops-models"
 

@@ -44,7 +44,7 @@ from mlops_infra.pod.serving.switching import ENDPOINT, ROUTING
 _LONGEST_EXAMPLE = 2000
 _HAS_SESSIONS = re.compile(rb"(?m)^\s*(?:import|from) +(gradio|streamlit|chainlit|nicegui)\b")
 """The imports of a page whose requests all have to reach one replica."""
-_USE_REPLACE = "Add --replace, which ends the old version first"
+_USE_REPLACE = "Add --replace, which stops the old version first"
 
 
 def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) -> None:
@@ -64,7 +64,7 @@ def check_version(words: Sequence[str], endpoint: EndpointOptions, resume: str) 
     if is_preset and (resume or endpoint.grpc or endpoint.sticky):
         raise UsageError("--resume, --grpc and --sticky are for your own server", remedy="Leave that out.")
     if not is_model(words) and endpoint.value("batch") > 1:
-        raise UsageError("--batch is for a model of MLflow", remedy="Leave it out.")
+        raise UsageError("--batch is only for MLflow models", remedy="Leave it out.")
 
 
 def is_model(words: Sequence[str]) -> bool:
@@ -165,7 +165,7 @@ class NewVersion:
         if not session.settings.gateway_image:
             submission.say(
                 f"this platform is older than your `mlops`: its nodes have to pull {gateway_image(session.settings)}. "
-                "If they cannot, ask who runs it to upgrade mlops-infra."
+                "If they cannot, ask your administrator to upgrade mlops-infra."
             )
         if self.serving.replaces:
             submission.say(f"{self.serving.name} will not answer between the old version's end and the new one's start")
@@ -254,7 +254,7 @@ class NewVersion:
         old_replicas = running["status"].get("replicas", 0) if running else 0
         needed, left = new_gpus * self.serving.replicas, max(guaranteed - served + old_gpus * old_replicas, 0)
         cause = "Served models never borrow GPUs."
-        remedy = "Use fewer --replicas, or first end another endpoint: mlops stop NAME"
+        remedy = "Use fewer --replicas, or first stop another endpoint: mlops stop NAME"
         if needed <= left and not self.serving.replaces:
             # The first new replica starts beside all old ones, and the last beside one.
             needed = max(old_gpus * old_replicas + new_gpus, new_gpus * old_replicas + old_gpus)
@@ -274,7 +274,7 @@ def _gpus_being_freed(session: Session, resource: str) -> int:
 def _running(session: Session, name: str) -> Json | None:
     found: Json | None = session.api("GET", f"deployments/serve-{name}")
     if found and ENDPOINT not in found["metadata"].get("labels", {}):
-        raise InfraError(f"The Deployment serve-{name} is not one of `mlops`", remedy="Choose another --name.")
+        raise InfraError(f"The Deployment serve-{name} was not created by `mlops`", remedy="Choose another --name.")
     return found
 
 

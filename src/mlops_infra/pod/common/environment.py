@@ -48,7 +48,7 @@ def _remedy(message: str) -> str:
     if re.search(r"Python\s+(ABI|implementation)\s+tag|Failed to build", message):
         return f"If the package has wheels for another Python, choose that with --python. {remedy}"
     if re.search(r"not\s+found\s+in\s+the\s+package\s+registry|no\s+version\s+of|Failed to fetch", message):
-        return f"{remedy} If they are right, ask who runs the platform whether its package index has them."
+        return f"{remedy} If they are right, ask your administrator whether the package index has them."
     return remedy
 
 

@@ -111,7 +111,7 @@ def refuse_another_eviction(earlier: list[Json], size: int) -> None:
         if is_at_fault:
             raise RunError(f"Its node ran out of {what}. {message}", remedy)
         if len(evicted) >= _MOST_EVICTIONS * size:
-            remedy += " If it is not the cause, ask who runs the platform for `mlops-infra doctor`."
+            remedy += " If it is not the cause, ask your administrator to run `mlops-infra doctor`."
             raise RunError(f"It was evicted {len(evicted)} times by nodes that ran out of {what}. {message}", remedy)
 
 

@@ -65,7 +65,8 @@ class Note:
     def text(self, now: float) -> str:
         node = self.origin.node
         if self.has_expired(now):
-            return f"its last files are lost: they could not be saved from {node}, because {self.why or 'it was away'}"
+            why = self.why or "it was unavailable"
+            return f"its last files are lost: they could not be saved from {node}, because {why}"
         if not self.why:
             return f"its last files are being saved from {node}"
         until = f" until {time_text(self.until)}" if self.until else ""

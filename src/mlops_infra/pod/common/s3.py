@@ -106,7 +106,7 @@ class Bucket:
     def _get(self, entry: Entry, headers: dict[str, str], size: int, into: BinaryIO) -> None:
         self._send("GET", entry.key, {}, headers={"If-Match": entry.etag, **headers}, into=into)
         if into.tell() != size:
-            raise RequestError(self.url, 412, f"{entry.key} has another size than in the listing")
+            raise RequestError(self.url, 412, f"{entry.key} has a different size than in the listing")
 
     def write(self, key: str, parts: Iterable[bytes]) -> None:
         """Stores an object from parts of at least 5 MiB, but for the last. If `parts` raises, there is no object."""
@@ -154,7 +154,7 @@ class Bucket:
                     raise RequestError(self.url, answer.status, said[1] if said else f"HTTP {answer.status}")
                 shutil.copyfileobj(answer, target, 2**20)
                 if answer.length:
-                    raise HTTPException("the download broke off")
+                    raise HTTPException("the download was interrupted")
             except (OSError, HTTPException) as error:
                 connection.close()
                 if getattr(error, "errno", None) == errno.ENOSPC:

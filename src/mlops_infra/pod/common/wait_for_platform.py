@@ -46,7 +46,7 @@ class Waiting:
             except RequestError as error:
                 if not self._may_pass(error):
                     raise
-                remedy = "; `mlops login` with a new grant lets it go on" if error.status == 401 else ""
+                remedy = "; `mlops login` with a new grant lets it continue" if error.status == 401 else ""
                 self._wait(obstacle(error) + remedy, time.monotonic() - began)
                 if present_login() != os.environ:
                     self._job.start_again()  # Only a new pod has the new grant in its variables.

@@ -135,7 +135,7 @@ class Server:
                     raise
                 raise RequestError(self.url, 0, _reason(error)) from None
             if answer.length:
-                raise RequestError(self.url, 0, "the download broke off")
+                raise RequestError(self.url, 0, "the download was interrupted")
             return b""
 
 

@@ -78,9 +78,9 @@ def split(result: Any, sizes: Sequence[int]) -> list[Any]:
     is_table = isinstance(result, pd.DataFrame | pd.Series)
     has_rows = is_table or isinstance(result, list) or (isinstance(result, np.ndarray) and result.ndim > 0)
     if not has_rows or len(result) != sum(sizes):
-        raise SplitError("has not one row for each row of the input")
+        raise SplitError("does not have one row for each row of the input")
     if is_table and not _is_numbered(result):
-        raise SplitError("has another index than the input, so its rows may be in another order")
+        raise SplitError("has a different index than the input, so its rows may be in another order")
     bounds = list(pairwise(accumulate(sizes, initial=0)))
     if is_table:
         return [result.iloc[start:end].reset_index(drop=True) for start, end in bounds]

@@ -109,7 +109,7 @@ class Predictor:
             except model_batches.SplitError as error:
                 self._fits[form] = False
                 if self._is_batching:
-                    _LOG.warning("such requests are not joined, because the model's result %s", error)
+                    _LOG.warning("such requests are not batched, because the model's result %s", error)
         return self._fits[form]
 
     def batch_gain(self, example: Request) -> float:

@@ -75,14 +75,16 @@ def _array(tensor: Json) -> Any:
     kind = np.dtype(_TYPES[datatype])
     given = [value for value in data if value is not None]
     if kind.kind in "biu" and np.array(given, kind).tolist() != given:
-        raise ValueError(f"{tensor['name']} has a value that is no {datatype}")
+        raise ValueError(f"{tensor['name']} has a value that is not {datatype}")
     if len(given) < len(data) and kind.kind != "f":
         # As in pandas, whole numbers with gaps are floats.
         kind = np.dtype(float if kind.kind in "iu" else object)
     try:
         return np.array(data, kind).reshape(tensor["shape"])
     except ValueError as error:
-        raise ValueError(f"{tensor['name']} is no {datatype} of the shape {tensor['shape']}: {error}") from None
+        raise ValueError(
+            f"{tensor['name']} is not a tensor of {datatype} with the shape {tensor['shape']}: {error}"
+        ) from None
 
 
 def _kind_of(column: Any) -> str:

@@ -29,7 +29,7 @@ _MICROMAMBA = {
 """By machine, conda's name of the platform and the SHA-256 of the package."""
 _UNTRUSTED = "Ask your administrator to add the CA of the site's proxy or mirror to `workbench.ca_file`."
 _UNREACHABLE = (
-    "Ask who runs the platform whether its nodes reach conda's channels. An offline site needs `mirror add --project` "
+    "Ask your administrator whether the nodes reach conda's channels. An offline site needs `mirror add --project` "
     "and `workbench.conda_mirror`."
 )
 _ACTIVATE = 'for script in "$CONDA_PREFIX"/etc/conda/activate.d/*.sh; do . "$script"; done >&2; env -0'
@@ -71,7 +71,7 @@ class Micromamba:
             except RunError as error:
                 if "Could not solve" not in error.problem:
                     raise
-                say("the exact versions of conda's packages do not fit or cannot be had, so others are chosen")
+                say("the exact versions of conda's packages conflict or are unavailable, so others are chosen")
         return self._solve(needs.conda, needs.channels, cuda)
 
     def install(self, locked: str, environment: Path, *options: str) -> None:

@@ -33,7 +33,7 @@ def check_driver(locked: str, report: str) -> None:
     if driver and driver < oldest:
         raise RunError(
             f"These packages use CUDA {cuda}, which needs NVIDIA's driver {oldest}. This node has {driver}.",
-            "Ask who runs the platform for a newer driver, or take a torch for an older CUDA at download.pytorch.org.",
+            "Ask your administrator for a newer driver, or install torch for an older CUDA from download.pytorch.org.",
         )
 
 
@@ -48,5 +48,5 @@ def check_torch(library: Path, locked: str, say: Callable[[str], None]) -> None:
         return
     raise RunError(
         "The project's torch is built for the CPU, and cannot use the GPUs.",
-        "Take it from PyPI or from an index for CUDA, perhaps by an extra (--with '.[NAME]'), or leave out --gpus.",
+        "Install it from PyPI or from an index for CUDA, perhaps by an extra (--with '.[NAME]'), or leave out --gpus.",
     )

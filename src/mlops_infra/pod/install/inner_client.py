@@ -42,7 +42,7 @@ def install_client(client: StoredClient, tracking: Tracking, say: Callable[[str]
         say("installing `mlops` beside the project's packages")
         archive = tracking.download(client.path)
         if hashlib.sha256(archive).hexdigest() != Path(client.path).stem:
-            raise RunError("The stored `mlops` is not the one that was sent.", "Start the run anew.")
+            raise RunError("The stored `mlops` is not the one that was sent.", "Start the run again.")
         environment.uv("venv", "--no-project", "--no-config", prefix, folder=WORK)
         locked = environment.resolve(Needs(packages=client.packages, preferred=client.preferred), Path("/"))
         environment.install(locked, prefix, Path("/"), ["--compile-bytecode"])

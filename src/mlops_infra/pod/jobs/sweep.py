@@ -47,7 +47,7 @@ class RunningSweep:
         # Its runs must not be left without a successor because the API is away.
         self._job.api.server.retry_seconds = 3600
         if self._job.has_predecessors:
-            self._log.say("going on with the runs that have started already")
+            self._log.say("resuming with the runs that have already started")
         for seconds in self._job.every(0.3):
             if self._note_ends():
                 save_log()
@@ -114,8 +114,8 @@ class RunningSweep:
     def _tell_progress(self) -> None:
         progress = f"{len(self._codes)} of {len(self._values)} have ended"
         if failed := sum(code != 0 for code in self._codes.values()):
-            progress += f", {failed} of them without success"
-        progress += f"; {len(self._started) - len(self._codes)} are under way"
+            progress += f", {failed} of them unsuccessfully"
+        progress += f"; {len(self._started) - len(self._codes)} are active"
         if progress != self._progress:
             self._job.api("PATCH", f"jobs/{self._job.name}", {"metadata": {"annotations": {PROGRESS: progress}}})
             self._progress = progress

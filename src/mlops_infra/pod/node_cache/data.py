@@ -26,7 +26,7 @@ from mlops_infra.pod.node_cache.source import Source
 from mlops_infra.pod.snapshots.packs import remove
 
 _CONNECTIONS, _ATTEMPTS = 8, 3
-_REMEDY = "Choose a part of it, read it from S3 in your program, or ask who runs the platform for "
+_REMEDY = "Choose a part of it, read it from S3 in your program, or ask your administrator for "
 
 
 @dataclass(frozen=True)

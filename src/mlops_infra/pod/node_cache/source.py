@@ -30,5 +30,5 @@ class Source:
         except RequestError as error:
             if not 0 < error.status < 500:
                 raise
-            remedy = "Correct the name. `aws s3 ls` lists the buckets that your key opens."
+            remedy = "Correct the name. `aws s3 ls` lists the buckets that your key can access."
             raise RunError(f"{self.url} cannot be read: {error.message}", remedy) from None

@@ -76,7 +76,7 @@ def _parts_at_the_hub(weights: Weights, path: str) -> Iterator[bytes]:
         digest.update(part)
         yield part
     if weights.digests.get(path, digest.hexdigest()) != digest.hexdigest():
-        raise RunError(f"{path} from {hub} does not have the digest that was named for it.", "Try again.")
+        raise RunError(f"{path} from {hub} does not have the expected digest.", "Try again.")
 
 
 def _parts(url: str, size: int) -> Iterator[bytes]:
@@ -88,7 +88,7 @@ def _parts(url: str, size: int) -> Iterator[bytes]:
                 while done < size:
                     wanted = min(_PART, size - done)
                     if len(part := answer.read(wanted)) < wanted:
-                        raise HTTPException("the download broke off")
+                        raise HTTPException("the download was interrupted")
                     yield part
                     done, failures = done + wanted, 0
         except (OSError, HTTPException) as error:
@@ -97,7 +97,7 @@ def _parts(url: str, size: int) -> Iterator[bytes]:
                 raise RunError(f"{url} is refused with {status}.", GATED_REMEDY) from None
             if (failures := failures + 1) == _ATTEMPTS:
                 remedy = (
-                    "Try again. If the nodes cannot reach it, ask who runs the platform for `workbench.hf_endpoint`."
+                    "Try again. If the nodes cannot reach it, ask your administrator to set `workbench.hf_endpoint`."
                 )
                 raise RunError(f"{url} cannot be downloaded: {error}.", remedy) from None
             time.sleep(_PAUSE * failures)

@@ -87,7 +87,7 @@ def _rescue(spool: Spool, tracking: Tracking, waiting: _Waiting, say: Callable[[
         del waiting.notes[spool]
         remove_note(waiting.api, pod)
         spool.delete()
-        say(f"the files of {pod} are discarded: a later pod has gone on" if is_superseded else f"{pod} is saved")
+        say(f"the files of {pod} are discarded: a later pod has taken over" if is_superseded else f"{pod} is saved")
         return
     write_note(waiting.api, replace(note, time=time.time()))
     if note.is_lost:

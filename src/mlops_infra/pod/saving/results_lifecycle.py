@@ -81,7 +81,7 @@ class Keeping:
         origin, earlier = self._spool.origin, self._recipe.resumes
         if self._has_keeper and origin.kind != "release":
             for note in waiting.for_unsaved_files():
-                self._log.say(f"going on without the last files on {note.origin.node}, which has not saved them")
+                self._log.say(f"resuming without the last files on {note.origin.node}, which has not saved them")
                 remove_note(self._job.api, note.origin.pod)
         try:
             self._restored = waiting.when_possible(
@@ -90,7 +90,7 @@ class Keeping:
         except OutdatedError:
             self._job.start_again()
         except FormatError as error:
-            remedy = f"`mlops pull {earlier.id if earlier else origin.id}` fetches the files that are whole."
+            remedy = f"`mlops pull {earlier.id if earlier else origin.id}` fetches the files that are intact."
             raise RunError(f"The saved files cannot be restored: {error}.", remedy) from None
         if earlier and not (self._restored.snapshots or self._restored.files):
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")

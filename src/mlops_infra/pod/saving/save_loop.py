@@ -169,7 +169,7 @@ class Saver:
             written = some_of(name.removesuffix(PARTIAL) for name in names)
             self._say(
                 f"the program ended while it was writing {written}. Any earlier version stays; "
-                f"the unfinished one is kept with the ending {PARTIAL}, and no restart gets it."
+                f"the unfinished one is kept with the suffix {PARTIAL}, and no restart gets it."
             )
 
     def _name_left_out(self, reasons: Mapping[str, str]) -> None:

@@ -90,7 +90,7 @@ class Release:
         elif not self._has_this_version(running):
             if self.rollout.replaces:
                 history = self.replicas.counts()
-                self.log.say("ending the old version: the endpoint does not answer until the new one has started")
+                self.log.say("stopping the old version: the endpoint does not answer until the new one has started")
             else:
                 self._try_canary()
             self._switch(running)

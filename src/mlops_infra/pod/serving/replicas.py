@@ -82,7 +82,7 @@ def progress_of(pods: list[Json], wanted: int) -> str:
         return f"{ready}, and the program of one does not answer yet"
     if len(pods) < wanted:
         return f"{ready}, and Kubernetes has not created the next one yet"
-    return f"{ready}, and old ones are ending"
+    return f"{ready}, and old ones are terminating"
 
 
 def why_broken(pods: list[Json]) -> str:

@@ -125,7 +125,7 @@ class Snapshot:
                 raise ValueError(f"it has the path {path[:200]!r}")
         for folder in {parent for path in self.entries for parent in parents_of(path)}:
             if folder in self.entries and self.entries[folder].kind != FOLDER:
-                raise ValueError(f"{folder!r} has entries, but is no folder")
+                raise ValueError(f"{folder!r} has entries, but is not a folder")
 
 
 def _entry(values: list[Any], packs: list[tuple[str, int]]) -> Entry:

@@ -33,5 +33,5 @@ class IdleWatch:
             if activity != self._activity or any(session.get("execution_state") == "busy" for session in sessions):
                 self._activity, self._since = activity, time.monotonic()
             elif time.monotonic() - self._since >= self._seconds:
-                self._log.say("the notebook is idle, and ends")
+                self._log.say("stopping the notebook because it is idle")
                 self._jupyter.send("POST", "shutdown", b"")
