@@ -146,7 +146,7 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     for name in ("pyproject.toml", "README.md", "LICENSE", "cluster.yaml"):
         shutil.copy(ROOT / name, source)
     shutil.copytree(ROOT / "src", source / "src", ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("templates", "examples"):
+    for name in ("templates", "examples", "docs"):
         shutil.copytree(ROOT / name, source / name, ignore=shutil.ignore_patterns("__pycache__"))
     target = tmp_path_factory.mktemp("wheel")
     built = python("-m", "build", "--wheel", "--no-isolation", "--outdir", str(target), cwd=source)
@@ -175,6 +175,12 @@ def test_an_installed_wheel_finds_every_template_of_the_checkout(wheel: Path, tm
     done = python("-c", script, cwd=tmp_path, PYTHONPATH=str(wheel))
     assert done.returncode == 0, done.stderr
     assert done.stdout.strip() == str(data / "templates")
+
+
+def test_an_installed_wheel_prints_its_manual(wheel: Path, tmp_path: Path) -> None:
+    done = python("-m", "mlops_infra", "docs", "docs/how-to/backup.md", "--json", cwd=tmp_path, PYTHONPATH=str(wheel))
+    assert done.returncode == 0, done.stderr
+    assert str(wheel / "mlops_infra/_data/docs/how-to/backup.md") in done.stdout
 
 
 def test_an_installed_wheel_accepts_its_own_example(wheel: Path, tmp_path: Path) -> None:

@@ -30,8 +30,8 @@ PROGRAM = "mlops-infra"
 
 _ONLY_APPLY = ("network", "metrics", "addons", "security")
 """Groups that have no module: their one command is `apply`."""
-_HIDDEN = (*_ONLY_APPLY, "storage", "ingress", "logging", "explain", "events", "runs")
-"""Commands that `--help` leaves out, because `up --only` and `status` replace them or few users need them."""
+_HIDDEN = (*_ONLY_APPLY, "storage", "ingress", "logging", "explain", "docs", "events", "runs")
+"""Commands that `--help` does not list: its text names them or their replacements, or few users need them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +63,7 @@ COMMANDS: dict[str, Entry] = {
         Entry("backup", "Back up, verify and restore the cluster.", _PLATFORM, group=True, network=True),
         Entry("doctor", "Find what is wrong, why, and how to fix it.", _PLATFORM, group=True, network=True),
         Entry("explain", "Explain a check of `doctor`.", _PLATFORM),
+        Entry("docs", "Print a page of the manual, or list the pages.", _PLATFORM),
         Entry("logs", "Show the log of a component or a pod.", _PLATFORM, network=True),
         Entry("events", "Show the events of the cluster, newest first.", _PLATFORM, network=True),
         Entry("upgrade", "Upgrade Kubernetes, release by release.", _PLATFORM, group=True, network=True),
@@ -185,10 +186,12 @@ def _root(
 ) -> None:
     """Turns your own servers into a machine learning platform on Kubernetes over SSH, and keeps it healthy.
 
-    This command is for the administrator. Those who train and serve models on the platform use the command `mlops`.
+    This command is for the administrator. Data scientists train and serve models with the command `mlops`.
 
     cluster.yaml describes the platform; `plan` shows what would change, `up` applies it. For one part, use
-    `up --only PART` and `status PART`. The manual's command reference also has the less common commands.
+    `up --only PART` and `status PART`.
+
+    `mlops-infra docs` lists the pages of the manual. `mlops-infra docs commands` includes the less common commands.
     """
 
 

@@ -100,7 +100,7 @@ def granted_text(done: Granted, style: Style) -> str:
         lines.append(f"{style.note('note:')} the cluster does not sign certificates for a longer time")
     lines += [
         f"{style.warn('warning:')} namespace {name} enforces no Pod Security level: {one.name} can start a pod "
-        "that is root on its node. docs/how-to/access.md describes how to prevent it"
+        "that is root on its node. `mlops-infra docs access` describes how to prevent it"
         for name in done.open
     ]
     what = (
@@ -165,7 +165,7 @@ def revoked_text(done: Revoked, style: Style) -> str:
     if done.leftovers is None:
         lines.append(
             f"{style.warn('warning:')} what they could still use cannot be listed: their runs, the keys of endpoints, "
-            "the login of served models, and tokens. docs/how-to/access.md says how to replace these"
+            "the login of served models, and tokens. `mlops-infra docs access` says how to replace these"
         )
     for leftovers in done.leftovers or ():
         lines += _leftover_lines(leftovers, style)

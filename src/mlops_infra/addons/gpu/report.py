@@ -87,7 +87,7 @@ def driver_findings(cluster: Cluster, host: Host, facts: Facts) -> Iterator[Pref
     versions = {int(line.rpartition(", ")[2].partition(".")[0] or 0) for line in _values(facts, "card")}
     if versions and min(versions) < _CUDA_13 and not facts.value(Package(TOOLKIT)):
         brief = f"NVIDIA's driver {min(versions)} is too old for CUDA 13, which PyPI's torch uses"
-        remedy = f"install driver {_CUDA_13} or later (docs/how-to/gpu.md), or use builds of torch for CUDA 12"
+        remedy = f"install driver {_CUDA_13} or later (`mlops-infra docs gpu`), or use builds of torch for CUDA 12"
         yield PreflightFinding(host.name, "warn", brief, "", remedy)
     if fault := nouveau_fault(host, facts) or driver_fault(host, facts):
         steps = " && ".join(filter(None, (fault.script, "reboot" * fault.reboots)))

@@ -49,7 +49,7 @@ def _ingress(cluster: Cluster) -> Iterator[ConfigFinding]:
     message += f"; {version} lacks the fix of {', '.join(f.id for f in lacking)}" if lacking else ""
     message += "; `ingress.controller: traefik` serves the same Ingresses"
     fixed = " and ".join(dict.fromkeys(v for f in lacking for v in f.fixed))
-    hint = f"fixed in {fixed}" if lacking else "see docs/how-to/ingress.md for the differences"
+    hint = f"fixed in {fixed}" if lacking else "see `mlops-infra docs ingress` for the differences"
     yield ConfigFinding(("versions", "ingress_nginx"), message, hint, warning=True)
 
 

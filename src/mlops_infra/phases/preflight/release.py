@@ -96,7 +96,7 @@ def _removed(target: Cluster, apis: Iterable[Sequence[str]]) -> Iterator[Preflig
         if minor_of(release) <= minor_of(target.versions.kubernetes):
             brief = f"clients use {version} {resource}, which Kubernetes {release} removes"
             use = f"use {' '.join(instead)}; " if any(instead) else ""
-            remedy = f"{use}docs/how-to/upgrade.md tells how to find the clients"
+            remedy = f"{use}`mlops-infra docs upgrade` explains how to find the clients"
             yield PreflightFinding("", "warn", brief, "requests since the API servers were started", remedy)
 
 

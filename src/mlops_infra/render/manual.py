@@ -1,0 +1,52 @@
+"""Finds the pages of the manual: in the checkout, or in the wheel's copy of it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from difflib import get_close_matches
+from pathlib import Path
+
+from mlops_infra.errors import InfraError, UsageError
+
+_PACKAGE = Path(__file__).resolve().parents[1]
+
+
+@dataclass(frozen=True)
+class Page:
+    """A Markdown file of the manual. Its name is its path without the suffix, such as `how-to/gpu`."""
+
+    name: str
+    file: Path
+
+    @property
+    def text(self) -> str:
+        return self.file.read_text("utf-8")
+
+    @property
+    def title(self) -> str:
+        return self.text.partition("\n")[0].removeprefix("# ")
+
+
+def list_pages() -> list[Page]:
+    """Returns all pages, sorted by path. Raises InfraError if the installation has none."""
+    for folder in (_PACKAGE / "_data" / "docs", _PACKAGE.parent.parent / "docs"):
+        if (folder / "index.md").is_file():
+            files = sorted(folder.rglob("*.md"))
+            return [Page(file.relative_to(folder).with_suffix("").as_posix(), file) for file in files]
+    raise InfraError(f"The manual is missing from {_PACKAGE}", remedy="Install mlops-infra again.")
+
+
+def find_page(wanted: str) -> Page:
+    """Returns the page with this name or path, or with this end of one. Raises UsageError unless there is just one."""
+    name = wanted.partition("#")[0].removeprefix("docs/").removesuffix(".md")
+    pages = list_pages()
+    found = [page for page in pages if f"/{page.name}".endswith(f"/{name}")]
+    if len(found) == 1:
+        return found[0]
+    if found:
+        names = ", ".join(page.name for page in found)
+        raise UsageError(f"Several pages are named `{wanted}`", remedy=f"Choose one of: {names}.")
+    remedy = "`mlops-infra docs` lists the pages."
+    if similar := get_close_matches(name.rpartition("/")[2], [page.file.stem for page in pages], n=1):
+        remedy = f"Did you mean {similar[0]}? {remedy}"
+    raise UsageError(f"The manual has no page `{wanted}`", remedy=remedy)
