@@ -1,4 +1,4 @@
-"""Help and messages use the words that readers know from other tools."""
+"""Help, messages and guides use the words that readers know from other tools."""
 
 from __future__ import annotations
 
@@ -55,9 +55,12 @@ def test_the_messages_of_mlops(package: str) -> None:
             assert not re.search(r"docs/\S+\.md", message), f"{file}: the client's wheel does not include the manual"
 
 
-@pytest.mark.parametrize("page", ["commands.md", "mlops.md"])
-def test_the_help(page: str) -> None:
-    assert not corrections_of((ROOT / "docs/reference" / page).read_text())
+@pytest.mark.parametrize("folder", ["tutorials", "how-to", "reference"])
+def test_the_pages_for_users(folder: str) -> None:
+    """The reference includes the help of both programs."""
+    for page in (ROOT / "docs" / folder).rglob("*.md"):
+        if page.name != "develop.md":
+            assert not corrections_of(page.read_text()), page
 
 
 def test_a_phrase_is_found_across_lines_and_only_as_whole_words() -> None:
