@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: demo demo-ml test-ml test-init env test test-random test-lab test-vm test-full test-changed changed lint help setup packages dist docs releases upstream root fit
+.PHONY: demo demo-ml test-ml test-init env test test-random test-lab test-vm test-full test-changed changed lint help setup packages dist docs site releases upstream root fit
 export DEBIAN_FRONTEND := noninteractive
 # Without compiled files every command of the suite would compile the whole program anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -60,7 +60,7 @@ env:  ## Install the program, and print the line that puts it on PATH: eval "$(m
 	@$(MAKE) --no-print-directory --silent $(VENV)/.done >&2
 	@echo 'export PATH="$(BIN):$$PATH"'
 
-test: lint  ## Style, types, and the tests that need neither root nor apt: about five minutes.
+test: lint site  ## Style, types, the site, and the tests that need neither root nor apt: about five minutes.
 	$(PARALLEL) -q $(NO_SKIPS) -m "not long and not tools" $(UNIT)
 	@echo 'Not run: tests/shell, tests/ssh and tests/lab need root; unit tests marked `tools` need root, packages or downloads.'
 	@echo '`make test-lab` runs those that are not marked `long`, and `make test-full` all.'
@@ -124,6 +124,10 @@ docs: setup  ## Write the generated pages of docs/reference again.
 	$(RUN) maintenance.command_page docs/reference/commands.md
 	$(RUN) maintenance.check_pages docs/reference/checks
 	$(RUN) maintenance.key_page docs/reference
+
+site: setup  ## Build the manual as a website with search, into dist/site. A broken link fails it.
+	$(RUN) maintenance.website
+	@echo 'To read it:  python3 -m http.server --bind 127.0.0.1 --directory dist/site'
 
 releases: $(VENV)/.done  ## A diff of release_data.toml with the latest patch releases, and what else is new.
 	@$(RUN) maintenance.releases

@@ -1,0 +1,124 @@
+# Zensical's configuration for `make site`. tests/maintenance/website.py adds the pages below repository/.
+site_name: mlops-infra
+use_directory_urls: false
+theme:
+  # The default fonts would come from Google.
+  font: false
+  features: [navigation.tabs, navigation.sections, content.code.copy, search.highlight]
+# Only what GitHub renders too, with GitHub's anchors.
+markdown_extensions:
+  - tables
+  - sane_lists
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+nav:
+  - Home: index.md
+  - For data scientists:
+      - Train:
+          - how-to/run.md
+          - how-to/distributed.md
+          - how-to/failed-run.md
+          - how-to/queue.md
+          - how-to/schedule.md
+          - how-to/log-a-run.md
+          - how-to/from-slurm.md
+          - how-to/own-image.md
+      - Serve:
+          - how-to/serve.md
+          - how-to/language-models.md
+      - Tutorial:
+          - tutorials/train-and-serve.md
+      - Reference:
+          - reference/mlops.md
+          - reference/runs.md
+          - reference/environments.md
+          - reference/results.md
+          - reference/endpoints.md
+          - reference/queue.md
+          - reference/python-client.md
+  - For administrators:
+      - Set up:
+          - how-to/install.md
+          - how-to/small-platforms.md
+          - tutorials/first-platform.md
+          - how-to/before-production.md
+          - how-to/used-hosts.md
+          - how-to/from-ansible.md
+          - how-to/adopt.md
+          - how-to/air-gapped.md
+          - how-to/proxy.md
+          - how-to/company-ca.md
+          - how-to/lab.md
+          - how-to/prove-it.md
+      - Machine learning:
+          - how-to/ml.md
+          - how-to/gpu.md
+          - how-to/teams.md
+          - how-to/shared-folder.md
+          - how-to/ml-data.md
+          - how-to/object-store.md
+          - how-to/caches.md
+      - Operate:
+          - how-to/troubleshooting.md
+          - how-to/smoke.md
+          - how-to/teamwork.md
+          - how-to/timeouts.md
+          - how-to/add-a-node.md
+          - how-to/second-load-balancer.md
+          - how-to/replace-a-master.md
+          - how-to/maintenance.md
+          - how-to/drains.md
+          - how-to/interrupted.md
+          - how-to/upgrade.md
+          - how-to/upgrade-the-tool.md
+          - how-to/backup.md
+          - how-to/volume-backups.md
+          - how-to/certificates.md
+          - how-to/uninstall.md
+      - Secure:
+          - how-to/access.md
+          - repository/SECURITY.md
+          - how-to/audit-log.md
+          - how-to/encryption.md
+          - how-to/firewall.md
+      - Configure:
+          - how-to/monitoring.md
+          - how-to/logs.md
+          - how-to/elk.md
+          - how-to/addons.md
+          - how-to/pod-network.md
+          - how-to/storage.md
+          - how-to/ingress.md
+      - Reference:
+          - reference/commands.md
+          - reference/cluster-yaml.md
+          - reference/files.md
+          - reference/sizes.md
+          - reference/json.md
+          - reference/checks/README.md
+          - reference/faults.md
+          - reference/lab.md
+          - reference/mirror.md
+          - repository/CHANGELOG.md
+      - Concepts:
+          - explanation/limits.md
+          - explanation/failures.md
+          - explanation/phases.md
+          - explanation/addresses-and-ingress.md
+          - explanation/ml-database.md
+          - explanation/doctor.md
+          - explanation/performance.md
+  - For contributors:
+      - repository/CONTRIBUTING.md
+      - how-to/develop.md
+      - how-to/release.md
+      - explanation/architecture.md
+      - explanation/engine.md
+      - explanation/resources.md
+      - explanation/transport.md
+      - reference/python.md
+      - reference/public-sites.md
+      - decisions/README.md
