@@ -59,8 +59,7 @@ def test_the_messages_of_mlops(package: str) -> None:
 def test_the_pages_for_users(folder: str) -> None:
     """The reference includes the help of both programs."""
     for page in (ROOT / "docs" / folder).rglob("*.md"):
-        if page.name != "develop.md":
-            assert not corrections_of(page.read_text()), page
+        assert not corrections_of(page.read_text()), page
 
 
 def test_a_phrase_is_found_across_lines_and_only_as_whole_words() -> None:

@@ -14,6 +14,7 @@ def wrong_outputs(reader, page):
     wrong = []
     for example in examples_of(GUIDES / page):
         done = reader.run("bash", "-c", f"exec 2>&1; {example.command}", rc=None)
+        print(f"$ {example.command}\n{done.stdout}")  # `pytest -rP` shows it, for whoever updates the guide.
         if done.returncode or not matches(example.output, done.stdout):
             wrong.append(f"$ {example.command}\n{done.stdout}")
     return wrong

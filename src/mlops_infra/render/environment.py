@@ -115,5 +115,5 @@ def _render(template: str, ending: str, values: Mapping[str, Any]) -> str:
             f"The template {template} cannot be rendered",
             details=f"{type(error).__name__}: {error}",
             cause="a fault of mlops-infra, or a template that was edited",
-            remedy="pip install --force-reinstall mlops-infra",
+            remedy="Install it again from its checkout or wheel: pipx install --force PATH",
         ) from error

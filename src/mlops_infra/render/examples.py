@@ -21,5 +21,5 @@ def example_file(path: str) -> str:
         f"The example {path} is missing",
         details=f"looked for {packaged} and {checkout}",
         cause="the package was installed incompletely",
-        remedy="pip install --force-reinstall mlops-infra",
+        remedy="Install it again from its checkout or wheel: pipx install --force PATH",
     )

@@ -23,7 +23,7 @@ def template_directory() -> Path:
         "The templates of mlops-infra are missing",
         details=f"looked in {packaged} and {checkout}",
         cause="the package was installed incompletely",
-        remedy="pip install --force-reinstall mlops-infra",
+        remedy="Install it again from its checkout or wheel: pipx install --force PATH",
     )
 
 

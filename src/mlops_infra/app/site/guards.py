@@ -41,7 +41,7 @@ def format_findings(written: int) -> Iterator[PreflightFinding]:
             "refuse",
             f"a later release of mlops-infra has changed this platform, and this one is {__version__}",
             f"It has format {written}. This release knows format {FORMAT}, and could undo its work.",
-            "upgrade mlops-infra on this machine: docs/how-to/upgrade-the-tool.md",
+            "upgrade mlops-infra on this machine; the steps: mlops-infra docs upgrade-the-tool",
         )
 
 

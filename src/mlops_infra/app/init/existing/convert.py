@@ -121,7 +121,7 @@ def _refuse(found: Existing, there: Item, nodes: tuple[Item, ...]) -> None:
     ):
         if is_so:
             raise InfraError(
-                f"This cluster cannot be adopted: {brief}", remedy="docs/how-to/adopt.md lists what is needed"
+                f"This cluster cannot be adopted: {brief}", remedy="`mlops-infra docs adopt` lists what is needed"
             )
 
 
