@@ -13,10 +13,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["Example", "examples_of", "matches", "outputs_of"]
+__all__ = ["Example", "examples_of", "masked", "matches", "outputs_of"]
 
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "--- end of example ---"
+_VARYING = {
+    "ID": r"\b(?:[0-9a-f]{8})+\b",
+    "DATE": r"\b\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d)?",
+    "AGE": r"(?<=  )\d+[smhd](?=  )",
+    "EXPERIMENT": r"(?<=/experiments/)\d+",
+    "PORT": r"\d+(?=/lab\?token=)",
+}
 
 
 @dataclass(frozen=True)
@@ -34,6 +41,13 @@ def examples_of(page: Path) -> list[Example]:
             last = next(number for number, line in enumerate(lines) if not line.endswith("\\"))
             found.append(Example("\n".join(lines[: last + 1]), "\n".join(lines[last + 1 :]).strip("\n")))
     return found
+
+
+def masked(text: str) -> str:
+    """Returns the text without the values that differ in each run, so that a page can show examples of them."""
+    for name, pattern in _VARYING.items():
+        text = re.sub(pattern, f"<{name}>", text)
+    return text
 
 
 def matches(expected: str, actual: str) -> bool:

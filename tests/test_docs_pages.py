@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from console_blocks import Example, examples_of, matches, outputs_of
+from console_blocks import Example, examples_of, masked, matches, outputs_of
 from mlops_infra.cli.main import run
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -178,3 +178,10 @@ def test_the_checklist_ends_the_warnings_about_alerts_and_backups(
     # Its `ingress` names the site's certificate, which this test does not have.
     added = [block for block in yaml_of("docs/how-to/before-production.md") if not block.startswith("ingress:")]
     assert warnings(first + "".join(added)) == set()
+
+
+def test_only_values_that_differ_in_each_run_are_masked() -> None:
+    shown = masked("c94e006e  running  31s  sleep 600s")
+    assert shown == masked("a1b2c3d4  running  2m  sleep 600s")
+    assert shown != masked("c94e006e  waiting  31s  sleep 600s")
+    assert shown != masked("c94e006e  running  31s  sleep 60s")

@@ -3,7 +3,7 @@
 import re
 from pathlib import Path
 
-from console_blocks import examples_of, matches
+from console_blocks import examples_of, masked, matches
 
 GUIDES = Path(__file__).parents[2] / "docs/how-to"
 
@@ -14,7 +14,6 @@ def wrong_outputs(reader, page):
     wrong = []
     for example in examples_of(GUIDES / page):
         done = reader.run("bash", "-c", f"exec 2>&1; {example.command}", rc=None)
-        print(f"$ {example.command}\n{done.stdout}")  # `pytest -rP` shows it, for whoever updates the guide.
-        if done.returncode or not matches(example.output, done.stdout):
+        if done.returncode or not matches(masked(example.output), masked(done.stdout)):
             wrong.append(f"$ {example.command}\n{done.stdout}")
     return wrong
