@@ -53,7 +53,7 @@ def unread_findings(
         probes: list[Probe[Any]] = [
             probe for probe in asked.get(host, ()) if isinstance(probe, Stat | Sha256 | ReadText)
         ]
-        if seen.api.value(NODES) is None and facts.value(JOINED):
+        if seen.api.value(NODES) is None and facts.value(JOINED) is not None:
             probes.append(CONTAINERD)
         if failed := failed_reads(facts, probes):
             yield _refusal(failed, host)
