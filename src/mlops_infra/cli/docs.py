@@ -26,8 +26,12 @@ def docs(
 
     out = Output(as_json=options_of(ctx).json)
     if not name:
-        # `explain` lists the pages of the checks, which outnumber all others.
-        rows = [(page.name, page.title) for page in list_pages() if not page.name.startswith("reference/checks/")]
+        # `explain` lists the checks, and decisions/README the decisions. Here they would bury the guides.
+        rows = [
+            (page.name, page.title)
+            for page in list_pages()
+            if not page.name.startswith(("reference/checks/", "decisions/0"))
+        ]
         out.text("\n".join(table([("PAGE", "TITLE"), *rows], out.style)))
         out.answer({"pages": [{"page": page, "title": title} for page, title in rows]})
         return

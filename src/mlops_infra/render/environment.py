@@ -17,6 +17,7 @@ from mlops_infra.cache import COMPILED
 from mlops_infra.core import scaled
 from mlops_infra.errors import InfraError
 from mlops_infra.render.loader import template_path
+from mlops_infra.render.packaged import REINSTALL
 from mlops_infra.render.writers import comment_text, haproxy_word, plain_text, shell_words, systemd_value
 from mlops_infra.render.yaml import constant_as_json, to_yaml
 
@@ -115,5 +116,5 @@ def _render(template: str, ending: str, values: Mapping[str, Any]) -> str:
             f"The template {template} cannot be rendered",
             details=f"{type(error).__name__}: {error}",
             cause="a fault of mlops-infra, or a template that was edited",
-            remedy="Install it again from its checkout or wheel: pipx install --force PATH",
+            remedy=REINSTALL,
         ) from error

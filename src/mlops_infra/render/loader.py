@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from functools import cache
-from importlib.resources import files
 from pathlib import Path
 
-from mlops_infra.errors import InfraError
+from mlops_infra.render.packaged import packaged_path
 
 __all__ = ["plain_templates", "template_directory", "template_path"]
 
@@ -14,17 +13,7 @@ __all__ = ["plain_templates", "template_directory", "template_path"]
 @cache
 def template_directory() -> Path:
     """The directory of templates. Raises InfraError when the installation is incomplete."""
-    packaged = Path(str(files("mlops_infra"))) / "_data" / "templates"
-    checkout = Path(__file__).resolve().parents[3] / "templates"
-    for candidate in (packaged, checkout):
-        if candidate.is_dir():
-            return candidate
-    raise InfraError(
-        "The templates of mlops-infra are missing",
-        details=f"looked in {packaged} and {checkout}",
-        cause="the package was installed incompletely",
-        remedy="Install it again from its checkout or wheel: pipx install --force PATH",
-    )
+    return packaged_path("templates")
 
 
 def template_path(name: str) -> Path:

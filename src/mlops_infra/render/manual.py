@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
+from collections import Counter
 from dataclasses import dataclass
 from difflib import get_close_matches
 from pathlib import Path
 
-from mlops_infra.errors import InfraError, UsageError
-
-_PACKAGE = Path(__file__).resolve().parents[1]
+from mlops_infra.errors import UsageError
+from mlops_infra.render.packaged import packaged_path
 
 
 @dataclass(frozen=True)
@@ -29,24 +30,29 @@ class Page:
 
 def list_pages() -> list[Page]:
     """Returns all pages, sorted by path. Raises InfraError if the installation has none."""
-    for folder in (_PACKAGE / "_data" / "docs", _PACKAGE.parent.parent / "docs"):
-        if (folder / "index.md").is_file():
-            files = sorted(folder.rglob("*.md"))
-            return [Page(file.relative_to(folder).with_suffix("").as_posix(), file) for file in files]
-    raise InfraError(f"The manual is missing from {_PACKAGE}", remedy="Install mlops-infra again.")
+    folder = packaged_path("docs")
+    return [Page(file.relative_to(folder).with_suffix("").as_posix(), file) for file in sorted(folder.rglob("*.md"))]
 
 
 def find_page(wanted: str) -> Page:
     """Returns the page with this name or path, or with this end of one. Raises UsageError unless there is just one."""
-    name = wanted.partition("#")[0].removeprefix("docs/").removesuffix(".md")
+    name = wanted.partition("#")[0].lower().lstrip("./").removeprefix("docs/").removesuffix(".md")
     pages = list_pages()
-    found = [page for page in pages if f"/{page.name}".endswith(f"/{name}")]
+    found = [page for page in pages if f"/{page.name.lower()}".endswith(f"/{name}")]
     if len(found) == 1:
         return found[0]
     if found:
         names = ", ".join(page.name for page in found)
         raise UsageError(f"Several pages are named `{wanted}`", remedy=f"Choose one of: {names}.")
     remedy = "`mlops-infra docs` lists the pages."
-    if similar := get_close_matches(name.rpartition("/")[2], [page.file.stem for page in pages], n=1):
+    if mentions := _pages_that_mention(wanted, pages):
+        remedy = f"These pages mention it most: {', '.join(mentions)}."
+    elif similar := get_close_matches(name.rpartition("/")[2], [page.file.stem for page in pages], n=1):
         remedy = f"Did you mean {similar[0]}? {remedy}"
     raise UsageError(f"The manual has no page `{wanted}`", remedy=remedy)
+
+
+def _pages_that_mention(words: str, pages: list[Page]) -> list[str]:
+    pattern = re.compile(rf"(?<!\w){re.escape(words)}(?!\w)", re.IGNORECASE)
+    counts = Counter({page.name: len(pattern.findall(page.text)) for page in pages})
+    return [name for name, count in counts.most_common(5) if count]

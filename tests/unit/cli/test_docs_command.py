@@ -12,7 +12,10 @@ from mlops_infra.render.manual import find_page
 ROOT = Path(__file__).parents[3]
 
 
-@pytest.mark.parametrize("name", ["serve", "how-to/serve", "docs/how-to/serve.md", "docs/how-to/serve.md#keys"])
+@pytest.mark.parametrize(
+    "name",
+    ["serve", "Serve", "../how-to/serve.md", "how-to/serve", "docs/how-to/serve.md", "docs/how-to/serve.md#keys"],
+)
 def test_a_page_is_printed_unchanged(name, capsys):
     assert run(["docs", name]) == 0
     assert capsys.readouterr().out == (ROOT / "docs/how-to/serve.md").read_text()
@@ -29,7 +32,13 @@ def test_every_listed_page_opens(capsys):
 
 @pytest.mark.parametrize(
     ("name", "message"),
-    [("queue", "how-to/queue, reference/queue"), ("bakup", "Did you mean backup?"), ("../CHANGELOG.md", "has no page")],
+    [
+        ("queue", "how-to/queue, reference/queue"),
+        ("ddp", "most: how-to/distributed"),
+        ("137", "how-to/failed-run"),
+        ("bakup", "Did you mean backup?"),
+        ("../CHANGELOG.md", "has no page"),
+    ],
 )
 def test_an_ambiguous_or_unknown_name_is_refused(name, message, capsys):
     assert run(["docs", name]) == 64
