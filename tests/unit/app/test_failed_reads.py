@@ -292,11 +292,11 @@ def test_a_component_does_not_take_an_unread_custom_object_for_absent(site):
     pool = {"apiVersion": "metallb.io/v1beta1", "kind": "IPAddressPool", "metadata": {"name": "main"}}
     phases = (Phase("pools", "", (Step("pools", API, (ApiObjects("pools", (pool,), inventory="pools"),)),)),)
     listed = {"data": {"objects": f"{Owned.of(pool).line}\n"}}
-    for inventory, adopt, refusals in ((ABSENT, False, 1), (ABSENT, True, 0), (listed, False, 0)):
+    for inventory, adopt, expected in ((ABSENT, False, ["refuse"]), (ABSENT, True, ["warn"]), (listed, False, [])):
         api = Facts({Inventory("pools", ()).probe: inventory, Owned.of(pool).probe: Unknown("webhook failed")})
         plan = plan_steps(phases, Observation({}, api, "m1"))
         found = object_findings(open_site(site.config), Request(site.config, adopt=adopt), phases, plan, api)
-        assert sum("IPAddressPool main could not be read" in finding.brief for finding in found) == refusals
+        assert [finding.severity for finding in found if "Pool main could not be read" in finding.brief] == expected
 
 
 def test_containerd_is_kept_while_the_api_is_down(site):

@@ -53,8 +53,7 @@ def object_findings(
         for resource in step.resources:
             if isinstance(resource, ApiObjects) and (change := changes.get((step.id, resource.id))):
                 taken |= dict.fromkeys(resource.foreign(api))
-                if not request.adopt:
-                    yield from _unknown_owners(part, resource, api)
+                yield from _unknown_owners(part, resource, api, adopt=request.adopt)
                 yield from _other_class(resource, api)
                 if not is_allowed and not is_refused_already:
                     yield from _data_loss(cluster, flag, change)
@@ -74,11 +73,15 @@ def _data_loss(cluster: Cluster, option: str, change: Change) -> Iterator[Prefli
     yield PreflightFinding("", "refuse", f"{', '.join(lost)} would be deleted, with the data", cause, remedy)
 
 
-def _unknown_owners(part: str, resource: ApiObjects, api: Facts) -> Iterator[PreflightFinding]:
+def _unknown_owners(part: str, resource: ApiObjects, api: Facts, *, adopt: bool) -> Iterator[PreflightFinding]:
     """New objects of custom types that cannot be read."""
     if failed := unread_custom_objects(api, (owned.probe for owned in resource.added(api))):
         error = unread_error(failed, API)
         brief = f"{error.brief}, so `{part}` might overwrite somebody else's object"
+        if adopt:
+            # The run may be the repair of the webhook without which they cannot be read.
+            yield PreflightFinding("", "warn", brief)
+            return
         remedy = "Run again. If it stays unreadable, allow that it is overwritten: mlops-infra up --adopt"
         yield PreflightFinding("", "refuse", brief, min(failed.values()), remedy)
 

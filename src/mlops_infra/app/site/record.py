@@ -107,8 +107,8 @@ class Record:
                     raise InfraError(
                         f"{file.path} could not be read",
                         host=master,
-                        remedy="Run again. If the file is damaged, and you accept that this workstation's settings and "
-                        f"keys are used instead, move it away on that host: sudo mv {file.path} {file.path}.broken",
+                        details=failed[file],
+                        remedy=f"Run again. If it fails again, check the file on that host: sudo cksum {file.path}",
                     )
 
 

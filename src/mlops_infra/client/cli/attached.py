@@ -67,7 +67,7 @@ def report_stopped(session: Session, screen: Screen, runs: Sequence[Run]) -> int
 
 def _how_to_return(run: Run) -> str:
     back = "notebook" if run.kind == "notebook" else "logs -f"
-    return f"{run.id} is still running. To reattach: mlops {back} {run.id}   To stop it: mlops stop {run.id}"
+    return f"{run.id} continues in the background. To reattach: mlops {back} {run.id}   To stop it: mlops stop {run.id}"
 
 
 def announce(session: Session, screen: Screen, run: Run, *, detach: bool) -> None:

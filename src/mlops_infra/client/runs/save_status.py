@@ -57,7 +57,7 @@ class Kept:
         if not self.saved:
             return f"{self.run.id} has not ended."
         moment = time_text(min(copy.snapshot.time for copy in self.saved))
-        return f"{self.run.id} is still running. These are its files as of {moment}, except those being written."
+        return f"{self.run.id} has not ended. These are its files as of {moment}, except those being written."
 
     def left_out(self) -> str:
         """Names what was not kept on purpose."""
