@@ -32,6 +32,7 @@ LINTED := src tests bench templates $(filter-out examples/ml-service,$(wildcard 
 PARALLEL := pytest --numprocesses auto --dist loadfile
 # A lab test that lacks something fails, and says what.
 IN_LAB := pytest --no-skips --durations=10
+SELECTION := $(if $(SINCE),--since='$(SINCE)') $(if $(MINUTES),--minutes='$(MINUTES)')
 RUN := PYTHONPATH=tests python -m
 UNIT := tests/test_*.py tests/unit
 # CI runs each unit test once, so one that is skipped there runs nowhere.
@@ -79,12 +80,12 @@ test-lab: root packages setup $(VENV)/.go  ## The tests that need root, without 
 	$(PARALLEL) -m "not long" tests/shell tests/ssh
 	$(PARALLEL) $(NO_SKIPS) -m "tools and not long" $(UNIT)
 
-test-changed: root packages $(VENV)/.go setup  ## The lab tests that have no pass with today's code; MINUTES=30 limits them. Needs root.
+test-changed: root packages $(VENV)/.go setup  ## The lab tests that have no pass with today's code; SINCE=COMMIT and MINUTES=30 limit them. Needs root.
 	$(MAKE) --no-print-directory packages PACKAGES='$(ML_PACKAGES)'
-	$(IN_LAB) --changed $(if $(MINUTES),--minutes '$(MINUTES)') tests/lab
+	$(IN_LAB) --changed $(SELECTION) tests/lab
 
 changed: setup  ## List the lab and VM test files that have no pass with today's code, and their minutes.
-	@pytest --list-changed --quiet tests/lab tests/vm
+	@pytest --list-changed $(SELECTION) --quiet tests/lab tests/vm
 
 test-vm: root setup  ## The lab and `up` on a Debian guest with its own kernel, in QEMU. Needs root.
 	$(MAKE) --no-print-directory packages PACKAGES=qemu-system-x86

@@ -21,6 +21,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--no-skips", action="store_true", help="fail the run if a test or a module is skipped")
     parser.addoption("--changed", action="store_true", help="run only lab and VM tests without a pass with this code")
     parser.addoption("--list-changed", action="store_true", help="list the files of --changed, and run nothing")
+    parser.addoption("--since", metavar="COMMIT", help="with --changed: only the tests of what has changed since then")
     parser.addoption("--minutes", type=float, help="with --changed: leave out the files that would take longer")
 
 

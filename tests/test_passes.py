@@ -146,6 +146,17 @@ def test_an_edit_during_the_run_keeps_it_from_being_recorded(checkout):
     assert read_passes(checkout) == {}
 
 
+def test_since_selects_only_the_tests_of_ones_own_change_although_others_have_no_pass(checkout):
+    write(checkout, AGENT, f"# A comment.\n{FILES[AGENT]}")
+    assert selected(checkout, "--since", "HEAD") == []
+    write(checkout, AGENT, "CHANGED = True")
+    write(checkout, "tests/lab/test_new.py", "def test_a(): pass")
+    expected = ["test_new.py::test_a", *(f"test_story.py::test_{name}" for name in "abc")]
+    assert selected(checkout, "--since", "HEAD") == expected
+    done = pytest_in(checkout, "--changed", "--since", "nowhere", "tests")
+    assert done.returncode != 0 and "git cannot read the commit nowhere" in done.stderr
+
+
 def test_a_file_that_would_take_too_long_is_left_out(checkout):
     slow = [{"date": "2020-01-01T00:00Z", "commit": "0" * 8, "seconds": 7200, "tests": {}}]
     write(checkout, RECORD, json.dumps({STORY: slow}))

@@ -1,13 +1,44 @@
 """The plugin of pytest for `--changed`, which selects the lab and VM tests that have no pass with today's code."""
 
+import subprocess
 from datetime import datetime
+from functools import cache
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 import pytest
 
+from record.fingerprints import counted_files
 from record.passes import last_passes, read_passes
 
 _UNKNOWN_SECONDS = 900
 """The guess for a file that has never passed."""
+
+
+def _affected_since(commit, root, tests):
+    """Returns those of the tests that had a different fingerprint at this commit."""
+    archive = subprocess.run(["git", "archive", "--", commit], cwd=root, capture_output=True, check=False)
+    if archive.returncode:
+        raise pytest.UsageError(f"git cannot read the commit {commit}: {archive.stderr.decode().strip()}")
+    with TemporaryDirectory() as earlier:
+        subprocess.run(["tar", "-xf", "-", "-C", earlier], input=archive.stdout, check=True)
+
+        # Comparing bytes first spares most files the parsing.
+        @cache
+        def is_touched(test_file, covers):
+            return _contents(root, test_file, covers) != _contents(Path(earlier), test_file, covers)
+
+        touched = (test for test in tests if is_touched(test.file, tuple(test.covers)))
+        return [test for test in touched if test.differs_from(Path(earlier))]
+
+
+def _contents(root, test_file, covers):
+    """Returns the bytes of all files that count for a test, by path; None if this checkout lacks one."""
+    try:
+        files = {root / test_file, *counted_files(root, root / test_file, covers)}
+    except FileNotFoundError:
+        return None
+    return {file.relative_to(root): file.read_bytes() for file in files}
 
 
 class Changed:
@@ -25,6 +56,9 @@ class Changed:
     def pytest_collection_modifyitems(self, items):
         tests = self.recorder.tests
         candidates = [tests[item.nodeid] for item in items if item.nodeid in tests]
+        if since := self.config.getoption("--since"):
+            candidates = _affected_since(since, self.config.rootpath, candidates)
+            self.lines.append(f"The changes since {since} affect {len(candidates)} of {len(tests)} tests.")
         wanted = self._within_time(self._outdated_by_file(candidates, tests))
         if self.config.getoption("--list-changed"):
             wanted = set()
@@ -47,17 +81,24 @@ class Changed:
         by_file = {}
         for test in candidates:
             passed = last_passes(self.passes.get(test.file, [])).get(test.name, {})
-            if passed.get("fingerprint") != test.fingerprint():
+            if not passed or passed["fingerprint"] != test.fingerprint():
                 needed = by_file.setdefault(test.file, {})
                 needed.update({item.nodeid: tests[item.nodeid] for item in (*test.earlier, test.item)})
         return by_file
 
     def _within_time(self, by_file):
+        if not by_file:
+            self.lines.append("None of these tests lacks a pass with today's code.")
+            return set()
+        self.lines.append("These files have tests without a pass with today's code:")
         wanted = set()
         total = 0
         for file in sorted(by_file, key=self._priority):
             minutes = self._expected_seconds(file, by_file[file].values()) / 60
             last = f"last pass on {self._date_of(file)[:10]}" if file in self.passes else "no recorded pass"
+            passes = last_passes(self.passes.get(file, []))
+            if any(test.name not in passes for test in by_file[file].values()):
+                last += "; the time is a guess"
             line = f"  {file}: {len(by_file[file])} of its tests, about {minutes:.0f} min, {last}"
             if self.minutes is not None and total + minutes > self.minutes:
                 self.lines.append(f"{line}; left out for lack of time")
@@ -66,11 +107,10 @@ class Changed:
             self.lines.append(line)
             wanted.update(by_file[file])
             total += minutes
-        if by_file:
-            self.lines.insert(0, "These files have tests without a pass with today's code:")
-            self.lines.append(f"The selected tests need about {total:.0f} min, judging by their last passes.")
+        if wanted:
+            self.lines.append(f"The selected tests need about {total:.0f} min.")
         else:
-            self.lines.append("Each of these tests has a pass with today's code.")
+            self.lines.append(f"No file fits into {self.minutes:g} minutes. Allow more, or set no limit.")
         return wanted
 
     def _priority(self, file):

@@ -57,11 +57,16 @@ def helpers_of(test_file):
     return found
 
 
+def counted_files(root, test_file, covers):
+    """Returns the covered files and the helpers of a test file."""
+    helpers = [path.relative_to(root).as_posix() for path in helpers_of(test_file)]
+    return covered_files(root, [*covers, *helpers])
+
+
 def fingerprint(root, test_file, covers, functions):
     """`functions`: the names of the file's test functions that count. All of its other code always counts."""
-    helpers = [path.relative_to(root).as_posix() for path in helpers_of(test_file)]
     digests = [_digest(repr(_meaning(_tree(test_file), frozenset(functions))))]
-    for file in sorted(covered_files(root, [*covers, *helpers])):
+    for file in sorted(counted_files(root, test_file, covers)):
         digests.append(f"{file.relative_to(root)} {_digest_of_file(file, _version(file))}")
     return _digest("\n".join(digests))[:12]
 

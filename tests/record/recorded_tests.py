@@ -35,13 +35,26 @@ class RecordedTest:
     def is_independent(self):
         return self.item.get_closest_marker("independent") is not None
 
-    def fingerprint(self):
-        """Returns the fingerprint that the test has now."""
-        covers = [name for mark in self.item.iter_markers("covers") for name in mark.args]
+    @property
+    def covers(self):
+        names = [name for mark in self.item.iter_markers("covers") for name in mark.args]
         for fixture in self.item.fixturenames:
-            covers += _FILES_OF_PLATFORMS.get(fixture, ())
+            names += _FILES_OF_PLATFORMS.get(fixture, ())
+        return names
+
+    def fingerprint(self, root=None):
+        """Returns the fingerprint that the test has now, or in the checkout at `root`."""
+        root = root or self.item.config.rootpath
         functions = [item.originalname for item in (*self.earlier, self.item)]
-        return fingerprint(self.item.config.rootpath, self.item.path, covers, functions)
+        return fingerprint(root, root / self.file, self.covers, functions)
+
+    def differs_from(self, root):
+        """Whether the test, or what it covers, is different in the checkout at `root`."""
+        try:
+            earlier = self.fingerprint(root)
+        except FileNotFoundError:
+            return True
+        return earlier != self.fingerprint()
 
 
 def recorded_tests(config, items):
