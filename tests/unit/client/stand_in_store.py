@@ -6,7 +6,7 @@ from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
 
-from mlops_infra.pod.common.contract import DEFAULT_SAVE_LIMIT
+from mlops_infra.pod.common.contract import NO_SAVE_LIMIT
 from mlops_infra.pod.common.notes import Origin
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
@@ -119,7 +119,7 @@ class Pod:
         self.spool = Spool.create(self.cache / UNSAVED / folder.name, origin)
         self.watch = watch_after(self.restored, scanner, sent, lambda: self.now)
         empty = Snapshot(outputs=settings.get("saved", "outputs"))
-        self.results = Results(self.watch, self.spool, store, empty, settings.get("limit", DEFAULT_SAVE_LIMIT))
+        self.results = Results(self.watch, self.spool, store, empty, settings.get("limit", NO_SAVE_LIMIT))
         if self.restored.snapshots or self.restored.files:
             self.results.begin_with(self.restored.own)
         self.saver = Saver(

@@ -14,7 +14,7 @@ from mlops_infra.client.runs.pull import pull
 from mlops_infra.client.runs.save_status import Kept
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.snapshots.restore import last_snapshots
+from mlops_infra.pod.snapshots.history import last_snapshots
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 

@@ -18,9 +18,9 @@ from mlops_infra.pod.saving.rescue import rescue
 from mlops_infra.pod.saving.resume import OutdatedError
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots import spool
+from mlops_infra.pod.snapshots.history import last_snapshots
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.packs import remove
-from mlops_infra.pod.snapshots.restore import last_snapshots
 from mlops_infra.pod.snapshots.snapshot import FILE, LINK, Entry, FormatError, Snapshot
 
 pytestmark = pytest.mark.usefixtures("roomy_node")

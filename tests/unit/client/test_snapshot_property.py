@@ -16,7 +16,7 @@ from mlops_infra.pod.saving import results
 from mlops_infra.pod.saving.rescue import rescue
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots import packs, spool
-from mlops_infra.pod.snapshots.restore import last_snapshots
+from mlops_infra.pod.snapshots.history import last_snapshots
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 CODE = {"train.py": "code", "conf/settings": "code"}

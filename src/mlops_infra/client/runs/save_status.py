@@ -12,7 +12,7 @@ from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.notes import Note
 from mlops_infra.pod.common.text import size_text, some_of, time_text
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.snapshots.restore import Saved, last_snapshots
+from mlops_infra.pod.snapshots.history import Saved, last_snapshots
 from mlops_infra.pod.snapshots.snapshot import FOLDER, FormatError, Stored, shown
 
 

@@ -457,6 +457,7 @@ class Submission:
             identity=identity,
             cache_size=settings.cache_size,
             has_node_keeper=settings.has_node_keeper,
+            keeps_folders=settings.keeps_folders,
             rollout=rollout,
             placement=self.gpus,
         )

@@ -5,10 +5,12 @@ from __future__ import annotations
 from mlops_infra.core import Shell
 from mlops_infra.resources import kubectl_prelude
 
-__all__ = ["CACHE", "free_released_volumes"]
+__all__ = ["CACHE", "RUN_FOLDERS", "free_released_volumes"]
 
 CACHE = "/var/lib/mlops-infra/cache"
 """This folder of a node has the cache of each team, under the name of its namespace."""
+RUN_FOLDERS = f"{CACHE}/.runs"
+"""This one has the folder of each run's pod, as NAMESPACE/POD. No namespace has such a name."""
 _FREE_VOLUMES = """\
 released=$(kubectl get pv -l mlops/team -o 'jsonpath={.items[?(@.status.phase=="Released")].metadata.name}')
 for name in $released; do

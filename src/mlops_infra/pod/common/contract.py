@@ -26,6 +26,8 @@ SCHEDULE_LOGIN = "mlops-schedules"
 """The Secret with the login of scheduled runs. It writes, and belongs to no person."""
 CACHE_CLAIM, TOOLS_CLAIM, SHARED_CLAIM = "mlops-cache", "mlops-tools", "mlops-shared"
 """The claims with the node's cache, with the programs for `mlops ssh`, and with the team's shared folder."""
+RUNS_CLAIM = "mlops-runs"
+"""The claim with the folders of runs on their node."""
 RUN_ACCOUNT, RELEASE_ACCOUNT = "mlops-run", "mlops-release"
 """The service accounts of runs and notebooks, and of releases."""
 LAUNCH_ACCOUNT = "mlops-launch"
@@ -48,7 +50,8 @@ CONDA_MIRROR = "MLOPS_CONDA_MIRROR"
 """The variable with the site's address for conda's channels."""
 WITH_PROGRAM = ("run", "notebook")
 """The kinds of runs whose pods have a program, and so save files."""
-DEFAULT_SAVE_LIMIT = 5 * 2**30
+NO_SAVE_LIMIT = 2**53
+"""The `save_limit` of a run without one. It is a number, because release 0.4 can resume such a run."""
 GATEWAY_PORT, METRICS_PORT = 15080, 15090
 """Where a replica takes requests, and where its gateway's helper answers."""
 KEY_MAP, LOADED = "keys.map", "loaded"
@@ -97,6 +100,8 @@ class Settings:
     gpu_grace: int = 0
     """The seconds that a pod with GPUs has after SIGTERM, if teams can take GPUs back."""
     has_node_keeper: bool = False
+    keeps_folders: bool = False
+    """Whether the namespace has RUNS_CLAIM, and MLflow's server knows the packs that runs share."""
     gateway_image: str = ""
     """HAProxy's image."""
     can_launch: bool = False
@@ -156,6 +161,8 @@ class Earlier:
     id: str
     artifacts: str
     saved: str
+    generation: int = 0
+    """The snapshot that is restored exactly as it is. Without one, it is what an automatic restart would get."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -220,7 +227,7 @@ class Recipe:
     """Where the command starts, relative to the top of the project."""
     saved: str = ""
     """The folder whose content `pull` puts at the top."""
-    save_limit: int = DEFAULT_SAVE_LIMIT
+    save_limit: int = NO_SAVE_LIMIT
     """The most bytes that are kept outside `outputs/`."""
     ignored: dict[str, str] = field(default_factory=dict)
     """The text of each `.mlopsignore`, by its folder."""
@@ -399,6 +406,7 @@ class Order:
     identity: Identity
     cache_size: int
     has_node_keeper: bool = False
+    keeps_folders: bool = False
     rollout: Rollout | None = None
     placement: Gpus = field(default_factory=Gpus)
 
@@ -411,6 +419,7 @@ class Order:
         if self.rollout:
             values |= asdict(self.rollout)
         values["placement"] = asdict(self.placement)
+        values["keeps_folders"] = self.keeps_folders
         return json.dumps(values | {"cache_size": self.cache_size, "has_node_keeper": self.has_node_keeper})
 
     @classmethod
@@ -422,6 +431,7 @@ class Order:
             identity=Identity(**_known(values, Identity)),
             cache_size=values["cache_size"],
             has_node_keeper=values.get("has_node_keeper", False),
+            keeps_folders=values.get("keeps_folders", False),
             rollout=Rollout(**_known(values, Rollout)) if "serving" in values else None,
             placement=Gpus(**_known(values.get("placement", {}), Gpus)),
         )

@@ -17,6 +17,8 @@ NOTES = f"configmaps/{NOTES_MAP}"
 KEPT_SECONDS = 24 * 3600
 """How long files wait on their node after their pod has ended."""
 STORE_IS_FULL = "the object store is full"
+QUOTA_IS_USED_UP = "the team's storage is full"
+SHARE_IS_USED_UP = "one run may take only half of the object store's free room"
 LOGIN_IS_REFUSED = "the grant has expired or was revoked"
 
 
@@ -59,6 +61,11 @@ class Note:
     """When the files are deleted. It is 0 while the program runs."""
     is_lost: bool = False
 
+    @property
+    def lacks_room(self) -> bool:
+        """Whether the files wait until somebody frees room."""
+        return self.why in (STORE_IS_FULL, QUOTA_IS_USED_UP, SHARE_IS_USED_UP)
+
     def has_expired(self, now: float) -> bool:
         return self.is_lost or (self.until or self.time + KEPT_SECONDS) < now
 
@@ -77,6 +84,8 @@ def obstacle(error: RequestError) -> str:
     """Says why a request to the store has failed."""
     if "store is full" in error.message:
         return STORE_IS_FULL
+    if "storage is full" in error.message:
+        return QUOTA_IS_USED_UP
     if error.status == 401:
         return LOGIN_IS_REFUSED
     if 0 < error.status < 500:
@@ -110,4 +119,17 @@ def write_note(api: Callable[..., Any], note: Note) -> None:
 
 
 def remove_note(api: Callable[..., Any], pod: str) -> None:
-    api("PATCH", NOTES, {"data": {pod: None}})
+    api("PATCH", NOTES, {"data": {pod: None, _discard_key(pod): None}})
+
+
+def ask_to_discard(api: Callable[..., Any], pod: str) -> None:
+    """Has the node keeper delete the files of an ended pod that do not fit, instead of keeping them for later."""
+    api("PATCH", NOTES, {"data": {_discard_key(pod): "true"}})
+
+
+def is_discarded(api: Callable[..., Any], pod: str) -> bool:
+    return _discard_key(pod) in (api("GET", NOTES) or {}).get("data", {})
+
+
+def _discard_key(pod: str) -> str:
+    return f"discard.{pod}"

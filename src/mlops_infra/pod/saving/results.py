@@ -20,8 +20,8 @@ from mlops_infra.pod.saving.scan import Version
 from mlops_infra.pod.saving.unfinished import Unfinished, is_below
 from mlops_infra.pod.saving.watch import Observation, Watch
 from mlops_infra.pod.snapshots.files import is_log, lease, open_for_reading, stays_open
+from mlops_infra.pod.snapshots.history import Saved
 from mlops_infra.pod.snapshots.packs import SMALL, Packer
-from mlops_infra.pod.snapshots.restore import Saved
 from mlops_infra.pod.snapshots.snapshot import FILE, Entry, Snapshot, parents_of
 from mlops_infra.pod.snapshots.spool import MissingPacksError, Spool
 

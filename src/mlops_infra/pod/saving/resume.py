@@ -12,8 +12,9 @@ from mlops_infra.pod.common.text import some_of, time_text
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.saving.scan import Scanner, Version
 from mlops_infra.pod.saving.watch import Watch
+from mlops_infra.pod.snapshots.history import Saved, last_snapshots
 from mlops_infra.pod.snapshots.packs import PackError
-from mlops_infra.pod.snapshots.restore import Saved, fetch_plain_files, last_snapshots, restore
+from mlops_infra.pod.snapshots.restore import fetch_plain_files, restore
 from mlops_infra.pod.snapshots.snapshot import FOLDER, Snapshot
 
 

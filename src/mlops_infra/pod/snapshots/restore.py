@@ -10,53 +10,26 @@ import posixpath
 import tarfile
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import BinaryIO, cast
 
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.snapshots.history import Saved
 from mlops_infra.pod.snapshots.packs import Packer, PackError, checked, digest_of, in_parallel, remove, write_entries
 from mlops_infra.pod.snapshots.snapshot import (
     FILE,
     LINK,
     LIST_SUFFIX,
-    SNAPSHOTS,
     Entry,
     Snapshot,
     Stored,
     collides,
-    generations,
-    list_name,
     own_name,
-    packs_name,
     parents_of,
     stored_name,
 )
-
-
-@dataclass(frozen=True)
-class Saved:
-    """The last committed snapshot of one copy of a run."""
-
-    artifacts: str
-    rank: int
-    generation: int
-    snapshot: Snapshot
-
-    @property
-    def packs_folder(self) -> str:
-        return f"{self.artifacts}/{SNAPSHOTS}/{packs_name(self.rank)}"
-
-
-def last_snapshots(tracking: Tracking, artifacts: str) -> list[Saved]:
-    """Returns the snapshot of each copy of a run that has one, the lowest rank first."""
-    found = []
-    for rank, all_of_rank in generations(tracking.entries(f"{artifacts}/{SNAPSHOTS}")).items():
-        content = tracking.download(f"{artifacts}/{SNAPSHOTS}/{list_name(rank, all_of_rank[-1])}")
-        found.append(Saved(artifacts, rank, all_of_rank[-1], Snapshot.from_bytes(content)))
-    return found
 
 
 def fetch_entries(tracking: Tracking, entries: Mapping[str, Entry], saved: Iterable[Saved], top: Path) -> None:

@@ -2,7 +2,7 @@
 
 A pack is an object that is named by the SHA-256 of its content. It holds many small files, or a part of a large one.
 
-    ARTIFACTS/snapshots/RANK-GENERATION.json.gz    the list of a run's copy; each new pod begins a generation
+    ARTIFACTS/snapshots/RANK-GENERATION.json.gz    a list of a run's copy; generations.py says which ones count
     ARTIFACTS/snapshots/packs-RANK/DIGEST          its packs
     EXPERIMENT/code/DIGEST.json.gz                 the list of a working tree
     EXPERIMENT/code/DIGEST                         its packs
@@ -15,7 +15,7 @@ import json
 import posixpath
 import re
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -26,7 +26,6 @@ LIST_SUFFIX = ".json.gz"
 PACK_SIZE = 16 * 2**20
 """The most bytes in one pack."""
 FILE, FOLDER, LINK = "file", "folder", "link"
-_LIST_NAME = re.compile(r"(\d+)-(\d+)\.json\.gz")
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _LARGEST_LIST, _LONGEST_PATH = 2**29, 8192
 _ELSEWHERE = "project-files"
@@ -162,20 +161,8 @@ def own_name(stored: str) -> str:
     return re.sub("|".join(_ESCAPES.values()), lambda found: chr(int(found[0][1:], 16)), stored)
 
 
-def list_name(rank: int, generation: int) -> str:
-    return f"{rank}-{generation}{LIST_SUFFIX}"
-
-
 def packs_name(rank: int) -> str:
     return f"packs-{rank}"
-
-
-def generations(names: Iterable[str]) -> dict[int, list[int]]:
-    """Returns the generations of each rank among the names in the folder SNAPSHOTS. The last one counts."""
-    found: dict[int, list[int]] = {}
-    for rank, generation in sorted((int(name[1]), int(name[2])) for name in map(_LIST_NAME.fullmatch, names) if name):
-        found.setdefault(rank, []).append(generation)
-    return found
 
 
 def collides(path: str, entry: Entry, others: Mapping[str, Stored]) -> bool:

@@ -19,8 +19,9 @@ from typing import BinaryIO
 from mlops_infra.pod.common.notes import Origin
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.snapshots.generations import generations, list_name
 from mlops_infra.pod.snapshots.packs import checked, in_parallel
-from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, Snapshot, generations, list_name, packs_name
+from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, Snapshot, packs_name
 
 UNSAVED = "unsaved"
 """The folder of all spools in a namespace's cache."""

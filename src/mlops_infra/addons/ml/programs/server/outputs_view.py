@@ -15,7 +15,8 @@ from typing import NamedTuple
 from mlops_infra.addons.ml.programs.server import outputs_tree
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.outputs_tree import File, Folder
-from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, generations, list_name
+from mlops_infra.pod.snapshots.generations import current_parts, list_name
+from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS
 
 OUTPUTS = "outputs"
 _PATH = re.compile(r"((?:workspaces/[^/]+/)?[0-9]+/[0-9a-f]{32}/artifacts)(?:/(outputs(?:/.*)?)?)?")
@@ -145,12 +146,12 @@ class View:
     def _tree(self, artifacts: str) -> Folder:
         objects = islice(self.bucket.files(f"{artifacts}/{SNAPSHOTS}"), _MOST_OBJECTS + 1)
         stored = {item.path.rpartition("/")[2]: item for item in objects}
-        if not (ranks := generations(stored)):
+        if not (ranks := current_parts(stored)):
             return {}
         if len(stored) > _MOST_OBJECTS:
             raise UnreadableError("there are too many lists")
         try:
-            lists = {rank: stored[list_name(rank, numbers[-1])] for rank, numbers in ranks.items()}
+            lists = {rank: stored[list_name(rank, generation)] for rank, generation in ranks.items()}
         except KeyError:
             raise UnreadableError("the name of a list has a leading zero") from None
         version = hash(tuple((item.path, item.etag) for item in lists.values()))
