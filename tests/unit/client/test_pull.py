@@ -2,6 +2,8 @@
 
 import json
 import os
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -142,10 +144,13 @@ def test_the_journal_of_an_earlier_pull_does_not_undo_the_database(pulled, store
     pulled()
     for name in ("study.db-wal", "rotated"):
         (pod.top / "outputs" / name).unlink()
-    pod.write({"outputs/study.db": "22"})
+    database = tmp_path / "database"
+    with closing(sqlite3.connect(database)) as connection:
+        connection.execute("create table trials (loss)")
+    pod.write({"outputs/study.db": database.read_bytes()})
     pod.finish()
     pulled()
-    assert contents(Path("outputs/a1")) == {"study.db": "22", "rotated": "1"}
+    assert contents(Path("outputs/a1")).keys() == {"study.db", "rotated"}
     Path("outputs/a1/study.db-wal").write_text("my own")
     with pytest.raises(InfraError, match="different content"):
         pulled()

@@ -18,7 +18,6 @@ from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.contract import NewerFormatError, Recipe
 from mlops_infra.pod.common.text import some_of
-from mlops_infra.pod.snapshots.files import DATABASE
 from mlops_infra.pod.snapshots.packs import PackError, set_time_and_mode
 from mlops_infra.pod.snapshots.restore import fetch_code, fetch_entries, fetch_plain_files
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, FormatError
@@ -57,7 +56,7 @@ def _pull_into(session: Session, kept: Kept, folder: Path, *, overwrite: bool) -
         kept, entries, damaged = _fetch(session, kept, staged)
         _refuse_obstacles(run, entries, folder)
         names = sorted(name for name, entry in entries.items() if entry.kind != FOLDER)
-        journals = _stale_journals(entries, folder)
+        journals = _stale_journals(entries, staged, folder)
         if not overwrite:
             own = [name for name in journals if not name.endswith("-shm") and (folder / name).stat().st_size]
             _refuse_changed_files(session, run, names + own, staged, folder)
@@ -97,11 +96,18 @@ def _fetch(session: Session, kept: Kept, staged: Path) -> tuple[Kept, dict[str, 
             return kept, entries, sorted(damaged)
 
 
-def _stale_journals(entries: Mapping[str, Entry], folder: Path) -> list[str]:
+def _stale_journals(entries: Mapping[str, Entry], staged: Path, folder: Path) -> list[str]:
     """Returns the journals of SQLite from an earlier pull. SQLite would apply them to the newer database."""
-    databases = (name for name in entries if DATABASE.search(name))
-    journals = (f"{name}-{ending}" for name in databases for ending in ("wal", "shm", "journal"))
-    return [name for name in journals if name not in entries and (folder / name).is_file()]
+    files = (name for name, entry in entries.items() if entry.kind == FILE)
+    journals = {f"{name}-{ending}": name for name in files for ending in ("wal", "shm", "journal")}
+    # Path.is_file would raise an error for a name that is too long.
+    found = [name for name in journals if name not in entries and os.path.isfile(folder / name)]  # noqa: PTH113
+    return [name for name in found if _is_database(staged / journals[name])]
+
+
+def _is_database(path: Path) -> bool:
+    with path.open("rb") as file:
+        return file.read(16) == b"SQLite format 3\0"
 
 
 def _writable(entries: Mapping[str, Entry]) -> dict[str, Entry]:

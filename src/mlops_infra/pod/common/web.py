@@ -31,6 +31,11 @@ class RequestError(Exception):
         super().__init__(f"{url}: {message}" if url else message)
         self.url, self.status, self.message = url, status, message
 
+    @property
+    def is_refusal(self) -> bool:
+        """Whether the server would give the same answer to another attempt."""
+        return 0 < self.status < 500 and self.status != 429
+
 
 def unavailable(message: str) -> RequestError:
     """Returns the error for a service that is not ready, although no single request has failed."""
@@ -50,8 +55,7 @@ def repeated(request: Callable[[], _Answer], retry_seconds: float) -> _Answer:
             return request()
         except RequestError as error:
             end = end or time.monotonic() + retry_seconds
-            is_refused = 0 < error.status < 500 and error.status != 429
-            if is_refused or time.monotonic() >= end:
+            if error.is_refusal or time.monotonic() >= end:
                 raise
         time.sleep(2)
 

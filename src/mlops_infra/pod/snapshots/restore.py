@@ -17,7 +17,17 @@ from typing import BinaryIO, cast
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.snapshots.history import Saved
-from mlops_infra.pod.snapshots.packs import Packer, PackError, checked, digest_of, in_parallel, remove, write_entries
+from mlops_infra.pod.snapshots.packs import (
+    Packer,
+    PackError,
+    Progress,
+    TakeLocal,
+    checked,
+    digest_of,
+    in_parallel,
+    remove,
+    write_entries,
+)
 from mlops_infra.pod.snapshots.snapshot import (
     FILE,
     LINK,
@@ -31,14 +41,65 @@ from mlops_infra.pod.snapshots.snapshot import (
     stored_name,
 )
 
-
-def fetch_entries(tracking: Tracking, entries: Mapping[str, Entry], saved: Iterable[Saved], top: Path) -> None:
-    """Writes entries of these snapshots into a folder. Raises PackError if a pack is damaged or missing."""
-    folders = {pack: copy.packs_folder for copy in saved for pack in copy.snapshot.packs}
-    write_entries(entries, top, lambda pack: checked(_download(tracking, f"{folders[pack]}/{pack}"), pack))
+_ATTEMPTS = 3
 
 
-def restore(tracking: Tracking, saved: list[Saved], top: Path) -> dict[str, Stored]:
+def fetch_entries(
+    tracking: Tracking,
+    entries: Mapping[str, Entry],
+    saved: Iterable[Saved],
+    top: Path,
+    progress: Progress | None = None,
+    *,
+    take_local: TakeLocal | None = None,
+) -> None:
+    """Writes entries of these snapshots into a folder. Raises PackError if a pack is damaged or missing.
+
+    After a failure, another call continues with the packs that are not in place yet.
+    """
+    folders = pack_folders(tracking, saved)
+    write_entries(entries, top, lambda pack: _fetch_pack(tracking, pack, folders[pack]), progress, take_local)
+
+
+def pack_folders(tracking: Tracking, saved: Iterable[Saved]) -> dict[str, list[str]]:
+    """Returns the folders in which to look for each pack. A borrowed one can move into the run's own at any time."""
+    folders: dict[str, list[str]] = {}
+    for copy in saved:
+        borrowed = copy.borrowed.keys() & copy.snapshot.packs.keys()
+        if borrowed:
+            borrowed -= tracking.entries(copy.packs_folder).keys()
+        for pack in copy.snapshot.packs:
+            if pack in borrowed:
+                folders.setdefault(pack, []).append(copy.borrowed[pack])
+            folders.setdefault(pack, []).append(copy.packs_folder)
+    return folders
+
+
+def _fetch_pack(tracking: Tracking, pack: str, folders: list[str]) -> bytes:
+    for folder in folders[:-1]:
+        with suppress(PackError):
+            return checked(_download_patiently(tracking, f"{folder}/{pack}"), pack)
+    return checked(_download_patiently(tracking, f"{folders[-1]}/{pack}"), pack)
+
+
+def _download_patiently(tracking: Tracking, path: str) -> bytes:
+    """Repeats a download. `Tracking` does so only for a few seconds, which one slow attempt can use up."""
+    for _ in range(_ATTEMPTS - 1):
+        try:
+            return _download(tracking, path)
+        except RequestError as error:
+            if error.is_refusal:
+                raise
+    return _download(tracking, path)
+
+
+def restore(
+    tracking: Tracking,
+    saved: list[Saved],
+    top: Path,
+    progress: Progress | None = None,
+    take_local: TakeLocal | None = None,
+) -> dict[str, Stored]:
     """Lays snapshots over the code. Where they disagree, the first one counts.
 
     Returns the restored entries, each with the position of its snapshot in `saved`.
@@ -52,7 +113,8 @@ def restore(tracking: Tracking, saved: list[Saved], top: Path) -> dict[str, Stor
             if not any((top / parent).is_symlink() for parent in parents_of(path)):
                 with suppress(NotADirectoryError):
                     remove(top / path)
-    fetch_entries(tracking, {path: stored.entry for path, stored in merged.items()}, saved, top)
+    entries = {path: stored.entry for path, stored in merged.items()}
+    fetch_entries(tracking, entries, saved, top, progress, take_local=take_local)
     return merged
 
 
