@@ -10,6 +10,7 @@ from mlops_infra.addons.ml.programs.server.protected import Protection
 OWN, TAGGED = f"1/{'b' * 32}/artifacts", f"1/{'c' * 32}/artifacts"
 ALWAYS = ["1/code", "1/code/a/code.tar.gz", "1/versions/a.tar.gz", f"{OWN}/mlops.json", f"{OWN}/mlops.json/a"]
 ALWAYS += [f"{OWN}/snapshots/0-1.json.gz", f"{OWN}/snapshots/packs-0/{'0' * 64}"]
+ALWAYS += [f"{OWN}/snapshots/{name}" for name in ("borrowed-0.json", "copies-2", "done-1-7")]
 USUAL = ["snapshots/epoch-1.pt", "outputs", "outputs/a", "logs/pod/0", "requirements.lock"]
 
 

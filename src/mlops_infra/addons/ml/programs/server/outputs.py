@@ -33,6 +33,8 @@ from mlops_infra.addons.ml.programs.server.outputs_view import (
     asked_range,
     place_of,
 )
+from mlops_infra.addons.ml.programs.server.shared_packs import real_path
+from mlops_infra.pod.snapshots.snapshot import FormatError
 
 
 @dataclass
@@ -65,12 +67,18 @@ class Artifacts(S3ArtifactRepository):  # type: ignore[misc]  # MLflow is not in
 
     def download_artifacts(self, artifact_path: str, dst_path: str | None = None) -> object:
         self._divert(artifact_path, is_for_url=False)
-        return super().download_artifacts(artifact_path, dst_path)
+        return super().download_artifacts(self._real_path(artifact_path), dst_path)
 
     def get_download_presigned_url(self, artifact_path: str, expiration: int = 300) -> object:
         # After a 404 MLflow's client asks the server itself for the file.
         self._divert(artifact_path, is_for_url=True)
-        return super().get_download_presigned_url(artifact_path, expiration)
+        return super().get_download_presigned_url(self._real_path(artifact_path), expiration)
+
+    def _real_path(self, path: str) -> str:
+        try:
+            return real_path(self.bucket, path)
+        except FormatError as error:
+            raise MlflowException(str(error), BAD_REQUEST) from None
 
     def _divert(self, path: str, *, is_for_url: bool) -> None:
         """Raises for a path in `outputs` that is no real object. A file of the view is noted for the request."""
@@ -134,7 +142,7 @@ async def answer(content: Content, scope: Scope, start: Message) -> Response:
     chunks = handlers._artifact_repo.view.chunks(content, part or range(size))
     try:
         first = await asyncio.to_thread(next, chunks, b"")
-    except (BotoCoreError, ClientError, OSError) as error:
+    except (BotoCoreError, ClientError, OSError, FormatError) as error:
         message = f"{name} cannot be read from its snapshot: {error}. If the run has just replaced it, try again."
         return JSONResponse({"error_code": "TEMPORARILY_UNAVAILABLE", "message": message}, 503, headers)
     headers["Content-Type"] = _guess_mime_type(name)

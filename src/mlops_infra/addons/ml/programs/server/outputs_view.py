@@ -15,6 +15,7 @@ from typing import NamedTuple
 from mlops_infra.addons.ml.programs.server import outputs_tree
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.outputs_tree import File, Folder
+from mlops_infra.addons.ml.programs.server.shared_packs import real_path
 from mlops_infra.pod.snapshots.generations import current_parts, list_name
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS
 
@@ -131,9 +132,8 @@ class View:
         for pack, start, size in content.ranges:
             first, end = max(wanted.start - position, 0), min(wanted.stop - position, size)
             if first < end:
-                yield from self.bucket.stream(
-                    f"{content.place.artifacts}/{SNAPSHOTS}/{pack}", start + first, end - first
-                )
+                path = real_path(self.bucket, f"{content.place.artifacts}/{SNAPSHOTS}/{pack}")
+                yield from self.bucket.stream(path, start + first, end - first)
             position += size
 
     def _has_something(self, place: Place) -> bool:
