@@ -54,6 +54,7 @@ def _settings(stores: Stores) -> Manifest:
         "buckets": list(ml.buckets),
         "teams": list(cluster.team_names),
         "quotas": {team.name: int(quantity(team.storage)) for team in cluster.teams if team.storage},
+        "counts_artifacts": ml.quotas_count_artifacts,
     }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from mlops_infra.addons.ingress.names import web_url
 from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores
 from mlops_infra.core import ApiObject
+from mlops_infra.model.sections.ml import SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.pod.common import shipping
@@ -41,8 +42,9 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     # A name does not match a header with a port.
     hosts = ",".join(f"{host},{host}:*" for host in (*names, "localhost"))
     values = {"url": url, "hosts": hosts, "database": _DATABASE, "place": stores.place("mlflow")}
+    has_limits = cluster.ml.has_object_store and cluster.ml_store != SEAWEEDFS
     objects = manifests(
-        "ml/mlflow", cluster, files=files, secrets=secrets, **values,
+        "ml/mlflow", cluster, files=files, secrets=secrets, has_limits=has_limits, **values,
         command=shipping.command(_SERVER), programs=programs.volume(name), programs_folder=shipping.FOLDER,
     )  # fmt: skip
     return stores.served(name, objects, "database", "s3-mlflow", settings=(files, secrets))

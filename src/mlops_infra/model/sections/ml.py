@@ -122,6 +122,9 @@ class Ml(Section):
     """Buckets for your data at `s3.<ingress.domain>`. One that leaves the list stays, but no key opens it."""
     volume: Size = "100Gi"
     """The most that all objects together may take. Each instance of the object store has a copy of them."""
+    quotas_count_artifacts: bool = False
+    """A team's `storage` limits its bucket and its artifacts in MLflow together, and so the results of its runs. `init`
+    writes `true`."""
     object_store_nodes: dict[QualifiedName, LabelValue] = Field(default_factory=dict)
     """The labels that a node must have to get an instance of Garage, such as `{disk: large}`. Default: any node."""
     database_volume: Size = "10Gi"

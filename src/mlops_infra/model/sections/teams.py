@@ -20,4 +20,5 @@ class Team(Section):
     gpus: Annotated[int, Field(ge=0, le=1000)] = 0
     """Its guaranteed GPUs. It borrows more while other teams do not need theirs. This needs `ml.queue`."""
     storage: Size | None = None
-    """The quota of its bucket. Default: what is left of `ml.volume`."""
+    """The quota of its bucket, and with `ml.quotas_count_artifacts` also of its artifacts. Default: what is left of
+    `ml.volume`."""

@@ -8,6 +8,8 @@ from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 
 ROOM_ROUTE = "/api/2.0/mlops/room"
+USAGE_ROUTE = "/api/2.0/mlops/usage"
+REPORT_ROUTE = "/api/2.0/mlops/store-report"
 
 
 @dataclass(frozen=True)

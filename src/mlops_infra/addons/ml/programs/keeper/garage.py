@@ -175,16 +175,20 @@ def bytes_in(bucket: Json) -> int:
     return int(bucket["bytes"] + bucket["unfinishedMultipartUploadBytes"])
 
 
+def free_room(buckets: dict[str, Json], members: list[Json], limit: int) -> int:
+    """Returns the bytes that fit within the limit and the disks' reserve. Beyond one of these it is negative."""
+    room = limit - sum(map(bytes_in, buckets.values()))
+    on_disk = disk_room(members, RESERVE)
+    return room if on_disk is None else min(room, on_disk)
+
+
 def quotas(buckets: dict[str, Json], members: list[Json], limit: int, caps: dict[str, int]) -> dict[str, int]:
     """Returns the quotas that have to change.
 
     Garage has them only for single buckets, so each is offered all that is left, up to its entry in `caps`.
     """
     used = {name: bytes_in(bucket) for name, bucket in buckets.items()}
-    on_disk = disk_room(members, RESERVE)
-    room = limit - sum(used.values())
-    if on_disk is not None:
-        room = min(room, on_disk)
+    room = free_room(buckets, members, limit)
     wanted = {name: max(bucket["bytes"], used[name] + room) for name, bucket in buckets.items()}
     wanted |= {name: min(cap, wanted[name]) for name, cap in caps.items() if name in wanted}
     changed = {}
@@ -204,11 +208,11 @@ def caps_of(api: Api, settings: Json, store: str) -> dict[str, int]:
     return {} if noted.get("quotas") == "off" else settings["quotas"]
 
 
-def limit_buckets(garage: Garage, members: list[Json], limit: int, caps: dict[str, int]) -> dict[str, Json]:
-    buckets = garage.buckets()
+def limit_buckets(
+    garage: Garage, buckets: dict[str, Json], members: list[Json], limit: int, caps: dict[str, int]
+) -> None:
     for name, size in quotas(buckets, members, limit, caps).items():
         garage("UpdateBucket", {"quotas": {"maxSize": size, "maxObjects": None}}, id=buckets[name]["id"])
-    return buckets
 
 
 # --- the commands of main.py
@@ -233,7 +237,7 @@ def create_buckets(api: Api, settings: Json) -> None:
         garage = working(api, store)
         for name in set(settings["own_buckets"] + settings["buckets"] + settings["teams"]) - garage.buckets().keys():
             garage("CreateBucket", {"globalAlias": name})
-        limit_buckets(garage, garage.members(), settings["limit"], caps_of(api, settings, store))
+        limit_buckets(garage, garage.buckets(), garage.members(), settings["limit"], caps_of(api, settings, store))
 
 
 def still_fetching(garage: Garage, nodes: set[str]) -> int:

@@ -2,13 +2,13 @@
 
 import time
 
-from mlops_infra.addons.ml.programs.keeper import logins
+from mlops_infra.addons.ml.programs.keeper import logins, room_report
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, arrange, bytes_in, caps_of, is_full, limit_buckets
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.web import Json, RequestError
 
-QUIET_SECONDS = 45
-"""The longest time between two full checks of a store."""
+QUIET_SECONDS = 20
+"""The longest time between two full checks of a store. A deletion frees no disk at once, so only these notice it."""
 
 
 def watch(api: Api, settings: Json, memory: Json) -> None:
@@ -34,7 +34,13 @@ def watch(api: Api, settings: Json, memory: Json) -> None:
             news = "a disk is nearly full, so no key writes" if full else "keys can write"
             print(f"{store}: {news}", flush=True)
             seen["full"] = full
-        buckets = limit_buckets(garage, members, settings["limit"], caps_of(api, settings, store))
+        buckets = garage.buckets()
+        caps = caps_of(api, settings, store)
+        if store == settings["store"] and "mlflow" in settings["logins"] and "mlflow" in buckets:
+            artifacts = room_report.send(room_report.report_of(settings, buckets, members, caps))
+            if settings["counts_artifacts"]:
+                caps = room_report.bucket_caps(caps, buckets, artifacts)
+        limit_buckets(garage, buckets, members, settings["limit"], caps)
         if full or time.monotonic() > seen.get("cleaning", 0):
             delete_unfinished_uploads(garage, buckets, older_than=60 if full else 86400)
             seen["cleaning"] = time.monotonic() + 3600

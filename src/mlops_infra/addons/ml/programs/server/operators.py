@@ -46,7 +46,7 @@ def protect(bucket: Bucket) -> None:
 
         @functools.wraps(method)
         def checked(*words: object, **named: object) -> object:
-            path = _key_of(**parameters.bind(*words, **named).arguments).removeprefix(bucket.prefix)
+            path = key_of(**parameters.bind(*words, **named).arguments).removeprefix(bucket.prefix)
             if refuses(path):
                 message = (
                     f"Only an operator may change {path}, because `mlops` keeps the files of its runs there. Use "
@@ -63,7 +63,7 @@ def protect(bucket: Bucket) -> None:
     check_before("delete_artifacts", protection.refuses_deleting)
 
 
-def _key_of(
+def key_of(
     self: S3ArtifactRepository, key: str = "", artifact_path: str | None = None, local_file: str = "", **_: object
 ) -> str:
     """Returns the key that a method of MLflow makes of these arguments."""

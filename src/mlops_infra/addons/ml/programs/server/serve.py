@@ -28,6 +28,7 @@ def serve(port: str, destination: str) -> None:
         operators,
         outputs,
         places,
+        room_routes,
         transfers,
         uploads,
         workspaces,
@@ -45,13 +46,15 @@ def serve(port: str, destination: str) -> None:
     server.handlers.initialize_backend_stores()
     places.confine(destination)
     transfers.store_packs_whole()
+    room = room_routes.start_counting(destination)
+    uploads.keep_within(room, destination)
     operators.protect(outputs.show(destination))
     uploads.explain_refusals()
     # Whenever MLflow's cache of logins expires, all waiting requests would run scrypt at once, so a busy server would
     # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
     users.check_password_hash = functools.lru_cache(256)(users.check_password_hash)
     uvicorn.run(
-        workspaces.confined(operators.identified(transfers.gathered(downloads.create_app()))),
+        workspaces.confined(operators.identified(room_routes.served(room, transfers.gathered(downloads.create_app())))),
         host="0.0.0.0",  # noqa: S104 - in the pod
         port=int(port),
         log_config=str(server._UVICORN_LOG_CONFIG),

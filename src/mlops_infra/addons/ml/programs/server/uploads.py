@@ -1,14 +1,74 @@
-"""Tells MLflow's clients when the object store is full. MLflow itself answers with a bare 500, which they retry."""
+"""Counts what MLflow stores and deletes, and tells its clients when there is no room."""
+
+import functools
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from inspect import signature
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlparse
 
 from mlflow.exceptions import MlflowException
 from mlflow.protos.databricks_pb2 import BAD_REQUEST
 from mlflow.store.artifact.s3_artifact_repo import S3ArtifactRepository
 
+from mlops_infra.addons.ml.programs.server.operators import key_of
+from mlops_infra.addons.ml.programs.server.room import Room
+
 FULL = ("quota is reached", "not allowed for this key")
 """What Garage says at its limit, and after the keeper has stopped all writes."""
 
 
+def keep_within(room: Room, destination: str) -> None:
+    """Refuses uploads beyond a team's quota, and notes all changes. Every route of MLflow ends in these methods."""
+    prefix = f"{urlparse(destination).path.strip('/')}/".lstrip("/")
+
+    def check(path: str, size: int | None) -> None:
+        if refusal := room.refusal(path, size):
+            raise MlflowException(refusal, BAD_REQUEST)
+
+    @contextmanager
+    def uploading(path: str, arguments: dict[str, Any]) -> Iterator[None]:
+        size = Path(arguments["local_file"]).stat().st_size
+        check(path, size)
+        yield
+        room.sizes.note_upload(path, size)
+
+    @contextmanager
+    def signing(path: str, arguments: dict[str, Any]) -> Iterator[None]:
+        check(path, None)
+        yield
+        room.sizes.note_upload(path, 0, within=arguments.get("expiration", 0))
+
+    @contextmanager
+    def deleting(path: str, _arguments: dict[str, Any]) -> Iterator[None]:
+        try:
+            yield
+        finally:
+            room.sizes.note_deletion([path])
+
+    _surround("_upload_file", uploading, prefix)
+    _surround("delete_artifacts", deleting, prefix)
+    for name in ("create_presigned_upload_url", "create_multipart_upload", "complete_multipart_upload"):
+        _surround(name, signing, prefix)
+
+
+def _surround(name: str, context: Callable[[str, dict[str, Any]], AbstractContextManager[None]], prefix: str) -> None:
+    method = getattr(S3ArtifactRepository, name)
+    parameters = signature(method)
+
+    @functools.wraps(method)
+    def surrounded(*words: object, **named: object) -> object:
+        call = parameters.bind(*words, **named)
+        call.apply_defaults()
+        with context(key_of(**call.arguments).removeprefix(prefix), call.arguments):
+            return method(*words, **named)
+
+    setattr(S3ArtifactRepository, name, surrounded)
+
+
 def explain_refusals() -> None:
+    """Says that the object store is full. MLflow itself answers with a bare 500, which its clients retry."""
     upload = S3ArtifactRepository._upload_file
 
     def upload_or_explain(*words: object, **named: object) -> None:

@@ -1,0 +1,46 @@
+"""Tells MLflow's server about the room in the object store, and learns from it what the teams' artifacts take.
+
+A report has `room`, the bytes that MLflow can still write, and `teams`. For each team that has `bucket` and `quota` in
+bytes, and `counts_artifacts`.
+"""
+
+import base64
+import json
+import os
+
+from mlops_infra.addons.ml.programs.keeper.garage import bytes_in, free_room, quotas, say_once
+from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE
+from mlops_infra.pod.common.store_room import REPORT_ROUTE
+from mlops_infra.pod.common.web import Json, RequestError, request
+
+
+def report_of(settings: Json, buckets: dict[str, Json], members: list[Json], caps: dict[str, int]) -> Json:
+    own = buckets["mlflow"]
+    allowed = quotas(buckets, members, settings["limit"], {}).get("mlflow", own["quotas"]["maxSize"])
+    room = min(free_room(buckets, members, settings["limit"]), allowed - own["bytes"])
+    teams = {
+        name: {"bucket": bytes_in(bucket), "quota": caps.get(name), "counts_artifacts": settings["counts_artifacts"]}
+        for name, bucket in buckets.items()
+        if name in settings["teams"]
+    }
+    return {"room": max(room, 0), "teams": teams}
+
+
+def send(report: Json) -> dict[str, int] | None:
+    """Returns the bytes of artifacts by workspace, or None if MLflow does not tell them."""
+    login = base64.b64encode(f"admin:{os.environ['MLFLOW_PASSWORD']}".encode()).decode()
+    url = f"http://mlflow.{NAMESPACE}:5000{REPORT_ROUTE}"
+    try:
+        # The disks are not watched meanwhile.
+        return dict(json.loads(request("POST", url, report, {"Authorization": f"Basic {login}"}, timeout=3)))
+    except RequestError as error:
+        say_once(f"MLflow has not answered a report on the room: {error}")
+        return None
+
+
+def bucket_caps(caps: dict[str, int], buckets: dict[str, Json], artifacts: dict[str, int] | None) -> dict[str, int]:
+    """Returns what the artifacts leave of each team's quota. While that is unknown, no bucket gets more than it had."""
+    if artifacts is not None:
+        return {team: max(cap - artifacts.get(team, 0), 0) for team, cap in caps.items()}
+    present = {name: bucket["quotas"]["maxSize"] for name, bucket in buckets.items()}
+    return {team: cap if present.get(team) is None else min(cap, present[team]) for team, cap in caps.items()}

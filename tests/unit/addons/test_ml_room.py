@@ -1,0 +1,145 @@
+"""How MLflow's server knows the room of a workspace. Its statements run in SQLite here."""
+
+import sqlite3
+from types import SimpleNamespace
+
+import pytest
+from botocore.exceptions import ClientError
+
+from mlflow_programs import MemoryS3
+from mlops_infra.addons.ml.programs.keeper.room_report import bucket_caps, report_of
+from mlops_infra.addons.ml.programs.server import room, sizes
+from mlops_infra.addons.ml.programs.server.bucket import Bucket
+from mlops_infra.addons.ml.programs.server.sizes import UnknownError
+from mlops_infra.addons.ml.programs.server.usage import usage_of
+from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, obstacle
+from mlops_infra.pod.common.store_room import StoreRoom
+from mlops_infra.pod.common.web import RequestError
+
+RUN = "workspaces/vision/1/a/artifacts"
+TEAM = {"bucket": 100, "quota": 1000, "counts_artifacts": True}
+
+
+class Server:
+    def __init__(self):
+        self.now = 10**6
+        self.database = sqlite3.connect(":memory:")
+        self.s3 = MemoryS3()
+        self.bucket = Bucket("s3://mlflow", lambda: self.s3)
+        self.sizes = sizes.Sizes(lambda statement, **values: self.database.execute(statement, values).fetchall())
+        self.sizes.create_tables()
+        self.room = room.Room(self.sizes, has_limits=True)
+
+    def report(self, **team):
+        self.room.take_report({"room": 5000, "teams": {"vision": TEAM | team}})
+
+    def upload(self, path, size):
+        self.s3.objects[path] = bytes(size)
+        self.sizes.note_upload(path, size)
+
+    def left_after(self, seconds):
+        self.now += seconds
+        self.sizes.count_changed(self.bucket)
+        return self.room.left_for("vision").in_quota
+
+
+@pytest.fixture
+def server(monkeypatch):
+    made = Server()
+    for module in (sizes, room):
+        monkeypatch.setattr(module, "time", SimpleNamespace(time=lambda: made.now))
+    made.s3.objects = {f"{RUN}/old": bytes(200), "2/b/artifacts/other": bytes(7)}
+    made.sizes.count_all(made.bucket)
+    made.report()
+    yield made
+    made.database.close()
+
+
+def test_an_upload_counts_at_once_and_a_replaced_one_only_once(server):
+    server.upload(f"{RUN}/old", 300)
+    assert server.room.left_for("vision") == StoreRoom(400, 5000)
+    assert server.left_after(10) == 600
+    assert server.room.left_for("default") == StoreRoom(None, 5000)
+
+
+@pytest.mark.parametrize("path", [f"{RUN}/old", f"{RUN}/", "workspaces/vision/1", "workspaces/vision/", ""])
+def test_a_deletion_frees_room(server, path):
+    del server.s3.objects[f"{RUN}/old"]
+    server.sizes.note_deletion([path])
+    assert server.left_after(10) == 900
+
+
+def test_a_signed_url_is_watched_until_it_expires_and_an_idle_folder_is_not_listed(server):
+    server.sizes.note_upload(f"{RUN}/late", 0, within=40)
+    server.upload(f"{RUN}/log", 0)
+    assert server.left_after(20) == 700
+    server.s3.objects[f"{RUN}/late"] = bytes(50)
+    assert server.left_after(30) == 650
+    server.s3.objects.clear()
+    assert server.left_after(20) == 650
+    server.sizes.count_all(server.bucket)
+    assert server.left_after(0) == 900
+
+
+def test_a_failed_count_is_repeated(server):
+    server.upload(f"{RUN}/old", 300)
+    server.s3.failing = {"workspaces/vision/1/a"}
+    with pytest.raises(ClientError):
+        server.left_after(10)
+    server.s3.failing = set()
+    assert server.left_after(30) == 600
+
+
+def test_it_does_not_guess(server):
+    with pytest.raises(UnknownError, match="keeper"):
+        server.left_after(100)
+    assert server.room.refusal(f"{RUN}/new", 701)
+    server.report()
+    server.sizes.set_fact("is_counted", False)
+    with pytest.raises(UnknownError, match="counting"):
+        server.left_after(0)
+    assert room.Room(server.sizes, has_limits=False).left_for("vision") == StoreRoom()
+
+
+def test_a_full_team_still_stores_what_ends_a_run(server):
+    assert not server.room.refusal(f"{RUN}/new", 700)
+    server.report(bucket=2000)
+    for name in ("snapshots/0-1.json.gz", "snapshots/copies-2", "snapshots/borrowed-0.json", "logs/pod/000"):
+        assert not server.room.refusal(f"{RUN}/{name}", 2**20)
+    for name, size in {"snapshots/packs-0/a": 1, "model": None, "logs/pod/weights": 2**21}.items():
+        assert obstacle(RequestError("", 400, server.room.refusal(f"{RUN}/{name}", size))) == QUOTA_IS_USED_UP
+
+
+def test_the_quota_of_an_earlier_file_is_only_that_of_the_bucket(server):
+    server.report(bucket=2000, counts_artifacts=False)
+    assert server.left_after(0) is None
+    assert not server.room.refusal(f"{RUN}/new", 2**30)
+
+
+def test_usage_counts_a_model_for_its_run_and_names_no_run_of_another_workspace(server):
+    server.database.executescript("""
+        CREATE TABLE experiments (experiment_id, workspace);
+        CREATE TABLE runs (run_uuid, name, user_id, lifecycle_stage, experiment_id);
+        CREATE TABLE tags (run_uuid, key, value);
+        CREATE TABLE logged_models (model_id, source_run_id);
+        INSERT INTO experiments VALUES (1, 'vision'), (2, 'default');
+        INSERT INTO runs VALUES ('a', 'first', '', 'active', 1), ('b', 'other', 'bob', 'active', 2);
+        INSERT INTO tags VALUES ('a', 'mlflow.user', 'ada'), ('a', 'mlops.id', 'train-1');
+        INSERT INTO logged_models VALUES ('m-1', 'a');
+    """)
+    for folder in ("models/m-1/artifacts", "code", "b/artifacts"):
+        server.upload(f"workspaces/vision/1/{folder}/file", 10)
+    usage = usage_of(server.room, "vision")
+    assert (usage["artifacts"], usage["people"]) == (230, {"ada": 210})
+    assert [(run["id"], run["bytes"]) for run in usage["largest_runs"]] == [("train-1", 210)]
+
+
+def test_the_keeper_reports_what_garage_allows_and_leaves_a_bucket_the_rest_of_the_quota():
+    buckets = {
+        name: {"bytes": 100, "unfinishedMultipartUploadBytes": 0, "quotas": {"maxSize": most}}
+        for name, most in {"mlflow": 9800, "vision": 400}.items()
+    }
+    settings = {"limit": 10_000, "teams": ["vision"], "counts_artifacts": True}
+    assert report_of(settings, buckets, [], {"vision": 1000}) == {"room": 9700, "teams": {"vision": TEAM}}
+    for artifacts, cap in (({"vision": 300}, 700), ({"vision": 3000}, 0), ({}, 1000), (None, 400)):
+        assert bucket_caps({"vision": 1000}, buckets, artifacts) == {"vision": cap}
