@@ -21,6 +21,7 @@ from mlops_infra.client.runs.inside import next_child_id
 from mlops_infra.client.runs.pull import Pulled, pull
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import after_stop, final_state
+from mlops_infra.client.runs.saved_files import Listing, list_files
 from mlops_infra.client.runs.schedules import Schedule
 from mlops_infra.client.runs.submit import Submission, check_request, trials_of
 from mlops_infra.client.runs.sweeps import USUAL_AT_MOST, check_at_most, sweep_of
@@ -39,6 +40,7 @@ __all__ = [
     "Endpoint",
     "EndpointOptions",
     "InfraError",
+    "Listing",
     "Options",
     "Pulled",
     "Run",
@@ -82,10 +84,16 @@ class Client:
 
     @explaining()
     def run(
-        self, command: Sequence[str] = (), options: Options = _DEFAULTS, *, again: str = "", resume: str = ""
+        self,
+        command: Sequence[str] = (),
+        options: Options = _DEFAULTS,
+        *,
+        again: str = "",
+        resume: str = "",
+        snapshot: str = "",
     ) -> Run:
         """Starts a run, and returns it at once."""
-        return self.start(self.prepare_run(command, options, again=again, resume=resume))
+        return self.start(self.prepare_run(command, options, again=again, resume=resume, snapshot=snapshot))
 
     @explaining()
     def sweep(
@@ -155,6 +163,7 @@ class Client:
         """Waits until a run has ended and its files are saved, and returns it, also if it has failed.
 
         `show` gets its log as it grows. After `timeout` seconds TimeoutError is raised, and the run goes on.
+        If its last files wait for room in the store, InfraError is raised.
         """
         check_type("timeout", timeout, int | float | None, "a number of seconds")
         if show is not None and not callable(show):
@@ -176,18 +185,28 @@ class Client:
                 if timeout is not None and time.monotonic() - began > timeout:
                     raise TimeoutError(f"{present.id} has not ended and saved its files within {timeout} s")
         show_new_parts()
+        if follower.run.state == "saving":
+            raise InfraError(f"{follower.run.id} has ended, but {follower.run.reason}", remedy=follower.run.remedy)
         return final_state(session, follower.run)[0]
 
     @explaining()
-    def logs(self, run: Run | str) -> dict[str, str]:
-        """Returns a run's log so far, by pod. The oldest pod is the first."""
+    def logs(self, run: Run | str, *, tail: int | None = None) -> dict[str, str]:
+        """Returns a run's log so far, or its last `tail` lines, by pod. The oldest pod is the first."""
+        if tail is not None and (type(tail) is not int or tail < 0):
+            raise UsageError("`tail` has to be a whole number of at least 0")
         parts: dict[str, bytearray] = {}
 
         def add(pod: str, data: bytes) -> None:
             parts.setdefault(pod, bytearray()).extend(data)
 
-        Follower(self.session, self._find(run), add, self._say).show_so_far()
+        Follower(self.session, self._find(run), add, self._say).show_so_far(tail)
         return {pod: parts[pod].decode(errors="replace") for pod in sorted(parts)}
+
+    @explaining()
+    def files(self, run: Run | str, *, paths: Sequence[str] = (), snapshot: str = "") -> Listing:
+        """Returns the files that `pull` would fetch now, and the snapshots that can be chosen."""
+        check_words("paths", paths)
+        return list_files(self.session, self._find(run), paths, snapshot)
 
     @explaining()
     def pull(
@@ -195,6 +214,8 @@ class Client:
         run: Run | str,
         to: str | os.PathLike[str] | None = None,
         *,
+        paths: Sequence[str] = (),
+        snapshot: str = "",
         overwrite: bool = False,
         allow_incomplete: bool = False,
     ) -> Pulled:
@@ -202,10 +223,14 @@ class Client:
 
         With `allow_incomplete` that error is the result's `problem` instead.
         """
+        check_words("paths", paths)
         session, found = self.session, self._find(run)
-        if found.has_ended:
+        if found.has_ended and not snapshot:
             runs.wait_until_saved(session, [found], self._say)
-        pulled = pull(session, found, self._folder / to if to else None, self._folder, overwrite=overwrite)
+        folder = self._folder / to if to else None
+        pulled = pull(
+            session, found, folder, self._folder, overwrite=overwrite, paths=paths, snapshot=snapshot, say=self._say
+        )
         if pulled.problem and not allow_incomplete:
             raise pulled.problem
         return pulled
@@ -280,11 +305,20 @@ class Client:
         return submission.started_before() or runs.run_of(submission.start())
 
     def prepare_run(
-        self, command: Sequence[str], options: Options, *, again: str, resume: str, at_most: int | None = None
+        self,
+        command: Sequence[str],
+        options: Options,
+        *,
+        again: str,
+        resume: str,
+        snapshot: str = "",
+        at_most: int | None = None,
     ) -> Submission:
         check_words("the command", command)
         check_type("options", options, Options, "Options(…)")
         check_request(command, options, self._folder, again=again, resume=resume)
+        if snapshot and not resume:
+            raise UsageError("--snapshot needs --resume", remedy=f"mlops run --resume ID --snapshot {snapshot}")
         earlier = self._find(again or resume) if again or resume else None
         if earlier and resume and earlier.kind == "sweep":
             raise UsageError(
@@ -295,13 +329,13 @@ class Client:
         else:
             submission = self._of_project(command, with_defaults(options, "run", self._folder, self._say))
         if earlier and resume:
-            submission.resume(earlier, has_own_limit=options.save_limit is not None)
+            submission.resume(earlier, has_own_limit=options.save_limit is not None, snapshot=snapshot)
         if at_most is not None:
             check_at_most(at_most)
             if not (sweep := submission.recipe.sweep):
                 raise UsageError("--at-most is for a sweep", remedy="Add --each NAME=VALUES, or leave it out.")
             submission.recipe = replace(submission.recipe, sweep=replace(sweep, at_most=at_most))
-        return _below_outer_run(submission, list(command), options, again, resume)
+        return _below_outer_run(submission, list(command), options, again, resume, snapshot)
 
     def prepare_sweep(
         self, command: Sequence[str], each: Mapping[str, Sequence[object]], options: Options, *, at_most: int

@@ -225,7 +225,7 @@ def test_a_client_takes_a_new_grant_and_warns_of_its_end(platform, client):
     platform.login = replace(platform.login, variables=variables, expires="2020-01-02T03:04:05+00:00")
     run = start(client, "true")
     assert platform.kubernetes[f"secrets/{run.job}"]["stringData"]["MLFLOW_TRACKING_PASSWORD"] == "new"
-    (notice,) = client.said
+    (notice,) = (text for text in client.said if "grant" in text)
     assert "expires on 2020-01-02 at 03:04 UTC" in notice
 
 
@@ -260,7 +260,7 @@ def test_a_run_is_waited_for_while_mlflow_is_away(platform, client, monkeypatch)
     platform.mlflow.fail(AWAY)
     monkeypatch.setattr(follow, "time", SimpleNamespace(monotonic=time.monotonic, sleep=end_the_outage))
     assert client.wait(run, show=shown.append).state == "finished" and shown == ["once\n"]
-    assert "MLflow does not answer" in client.said[0]
+    assert "MLflow does not answer" in "".join(client.said)
     platform.mlflow.fail(AWAY)
     with pytest.raises(UnreachableError, match="does not answer"):
         client.wait(run)

@@ -90,6 +90,10 @@ def attend(session: Session, screen: Screen, run: Run, *, detach: bool) -> int:
 
 def conclude(session: Session, screen: Screen, run: Run) -> int:
     """Says how a run has ended, and returns its exit code."""
+    if run.state == "saving":
+        screen.answer(asdict(run))
+        screen.warn(InfraError(f"{run.id} has ended, but {run.reason}", remedy=run.remedy))
+        return run.exit_code or ExitCode.FAILED
     run, kept = final_state(session, run)
     shape = asdict(run)
     if run.kind == "sweep" and screen.as_json:

@@ -114,6 +114,9 @@ def run(
         metavar="ID",
         help="Resume from that run's checkpoints and other files. The command defaults to that run's.",
     ),
+    snapshot: str = typer.Option(
+        "", "--snapshot", metavar="NAME", help="For --resume: a snapshot from `mlops pull ID --list`."
+    ),
     save_limit: str | None = shared.SAVE_LIMIT,
     with_mlops: bool = typer.Option(False, "--with-mlops", help="Let the command use `mlops` and its Python API."),
     each: list[str] = typer.Option(
@@ -157,7 +160,7 @@ def run(
         raise UsageError("--time-zone and --deadline are for a schedule", remedy='Add --every "0 3 * * *".')
     if every is not None and (each or at_most):
         raise UsageError("A schedule cannot be a sweep", remedy="Schedule a script that has `mlops run --each …`.")
-    if (every is not None or each) and (again or resume):
+    if (every is not None or each) and (again or resume or snapshot):
         raise UsageError("--every and --each take a command, and neither --again nor --resume")
     from mlops_infra.client.cli.attached import attend
     from mlops_infra.client.runs.last_run import remember_run
@@ -171,7 +174,7 @@ def run(
         limit = USUAL_AT_MOST if at_most is None else at_most
         prepared = client.prepare_sweep(words, parse_each(each), options, at_most=limit)
     else:
-        prepared = client.prepare_run(words, options, again=again, resume=resume, at_most=at_most)
+        prepared = client.prepare_run(words, options, again=again, resume=resume, snapshot=snapshot, at_most=at_most)
     if dry_run:
         screen.objects(prepared.draft())
         return 0
@@ -318,7 +321,7 @@ def logs(
         None, "--since", metavar="SPAN", help="For an endpoint: only lines newer than this, such as 10m."
     ),
     tail: int | None = typer.Option(
-        None, "--tail", metavar="N", help="For an endpoint: each replica's last N lines. Default without --since: 200."
+        None, "--tail", metavar="N", help="Each pod's last N lines. Default for an endpoint without --since: 200."
     ),
     as_json: bool = shared.JSON,
 ) -> int:
@@ -347,20 +350,18 @@ def logs(
         return 0
     if schedule := find_schedule(session, name):
         name = newest_run(session, schedule)
-    if seconds or tail is not None:
-        raise UsageError(
-            f"--since and --tail are for endpoints, and {name} is not one", remedy=f"mlops logs {name} | tail"
-        )
+    if seconds:
+        raise UsageError(f"--since is for endpoints, and {name} is not one", remedy=f"mlops logs {name} --tail 100")
     if as_json and not follows:
-        screen.answer({"logs": client.logs(name)})
+        screen.answer({"logs": client.logs(name, tail=tail)})
         return 0
     follower = Follower(session, find_run(session, name), screen.log, screen.say)
     screen.has_ranks = follower.run.nodes > 1
     if not follows:
-        follower.show_so_far()
+        follower.show_so_far(tail)
         screen.answer(None)
         return 0
-    follower.catch_up()
+    follower.catch_up(tail)
     for _ in follower.steps():
         pass
     return conclude(session, screen, follower.run)
@@ -369,17 +370,30 @@ def logs(
 @app.command()
 def pull(
     id_: str | None = typer.Argument(None, metavar="ID", help="Default: this project's last run."),
+    paths: list[str] | None = typer.Argument(None, metavar="PATH", help="Files or folders from --list. Default: all."),
+    lists: bool = typer.Option(False, "--list", help="List the files and the snapshots, and fetch nothing."),
+    snapshot: str = typer.Option("", "--snapshot", metavar="NAME", help="A snapshot from --list. Default: the newest."),
     to: Path | None = typer.Option(
         None, "--to", metavar="FOLDER", help="Default: outputs/ID; for a notebook, the project."
     ),
     overwrite: bool = typer.Option(False, "--overwrite", help="Overwrite local files that differ."),
     as_json: bool = shared.JSON,
 ) -> int:
-    """Fetch the files that a run or a notebook has written."""
+    """Fetch the files that a run or a notebook has written.
+
+    It skips the files that are here already, and continues an interrupted download.
+    """
+    if lists and (to or overwrite):
+        raise UsageError("--list fetches nothing", remedy="Leave out --to and --overwrite.")
+    from mlops_infra.client.cli.file_listing import show_listing
+
     screen = Screen(as_json=as_json)
     client = shared.client(screen)
     id_ = shared.given_or_last_run(id_, client, screen)
-    pulled = client.pull(id_, to, overwrite=overwrite, allow_incomplete=True)
+    if lists:
+        show_listing(screen, id_, client.files(id_, paths=paths or (), snapshot=snapshot))
+        return 0
+    pulled = client.pull(id_, to, paths=paths or (), snapshot=snapshot, overwrite=overwrite, allow_incomplete=True)
     files = [str(path) for path in pulled.files]
     screen.answer({"files": files}, "\n".join(files) or f"{id_} has saved no files.")
     for notice in pulled.notices:

@@ -40,7 +40,10 @@ DATA = typer.Option(
     [], "--data", metavar="s3://BUCKET/PATH:FOLDER", help="Mount a dataset read-only, cached on the node (repeatable)."
 )
 SAVE_LIMIT = typer.Option(
-    None, "--save-limit", metavar="SIZE", help="Size limit for saved files outside outputs/, such as 20G. Default: 5G."
+    None,
+    "--save-limit",
+    metavar="SIZE",
+    help="Size limit for saved files outside outputs/, such as 20G. Default: none.",
 )
 PRIORITY = typer.Option(
     None, "--priority", metavar="low|normal|high", help="Priority in your team's queue. Default: normal."

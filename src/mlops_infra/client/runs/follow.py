@@ -14,17 +14,35 @@ from typing import Self
 
 from mlops_infra.client.base.login import outer_run
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run, notes_by_run, run_of, with_notes, with_reasons
-from mlops_infra.errors import UnreachableError
+from mlops_infra.client.runs.runs import SAVING_GOES_ON, Run, is_silent, notes_by_run, run_of, with_notes, with_reasons
+from mlops_infra.errors import ExitCode, UnreachableError
 from mlops_infra.pod.common import log
 from mlops_infra.pod.common.contract import RESULT
 from mlops_infra.pod.common.job import ID, IS_SEEN, has_ended
-from mlops_infra.pod.common.tracking import log_name
+from mlops_infra.pod.common.tracking import LOG_PART, Tracking, log_name
 from mlops_infra.pod.common.web import Json, RequestError
 
 
 def _is_refusal(error: Exception) -> bool:
     return isinstance(error, RequestError) and 0 < error.status < 500
+
+
+def _last_lines(text: bytes, count: int) -> bytes:
+    if not count:
+        return b""
+    earlier, *lines = text.removesuffix(b"\n").rsplit(b"\n", min(count, len(text)))
+    return text[len(earlier) + 1 :] if len(lines) == count else text
+
+
+def _stored_end(tracking: Tracking, folder: str, lines: int) -> tuple[int, bytes]:
+    """Returns the offset and the content of as many last parts of a pod's log as have this number of lines."""
+    names = sorted(tracking.entries(folder))
+    parts = []
+    found = 0
+    while names and found <= lines:
+        parts.append(tracking.download(f"{folder}/{names.pop()}"))
+        found += parts[-1].count(b"\n")
+    return len(names) * LOG_PART, b"".join(reversed(parts))
 
 
 class Follower:
@@ -38,6 +56,8 @@ class Follower:
         self._shown, self._lock = Counter[str](), Lock()
         self._streams: dict[str, Future[None]] = {}
         self._said, self._is_live = "", False
+        self._held: dict[str, bytearray] | None = None
+        """The logs that have arrived while their last lines are looked for."""
 
     def __enter__(self) -> Self:
         return self
@@ -46,20 +66,21 @@ class Follower:
         self.close()
 
     def steps(self) -> Iterator[Run]:
-        """Yields the run a few times a second at first, and ends when all of its log is shown."""
+        """Yields the run a few times a second at first, and ends when all of its log is shown and its files are saved.
+
+        If they wait for room, it ends too, and leaves the run in the state `saving`.
+        """
         start = explained = time.monotonic()
         while True:
             try:
                 job = self._look()
                 is_reported = job and RESULT in job["metadata"]["annotations"] and job["spec"]["completions"] == 1
                 if self.run.has_ended and (is_reported or not self.pods):
-                    noted = with_notes(self.run, notes_by_run(self.session))
-                    if noted.state != "saving":
+                    if outcome := self._outcome():
                         self.show_stored()
-                        self.run = noted
+                        self.run = outcome
                         self._note_seen_failure()
                         return
-                    self._tell(f"the program has ended, and {noted.reason}")
                 elif job and time.monotonic() - explained > 5:
                     self._explain(job)
                     explained = time.monotonic()
@@ -70,10 +91,13 @@ class Follower:
             yield self.run
             time.sleep(min(0.15 + (time.monotonic() - start) / 60, 2))
 
-    def catch_up(self) -> None:
+    def catch_up(self, tail: int | None = None) -> None:
         """Shows the log of a run that began earlier. One that goes on is followed also while MLflow is away."""
         try:
-            self.show_stored()
+            if tail is None:
+                self.show_stored()
+            else:
+                self._show_tail(tail)
         except RequestError as error:
             if self.run.has_ended or _is_refusal(error):
                 raise
@@ -86,16 +110,54 @@ class Follower:
             for part in tracking.log(f"{folder}/{name}", offset):
                 offset = self._add(name, offset, part)
 
-    def show_so_far(self) -> None:
-        self.show_stored()
-        self._look()
-        if self.pods:
-            time.sleep(1)
+    def show_so_far(self, tail: int | None = None) -> None:
+        """Shows the log as it is now, or the last `tail` lines of each pod."""
+        if tail is None:
+            self.show_stored()
+            self._listen_briefly()
+        else:
+            self._show_tail(tail)
         self.close()
 
     def close(self) -> None:
         for stream in self._streams.values():
             stream.cancel()
+
+    def _listen_briefly(self) -> None:
+        """Gets from the pods what they have not stored yet."""
+        self._look()
+        if self.pods:
+            time.sleep(1)
+
+    def _show_tail(self, lines: int) -> None:
+        tracking = self.session.tracking
+        folder = f"{self.run.artifacts}/logs"
+        ends = {name: _stored_end(tracking, f"{folder}/{name}", lines) for name in tracking.entries(folder)}
+        self._held = {}
+        for name, (offset, text) in ends.items():
+            self._shown[name] = offset
+            self._add(name, offset, text)
+        self._listen_briefly()
+        with self._lock:
+            for name, held in sorted(self._held.items()):
+                if text := _last_lines(bytes(held), lines):
+                    self._show(name, text)
+            self._held = None
+
+    def _outcome(self) -> Run | None:
+        """Returns how the ended run stands. While its files are saved without anybody's help, it says so instead."""
+        notes = notes_by_run(self.session)
+        noted = with_notes(self.run, notes)
+        if noted.state != "saving":
+            return noted
+        waiting = [note for note in notes[noted.id] if not note.has_expired(time.time())]
+        if any(note.lacks_room and note.until for note in waiting):
+            return replace(noted, exit_code=self.run.exit_code or int(ExitCode.FAILED))
+        if silent := [note.origin.node for note in waiting if is_silent(note)]:
+            self._tell(f"the last files are on {silent[0]}, which has stopped reporting. {SAVING_GOES_ON}")
+        else:
+            self._tell(f"the program has ended, and {noted.reason}. {SAVING_GOES_ON}")
+        return None
 
     def _look(self) -> Json | None:
         job: Json | None = self.session.api("GET", f"jobs/{self.run.job}")
@@ -139,7 +201,10 @@ class Follower:
         with self._lock:
             if new := data[self._shown[name] - offset :]:
                 self._shown[name] += len(new)
-                self._show(name, new)
+                if self._held is None:
+                    self._show(name, new)
+                else:
+                    self._held.setdefault(name, bytearray()).extend(new)
         return offset + len(data)
 
     async def _stream(self, name: str, pod: str) -> None:

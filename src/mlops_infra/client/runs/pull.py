@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import os
-import tempfile
-from collections.abc import Mapping
-from contextlib import suppress
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from mlops_infra.client.base.login import home
@@ -15,12 +13,18 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.project.tree import root_of
 from mlops_infra.client.runs.runs import Run, notes_by_run
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
+from mlops_infra.client.runs.saved_files import JOURNALS, chosen_entries
+from mlops_infra.client.runs.staging import prepare, progress_reporter, staging, staging_name
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.contract import NewerFormatError, Recipe
 from mlops_infra.pod.common.text import some_of
-from mlops_infra.pod.snapshots.packs import PackError, set_time_and_mode
-from mlops_infra.pod.snapshots.restore import fetch_code, fetch_entries, fetch_plain_files
-from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, FormatError
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.snapshots.packs import PackError, Progress, digest_of, in_parallel, remove, set_time_and_mode
+from mlops_infra.pod.snapshots.restore import fetch_code, fetch_entries
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, FormatError, stored_name
+
+_MOST_SNAPSHOTS = 3
+"""How many snapshots a pull tries, if the run replaces each of them meanwhile."""
 
 
 @dataclass(frozen=True)
@@ -32,80 +36,204 @@ class Pulled:
     problem: InfraError | None
 
 
-def pull(session: Session, run: Run, to: Path | None, here: Path, *, overwrite: bool) -> Pulled:
-    """Fetches the last committed snapshot. A notebook's goes into the working tree, and a run's into outputs/ID."""
+def pull(
+    session: Session,
+    run: Run,
+    to: Path | None,
+    here: Path,
+    *,
+    overwrite: bool,
+    paths: Sequence[str] = (),
+    snapshot: str = "",
+    say: Callable[[str], None] = lambda _: None,
+) -> Pulled:
+    """Fetches a snapshot, or some paths of it. A notebook's goes into the working tree, and a run's into outputs/ID."""
     # Before the snapshot is read: a node's keeper removes its note after it has committed.
-    notes = notes_by_run(session).get(run.id, [])
-    kept, files, damaged = Kept.of(session, run), list[Path](), list[str]()
-    has_files = bool(kept.entries if kept.saved else session.tracking.entries(f"{run.artifacts}/outputs"))
-    if has_files:
-        if to is None:
-            to = root_of(here.resolve()) if run.kind == "notebook" else here / "outputs" / run.id
-        kept, files, damaged = _pull_into(session, kept, to, overwrite=overwrite)
-    loss = f"these files are damaged or missing in the store: {some_of(damaged)}" if damaged else kept.loss()
-    return Pulled(files, [text for text in (kept.age(), kept.left_out()) if text], unsaved_error(run, notes, loss))
+    notes = [] if snapshot else notes_by_run(session).get(run.id, [])
+    kept = Kept.of(session, run, snapshot)
+    try:
+        entries = chosen_entries(session, kept, paths)
+    except InfraError as error:
+        raise unsaved_error(run, notes, "") or error from None  # The path may be among the unsaved files.
+    if not entries:
+        return Pulled([], kept.notices(), unsaved_error(run, notes, kept.loss()))
+    if to is None:
+        to = root_of(here.resolve()) if run.kind == "notebook" else here / "outputs" / run.id
+    _refuse_obstacles(run, entries, to)
+    with staging(run.id, to, say) as staged:
+        transfer = _Transfer(session, kept, entries, staged, to, overwrite)
+        transfer.download(paths, snapshot, progress_reporter(say))
+        files = transfer.put_in_place()
+    loss = transfer.kept.loss()
+    if transfer.damaged:
+        loss = f"these files are damaged or missing in the store: {some_of(sorted(transfer.damaged))}"
+    return Pulled(files, transfer.kept.notices(), unsaved_error(run, notes, loss))
 
 
-def _pull_into(session: Session, kept: Kept, folder: Path, *, overwrite: bool) -> tuple[Kept, list[Path], list[str]]:
-    """Returns the snapshots that were fetched, the files that are here now, and those that the store has lost."""
-    run = kept.run
-    _refuse_obstacles(run, {name: stored.entry for name, stored in kept.entries.items()}, folder)
-    folder.mkdir(parents=True, exist_ok=True)
-    with tempfile.TemporaryDirectory(prefix=".mlops-pull-", dir=folder) as scratch:
-        staged = Path(scratch, "new")
-        kept, entries, damaged = _fetch(session, kept, staged)
-        _refuse_obstacles(run, entries, folder)
-        names = sorted(name for name, entry in entries.items() if entry.kind != FOLDER)
-        journals = _stale_journals(entries, staged, folder)
-        if not overwrite:
-            own = [name for name in journals if not name.endswith("-shm") and (folder / name).stat().st_size]
-            _refuse_changed_files(session, run, names + own, staged, folder)
-        for name in journals:
-            (folder / name).unlink()
-        _move(entries, staged, folder, is_project=run.kind == "notebook")
-    note = _marks_file(run)
-    note.parent.mkdir(parents=True, exist_ok=True)
-    note.write_text("\n".join(_mark(name, _place(folder / name, entries[name].kind)) for name in names), "ascii")
-    return kept, [folder / name for name in names], damaged
+@dataclass
+class _Transfer:
+    """Downloads `entries` into `staged`, and then moves them all into `folder`."""
 
+    session: Session
+    kept: Kept
+    entries: dict[str, Entry]
+    staged: Path
+    folder: Path
+    overwrite: bool
+    unchanged: set[str] = field(default_factory=set)
+    """The files that an earlier pull has brought, and that are the same on both sides."""
+    damaged: list[str] = field(default_factory=list)
+    """The files that the store has lost. They are no longer among the entries."""
 
-def _fetch(session: Session, kept: Kept, staged: Path) -> tuple[Kept, dict[str, Entry], list[str]]:
-    """Returns the snapshots that were fetched, their entries, and the paths that could not be fetched."""
-    tracking = session.tracking
-    if not kept.saved:
-        statuses = {name: (staged / name).stat() for name in fetch_plain_files(tracking, kept.run.artifacts, staged)}
-        return kept, {name: Entry(FILE, found.st_mode, found.st_mtime_ns) for name, found in statuses.items()}, []
-    damaged: list[str] = []
-    entries = {name: stored.entry for name, stored in kept.entries.items()}
-    while True:
+    def download(self, paths: Sequence[str], snapshot: str, progress: Progress) -> None:
+        run = self.kept.run
+        if not self.kept.saved:
+            self._download_plain_files()
+            return
+        for _ in range(_MOST_SNAPSHOTS):
+            newer = self._download_packs(snapshot, progress)
+            if newer is None:
+                return
+            self.kept = newer
+            self.entries = chosen_entries(self.session, newer, paths)
+            self.damaged = []
+            _refuse_obstacles(run, self.entries, self.folder)
+        raise InfraError(
+            f"{run.id} replaces its files faster than they can be fetched",
+            remedy=f"Fetch fewer with `mlops pull {run.id} PATH`, or wait until it has ended.",
+        )
+
+    def put_in_place(self) -> list[Path]:
+        """Returns the files and links that are here now."""
+        run = self.kept.run
+        _refuse_obstacles(run, self.entries, self.folder)
+        names = sorted(name for name, entry in self.entries.items() if entry.kind != FOLDER)
+        new = {name: _mark(name, self.staged / name) for name in names if name not in self.unchanged}
+        journals = _stale_journals(self.entries, self.staged, self.folder)
+        own = [name for name in journals if not name.endswith("-shm") and (self.folder / name).stat().st_size]
         try:
-            fetch_entries(tracking, _writable(entries), kept.saved, staged)
-        except PackError as error:
-            if (newer := Kept.of(session, kept.run)).saved != kept.saved:
-                # The run has gone on, and has deleted what only its earlier snapshot needed.
-                kept, damaged = newer, []
-                entries = {name: stored.entry for name, stored in kept.entries.items()}
+            self._refuse_changed_files([*new, *own], set(new.values()))
+        except InfraError:
+            remove(self.staged)
+            raise
+        # First, so that the next pull knows the files also if this one is interrupted.
+        marks = {*_read_marks(run), *new.values(), *(_source_mark(new[name], self.entries[name]) for name in new)}
+        _marks_file(run).write_text("\n".join(sorted(marks)), "ascii")
+        for name in journals:
+            (self.folder / name).unlink()
+        _move(self._wanted(), self.staged, self.folder, is_project=run.kind == "notebook")
+        return [self.folder / name for name in names]
+
+    def _wanted(self) -> dict[str, Entry]:
+        return {name: entry for name, entry in self.entries.items() if name not in self.unchanged}
+
+    def _download_plain_files(self) -> None:
+        """Downloads files of release 0.3. They have no digests, so none counts as being here already."""
+
+        def download(name: str) -> None:
+            self.session.tracking.download(f"{self.kept.run.artifacts}/outputs/{stored_name(name)}", self.staged / name)
+            found = (self.staged / name).stat()
+            self.entries[name] = Entry(FILE, found.st_mode, found.st_mtime_ns)
+
+        prepare(self.staged, {}, self.folder)
+        try:
+            in_parallel(download, list(self.entries))
+        except BaseException:
+            remove(self.staged)
+            raise
+
+    def _download_packs(self, snapshot: str, progress: Progress) -> Kept | None:
+        """Downloads what is not here. If the run has deleted some of that meanwhile, it returns the newer snapshot."""
+        tracking = self.session.tracking
+        self._compare_with_local_files()
+        prepare(self.staged, self._wanted(), self.folder)
+        while True:
+            try:
+                fetch_entries(tracking, _writable(self._wanted()), self.kept.saved, self.staged, progress)
+            except PackError as error:
+                newer = Kept.of(self.session, self.kept.run, snapshot)
+                if newer.saved != self.kept.saved:
+                    return newer
+                lacking = {error.pack, *_missing_packs(tracking, self.kept)}
+                for name, entry in self._wanted().items():
+                    if any(piece.pack in lacking for piece in entry.pieces):
+                        self.damaged.append(name)
+                        del self.entries[name]
+            else:
+                return None
+
+    def _compare_with_local_files(self) -> None:
+        """Finds the unchanged files, and refuses before a long download what the sizes alone show to be different."""
+        marks = _read_marks(self.kept.run)
+        different = []
+        self.unchanged = set()
+        for name, entry in self.entries.items():
+            path = self.folder / name
+            if entry.kind != FILE or not path.is_file():
                 continue
-            lacking = {error.pack}
-            for copy in kept.saved:
-                lacking |= copy.snapshot.packs.keys() - tracking.entries(copy.packs_folder).keys()
-            for name in [name for name in entries if any(piece.pack in lacking for piece in entries[name].pieces)]:
-                damaged.append(name)
-                del entries[name]
-        else:
-            return kept, entries, sorted(damaged)
+            if path.stat().st_size != entry.size:
+                different.append(name)
+            elif _source_mark(_mark(name, path.resolve()), entry) in marks:
+                self.unchanged.add(name)
+        self._refuse_changed_files(different, ())
+
+    def _refuse_changed_files(self, names: list[str], new_marks: Collection[str]) -> None:
+        """Raises InfraError for a file that is neither the new one, nor a pulled one, nor what a notebook has got."""
+        if self.overwrite:
+            return
+        run = self.kept.run
+        known = {*_read_marks(run), *new_marks}
+        changed = {}
+        for name in names:
+            path = _place(self.folder / name, self.entries[name].kind if name in self.entries else FILE)
+            if os.path.lexists(path) and _mark(name, path) not in known:
+                changed[name] = path
+        if changed and run.kind == "notebook":
+            for name in self._as_sent(changed):
+                del changed[name]
+        if changed:
+            raise InfraError(
+                f"Nothing was fetched: these files in {self.folder} have different content",
+                details="\n".join(sorted(changed)[:20]),
+                remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER, or --overwrite to lose them.",
+            )
+
+    def _as_sent(self, places: Mapping[str, Path]) -> list[str]:
+        """Returns the names of those local files that are still what the notebook has got."""
+        tracking = self.session.tracking
+        sent = self.staged.with_name("sent")
+        try:
+            recipe = Recipe.from_json(tracking.download(f"{self.kept.run.artifacts}/mlops.json"))
+            fetch_code(tracking, recipe.code, sent)
+        except (FormatError, NewerFormatError):
+            return []
+        same = []
+        for name, path in places.items():
+            original = sent / path.relative_to(self.folder.resolve())
+            if os.path.lexists(original) and _mark(name, original) == _mark(name, path):
+                same.append(name)
+        return same
+
+
+def _missing_packs(tracking: Tracking, kept: Kept) -> set[str]:
+    missing: set[str] = set()
+    for copy in kept.saved:
+        missing |= copy.snapshot.packs.keys() - copy.borrowed.keys() - tracking.entries(copy.packs_folder).keys()
+    return missing
 
 
 def _stale_journals(entries: Mapping[str, Entry], staged: Path, folder: Path) -> list[str]:
     """Returns the journals of SQLite from an earlier pull. SQLite would apply them to the newer database."""
     files = (name for name, entry in entries.items() if entry.kind == FILE)
-    journals = {f"{name}-{ending}": name for name in files for ending in ("wal", "shm", "journal")}
+    journals = {name + ending: name for name in files for ending in JOURNALS}
     # Path.is_file would raise an error for a name that is too long.
     found = [name for name in journals if name not in entries and os.path.isfile(folder / name)]  # noqa: PTH113
-    return [name for name in found if _is_database(staged / journals[name])]
+    return [name for name in found if any(_is_database(top / journals[name]) for top in (staged, folder))]
 
 
 def _is_database(path: Path) -> bool:
+    if not path.is_file():
+        return False
     with path.open("rb") as file:
         return file.read(16) == b"SQLite format 3\0"
 
@@ -128,7 +256,8 @@ def _refuse_obstacles(run: Run, entries: Mapping[str, Entry], folder: Path) -> N
             raise InfraError(f"{name} would be written outside {folder}, or into git's own files")
         is_folder = path.is_dir() and not path.is_symlink()
         has_other_kind = path.exists() and is_folder != (entry.kind == FOLDER)
-        if has_other_kind or (not path.parent.is_dir() and any(map(Path.is_file, path.parents))):
+        is_ours = path.is_relative_to(top / staging_name(run.id))
+        if has_other_kind or is_ours or (not path.parent.is_dir() and any(map(Path.is_file, path.parents))):
             brief = f"Nothing was fetched: a file or folder is in the way of {folder / name}"
             raise InfraError(brief, remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER")
 
@@ -137,29 +266,15 @@ def _marks_file(run: Run) -> Path:
     return home() / "pulled" / run.id
 
 
-def _refuse_changed_files(session: Session, run: Run, names: list[str], staged: Path, folder: Path) -> None:
-    """Raises InfraError for a file here that is neither the new one, nor a pulled one, nor what a notebook has got."""
-    pulled = set(_marks_file(run).read_text("ascii").split()) if _marks_file(run).exists() else set()
-    places = {name: _place(folder / name, LINK if (staged / name).is_symlink() else FILE) for name in names}
-    marks = {name: _mark(name, path) for name, path in places.items() if os.path.lexists(path)}
-    new = {_mark(name, staged / name) for name in marks if os.path.lexists(staged / name)}
-    changed = [name for name, mark in marks.items() if mark not in pulled and mark not in new]
-    if changed and run.kind == "notebook":
-        sent, top = staged.with_name("sent"), folder.resolve()
-        with suppress(FormatError, NewerFormatError):  # Then no file counts as unchanged.
-            recipe = Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json"))
-            fetch_code(session.tracking, recipe.code, sent)
-            as_sent = {name: sent / places[name].relative_to(top) for name in changed}
-            same = {
-                name for name, path in as_sent.items() if os.path.lexists(path) and _mark(name, path) == marks[name]
-            }
-            changed = [name for name in changed if name not in same]
-    if changed:
-        raise InfraError(
-            f"Nothing was fetched: these files in {folder} have different content",
-            details="\n".join(changed[:20]),
-            remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER, or --overwrite to lose them.",
-        )
+def _read_marks(run: Run) -> set[str]:
+    if not _marks_file(run).exists():
+        return set()
+    return set(_marks_file(run).read_text("ascii").split())
+
+
+def _source_mark(mark: str, entry: Entry) -> str:
+    """Returns a digest which says that the file with this mark has the content of this entry."""
+    return digest_of(f"{mark} {entry.pieces}".encode())
 
 
 def _move(entries: Mapping[str, Entry], staged: Path, folder: Path, *, is_project: bool) -> None:

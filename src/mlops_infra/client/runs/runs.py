@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import re
 import time
@@ -29,6 +30,7 @@ from mlops_infra.pod.jobs.sweep import PROGRESS
 from mlops_infra.pod.serving.switching import ENDPOINT
 
 ENDPOINT_TAG, RESUMES_TAG = "mlops.endpoint", "mlops.resumes"
+SAVING_GOES_ON = "Ctrl-C ends only the wait, and not the saving."
 _DUE = "its guaranteed GPUs are free or being freed, which takes up to two minutes"
 _UNFINISHED = "status.phase!=Succeeded,status.phase!=Failed"
 
@@ -117,17 +119,33 @@ def notes_by_run(session: Session) -> dict[str, list[Note]]:
     return found
 
 
+def most_pressing(notes: Sequence[Note], now: float) -> Note:
+    """Returns the note about which the user can do most."""
+    return min(notes, key=lambda note: (note.has_expired(now), not note.lacks_room, not note.why))
+
+
+def remedy_for(note: Note) -> str:
+    """Returns what to do about files that still wait on their node."""
+    if not note.lacks_room:
+        return "`mlops ps` lists it until they are saved."
+    remedy = "They are saved once there is room: `mlops usage` lists the largest runs, and `mlops rm ID` frees theirs."
+    if note.until:
+        remedy += f" To give them up: mlops rm {note.origin.id} --unsaved"
+    return remedy
+
+
 def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
     """Returns a run as it is if its unsaved files are taken into account."""
     now = time.time()
     if not (own := notes.get(run.id)):
         return run
-    note = min(own, key=lambda note: note.has_expired(now))
+    note = most_pressing(own, now)
     if not run.has_ended:
         is_news = note.why and not note.has_expired(now) and run.state == "running"
         return replace(run, reason=note.text(now)) if is_news else run
     if not note.has_expired(now):
-        return replace(run, state="saving", gpus=0, exit_code=None, reason=note.text(now), remedy="")
+        remedy = remedy_for(note) if note.lacks_room else ""
+        return replace(run, state="saving", gpus=0, exit_code=None, reason=note.text(now), remedy=remedy)
     if run.state == "finished":
         run = replace(run, state="failed", exit_code=1)
     return replace(run, reason=f"Not all results were saved: {note.text(now)}. {run.reason}".strip())
@@ -325,19 +343,33 @@ def as_stopped(job: Json) -> Run:
 def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str], None]) -> None:
     """Waits until the pods of these stopped runs have ended, so that `pull` gets their last files.
 
-    It also waits for an upload that a node's keeper finishes, unless that has met an obstacle.
+    It also waits for a node keeper's upload, however long that takes, unless it meets an obstacle or falls silent.
     """
     if not runs:
         return
     ids = [run.id for run in runs]
     for seconds in range(GRACE + 10):
         if all(map(has_ended, session.items("pods", f"{ID} in ({','.join(ids)})"))):
-            notes = (note for id_, found in notes_by_run(session).items() if id_ in ids for note in found)
-            if all(note.why or note.is_lost or time.time() > note.time + GRACE for note in notes):
-                return
+            break
         if seconds == 5:
             say(f"waiting up to {GRACE} s for the program to end, and for its last files")
         time.sleep(1)
+    for seconds in itertools.count():
+        uploads = [note for note in read_notes(session.api) if note.origin.id in ids and _is_uploading(note)]
+        if not uploads:
+            return
+        if seconds == 2:
+            say(f"waiting for {uploads[0].origin.id}: {uploads[0].text(time.time())}. {SAVING_GOES_ON}")
+        time.sleep(1)
+
+
+def _is_uploading(note: Note) -> bool:
+    return not (note.why or note.is_lost or is_silent(note))
+
+
+def is_silent(note: Note) -> bool:
+    """Whether the node keeper has stopped renewing the note of an upload, as when its node is down."""
+    return not note.why and time.time() > note.time + GRACE
 
 
 def _noted(note: Note) -> Run:

@@ -7,28 +7,53 @@ from collections import Counter
 from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import Session
-from mlops_infra.client.runs.runs import Run, notes_by_run
+from mlops_infra.client.runs.runs import Run, most_pressing, notes_by_run, remedy_for
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.notes import Note
 from mlops_infra.pod.common.text import size_text, some_of, time_text
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.snapshots.history import Saved, last_snapshots
+from mlops_infra.pod.snapshots.history import Commit, History, Saved
 from mlops_infra.pod.snapshots.snapshot import FOLDER, FormatError, Stored, shown
+
+
+def named_commits(session: Session, run: Run, *, only_current: bool = False) -> dict[str, Commit]:
+    """Returns a run's snapshots by name, the newest first. Of those of one second, the newest whole one counts."""
+    try:
+        commits = History(session.tracking, run.artifacts).commits(only_current=only_current)
+    except FormatError as error:
+        raise InfraError(f"The files of {run.id} cannot be read: {error}") from None
+    named: dict[str, Commit] = {}
+    for commit in commits:
+        if commit.name not in named or (commit.is_whole and not named[commit.name].is_whole):
+            named[commit.name] = commit
+    return named
 
 
 @dataclass(frozen=True)
 class Kept:
-    """The last committed snapshots of a run's copies. A run of release 0.3 has none."""
+    """One snapshot of a run, with the part of each copy. A run of release 0.3 has none."""
 
     run: Run
     saved: list[Saved]
+    name: str = ""
+    generation: int = 0
+    is_whole: bool = True
+    is_chosen: bool = False
+    """Whether the user has asked for it by its name."""
 
     @classmethod
-    def of(cls, session: Session, run: Run) -> Kept:
-        try:
-            return cls(run, last_snapshots(session.tracking, run.artifacts))
-        except FormatError as error:
-            raise InfraError(f"The files of {run.id} cannot be read: {error}") from None
+    def of(cls, session: Session, run: Run, snapshot: str = "") -> Kept:
+        """Reads the snapshot with this name. The default is the newest whole one, or else the newest."""
+        if snapshot:
+            commit = named_commits(session, run).get(snapshot)
+            if commit is None:
+                raise InfraError(f"{run.id} has no snapshot {snapshot}", remedy=f"mlops pull {run.id} --list")
+        else:
+            commits = named_commits(session, run, only_current=True) or named_commits(session, run)
+            if not commits:
+                return cls(run, [])
+            commit = next(iter(commits.values()))
+        return cls(run, commit.saved, commit.name, commit.generation, commit.is_whole, is_chosen=bool(snapshot))
 
     @property
     def entries(self) -> dict[str, Stored]:
@@ -50,7 +75,18 @@ class Kept:
             count, names = f"{len(files)} files", some_of(name for name, _ in sizes.most_common())
         return f"kept {count} ({size_text(sizes.total())}): {names}. To fetch them: mlops pull {self.run.id}"
 
-    def age(self) -> str:
+    def notices(self) -> list[str]:
+        """Returns what somebody who gets these files should know, except for a loss."""
+        texts = [self._age(), self.left_out()]
+        if self.is_chosen and not self.is_whole:
+            texts.append(self._missing_nodes())
+        return [text for text in texts if text]
+
+    def _missing_nodes(self) -> str:
+        ranks = some_of(str(copy.rank) for copy in self.saved)
+        return f"the snapshot {self.name} lacks the files of some nodes, and has only those of rank {ranks}"
+
+    def _age(self) -> str:
         """Says how old the snapshot of a run that goes on is."""
         if self.run.has_ended:
             return ""
@@ -70,18 +106,26 @@ class Kept:
         """Says what an ended run has written that is in no snapshot; nothing if all is."""
         if lost := {path: why for copy in self.saved for path, why in copy.snapshot.lost.items()}:
             return f"{some_of(sorted(lost))} could not be saved: {next(iter(lost.values()))}"
+        if self.is_chosen:
+            return ""
+        if not self.is_whole:
+            return self._missing_nodes()
         if self.run.has_ended and (times := [copy.snapshot.time for copy in self.saved if not copy.snapshot.is_last]):
-            return f"its pod ended without a last snapshot, so what it wrote after {time_text(min(times))} is lost"
+            text = f"ended without a last snapshot, so what it wrote after {time_text(min(times))} is lost"
+            if len(self.saved) > 1:
+                return f"one of its pods {text}; `mlops pull {self.run.id} --list` shows what the others have saved"
+            return f"its pod {text}"
         return ""
 
 
 def unsaved_error(run: Run, notes: list[Note], loss: str) -> InfraError | None:
     """Returns the error for a run whose last files wait on their node or are lost."""
     now = time.time()
-    for note in notes:
-        if note.why or note.until:
-            remedy = "`mlops ps` lists it until they are saved."
-            return InfraError(f"{run.id}: {note.text(now)}", remedy="" if note.has_expired(now) else remedy)
+    if unsaved := [note for note in notes if note.why or note.until]:
+        note = most_pressing(unsaved, now)
+        if note.has_expired(now):
+            return InfraError(f"{run.id}: {note.text(now)}")
+        return InfraError(f"{run.id}: {note.text(now)}", remedy=remedy_for(note))
     return InfraError(f"{run.id}: {loss}") if loss else None
 
 

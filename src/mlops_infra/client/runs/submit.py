@@ -31,23 +31,21 @@ from mlops_infra.client.project.typed_command import for_gpus, understood
 from mlops_infra.client.project.unsent import notices_about
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.runs.inside import ClientArchive, calls_mlops, works_with
+from mlops_infra.client.runs.resuming import starting_point, wait_for_last_files, with_limit_tag, without_default_limit
 from mlops_infra.client.runs.runs import (
     RESUMES_TAG,
     Run,
-    notes_by_run,
     own_jobs,
     run_in_mlflow,
     run_of,
-    wait_until_saved,
 )
-from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
 from mlops_infra.pod.common.contract import (
+    NO_SAVE_LIMIT,
     ORDER,
     PYTHON_LOCK,
-    Earlier,
     Gpus,
     Identity,
     Inside,
@@ -68,6 +66,11 @@ from mlops_infra.pod.node_cache.source import Source
 
 _LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
 GRANT_EXPIRES = "your grant expires on"
+_NO_LASTING_FOLDERS = (
+    "this platform is older than your `mlops`: a stopped or evicted run has to copy its last files within its grace "
+    "period, so a checkpoint of many GiB may be lost. Ask your administrator to upgrade mlops-infra, and to run "
+    "`mlops-infra up`."
+)
 _OLDER_PLATFORM = (
     "this platform is older than your `mlops`: MLflow's page does not show a run's files, and they cannot wait on a "
     "node while the object store is unavailable. Ask your administrator to upgrade mlops-infra, and to run "
@@ -100,7 +103,7 @@ def _of_a_newer_client(run: Run) -> InfraError:
 
 def recipe_of(session: Session, run: Run) -> Recipe:
     try:
-        return Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json"))
+        return without_default_limit(Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json")))
     except NewerFormatError:
         raise _of_a_newer_client(run) from None
 
@@ -288,30 +291,15 @@ class Submission:
         self.say(f"this run has started {self.id} before it was interrupted, and does not start it again")
         return found
 
-    def resume(self, run: Run, *, has_own_limit: bool) -> None:
+    def resume(self, run: Run, *, has_own_limit: bool, snapshot: str = "") -> None:
         """Has this run start with the files of an earlier one. Raises InfraError if that has none, or still runs."""
         session, say = self.session, self.say
-        if run.state in ("waiting", "running"):
-            remedy = f"Wait for it with `mlops logs -f {run.id}`, or stop it with `mlops stop {run.id}`."
-            raise InfraError(f"{run.id} has not ended, so its files still change", remedy=remedy)
-        wait_until_saved(session, [run], say)
-        notes = [note for note in notes_by_run(session).get(run.id, ()) if not note.has_expired(time.time())]
-        if error := unsaved_error(run, notes, ""):
-            raise error
-        earlier, kept = recipe_of(session, run), Kept.of(session, run)
-        if kept.saved or "outputs" in session.tracking.entries(run.artifacts):
-            resumes = Earlier(run.id, run.artifacts, earlier.saved)
-        elif earlier.resumes:
-            resumes = earlier.resumes  # It has ended before its program started.
-        else:
-            raise InfraError(
-                f"{run.id} has saved no files", remedy=f"To start it from scratch: mlops run --again {run.id}"
-            )
-        if loss := kept.loss():
-            say(f"{run.id}: {loss}")
+        wait_for_last_files(session, run, say)
+        earlier = recipe_of(session, run)
+        resumes = starting_point(session, run, earlier, snapshot, say)
         if earlier.folder != self.recipe.folder:
             say(f"{run.id} ran in the project's folder {earlier.folder}, and its files keep their places there")
-        limit = self.recipe.save_limit if has_own_limit else earlier.save_limit
+        limit = self.recipe.save_limit if has_own_limit or earlier.save_limit == NO_SAVE_LIMIT else earlier.save_limit
         tags = {key: value for key, value in self.recipe.tags.items() if key != "mlops.repeats"}
         self.recipe = replace(self.recipe, resumes=resumes, save_limit=limit, tags=tags | {RESUMES_TAG: run.id})
 
@@ -406,6 +394,7 @@ class Submission:
     ) -> Json:
         """Creates the Job, and returns it."""
         tracking = self.session.tracking
+        self.recipe = with_limit_tag(self.recipe)
         self.draft(rollout)
         if self.recipe.has_program or self.recipe.sweep:
             self._warn_of_what_keeps_it_from_saving()
@@ -441,6 +430,8 @@ class Submission:
     def _warn_of_what_keeps_it_from_saving(self) -> None:
         if not self.session.settings.has_node_keeper:
             self.say(_OLDER_PLATFORM)
+        elif not self.session.settings.keeps_folders:
+            self.say(_NO_LASTING_FOLDERS)
         expires = datetime.fromisoformat(self.session.login.expires)
         if expires < datetime.now(UTC) + timedelta(days=7):
             when = f"{expires:%Y-%m-%d at %H:%M} UTC"

@@ -79,15 +79,17 @@ class Tracking:
         found = self.server.call("GET", _ARTIFACTS, path=folder).get("files", ())
         return {posixpath.basename(entry["path"]): entry for entry in found}
 
-    def files(self, folder: str) -> Iterator[str]:
-        """Yields the paths of all files below a folder, relative to it."""
+    def files(self, folder: str) -> dict[str, int]:
+        """Returns the sizes of all files below a folder, by their paths relative to it."""
+        sizes: dict[str, int] = {}
         for name, entry in sorted(self.entries(folder).items()):
             if name in ("", ".", "..") or "\\" in name:
                 raise RequestError(self.server.url, 400, f"{folder} has a file with the name {name!r}")
             if entry.get("is_dir"):
-                yield from (f"{name}/{inner}" for inner in self.files(f"{folder}/{name}"))
+                sizes |= {f"{name}/{inner}": size for inner, size in self.files(f"{folder}/{name}").items()}
             else:
-                yield name
+                sizes[name] = int(entry.get("file_size", 0))
+        return sizes
 
     def log(self, folder: str, offset: int = 0) -> Iterator[bytes]:
         """Yields the stored log of one pod, from this byte on."""

@@ -57,29 +57,21 @@ def fetch_entries(
 
     After a failure, another call continues with the packs that are not in place yet.
     """
-    folders = pack_folders(tracking, saved)
-    write_entries(entries, top, lambda pack: _fetch_pack(tracking, pack, folders[pack]), progress, take_local)
+    copies = {pack: copy for copy in saved for pack in copy.snapshot.packs}
+    write_entries(
+        entries, top, lambda pack: checked(_fetch_pack(tracking, pack, copies[pack]), pack), progress, take_local
+    )
 
 
-def pack_folders(tracking: Tracking, saved: Iterable[Saved]) -> dict[str, list[str]]:
-    """Returns the folders in which to look for each pack. A borrowed one can move into the run's own at any time."""
-    folders: dict[str, list[str]] = {}
-    for copy in saved:
-        borrowed = copy.borrowed.keys() & copy.snapshot.packs.keys()
-        if borrowed:
-            borrowed -= tracking.entries(copy.packs_folder).keys()
-        for pack in copy.snapshot.packs:
-            if pack in borrowed:
-                folders.setdefault(pack, []).append(copy.borrowed[pack])
-            folders.setdefault(pack, []).append(copy.packs_folder)
-    return folders
-
-
-def _fetch_pack(tracking: Tracking, pack: str, folders: list[str]) -> bytes:
-    for folder in folders[:-1]:
-        with suppress(PackError):
-            return checked(_download_patiently(tracking, f"{folder}/{pack}"), pack)
-    return checked(_download_patiently(tracking, f"{folders[-1]}/{pack}"), pack)
+def _fetch_pack(tracking: Tracking, pack: str, copy: Saved) -> bytes:
+    """Asks the run's own folder first. The server finds a borrowed pack there even if MLflow has deleted its lender."""
+    try:
+        return _download_patiently(tracking, f"{copy.packs_folder}/{pack}")
+    except PackError:
+        if pack not in copy.borrowed:
+            raise
+    # No listing of that folder has a borrowed pack, so only the lender's can prove that it is missing.
+    return _download_patiently(tracking, f"{copy.borrowed[pack]}/{pack}")
 
 
 def _download_patiently(tracking: Tracking, path: str) -> bytes:

@@ -1,0 +1,28 @@
+"""What `mlops pull --list` prints."""
+
+from __future__ import annotations
+
+import sys
+from dataclasses import asdict
+
+from mlops_infra.client.cli.screen import Screen
+from mlops_infra.client.runs.saved_files import Listing
+from mlops_infra.pod.common.text import size_text
+from mlops_infra.ui.console import style_for, table
+
+
+def show_listing(screen: Screen, id_: str, listing: Listing) -> None:
+    files: list[tuple[str, ...]] = [("SIZE", "PATH")]
+    files += ((size_text(file.size), file.path) for file in listing.files)
+    snapshots: list[tuple[str, ...]] = [("SNAPSHOT", "FILES", "SIZE", "NOTE")]
+    for snapshot in listing.snapshots:
+        notes = []
+        if snapshot.name == listing.snapshot:
+            notes.append("listed above")
+        if not snapshot.is_whole:
+            notes.append("lacks some nodes, and cannot be resumed")
+        snapshots.append((snapshot.name, str(snapshot.files), size_text(snapshot.size), "; ".join(notes)))
+    parts = ["\n".join(table(rows, style_for(sys.stdout))) for rows in (files, snapshots) if len(rows) > 1]
+    screen.answer(asdict(listing), "\n\n".join(parts) or f"{id_} has saved no files.")
+    for notice in listing.notices:
+        screen.say(notice)
