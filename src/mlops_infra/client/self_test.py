@@ -12,8 +12,8 @@ from mlops_infra.client.base.failures import explaining
 from mlops_infra.client.base.gpu_types import SHARED, WHOLE, affinity_for_node
 from mlops_infra.client.base.login import log_in
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.run_logins import GRANT_EXPIRES
 from mlops_infra.client.runs.runs import own_jobs, run_of, stop
-from mlops_infra.client.runs.submit import GRANT_EXPIRES
 from mlops_infra.client.serving.endpoints import releases_under_way
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import Node

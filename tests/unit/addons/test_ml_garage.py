@@ -85,7 +85,9 @@ class Store:
         if loses_disk:
             shutil.rmtree(self.directory / str(number))
 
-    def items(self, path, _):
+    def items(self, path, label):
+        if label == logins.RUN_LABEL:
+            return []
         if path.endswith("secrets"):
             return [{"data": {"login": base64.b64encode(line.encode())}} for line in self.grants.values()]
         homeless = {"conditions": [{"reason": "Unschedulable"}]}

@@ -14,7 +14,7 @@ from stand_in_store import AWAY
 from mlops_infra.client.api import Client, InfraError, Options
 from mlops_infra.client.runs import follow
 from mlops_infra.client.runs.follow import Follower
-from mlops_infra.client.runs.submit import renew_logins
+from mlops_infra.client.runs.run_logins import renew_logins
 from mlops_infra.errors import UnreachableError, UsageError
 from mlops_infra.pod.common import contract
 
@@ -215,7 +215,7 @@ def test_a_new_grant_reaches_a_run_but_not_its_own_secrets(platform, client, mon
     run = start(client, "true", Options(secrets=["MLFLOW_TRACKING_USERNAME"]))
     session = platform.session()
     session.login = replace(session.login, variables=session.login.variables | {"MLFLOW_TRACKING_PASSWORD": "new"})
-    assert renew_logins(session) == [run.id]
+    assert renew_logins(session, "") == [run.id]
     assert list(platform.kubernetes[f"secrets/{run.job}"]["stringData"].values()) == ["of another server", "new"]
 
 

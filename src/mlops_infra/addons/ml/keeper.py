@@ -8,17 +8,23 @@ from mlops_infra.addons.ml.garage import peers_digest
 from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores, instances_of
 from mlops_infra.core import ApiObject
 from mlops_infra.kube.objects import quantity
+from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.ml import OWN_BUCKETS, SEAWEEDFS
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.placement import on_masters
 from mlops_infra.pod.common import shipping
 
-__all__ = ["KEEPER", "keeper_objects"]
+__all__ = ["KEEPER", "has_run_logins", "keeper_objects"]
 
 KEEPER = ApiObject("apps/v1", "Deployment", "keeper", NAMESPACE)
 _PORT = 9100
 _PROGRAM = "mlops_infra.addons.ml.programs.keeper.main"
+
+
+def has_run_logins(cluster: Cluster) -> bool:
+    """Whether runs get logins of their own. The keeper cannot create the keys of SeaweedFS."""
+    return cluster.workbench.enabled and SEAWEEDFS not in cluster.ml_stores
 
 
 def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
@@ -32,6 +38,8 @@ def keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
         command=shipping.command(_PROGRAM), programs=programs.volume(KEEPER.name), programs_folder=shipping.FOLDER,
     )  # fmt: skip
     on_masters(stores.cluster, workload, replicas=1)
+    if has_run_logins(stores.cluster):
+        others += manifests("ml/run-logins", stores.cluster)
     return *others, workload
 
 
@@ -40,6 +48,7 @@ def _settings(stores: Stores) -> Manifest:
     garage = {name: instances_of(cluster, name) for name in cluster.ml_stores if name != SEAWEEDFS}
     is_replicated = cluster.ml_replicas > 1
     watchers = {"garage": bool(garage), "nodes": is_replicated, "postgres": is_replicated and ml.has_database}
+    watchers["runs"] = has_run_logins(cluster)
     logins = {"registry": ml.registry, "s3": bool(garage), "mlflow": ml.tracking}
     return {
         "watchers": [name for name, is_on in watchers.items() if is_on],

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from mlops_infra.addons.ml.keeper import has_run_logins
 from mlops_infra.addons.ml.login import Login, schedule_logins, serving_logins
 from mlops_infra.addons.ml.shared import NAMESPACE, REGION, S3_PORT, Stores
 from mlops_infra.addons.queue.kueue import preemption_grace
@@ -168,6 +169,7 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 gpu_grace=preemption_grace(cluster),
                 has_node_keeper=True,
                 can_launch=True,
+                has_run_logins=has_run_logins(cluster),
                 bucket=(team or next(iter(cluster.ml.buckets), "")) if cluster.ml.has_object_store else "",
             )
             stores = Stores(cluster, context)

@@ -93,6 +93,14 @@ def current() -> Login:
     return login
 
 
+def stored_password() -> str:
+    """Returns the password for MLflow of the last login, also if that has expired. It is empty without one."""
+    try:
+        return str(json.loads((home() / "login.json").read_text("utf-8"))["variables"]["MLFLOW_TRACKING_PASSWORD"])
+    except (OSError, ValueError, LookupError, TypeError):
+        return ""
+
+
 def log_in(file: Path, namespace: str, ca: Path | None, verify: Callable[[Login], Login]) -> Login:
     """Stores a grant. The earlier one stays unless `verify` accepts the new one."""
     home().mkdir(mode=0o700, parents=True, exist_ok=True)

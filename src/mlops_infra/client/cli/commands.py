@@ -50,14 +50,15 @@ def login(
     as_json: bool = shared.JSON,
 ) -> None:
     """Log in with your grant: the kubeconfig from your administrator."""
-    from mlops_infra.client.base.login import log_in
+    from mlops_infra.client.base.login import log_in, stored_password
     from mlops_infra.client.base.session import Session
-    from mlops_infra.client.runs.submit import renew_logins
+    from mlops_infra.client.runs.run_logins import renew_logins
 
     screen = Screen(as_json=as_json)
+    earlier_password = stored_password()
     grant = log_in(file, namespace, ca, lambda new: Session(new).verified())
     try:
-        if renewed := renew_logins(Session(grant)):
+        if renewed := renew_logins(Session(grant), earlier_password):
             screen.say(f"your runs save with this grant from now on: {', '.join(renewed)}")
     except InfraError as error:
         screen.say(f"your runs keep their earlier grant. {error.brief}")

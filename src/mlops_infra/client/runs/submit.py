@@ -12,7 +12,6 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from pathlib import Path
 
@@ -32,10 +31,10 @@ from mlops_infra.client.project.unsent import notices_about
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.runs.inside import ClientArchive, calls_mlops, works_with
 from mlops_infra.client.runs.resuming import starting_point, wait_for_last_files, with_limit_tag, without_default_limit
+from mlops_infra.client.runs.run_logins import expiry_warning, login_for
 from mlops_infra.client.runs.runs import (
     RESUMES_TAG,
     Run,
-    own_jobs,
     run_in_mlflow,
     run_of,
 )
@@ -44,7 +43,6 @@ from mlops_infra.kube.node import Node
 from mlops_infra.kube.sizes import COMPACT_RUN_CPUS
 from mlops_infra.pod.common.contract import (
     NO_SAVE_LIMIT,
-    ORDER,
     PYTHON_LOCK,
     Gpus,
     Identity,
@@ -55,7 +53,8 @@ from mlops_infra.pod.common.contract import (
     Recipe,
     Rollout,
 )
-from mlops_infra.pod.common.job import PARENT, PARENT_TAG, SCHEDULE, SCHEDULE_TAG, RunError
+from mlops_infra.pod.common.job import PARENT, PARENT_TAG, SCHEDULE_TAG, RunError
+from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs import objects
 from mlops_infra.pod.jobs.children import locks_of, record, recorded, without_origin
@@ -64,8 +63,6 @@ from mlops_infra.pod.jobs.schedule import cron_job
 from mlops_infra.pod.jobs.trials import Trial, read_trials, with_values
 from mlops_infra.pod.node_cache.source import Source
 
-_LOGINS = ("MLFLOW_TRACKING_USERNAME", "MLFLOW_TRACKING_PASSWORD", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")
-GRANT_EXPIRES = "your grant expires on"
 _NO_LASTING_FOLDERS = (
     "this platform is older than your `mlops`: a stopped or evicted run has to copy its last files within its grace "
     "period, so a checkpoint of many GiB may be lost. Ask your administrator to upgrade mlops-infra, and to run "
@@ -97,43 +94,17 @@ def check_request(command: Sequence[str], options: Options, folder: Path, *, aga
         raise UsageError("There is no command to run", remedy="mlops run -- python train.py")
 
 
-def _of_a_newer_client(run: Run) -> InfraError:
-    return InfraError(f"A newer `mlops` has started {run.id}", remedy=UPGRADE)
-
-
 def recipe_of(session: Session, run: Run) -> Recipe:
     try:
         return without_default_limit(Recipe.from_json(session.tracking.download(f"{run.artifacts}/mlops.json")))
     except NewerFormatError:
-        raise _of_a_newer_client(run) from None
+        raise InfraError(f"A newer `mlops` has started {run.id}", remedy=UPGRADE) from None
 
 
 def trials_of(session: Session, run: Run) -> list[Trial]:
     if not (sweep := recipe_of(session, run).sweep):
         raise UsageError(f"{run.id} is not a sweep")
     return read_trials(session.tracking, run.id, sweep.values)
-
-
-def renew_logins(session: Session) -> list[str]:
-    """Gives this person's unfinished runs the present grant, with which they save. Returns their ids."""
-    renewed = []
-    for job in own_jobs(session):
-        run = run_of(job)
-        if run.person != session.login.person or run.has_ended or SCHEDULE in job["metadata"]["labels"]:
-            continue
-        try:
-            order = Order.from_json(job["spec"]["template"]["metadata"]["annotations"][ORDER])
-        except NewerFormatError:
-            raise _of_a_newer_client(run) from None
-        # The run's own secrets may be the keys of another store.
-        logins = {key: value for key, value in _logins(session).items() if key not in order.recipe.secrets}
-        session.api("PATCH", f"secrets/{run.job}", {"stringData": logins})
-        renewed.append(run.id)
-    return renewed
-
-
-def _logins(session: Session) -> dict[str, str]:
-    return {key: value for key, value in session.login.variables.items() if key in _LOGINS}
 
 
 def _index_of(session: Session, recipe: Recipe) -> Index:
@@ -432,10 +403,8 @@ class Submission:
             self.say(_OLDER_PLATFORM)
         elif not self.session.settings.keeps_folders:
             self.say(_NO_LASTING_FOLDERS)
-        expires = datetime.fromisoformat(self.session.login.expires)
-        if expires < datetime.now(UTC) + timedelta(days=7):
-            when = f"{expires:%Y-%m-%d at %H:%M} UTC"
-            self.say(f"{GRANT_EXPIRES} {when}; `mlops login` with a new one also renews it for your runs")
+        if warning := expiry_warning(self.session, self.recipe):
+            self.say(warning)
 
     def _order(self, identity: Identity, rollout: Rollout | None) -> Order:
         settings = self.session.settings
@@ -485,7 +454,8 @@ class Submission:
     def _create(self, job: Json, more_secrets: Mapping[str, str]) -> Json:
         """Creates the Job and its Secret, which goes with it. That comes first, or a pod would wait seconds."""
         session, name = self.session, job["metadata"]["name"]
-        logins = _logins(session)
+        logins = login_for(session, self.recipe)
+        add_ticket(job, logins.get(TICKET_VARIABLE, ""))
         try:
             session.api(
                 "POST",

@@ -106,6 +106,8 @@ class Settings:
     """HAProxy's image."""
     can_launch: bool = False
     """Whether the namespace has LAUNCH_ACCOUNT and SCHEDULE_LOGIN."""
+    has_run_logins: bool = False
+    """Whether a Job with a ticket gets a login of its own."""
     bucket: str = ""
     """Where the weights of language models are kept, if the platform has a bucket."""
 

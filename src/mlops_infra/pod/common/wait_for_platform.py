@@ -12,6 +12,7 @@ from typing import TypeVar
 from mlops_infra.pod.common.contract import LOGIN_FOLDER
 from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.common.notes import LOGIN_IS_REFUSED, STORE_IS_FULL, Note, obstacle, read_notes
+from mlops_infra.pod.common.run_login import TICKET_VARIABLE, USER
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 
@@ -20,6 +21,12 @@ _WITH_GPUS = 120
 """The seconds for which a run waits before it lets others have its GPUs for a while."""
 _SILENT = 60
 """The seconds without a sign of life after which a node's keeper is taken for dead."""
+_NEW_LOGIN = 20
+"""The seconds for which it is no news that the run's login does not work yet."""
+_NO_LOGIN = (
+    "MLflow does not accept the run's login. If you have a valid grant, ask your administrator to run "
+    "`mlops-infra doctor --only ml`"
+)
 _Result = TypeVar("_Result")
 
 
@@ -30,24 +37,39 @@ def present_login() -> dict[str, str]:
     return dict(os.environ)
 
 
+def _reason_for(error: RequestError) -> str:
+    if error.status != 401:
+        return obstacle(error)
+    if TICKET_VARIABLE in os.environ:
+        return _NO_LOGIN
+    return f"{obstacle(error)}; `mlops login` with a new grant lets it continue"
+
+
 class Waiting:
     """The waits of one pod. Both methods raise StoppedError when the pod is told to stop."""
 
     def __init__(self, job: Job, tracking: Tracking, say: Callable[[str], None], *, has_gpus: bool) -> None:
         self._job, self._tracking, self._say, self._has_gpus = job, tracking, say, has_gpus
         self._reason = ""
+        self._awaits_login = TICKET_VARIABLE in os.environ
 
     def when_possible(self, step: Callable[[], _Result]) -> _Result:
         """Repeats a step while the store is full or away, or the grant is refused."""
-        began = time.monotonic()
+        failing_since = None
         while True:
+            attempted = time.monotonic()
             try:
+                if self._awaits_login:
+                    self._wait_for_login()
                 result = step()
             except RequestError as error:
                 if not self._may_pass(error):
                     raise
-                remedy = "; `mlops login` with a new grant lets it continue" if error.status == 401 else ""
-                self._wait(obstacle(error) + remedy, time.monotonic() - began)
+                now = time.monotonic()
+                # A long download that has failed was work, and no wait.
+                if failing_since is None or now - attempted > _WITH_GPUS:
+                    failing_since = now
+                self._wait(_reason_for(error), now - failing_since)
                 if present_login() != os.environ:
                     self._job.start_again()  # Only a new pod has the new grant in its variables.
             else:
@@ -69,6 +91,20 @@ class Waiting:
             because = f", because {alive[0].why}" if alive[0].why else ""
             reason = f"the last checkpoint is still on {alive[0].origin.node}{because}"
             self._wait(reason, now - began if because else 0)
+
+    def _wait_for_login(self) -> None:
+        """Waits for the role of the run's login, which the keeper gives it last. Raises RequestError."""
+        server = self._tracking.server
+        for seconds in self._job.every(0.2):
+            try:
+                if server.call("GET", "/api/3.0/mlflow/users/roles/list", username=os.environ[USER]).get("roles"):
+                    self._awaits_login = False
+                    return
+            except RequestError as error:
+                if error.status not in (401, 403):
+                    raise
+            if self._reason or seconds > _NEW_LOGIN:
+                raise RequestError(server.url, 401, _NO_LOGIN)
 
     def _may_pass(self, error: RequestError) -> bool:
         """Whether the failure is one of the platform's own stores that ends by itself, or with a new grant."""

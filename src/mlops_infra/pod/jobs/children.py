@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -26,6 +27,7 @@ from mlops_infra.pod.common.contract import (
     Settings,
 )
 from mlops_infra.pod.common.job import ID, PARENT, PARENT_TAG, SCHEDULE_TAG, exit_code_of
+from mlops_infra.pod.common.run_login import TICKET_VARIABLE, add_ticket
 from mlops_infra.pod.common.tracking import Tracking, artifact_path
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs import objects
@@ -144,4 +146,6 @@ class Launcher:
             tracking.upload(f"{identity.artifacts}/{name}", content)
         order = replace(self._order, recipe=recipe, identity=identity, cache_size=settings.cache_size)
         create(self._api, objects.manifest("Secret", order.job_name, data=dict(secret)))
-        hand_over(self._api, order.job_name, create(self._api, objects.job(order, settings)))
+        job = objects.job(order, settings)
+        add_ticket(job, os.environ.get(TICKET_VARIABLE, ""))
+        hand_over(self._api, order.job_name, create(self._api, job))

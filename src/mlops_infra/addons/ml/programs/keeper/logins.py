@@ -21,11 +21,16 @@ from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.web import Json, RequestError, address, request, unavailable
 
 LABEL = "mlops-infra-login"
+RUN_LABEL = "mlops-infra-run-login"
+NEVER = "32503680000"
+"""The end of the platform's own logins, and of those of unfinished runs."""
 MLFLOW = f"http://mlflow.{NAMESPACE}:5000"
 GRANTED = re.compile(r".+\+[0-9a-f]{8}")
-"""MLflow's users of `mlops-infra access`. Others are left alone."""
+"""MLflow's users of `mlops-infra access`, and of runs. Others are left alone."""
 OURS = "mlops-infra "
 """The start of the names of our keys in Garage. Others are left alone."""
+FREEING_KEY = "mlflow-freeing"
+"""The key with which MLflow deletes files, which must also work on a full disk."""
 NONE = "-"
 """In place of the hash or the key of a login that does not open the registry or the object store."""
 
@@ -48,6 +53,28 @@ class Grant:
     def is_valid(self) -> bool:
         return int(self.expires) > time.time()
 
+    @property
+    def can_start_runs(self) -> bool:
+        """Whether it is that of a person who is an operator. Only people have a hash for the registry."""
+        return self.role == "operator" and self.hash != NONE
+
+    @property
+    def member(self) -> tuple[str, str]:
+        """Its person and its team."""
+        return self.user.partition("+")[0], self.team
+
+
+@dataclass(frozen=True, kw_only=True)
+class RunLogin(Grant):
+    """The login of a run, which its Secret has as JSON. `shared_in` is its namespace, if it starts other runs."""
+
+    ticket: str
+    shared_in: str
+
+    @property
+    def secret_name(self) -> str:
+        return f"run-login-{self.id}"
+
 
 @dataclass(frozen=True)
 class Key:
@@ -62,8 +89,17 @@ class Key:
 
 
 def in_force(grants: list[Grant], settings: Json) -> list[Grant]:
-    """Returns the grants that open something. Those of a team that has left cluster.yaml rest until it returns."""
-    return [grant for grant in grants if grant.is_valid and (not grant.team or grant.team in settings["teams"])]
+    """Returns the grants that open something. Those of a team that has left cluster.yaml rest until it returns.
+
+    The login of a run rests while its person is no operator of its team, or while nothing would notice the run's end.
+    """
+    valid = [grant for grant in grants if grant.is_valid and (not grant.team or grant.team in settings["teams"])]
+    operators = {grant.member for grant in valid if grant.can_start_runs}
+    return [
+        grant
+        for grant in valid
+        if not isinstance(grant, RunLogin) or (grant.member in operators and "runs" in settings["watchers"])
+    ]
 
 
 def text_of(secret: Json, key: str) -> str:
@@ -76,10 +112,13 @@ def basic(login: str) -> dict[str, str]:
 
 @contextmanager
 def all_grants(api: Api) -> Iterator[list[Grant]]:
-    """Yields the grants under a lock: with an older list, one run would undo what another has just done."""
+    """Yields the grants and the logins of runs under a lock: with an older list, one caller would undo another."""
     with Path(__file__).open("rb") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        yield [Grant(*text_of(secret, "login").split()) for secret in api.items(path_of("secrets"), LABEL)]
+        grants = [Grant(*text_of(secret, "login").split()) for secret in api.items(path_of("secrets"), LABEL)]
+        for secret in api.items(path_of("secrets"), RUN_LABEL):
+            grants.append(RunLogin(**json.loads(text_of(secret, "login"))))
+        yield grants
 
 
 # --- the registry
@@ -136,7 +175,7 @@ def s3(api: Api, settings: Json, grants: list[Grant], *, retires: bool = True) -
             if not is_active:
                 is_active = add_key(garage, key, is_new=key.id not in present)
             if is_active:
-                may_write = has_room or key.buckets is None
+                may_write = has_room or key.buckets is None or key.name == FREEING_KEY
                 allow(garage, key, buckets, writes=key.writes and may_write)
 
 
@@ -159,7 +198,10 @@ def add_key(garage: Garage, key: Key, *, is_new: bool) -> bool:
         if is_new:
             garage("ImportKey", {"accessKeyId": key.id, "secretAccessKey": key.secret, "name": OURS + key.name})
     except RequestError as error:
-        if error.status != 400 or key.id.startswith("GK"):
+        # A restore of etcd can bring back a run whose key was deleted.
+        was_deleted = error.status == 409
+        is_of_seaweedfs = error.status == 400 and not key.id.startswith("GK")
+        if not (was_deleted or is_of_seaweedfs):
             raise
         return False
     ends: Json = {"neverExpires": True}
@@ -186,27 +228,41 @@ def allow(garage: Garage, key: Key, buckets: dict[str, Json], *, writes: bool) -
 # --- MLflow
 
 
-def mlflow(_: Api, __: Json, grants: list[Grant]) -> None:
-    def call(method: str, path: str, **fields: object) -> Json:
-        admin = basic(f"admin:{os.environ['MLFLOW_PASSWORD']}")
-        answer: Json = json.loads(request(method, f"{MLFLOW}/api/{path}", fields or None, admin, timeout=60) or "{}")
-        return answer
+def call_mlflow(method: str, path: str, **fields: object) -> Json:
+    admin = basic(f"admin:{os.environ['MLFLOW_PASSWORD']}")
+    answer: Json = json.loads(request(method, f"{MLFLOW}/api/{path}", fields or None, admin, timeout=60) or "{}")
+    return answer
 
-    present = {user["username"] for user in call("GET", "2.0/mlflow/users/list")["users"]}
-    gone = [name for name in present - {grant.user for grant in grants} if GRANTED.fullmatch(name)]
-    for name in gone:
-        call("DELETE", "2.0/mlflow/users/delete", username=name)
-    roles = {(role["workspace"], role["name"]): role["id"] for role in call("GET", "3.0/mlflow/roles/list")["roles"]}
+
+def mlflow_users() -> set[str]:
+    return {user["username"] for user in call_mlflow("GET", "2.0/mlflow/users/list")["users"]}
+
+
+def delete_mlflow_user(name: str) -> None:
+    call_mlflow("DELETE", "2.0/mlflow/users/delete", username=name)
+
+
+def add_mlflow_users(grants: list[Grant]) -> None:
+    present = mlflow_users()
+    listed = call_mlflow("GET", "3.0/mlflow/roles/list")["roles"]
+    roles = {(role["workspace"], role["name"]): role["id"] for role in listed}
     for grant in grants:
         # Outside the teams a viewer needs no role.
         role = roles.get((grant.team or "default", f"mlops-infra-{grant.role}"))
         if role is None and (grant.team or grant.role == "operator"):
             raise unavailable(f"MLflow has no role for {grant.user} yet: mlops-infra ml apply")
         if grant.user not in present:
-            call("POST", "2.0/mlflow/users/create", username=grant.user, password=grant.password)
-        assigned = call("GET", f"3.0/mlflow/users/roles/list?username={quote(grant.user)}").get("roles", ())
+            call_mlflow("POST", "2.0/mlflow/users/create", username=grant.user, password=grant.password)
+        assigned = call_mlflow("GET", f"3.0/mlflow/users/roles/list?username={quote(grant.user)}").get("roles", ())
         if role is not None and all(other["id"] != role for other in assigned):
-            call("POST", "3.0/mlflow/roles/assign", username=grant.user, role_id=role)
+            call_mlflow("POST", "3.0/mlflow/roles/assign", username=grant.user, role_id=role)
+
+
+def mlflow(_: Api, __: Json, grants: list[Grant]) -> None:
+    gone = [name for name in mlflow_users() - {grant.user for grant in grants} if GRANTED.fullmatch(name)]
+    for name in gone:
+        delete_mlflow_user(name)
+    add_mlflow_users(grants)
     if gone:
         time.sleep(5)  # the replicas have cached their passwords
 
@@ -243,5 +299,5 @@ def update(api: Api, settings: Json) -> None:
         if failures:
             sys.exit("\n".join(failures))
         for grant in grants:
-            if grant not in valid and not grant.is_valid:
+            if grant not in valid and not grant.is_valid and not isinstance(grant, RunLogin):
                 api.delete(path_of(f"secrets/login-{grant.id}"))

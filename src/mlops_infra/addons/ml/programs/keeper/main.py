@@ -11,7 +11,16 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from mlops_infra.addons.ml.programs.keeper import buckets, dump, garage, garage_watch, logins, nodes, postgres
+from mlops_infra.addons.ml.programs.keeper import (
+    buckets,
+    dump,
+    garage,
+    garage_watch,
+    logins,
+    nodes,
+    postgres,
+    run_logins,
+)
 from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.background import repeat_in_background
 from mlops_infra.pod.common.metrics import MetricsServer, as_text
@@ -20,10 +29,13 @@ from mlops_infra.pod.common.web import Json, RequestError
 
 SETTINGS = Path("/etc/keeper/settings.json")
 PERIOD = 2
+PERIODS = {"runs": 0.2}
+"""The shorter pauses of the watchers that wait for a change themselves."""
 WATCHERS: dict[str, Callable[[Api, Json, Json], None]] = {
     "garage": garage_watch.watch,
     "nodes": nodes.watch,
     "postgres": postgres.watch,
+    "runs": run_logins.watch,
 }
 COMMANDS: dict[str, Callable[..., None]] = {
     "buckets delete": buckets.delete,
@@ -44,7 +56,7 @@ def start_watcher(name: str, api: Api, settings: Json, memory: Json) -> None:
         print(f"{name}: {failure}", flush=True)
 
     work = partial(WATCHERS[name], api, settings, memory)
-    repeat_in_background(work, report, seconds=PERIOD, seconds_after_failure=PERIOD)
+    repeat_in_background(work, report, seconds=PERIODS.get(name, PERIOD), seconds_after_failure=PERIOD)
 
 
 def watch(api: Api, settings: Json) -> None:
