@@ -106,11 +106,13 @@ def revoke(
     ctx: typer.Context,
     wanted: list[str] = typer.Argument(None, metavar="NAME|ID", help="All access of a person, or one grant by its id."),
     expired: bool = typer.Option(False, "--expired", help="Remove grants that have expired."),
+    stop_runs: bool = typer.Option(False, "--stop-runs", help="Also stop the runs that the named grants have started."),
 ) -> int:
     """Revoke access at once.
 
-    The certificate itself stays valid until it expires, but its user has no rights. Exit 2: another binding still
-    grants rights to one of these users, or an ML service is down and may still know their logins.
+    The certificate itself stays valid until it expires, but its user has no rights. It names the unfinished runs of
+    these grants, and asks whether to stop them; with --yes they go on. Exit 2: another binding still grants rights to
+    one of these users, an ML service is down and may still know their logins, or --stop-runs could not list the runs.
     """
     from mlops_infra.app.access.grant import Revoked
     from mlops_infra.app.access.revoke import Revocation, Revoke
@@ -126,11 +128,12 @@ def revoke(
     options = options_of(ctx)
     terminal = flow.terminal_of(options, {Revocation: as_note(revocation_text), Revoked: as_text(revoked_text)})
     with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
-        done = change(platform, terminal, Revoke(tuple(wanted or ()), expired))
+        done = change(platform, terminal, Revoke(tuple(wanted or ()), expired, stops_runs=stop_runs))
     if done.problem:
         terminal.show(done.problem)
     terminal.out.answer(revoked_shape(done))
-    return ExitCode.CHANGES if done.rights_left or done.problem else ExitCode.DONE
+    has_missed_runs = stop_runs and done.runs is None
+    return ExitCode.CHANGES if done.rights_left or done.problem or has_missed_runs else ExitCode.DONE
 
 
 @app.command(epilog="Example:  mlops-infra access revoke ada && mlops-infra access rotate --team vision")

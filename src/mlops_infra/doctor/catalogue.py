@@ -51,7 +51,7 @@ _OWN = _listed("""
 _ADVICE = _listed("""
     backup.none backup.local backup.key backup.unsaved node.maintenance version.eol file.warnings lb.single dns.spread
     exposure.metrics exposure.externalips cert.superadmin kubelet.localmode etcd.fsync pods.evicted storage.released
-    capacity.spare rbac.admins host.reboot
+    capacity.spare rbac.admins access.expiry host.reboot
 """)
 _CONNECTION = tuple(check.id for check in (*_REACH, *_BUILT))
 

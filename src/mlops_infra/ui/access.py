@@ -12,7 +12,9 @@ from mlops_infra.app.access.grant import Granted, Revoked
 from mlops_infra.app.access.leftovers import Leftovers
 from mlops_infra.app.access.listing import Register
 from mlops_infra.app.access.revoke import Revocation
+from mlops_infra.app.access.runs import stop_commands
 from mlops_infra.app.site.grant_record import Grant
+from mlops_infra.pod.common.run_login import TICKET
 from mlops_infra.ui.console import Style, table
 
 __all__ = [
@@ -162,6 +164,7 @@ def revoked_text(done: Revoked, style: Style) -> str:
         "workstation could bring the grant back. When it responds: mlops-infra backup copy"
         for place in done.unaware_copies
     ]
+    lines += _run_lines(done, style)
     if done.leftovers is None:
         lines.append(
             f"{style.warn('warning:')} what they could still use cannot be listed: their runs, the keys of endpoints, "
@@ -170,6 +173,24 @@ def revoked_text(done: Revoked, style: Style) -> str:
     for leftovers in done.leftovers or ():
         lines += _leftover_lines(leftovers, style)
     return "\n".join(lines)
+
+
+def _run_lines(done: Revoked, style: Style) -> list[str]:
+    if done.runs is None:
+        return [
+            f"{style.warn('warning:')} the runs of this access cannot be listed, and none was stopped. Their label "
+            f"begins with the grant's id: kubectl get jobs -A -L {TICKET}"
+        ]
+    if not done.runs:
+        return []
+    ids = ", ".join(run.id for run in done.runs)
+    if done.has_stopped_runs:
+        return [f"These runs were stopped, and their files are kept: {ids}"]
+    return [
+        f"{style.warn('warning:')} these runs of this access go on: {ids}. Their logins work whenever their person "
+        "has another grant. If a grant was stolen, stop them:",
+        *(f"  {command}" for command in stop_commands(done.runs)),
+    ]
 
 
 def rotate_command(team: str) -> str:
@@ -212,6 +233,8 @@ def revoked_shape(done: Revoked) -> dict[str, Any]:
         "rights_left": list(done.rights_left),
         "leftovers": None if done.leftovers is None else [asdict(left) for left in done.leftovers],
         "unaware_copies": list(done.unaware_copies),
+        "runs": None if done.runs is None else [asdict(run) for run in done.runs],
+        "runs_stopped": done.has_stopped_runs,
     }
 
 

@@ -31,7 +31,8 @@ from mlops_infra.app.access.listing import (
     register_of,
     select_grants,
 )
-from mlops_infra.app.access.revoke import Revoke
+from mlops_infra.app.access.revoke import Revocation, Revoke
+from mlops_infra.app.access.runs import runs_among
 from mlops_infra.app.change import change
 from mlops_infra.app.site.context import SiteContext
 from mlops_infra.cli import main as cli
@@ -40,7 +41,8 @@ from mlops_infra.core import API, UNKNOWN, Phase, Step
 from mlops_infra.engine.connect import Master
 from mlops_infra.engine.observation import Observation
 from mlops_infra.engine.run import Engine, Settings
-from mlops_infra.errors import InfraError, UnreachableError, UsageError
+from mlops_infra.errors import Declined, InfraError, UnreachableError, UsageError
+from mlops_infra.kube.objects import Object
 from mlops_infra.render import parse_documents
 from mlops_infra.testing import FakeTransport
 from mlops_infra.testing.platform import FakePlatform, FakeWire
@@ -446,6 +448,7 @@ def test_revoking_can_be_repeated_until_the_logins_are_gone(tmp_path, monkeypatc
     monkeypatch.setattr("mlops_infra.app.access.revoke.read_register", register)
     monkeypatch.setattr("mlops_infra.addons.ml.logins.remove_logins", lambda *_: problems.pop(0))
     monkeypatch.setattr("mlops_infra.app.access.revoke.leftovers_of", lambda *_: ())
+    monkeypatch.setattr("mlops_infra.app.access.revoke.read_runs", lambda *_: ())
     kind = Revoke(("ada",))
     assert "run this again" in revoked_text(kind.apply(platform, None, kind.plan(platform)), Style())
     found = documents(masters.scripts[-1][1])
@@ -459,3 +462,36 @@ def test_a_released_file_with_an_ml_namespace_loads_but_makes_no_operator(tmp_pa
     assert GrantAccess("ada", "viewer", timedelta(days=1)).plan(platform).namespaces == ()
     with pytest.raises(InfraError, match="namespace of the platform"):
         GrantAccess("ada", "operator", timedelta(days=1)).plan(platform)
+
+
+@pytest.mark.parametrize(
+    ("kind", "answer", "stops"),
+    [
+        (Revoke(("ada",)), "--yes", False),
+        (Revoke(("ada",)), "no", False),
+        (Revoke(("ada",)), "yes", True),
+        (Revoke(("ada",), stops_runs=True), "--yes", True),
+        (Revoke(expired=True, stops_runs=True), "yes", False),
+    ],
+)
+def test_the_runs_of_a_revoked_grant_are_stopped_only_on_request(tmp_path, monkeypatch, kind, answer, stops):
+    def confirm(question):
+        assert "shop/run-a1" in question
+        if answer == "no":
+            raise Declined
+
+    grants = register_of(looked(tmp_path, *granted(tmp_path)), NOW).grants
+    jobs = [
+        Object({"metadata": {"name": name, "namespace": "shop", "labels": {"mlops/login": f"{id_}-1"}}})
+        for name, id_ in (("run-a1", grants[0].id), ("run-b2", "0000000b"))
+    ]
+    stopped = []
+    monkeypatch.setattr("mlops_infra.app.access.revoke.read_runs", lambda _, named: runs_among(jobs, named))
+    monkeypatch.setattr("mlops_infra.app.access.revoke.stop_runs", lambda _, runs: stopped.extend(runs))
+    monkeypatch.setattr("mlops_infra.app.access.revoke.leftovers_of", lambda *_: ())
+    context = context_of(tmp_path)
+    platform = SimpleNamespace(context=context, cluster=context.cluster, transport=Masters().transport())
+    person = SimpleNamespace(agreed_before=answer == "--yes", confirm=confirm)
+    text = revoked_text(kind.apply(platform, person, Revocation(grants, NOW)), Style())
+    assert [run.job for run in stopped] == (["run-a1"] if stops else [])
+    assert ("run-a1" in text) == bool(kind.names)

@@ -82,6 +82,13 @@ def binding(name: str, role: str, subject: str, **labels: str) -> dict[str, Any]
     return found
 
 
+def grant(role: str, days: int, team: str = "") -> dict[str, Any]:
+    found = binding(f"{role}-{days}", "view", "ada")
+    note = {"for": "ada", "role": role, "team": team, "expires": (NOW + timedelta(days=days)).isoformat()}
+    found["metadata"]["annotations"] = {"mlops-infra-access": json.dumps(note)}
+    return found
+
+
 def without_flannel(name: str) -> dict[str, Any]:
     """A node that joins at the moment: no other node has a route to it."""
     joining = node(name)
@@ -434,6 +441,12 @@ ADVISED: list[tuple[str, Callable[[Platform], object], Callable[[Platform], obje
         "describe pv pv1",
     ),
     ("capacity.spare", lambda s: room(s, "4500m"), lambda s: room(s, "3"), "hosts.workers"),
+    (
+        "access.expiry",
+        lambda s: has(s, grant("operator", 6), grant("viewer", 30), grant("operator", 30, "vision")),
+        lambda s: has(s, grant("viewer", 6), grant("operator", 8), grant("operator", -1, "vision")),
+        "access kubeconfig --for ada --role operator",
+    ),
     (
         "rbac.admins",
         lambda s: has(s, binding("x", "cluster-admin", "people")),

@@ -15,6 +15,7 @@ from pathlib import Path
 
 from mlops_infra.app.access.leftovers import Leftovers
 from mlops_infra.app.access.listing import LABEL, Role, bindings, valid_name
+from mlops_infra.app.access.runs import RunOfGrant
 from mlops_infra.app.capabilities.logins import Logins
 from mlops_infra.app.masters import on_first_master
 from mlops_infra.app.site.context import SiteContext
@@ -68,6 +69,9 @@ class Revoked:
     """None if they cannot be read."""
     unaware_copies: tuple[str, ...] = ()
     """The copy destinations at which the revocation could not be noted."""
+    runs: tuple[RunOfGrant, ...] | None = ()
+    """None if they cannot be read."""
+    has_stopped_runs: bool = False
 
 
 def new_grant(cluster: Cluster, name: str, role: Role, span: timedelta, team: str = "") -> Grant:

@@ -1,0 +1,130 @@
+"""Which Jobs get a login from the keeper, and for how long."""
+
+import base64
+import time
+from dataclasses import astuple, replace
+
+import pytest
+
+from mlops_infra.addons.ml.programs.keeper import logins, run_logins
+from mlops_infra.pod.common.run_login import TICKET, USER, derived_login
+from mlops_infra.pod.common.web import RequestError
+
+SETTINGS = {"teams": ["vision", "speech"], "watchers": ["runs"], "garage": {}, "buckets": [], "logins": ["mlflow"]}
+ADA = logins.Grant("0000000a", "9000000000", "operator", "ada+vision+0000000a", "secret", "hash", "GK1", "k", "vision")
+NEXT = replace(ADA, id="0000000b", user="ada+vision+0000000b")
+HERS = "0000000a-1"
+RUN = derived_login(ADA.user, ADA.password, HERS)[USER]
+
+
+class Cluster:
+    """The keeper's Secrets, the pods with a ticket, and MLflow's users."""
+
+    def __init__(self):
+        self.grants = [ADA]
+        self.noted = {}
+        self.pods = []
+        self.users = set()
+        self.known = set()
+        self.unreadable = ""
+
+    def items(self, path, label):
+        if self.unreadable in (path, label):
+            raise RequestError(path, 500, "no leader")
+        if path == run_logins.PODS:
+            return self.pods
+        texts = self.noted.values() if label == logins.RUN_LABEL else (" ".join(astuple(g)) for g in self.grants)
+        return [{"data": {"login": base64.b64encode(text.encode())}} for text in texts]
+
+    def call(self, _, path, secret):
+        self.patch(path, secret)
+
+    def patch(self, _, secret):
+        self.noted[secret["metadata"]["name"]] = secret["stringData"]["login"]
+
+    def delete(self, path):
+        self.noted.pop(path.rpartition("/")[2], None)
+
+    def users_with(self, *jobs):
+        run_logins.follow_jobs(self, SETTINGS, list(jobs), self.known)
+        return self.users
+
+
+@pytest.fixture
+def cluster(monkeypatch):
+    cluster = Cluster()
+    monkeypatch.setenv("S3_KEYS", "[]")
+    monkeypatch.setattr(time, "sleep", lambda _: None)
+    monkeypatch.setattr(logins, "mlflow_users", cluster.users.copy)
+    monkeypatch.setattr(logins, "delete_mlflow_user", cluster.users.remove)
+    monkeypatch.setattr(logins, "add_mlflow_users", lambda grants: cluster.users.update(g.user for g in grants))
+    return cluster
+
+
+def job(ticket=HERS, *, account="mlops-run", parent="", namespace="vision", end=""):
+    labels = {TICKET: ticket}
+    if parent:
+        labels["mlops/parent"] = parent
+    return {
+        "metadata": {"namespace": namespace, "labels": labels},
+        "spec": {"template": {"spec": {"serviceAccountName": account}}},
+        "status": {"conditions": [{"type": end, "status": "True"}]},
+    }
+
+
+def test_all_releases_derive_the_same_login():
+    assert RUN == "ada+vision+5d82cdef"
+
+
+@pytest.mark.parametrize(
+    ("other", "lasts"),
+    [
+        (NEXT, True),
+        (replace(NEXT, expires="1"), False),
+        (replace(NEXT, role="viewer"), False),
+        (replace(NEXT, team="speech"), False),
+        (replace(NEXT, team=""), False),
+        (replace(NEXT, user="bob+vision+0000000b"), False),
+        (replace(NEXT, hash=logins.NONE), False),
+    ],
+)
+def test_a_login_lasts_while_its_person_is_an_operator_of_its_team(cluster, other, lasts):
+    assert cluster.users_with(job()) == {RUN}
+    cluster.grants = [other]
+    logins.update(cluster, SETTINGS)
+    cluster.known.clear()
+    assert (RUN in cluster.users_with(job())) == lasts
+
+
+def test_only_an_unfinished_job_of_an_operators_grant_gets_one(cluster):
+    cluster.grants.append(replace(NEXT, role="viewer"))
+    assert not cluster.users_with(job(""), job("0000000b-1"), job("0000000c-1"), job(parent="a"), job(end="Failed"))
+    assert cluster.users_with(job(), job(f"{RUN[-8:]}-1")) == {RUN}
+
+
+@pytest.mark.parametrize(
+    ("account", "namespace", "lasts"),
+    [("mlops-launch", "vision", True), ("mlops-launch", "speech", False), ("mlops-run", "vision", False)],
+)
+def test_inner_runs_keep_the_login_of_a_run_that_has_ended(cluster, account, namespace, lasts):
+    cluster.users_with(job(account=account))
+    assert bool(cluster.users_with(job(end="Complete"), job(parent="a", namespace=namespace))) == lasts
+    assert not cluster.users_with() and not cluster.noted
+
+
+def test_a_pod_keeps_it_for_its_grace_period_and_no_longer(cluster, monkeypatch):
+    cluster.users_with(job(account="mlops-launch"))
+    cluster.pods = [{"status": {"phase": "Running"}}]
+    assert cluster.users_with() == {RUN}
+    later = time.time() + run_logins.GRACE
+    monkeypatch.setattr(time, "time", lambda: later)
+    assert not cluster.users_with(job(parent="a"))
+
+
+@pytest.mark.parametrize("unreadable", [run_logins.PODS, logins.LABEL, logins.RUN_LABEL])
+def test_a_failed_read_deletes_no_login(cluster, unreadable):
+    cluster.users_with(job())
+    cluster.unreadable = unreadable
+    with pytest.raises(RequestError):
+        cluster.users_with()
+    assert cluster.users == {RUN} and cluster.noted
