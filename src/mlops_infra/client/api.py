@@ -14,6 +14,7 @@ from mlops_infra.client.base.log_decoder import LogDecoder
 from mlops_infra.client.base.login import current, outer_run
 from mlops_infra.client.base.run_options import EndpointOptions, Options, check_type, check_words
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.base.storage import RunSize, Storage, storage_of
 from mlops_infra.client.project.defaults import with_defaults
 from mlops_infra.client.runs import runs, schedules
 from mlops_infra.client.runs.follow import Follower
@@ -44,7 +45,9 @@ __all__ = [
     "Options",
     "Pulled",
     "Run",
+    "RunSize",
     "Schedule",
+    "Storage",
     "Trial",
 ]
 
@@ -246,6 +249,11 @@ class Client:
             if problem:
                 raise problem
         return stopped[0]
+
+    @explaining()
+    def storage(self) -> Storage:
+        """Returns the room for results, the bytes of each person, and the largest runs."""
+        return storage_of(self.session)
 
     @explaining()
     def serve(

@@ -33,6 +33,8 @@ def explained(error: Exception) -> InfraError | None:
     if "store is full" in error.message:
         remedy = "Ask your administrator to run `mlops-infra ml status`, and try again when there is free space."
         return InfraError("The object store is full", details=error.message, remedy=remedy)
+    if "storage is full" in error.message:
+        return InfraError("The team's storage is full", details=error.message, remedy="mlops usage")
     if 0 < error.status < 500:
         remedy = NEW_GRANT if error.status in (401, 403) else ""
         return InfraError("MLflow rejected the request", details=error.message, remedy=remedy)

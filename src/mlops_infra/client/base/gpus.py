@@ -46,7 +46,6 @@ def used_on_nodes(session: Session) -> Used | None:
 
 def gpu_hours(session: Session, days: int) -> tuple[str, list[Hours]]:
     """Returns the first day, and the sums since then. A row without a person is that of the whole team."""
-    refuse_without_queue(session, "GPU hours are counted by the queue")
     since, found = f"{datetime.now(UTC) - timedelta(days - 1):%Y-%m-%d}", defaultdict(list)
     for day, rows in session.published("mlops-usage").items():
         if day < since:

@@ -274,11 +274,11 @@ def usage(
     days: int = typer.Option(30, "--days", min=1, max=400, metavar="N", help="Number of days, including today (UTC)."),
     as_json: bool = shared.JSON,
 ) -> None:
-    """Show held and used GPU hours, by team and person."""
-    from mlops_infra.client.base.gpus import gpu_hours
+    """Show GPU hours, the room for results, and who uses it."""
+    from mlops_infra.client.cli.usage import show_usage
 
     screen = Screen(as_json=as_json)
-    screen.usage(*gpu_hours(shared.client(screen).session, days))
+    show_usage(screen, shared.client(screen).session, days)
 
 
 @app.command()

@@ -13,7 +13,6 @@ from mlops_infra.errors import ExitCode, InfraError
 from mlops_infra.ui.console import is_terminal, style_for, table, write, write_json, write_output
 
 if TYPE_CHECKING:
-    from mlops_infra.client.base.gpus import Hours
     from mlops_infra.client.runs.runs import Run
     from mlops_infra.client.runs.schedules import Schedule
     from mlops_infra.client.serving.endpoint_keys import Caller
@@ -113,20 +112,6 @@ class Screen:
             *((caller.name, "new and old" if caller.has_old_key else "one") for caller in callers),
         ]
         self.answer({"callers": list(map(asdict, callers))}, "\n".join(table(rows, style_for(sys.stdout))))
-
-    def usage(self, since: str, hours: Sequence[Hours]) -> None:
-        rows = [("TEAM", "PERSON", "HELD", "USED", "LOAD")]
-        teams, people = [], []
-        for row in hours:
-            used = (f"{row.used:.2f}", f"{row.used / row.measured:.0%}") if row.measured else ("not measured", "")
-            rows.append((row.team, row.person or "(all)", f"{row.held:.2f}", *used))
-            if row.person:
-                people.append(asdict(row))
-            else:
-                teams.append({key: value for key, value in asdict(row).items() if key != "person"})
-        text = "\n".join((f"GPU hours since {since}:", *table(rows, style_for(sys.stdout))))
-        shape = {"since": since, "teams": teams, "people": people}
-        self.answer(shape, text if hours else f"No GPU hours were counted since {since}.")
 
 
 def _what_it_does(run: Run) -> str:

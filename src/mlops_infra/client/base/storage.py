@@ -1,0 +1,58 @@
+"""The room for a team's results, and who uses it. MLflow's server keeps these sums."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, fields
+from typing import Any
+
+from mlops_infra.client.base.failures import explaining
+from mlops_infra.client.base.session import Session
+from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.pod.common.store_room import USAGE_ROUTE
+from mlops_infra.pod.common.web import Json, RequestError
+
+
+@dataclass(frozen=True, slots=True)
+class RunSize:
+    """The bytes of a run with its models. `id` is empty unless `mlops` has started it."""
+
+    id: str
+    mlflow_run: str
+    name: str
+    person: str
+    deleted: bool
+    bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class Storage:
+    """All numbers are bytes. `in_quota` and `in_store` are what results can still take, or None without that limit."""
+
+    in_quota: int | None
+    in_store: int | None
+    quota: int | None
+    bucket: int | None
+    artifacts: int
+    people: dict[str, int]
+    largest_runs: list[RunSize]
+
+
+@explaining()
+def storage_of(session: Session) -> Storage:
+    try:
+        answer = session.tracking.server.call("GET", USAGE_ROUTE)
+    except RequestError as error:
+        if error.status in (403, 404):
+            remedy = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
+            raise InfraError("This platform is of an earlier release, and counts no storage", remedy=remedy) from None
+        if error.status == 503:
+            remedy = "Try again in a minute, or ask your administrator to run `mlops-infra doctor`."
+            raise UnreachableError(f"The storage is not known now: {error.message}", remedy=remedy) from None
+        raise
+    answer["largest_runs"] = [RunSize(**_known(RunSize, run)) for run in answer["largest_runs"]]
+    return Storage(**_known(Storage, answer))
+
+
+def _known(kind: Any, values: Json) -> Json:
+    """Leaves out what a later release has added."""
+    return {field.name: values[field.name] for field in fields(kind)}

@@ -1,0 +1,85 @@
+"""`mlops usage`: GPU hours and storage. Each is shown also where the other is missing."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Sequence
+from dataclasses import asdict
+
+from mlops_infra.client.base.gpus import Hours, gpu_hours
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.base.storage import Storage, storage_of
+from mlops_infra.client.cli.screen import Screen
+from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.text import size_text
+from mlops_infra.pod.common.web import Json
+from mlops_infra.ui.console import style_for, table
+
+
+def show_usage(screen: Screen, session: Session, days: int) -> None:
+    shape: Json = {"since": None, "teams": [], "people": [], "storage": None}
+    parts = ["GPU hours are counted by the queue, which this platform lacks."]
+    if session.settings.has_queue:
+        since, hours = gpu_hours(session, days)
+        shape["since"] = since
+        for row in map(asdict, hours):
+            if row["person"]:
+                shape["people"].append(row)
+            else:
+                del row["person"]
+                shape["teams"].append(row)
+        parts = [_hours_text(since, hours)]
+    try:
+        storage = storage_of(session)
+    except InfraError as error:
+        if not session.settings.has_queue:
+            raise
+        screen.say(f"{error.brief}. {error.remedy}")
+    else:
+        shape["storage"] = asdict(storage)
+        parts += [_room_text(storage), _people_text(storage), _runs_text(storage)]
+    screen.answer(shape, "\n\n".join(filter(None, parts)))
+
+
+def _table(rows: Sequence[Sequence[str]]) -> str:
+    return "\n".join(table(rows, style_for(sys.stdout)))
+
+
+def _hours_text(since: str, hours: Sequence[Hours]) -> str:
+    if not hours:
+        return f"No GPU hours were counted since {since}."
+    rows = [("TEAM", "PERSON", "HELD", "USED", "LOAD")]
+    for row in hours:
+        used = (f"{row.used:.2f}", f"{row.used / row.measured:.0%}") if row.measured else ("not measured", "")
+        rows.append((row.team, row.person or "(all)", f"{row.held:.2f}", *used))
+    return f"GPU hours since {since}:\n{_table(rows)}"
+
+
+def _room_text(storage: Storage) -> str:
+    lines = [f"Results and other artifacts take {size_text(storage.artifacts)}."]
+    if storage.bucket is not None:
+        lines.append(f"The team's bucket takes {size_text(storage.bucket)}.")
+    if storage.in_quota is not None:
+        lines.append(f"The team has {size_text(storage.in_quota)} of its {size_text(storage.quota)} left.")
+    elif storage.quota is not None:
+        lines.append(f"The quota of {size_text(storage.quota)} limits only the bucket.")
+    if storage.in_store is not None:
+        lines.append(f"The object store has {size_text(storage.in_store)} left for everybody.")
+    return "\n".join(lines)
+
+
+def _people_text(storage: Storage) -> str:
+    rows = [(person or "(unknown)", size_text(size)) for person, size in storage.people.items()]
+    if (rest := storage.artifacts - sum(storage.people.values())) > 0:
+        rows.append(("(code, served versions and others)", size_text(rest)))
+    return _table([("PERSON", "STORED"), *rows])
+
+
+def _runs_text(storage: Storage) -> str:
+    if not storage.largest_runs:
+        return ""
+    rows = [("LARGEST RUNS", "PERSON", "STORED", "NAME")]
+    for run in storage.largest_runs:
+        name = f"{run.name} (deleted in MLflow)" if run.deleted else run.name
+        rows.append((run.id or run.mlflow_run, run.person, size_text(run.bytes), name))
+    return f"{_table(rows)}\n`mlops rm ID [PATH]` deletes a run's files, and keeps its metrics."
