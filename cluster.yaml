@@ -196,6 +196,7 @@ ml:
   job_start_retries: 10
   buckets: [datasets]
   volume: 100Gi                   # the limit for all objects together
+  quotas_count_artifacts: false   # true: the results of a team's runs count towards its `storage`
   object_store_nodes: {}          # labels of the nodes that may get an instance, such as {disk: large}
   database_volume: 10Gi
   password: {generate: true}      # of MLflow's admin

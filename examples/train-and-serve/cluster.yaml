@@ -17,7 +17,7 @@ compact: true
 network: {backend: vxlan-direct}
 lb: {on_master: true}
 ingress: {controller: traefik, domain: ml.example.test}
-ml: {tracking: true, volume: 10Gi}
+ml: {tracking: true, volume: 10Gi, quotas_count_artifacts: true}
 workbench: {enabled: true}
 kubelet:
   protect_platform: true

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -29,7 +30,7 @@ from mlops_infra.kube.objects import Object, node_of_volume
 from mlops_infra.kube.queue import QueuedJob
 from mlops_infra.model.cluster import Cluster
 
-__all__ = ["MlState", "Service", "Volume", "read_state"]
+__all__ = ["MlState", "Service", "TeamStorage", "Volume", "read_state"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +55,31 @@ class Volume:
 
 
 @dataclass(frozen=True, slots=True)
+class TeamStorage:
+    """The bytes of a team. Its `quota` limits the bucket, and the artifacts too if it `counts_artifacts`."""
+
+    name: str
+    bucket: int
+    artifacts: int
+    quota: int | None
+    counts_artifacts: bool
+
+    @property
+    def left(self) -> int | None:
+        if self.quota is None:
+            return None
+        return max(self.quota - self.bucket - (self.artifacts if self.counts_artifacts else 0), 0)
+
+
+@dataclass(frozen=True, slots=True)
 class MlState:
     services: tuple[Service, ...]
     volumes: tuple[Volume, ...]
     jobs: tuple[QueuedJob, ...]
     left_out: LeftOut | None = field(default_factory=LeftOut)
     """The objects that the last dump lacks; None if its pod does not answer."""
+    teams: tuple[TeamStorage, ...] | None = ()
+    """None if MLflow does not tell."""
 
     @property
     def is_healthy(self) -> bool:
@@ -85,7 +105,18 @@ def read_state(platform: Platform) -> MlState:
         if cluster.ml.has_stores:
             measured = at_api(platform.context, platform.transport, tool(cluster, "space"), InfraError(""), deadline=20)
     services, volumes = tuple(_services(cluster, api, streaming)), tuple(_volumes(api, measured))
-    return MlState(services, volumes, jobs_in(api), _left_out(platform, cluster))
+    return MlState(services, volumes, jobs_in(api), _left_out(platform, cluster), _teams(platform, cluster))
+
+
+def _teams(platform: Platform, cluster: Cluster) -> tuple[TeamStorage, ...] | None:
+    if not (cluster.teams and cluster.ml.tracking and cluster.ml.has_object_store):
+        return ()
+    script = tool(cluster, "inside", "mlflow", "python", "-m", "mlops_infra.addons.ml.programs.server.room")
+    try:
+        teams = json.loads(at_api(platform.context, platform.transport, script, InfraError(""), deadline=30))
+        return tuple(TeamStorage(name, **teams[name]) for name in sorted(teams))
+    except (InfraError, ValueError, TypeError):
+        return None
 
 
 def _left_out(platform: Platform, cluster: Cluster) -> LeftOut | None:

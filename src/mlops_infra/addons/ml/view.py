@@ -39,6 +39,7 @@ def state_text(state: MlState, style: Style) -> str:
     is_idle = all(one.used is None for one in state.volumes)
     volumes = [(v.claim, v.node, size_text(v.used), size_text(v.free), v.path * is_idle) for v in state.volumes]
     parts.append(table([("VOLUME", "NODE", "USED", "FREE", "DIRECTORY"), *volumes], style))
+    parts.append(_team_lines(state, style))
     jobs = [
         (j.namespace, j.name, "waits" if j.reason else "runs", j.since[:16].replace("T", " "), _asks(j))
         for j in state.jobs
@@ -51,10 +52,23 @@ def state_text(state: MlState, style: Style) -> str:
     return "\n\n".join("\n".join(lines) for lines in parts if lines)
 
 
+def _team_lines(state: MlState, style: Style) -> list[str]:
+    if state.teams is None:
+        return ["MLflow does not tell the teams' storage now: mlops-infra logs mlflow"]
+    rows = [("TEAM", "BUCKET", "ARTIFACTS", "QUOTA", "LEFT")]
+    for team in state.teams:
+        quota = size_text(team.quota)
+        if quota and not team.counts_artifacts:
+            quota += " for the bucket"
+        rows.append((team.name, size_text(team.bucket), size_text(team.artifacts), quota, size_text(team.left)))
+    return table(rows, style)
+
+
 def state_shape(state: MlState) -> dict[str, Any]:
     """docs/reference/json.md, `ml status`."""
-    lists = {name: list(entries) for name, entries in asdict(state).items() if name != "left_out"}
-    return {**lists, "left_out": left_out_shape(state.left_out) if state.left_out else None}
+    lists = {name: list(entries) for name, entries in asdict(state).items() if name not in ("left_out", "teams")}
+    teams = None if state.teams is None else list(map(asdict, state.teams))
+    return {**lists, "teams": teams, "left_out": left_out_shape(state.left_out) if state.left_out else None}
 
 
 def restore_text(planned: MlRestore, style: Style) -> str:
@@ -159,6 +173,8 @@ def _asks(job: QueuedJob) -> str:
 
 def team_data_text(planned: TeamData, style: Style) -> str:
     lines = [f"{style.warn('This deletes for good')} what the team {planned.team} has: {', '.join(planned.parts)}."]
+    if "caches" in planned.parts:
+        lines.append("Files of its runs that were never saved go with the caches.")
     lines += [f"The grant of {one.name} ({one.id}) is revoked." for one in planned.revocation.grants]
     return "\n".join(lines)
 

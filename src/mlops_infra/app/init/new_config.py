@@ -175,12 +175,11 @@ def _untainted_masters(a: Answers, with_gpu: list[NewHost]) -> list[NewHost]:
 
 def _ml_lines(a: Answers) -> list[str]:
     settings: dict[str, Any] = {"tracking": True, "registry": True, "queue": True}
-    if a.store_size:
-        settings["volume"] = a.store_size
+    settings |= {"volume": a.store_size or Ml().volume, "quotas_count_artifacts": True}
     prefix = "" if a.ml else "# "
     return [
         "# MLflow, S3, a registry and a queue for Jobs. They need `ingress.domain`, and three workers for a failover.",
-        f"# `volume` is the size of the object store, which holds data sets and results; the default is {Ml().volume}.",
+        "# `volume` is the size of the object store for data sets and results. Both count towards a team's `storage`.",
         f"{prefix}ml: {_flow(settings)}",
         f"{prefix}workbench: {{enabled: true}}   # mlops run, notebook and serve",
     ]
