@@ -44,6 +44,8 @@ _SETTINGS = {
     "three_workers": {
         "hosts": {"workers": WITH_GPUS},
         "kubelet": RECOVERS_QUICKLY,
+        "ml": {"quotas_count_artifacts": True},
+        "teams": [{"name": "small", "storage": "64Mi"}],
         "workbench": {"enabled": True},
     },
 }

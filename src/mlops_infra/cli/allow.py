@@ -9,12 +9,13 @@ from typing import Any
 
 import typer
 
-__all__ = ["WHOLE_PLATFORM", "Allowed", "allowing"]
+__all__ = ["RESULT_LOSS", "WHOLE_PLATFORM", "Allowed", "allowing"]
 
 Allowed = Mapping[str, Any]
 """Fields of `Request`."""
 WHOLE_PLATFORM = ("adopt", "replace", "drop_recipient")
 """The options that a run of one part would apply only in part."""
+RESULT_LOSS = typer.Option(False, "--allow-result-loss", help="Accept that runs lose the files that wait on a node.")
 
 
 def _flag(name: str, text: str) -> tuple[Any, Any]:
@@ -31,6 +32,7 @@ _OPTIONS = {
     "allow_readdress": _flag("--allow-readdress", "Allow Services to lose their address."),
     "allow_log_loss": _flag("--allow-log-loss", "Allow a log store to be deleted."),
     "allow_data_loss": _flag("--allow-data-loss", "Allow claims, namespaces and CRDs to be deleted."),
+    "allow_result_loss": (bool, RESULT_LOSS),
     "allow_downgrade": _names("--allow-downgrade", "COMPONENT", "Allow an older containerd or add-on"),
     "drop_recipient": _names("--drop-recipient", "KEY", "Encrypt new backups no longer for this public key"),
     "overwrite": _flag("--overwrite", "Apply this cluster.yaml although a newer one was applied."),

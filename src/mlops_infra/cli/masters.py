@@ -3,6 +3,7 @@
 import typer
 
 from mlops_infra.cli import flow
+from mlops_infra.cli.allow import RESULT_LOSS
 from mlops_infra.cli.options import AllHosts, options_of
 from mlops_infra.cli.part_group import group
 from mlops_infra.cli.remove import EVICT_JOBS, ML_DATA_LOSS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS, check_limit
@@ -19,6 +20,7 @@ def remove(
     name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
     *,
     allow_volume_loss: bool = VOLUME_LOSS,
+    allow_result_loss: bool = RESULT_LOSS,
     allow_ml_data_loss: bool = ML_DATA_LOSS,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
@@ -39,6 +41,7 @@ def remove(
         pods=allow_pod_loss,
         jobs=evict_jobs,
         ml_data=allow_ml_data_loss,
+        results=allow_result_loss,
         volumes_to=move_volumes_to,
     )
 
@@ -59,6 +62,7 @@ def replace(
         False, "--allow-reset", help="Reset a machine that still has the files of a master."
     ),
     allow_volume_loss: bool = VOLUME_LOSS,
+    allow_result_loss: bool = RESULT_LOSS,
     allow_ml_data_loss: bool = ML_DATA_LOSS,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
@@ -91,7 +95,7 @@ def replace(
         lambda context: trust(context, terminal, [name], fingerprint, replace=True),
         allow_reset,
     )
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
+    with open_platform(flow.request_of(options, allow_result_loss=allow_result_loss), terminal.ask_secret) as platform:
         done = change(platform, terminal, wanted)
     terminal.out.answer(departed_shape(done))
     return done.exit_code

@@ -34,6 +34,7 @@ def remove(
     pods: bool,
     jobs: bool,
     ml_data: bool,
+    results: bool,
     volumes_to: str,
 ) -> int:
     """Removes a node and returns the exit code."""
@@ -47,7 +48,7 @@ def remove(
     check_limit(options)
     after = f"cluster.yaml loses {name}, and load balancer, firewall, monitoring and certificates follow."
     terminal = flow.terminal_of(options, departure_views(after))
-    with open_platform(flow.request_of(options), terminal.ask_secret) as platform:
+    with open_platform(flow.request_of(options, allow_result_loss=results), terminal.ask_secret) as platform:
         done = change(platform, terminal, RemoveNode(name, group, Allowed(volumes, pods, jobs, ml_data), volumes_to))
     terminal.out.answer(departed_shape(done))
     return done.exit_code

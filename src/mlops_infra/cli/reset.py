@@ -5,6 +5,7 @@ from __future__ import annotations
 import typer
 
 from mlops_infra.cli import flow
+from mlops_infra.cli.allow import RESULT_LOSS
 from mlops_infra.cli.options import options_of
 from mlops_infra.cli.remove import VOLUME_LOSS
 
@@ -16,6 +17,7 @@ def reset(
     ctx: typer.Context,
     hosts: list[str] = typer.Argument(None, metavar="HOST", help="Default: the whole platform.", show_default=False),
     allow_volume_loss: bool = VOLUME_LOSS,
+    allow_result_loss: bool = RESULT_LOSS,
     no_backup: bool = typer.Option(False, "--no-backup", help="Do not back up the cluster first."),
 ) -> int:
     """Uninstall the platform from its hosts.
@@ -42,7 +44,8 @@ def reset(
     names = (*(hosts or ()), *options.limit)
     wanted = Reset(names, steps_of(terminal.out), backs_up=not no_backup, loses_volumes=allow_volume_loss)
     # Masters that are not meant still tell whether the cluster uses a host.
-    with open_platform(replace(flow.request_of(options), limit=()), terminal.ask_secret) as platform:
+    request = replace(flow.request_of(options, allow_result_loss=allow_result_loss), limit=())
+    with open_platform(request, terminal.ask_secret) as platform:
         done = change(platform, terminal, wanted, word=platform.cluster.name)
     terminal.out.answer(reset_shape(done))
     return done.exit_code

@@ -2,6 +2,7 @@
 
 import typer
 
+from mlops_infra.cli.allow import RESULT_LOSS
 from mlops_infra.cli.options import AllHosts
 from mlops_infra.cli.part_group import group
 from mlops_infra.cli.remove import EVICT_JOBS, ML_DATA_LOSS, MOVE_VOLUMES, POD_LOSS, VOLUME_LOSS
@@ -19,6 +20,7 @@ def remove(
     name: str = typer.Argument(..., metavar="NAME", help="The node, even if it is not in cluster.yaml."),
     *,
     allow_volume_loss: bool = VOLUME_LOSS,
+    allow_result_loss: bool = RESULT_LOSS,
     allow_ml_data_loss: bool = ML_DATA_LOSS,
     allow_pod_loss: bool = POD_LOSS,
     evict_jobs: bool = EVICT_JOBS,
@@ -40,5 +42,6 @@ def remove(
         pods=allow_pod_loss,
         jobs=evict_jobs,
         ml_data=allow_ml_data_loss,
+        results=allow_result_loss,
         volumes_to=move_volumes_to,
     )

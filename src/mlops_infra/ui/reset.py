@@ -33,6 +33,7 @@ def _plan_text(plan: ResetPlan, style: Style) -> str:
     lost += [f"the volume {name}" for name in plan.volumes]
     lost += [f"{count} backups that {host} has made itself" for host, count in plan.backups.items()]
     lines += [f"  {style.warn('lost:')} {what}" for what in lost]
+    lines += [f"  {style.warn('warning:')} {one.brief}" for one in plan.unsaved if one.severity == "warn"]
     if plan.etcd:
         newest = f"from {plan.newest_backup:%Y-%m-%d %H:%M} UTC" if plan.newest_backup else "none"
         lines.append(f"The newest backup on this machine: {newest}")

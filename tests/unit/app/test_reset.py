@@ -11,6 +11,7 @@ import pytest
 from world import Person
 
 from mlops_infra.app.change import change
+from mlops_infra.app.guards.waiting_files import FOLDERS
 from mlops_infra.app.nodes import reset
 from mlops_infra.app.nodes.reset import Reset, ResetPlan
 from mlops_infra.app.platform import Platform, Request
@@ -67,7 +68,7 @@ class Site:
 
     def engine_over(self, names: Any) -> Any:
         there = {ADMIN_KUBECONFIG: StatFact("file", 0o600, "root", "root", 1), MEMBERS: CommandFact(0, self.members)}
-        there |= self.more
+        there |= {FOLDERS: CommandFact(0, ""), **self.more}
         seen = Observation({name: Facts(there) for name in names}, Facts({NODES: self.nodes} if self.nodes else {}))
         return nullcontext(SimpleNamespace(observe=lambda _: seen))
 

@@ -168,6 +168,7 @@ class Machine(FakeHost):
             "boot-id": (0, self.boot),
             "next-boot": (0, f"boot {self.boot}\nstart 11s\n{'' if self.has_update else self.reboot}"),
             "leftovers": (0, "\n".join(sorted(path for path in self.files if "haproxy" in path or "/var" in path))),
+            "run-folders": (0, "\n".join(path for path in self.files if "/cache/" in path)),
             "dry-run": (0, world.dry_run),
         }
         if probe.id == "updates" and self.has_update:

@@ -5,11 +5,13 @@ import json
 import pytest
 from sick import NOW, Platform, cluster_of, daemon
 from test_checks import disk
+from test_waiting_files import notes
 
 from mlops_infra.addons.ml.archives import ENDPOINTS
 from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.report import REPORT
+from mlops_infra.app.guards.waiting_files import NOTES
 from mlops_infra.core import ABSENT, CommandFact
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
@@ -33,6 +35,19 @@ def with_caches(free=60, vision=40, age=0, keeper=None) -> Platform:
     made.facts["w1"][REPORT] = json.dumps({"time": NOW.timestamp() - age, "disks": [measured | {"caches": caches}]})
     made.api[NODE_KEEPER] = daemon() if keeper is None else keeper
     return made
+
+
+def with_waiting_files(why="the team's storage is full", age=0) -> Platform:
+    made = with_caches()
+    made.api[NOTES] = notes(why, NOW.timestamp() - age)
+    return made
+
+
+def test_files_that_wait_are_named_unless_their_upload_is_under_way():
+    check = next(check for check in CHECKS if check.id == "workbench.unsaved")
+    assert "on w1 (run a1 of ada: the team's storage is full)" in check.judge(with_waiting_files().view, "").brief
+    assert check.judge(with_waiting_files("").view, "") == OK
+    assert check.judge(with_waiting_files("", age=900).view, "") != OK
 
 
 def without_archive(listing="1/versions/other.tar.gz\n", rc=0) -> Platform:

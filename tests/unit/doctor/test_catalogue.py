@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from sick import Platform, cluster_of, deployment, node, pod, service, status_line
-from test_caches import with_caches, without_archive
+from test_caches import with_caches, with_waiting_files, without_archive
 from test_checks import ADDONS, CASES, COPIED, TestWhatIsSwitchedOn, no_api_server, system
 from test_failures import with_allow_list, with_claimed_name, with_dns_on, with_volume, with_volume_backups
 from test_more_checks import ADVISED, MORE, POOL, has, watched
@@ -193,6 +193,7 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "shared.folder": [lambda: Platform(cluster=cluster_of(ml={"shared": {"path": "/mnt/ml"}}))],
     "workbench.keeper": [lambda: with_caches(keeper=ABSENT)],
     "workbench.caches": [lambda: with_caches(free=18)],
+    "workbench.unsaved": [with_waiting_files],
     "workbench.archives": [without_archive],
     "addons.state": [with_broken_addon],
     "api.deprecated": [lambda: watched([], [{"removed_release": "1.32"}])],

@@ -16,7 +16,7 @@ from mlops_infra.app.site.ssh_targets import targets_of
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.operations.etcd_snapshot import SCRIPT_COMMAND
 from mlops_infra.phases.access import team_record, team_role
-from mlops_infra.phases.addon.team_volumes import CACHE
+from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 
 __all__ = ["DeleteTeamData", "TeamData", "TeamDataDeleted"]
 
@@ -84,7 +84,8 @@ class DeleteTeamData(PlatformChange[TeamData, TeamDataDeleted]):
         return TeamDataDeleted(team, planned.parts)
 
     def _delete_caches(self, platform: Platform, admin: StoreAdmin) -> None:
-        script = join(("rm", "-rf", "--one-file-system", f"{CACHE}/{self.team}")).encode()
+        folders = (f"{CACHE}/{self.team}", f"{RUN_FOLDERS}/{self.team}")
+        script = join(("rm", "-rf", "--one-file-system", *folders)).encode()
         for node in platform.cluster.nodes:
             session = platform.transport.connect(targets_of(platform.context)[node.name])
             if (reply := session.exchange(SCRIPT_COMMAND, script, deadline=LONGEST)).rc:

@@ -17,6 +17,7 @@ from mlops_infra.addons.workbench.host import HOSTS_PHASE, TOOLS, hosts_phase
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
 from mlops_infra.addons.workbench.report import REPORT, Report
 from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.app.guards.waiting_files import NOTES
 from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
@@ -136,10 +137,12 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
         return (declared, ApiReady("node keeper", keepers)) if keepers else (declared,)
 
     def plan_probes(self, cluster: Cluster) -> Iterable[Probe[Any]]:
-        return guards.PROBES if self.is_on(cluster) else ()
+        return (NOTES, *guards.PROBES) if self.is_on(cluster) else (NOTES,)
 
     def findings(self, cluster: Cluster, request: Request, plan: Plan, api: Facts) -> Iterable[PreflightFinding]:
-        return guards.refusals(cluster, api) if self.is_on(cluster) else ()
+        if self.is_on(cluster):
+            yield from guards.refusals(cluster, api)
+        yield from guards.stranded_files(cluster, api, is_allowed=request.allow_result_loss)
 
     def host_phases(self) -> Iterable[Callable[[Cluster, PhaseContext], Phase]]:
         yield hosts_phase

@@ -8,6 +8,7 @@ from mlops_infra.addons.workbench.addon import ADDON
 from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.report import REPORT, CacheDisk, Report, gib
+from mlops_infra.app.guards.waiting_files import NOTES, SAVE_THEM, noted
 from mlops_infra.core import Probe
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, kubectl
 from mlops_infra.doctor.evidence.addons import LAST
@@ -16,11 +17,14 @@ from mlops_infra.doctor.probes import CONTAINERS, SYSTEM
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.pod.common.text import some_of, time_text
 
 __all__ = ["CHECKS"]
 
 _OVERDUE = 3600
 """The age of a report that shows a keeper to be stuck. It measures every five minutes, which can itself take some."""
+_SILENT = 600
+"""The age of a note that nobody works on."""
 _CAUSES = ("node.ready", "cri.up", "kubelet.up", "cni.flannel", "api.lb")
 
 
@@ -86,4 +90,28 @@ def _held(view: View, host: str, disk: CacheDisk) -> Finding:
     )
 
 
-CHECKS = {LAST: (_keeper, _caches, archives)}
+def _notes_api(cluster: Cluster) -> frozenset[Probe[Any]]:
+    return frozenset({NOTES}) if ADDON.is_installed(cluster) else frozenset()
+
+
+@Check.named("workbench.unsaved", Severity.WARNING, scope="cluster", api=_notes_api, depends_on=("api.lb",))
+def _unsaved(view: View, _: str) -> Verdict:
+    """Are the files of all runs saved, or being saved? What does not fit into the team's storage or the object store
+    waits on its node for some days, and is then deleted."""
+    if not ADDON.is_installed(view.cluster):
+        return OK
+    now = view.now.timestamp()
+    if (waiting := noted(view.observation.api, now)) is None:
+        return Skipped("the notes about unsaved files could not be read")
+    stuck = [(one, one.note) for one in waiting if one.note and (one.obstacle or now - one.note.time > _SILENT)]
+    if not stuck:
+        return OK
+    return Finding(
+        f"files of runs wait on their nodes: {some_of((str(files) for files, _ in stuck), 3)}",
+        "\n".join(f"{files}, until {time_text(note.until)}" if note.until else str(files) for files, note in stuck),
+        f"the node keeper has not been able to store them. {SAVE_THEM}",
+        "mlops-infra ml status",
+    )
+
+
+CHECKS = {LAST: (_keeper, _caches, _unsaved, archives)}

@@ -1,11 +1,13 @@
-"""Refuses to change or remove the team of a namespace that has endpoints, schedules or runs."""
+"""Refuses to change or remove the team of a namespace that has endpoints, schedules, runs or unsaved files."""
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import Any
 
 from mlops_infra.addons.ml.archives import ENDPOINTS, Served
+from mlops_infra.app.guards.waiting_files import loss_findings, noted
 from mlops_infra.core import ApiList, Facts, Probe, Unknown
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
@@ -15,7 +17,7 @@ from mlops_infra.pod.common import contract
 from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of
 from mlops_infra.resources.api_inventory import Inventory
 
-__all__ = ["PROBES", "refusals"]
+__all__ = ["PROBES", "refusals", "stranded_files"]
 
 _OWN, _ROLES = Inventory("workbench", ()), Inventory("access", ())
 """They say what the last `up` has applied. Unlike the objects in a namespace, no member can edit them."""
@@ -63,6 +65,18 @@ def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
         if change == _BECOMES_A_TEAM:
             brief = f"the earlier operators of {namespace} may know its endpoints' keys and its accounts' tokens"
             yield PreflightFinding("", "warn", brief, "", f"afterwards: mlops-infra access rotate --team {namespace}")
+
+
+def stranded_files(cluster: Cluster, api: Facts, *, is_allowed: bool) -> Iterator[PreflightFinding]:
+    """Guards the files that no node keeper could save any more: it would lose their login, or leave their node."""
+    served = {owned.namespace for owned in _OWN.dropped(api) if owned.name == contract.SERVING_LOGIN}
+    leaving = {namespace for namespace, _ in _changes(cluster, api)} if cluster.workbench.enabled else served
+    waiting = noted(api, time.time())
+    if waiting is not None:
+        without_keeper = {master.name for master in cluster.hosts.masters if not cluster.runs_pods(master)}
+        waiting = [files for files in waiting if files.namespace in leaving or files.node in without_keeper]
+    if leaving or (served and waiting):
+        yield from loss_findings("", waiting, is_allowed=is_allowed)
 
 
 def _changes(cluster: Cluster, api: Facts) -> Iterator[tuple[str, str]]:

@@ -9,6 +9,7 @@ from pathlib import Path
 from mlops_infra.app.addon_data import copies_on
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
+from mlops_infra.app.nodes.last_files import LastFiles
 from mlops_infra.app.outage.guards import foreign_hosts, obstacles, refuse_obstacles
 from mlops_infra.app.outage.leaving import Allowed, Leaving
 from mlops_infra.app.outage.rollout import Rollout
@@ -65,6 +66,7 @@ class Departure:
     obstacles: tuple[PreflightFinding, ...] = ()
     moves: Moves | None = None
     left_behind: LeftBehind | None = None
+    last_files: LastFiles | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,9 +108,13 @@ class Departing(PlatformChange[Departure, Departed]):
             check_dead(leaving.now, planned.name, "Run this again in a minute.")
             # Before the drain too: afterwards nothing shows the data that only this node has.
             _spare(planned, leaving.now, leaving.allowed, person)
-            if planned.resets and leaving.now.is_ready(planned.name):
+            drains = planned.resets and leaving.now.is_ready(planned.name)
+            if drains:
                 rollout.take_out(leaving)
-                with rollout.else_given_back(leaving):  # a drain can take long
+            with rollout.else_given_back(leaving):
+                if planned.last_files:
+                    planned.last_files.wait(person.note)
+                if drains:  # That can take long.
                     _spare(planned, leaving.now, leaving.allowed, person)
                     leaving = rollout.ask(leaving.hosts, leaving.now.platform)
             if planned.resets:
@@ -175,9 +181,11 @@ def plan_departure(
     follow_up = plan_follow_up(after, without=host.name)
     warnings = (*leaving.warnings(), *_copy_warnings(host.name, copies, allowed), *(moves.warnings() if moves else ()))
     room = [finding for addon in copies_on(now, host.name) for finding in addon.room_findings(now, host.name)]
-    plan = replace(plan, notes=remarks_of((*warnings, *room)))
-    found = (*obstacles(leaving), *(finding for finding in room if finding.severity == "refuse"))
-    return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, found, moves)
+    last_files = LastFiles.of(now, host.name, responds=resets)
+    of_data = (*room, *last_files.findings())
+    plan = replace(plan, notes=remarks_of((*warnings, *of_data)))
+    found = (*obstacles(leaving), *(finding for finding in of_data if finding.severity == "refuse"))
+    return Departure(host.name, plan, platform, follow_up, edit, leaving, resets, found, moves, last_files=last_files)
 
 
 def with_left_claims(planned: Departure, now: Situation, allowed: Allowed) -> Departure:

@@ -10,6 +10,7 @@ from pathlib import PurePosixPath
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.change import Person, apply_proposal
+from mlops_infra.app.guards.waiting_files import FOLDERS, loss_findings, on_disk
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.outage.guards import balances, foreign_platform
 from mlops_infra.app.platform import Platform, Proposal, check_names
@@ -26,6 +27,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import MEMBERS, leftovers, members_of
 from mlops_infra.phases.lifecycle.removal import reset_phases
+from mlops_infra.phases.preflight.finding import PreflightFinding
 
 __all__ = ["Reset", "ResetDone", "ResetPlan"]
 
@@ -44,6 +46,8 @@ class ResetPlan:
     silent: tuple[HostProblem, ...]
     newest_backup: datetime | None
     reasons: tuple[str, ...] = ()
+    unsaved: tuple[PreflightFinding, ...] = ()
+    """One for the files of each run's pod that only a host has."""
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -65,6 +69,10 @@ class ResetPlan:
         """The number of bundles that the masters have made themselves, by host."""
         hosts = [host for host, path in self._all() if str(path.parent) == _BACKUPS]
         return {host: hosts.count(host) for host in hosts}
+
+    @property
+    def losses(self) -> set[str]:
+        return {*self.paths, *self.volumes, *(finding.brief for finding in self.unsaved)}
 
     def _with(self, path: str) -> tuple[str, ...]:
         return tuple(host for host, paths in self.paths.items() if path in paths)
@@ -132,6 +140,7 @@ class Reset:
             {name: answer.stdout.splitlines() for name, answer in answers.items() if answer is not None},
             silent,
             backup.created if backup else None,
+            unsaved=tuple(_unsaved(platform, [host.name for host in hosts if host not in cluster.hosts.lb])),
         )
         # Where no record names a platform, the CA tells. Our own hosts may differ in it after a failed installation.
         if any(read_manifest(seen.of(name)) is None for name in found.paths):
@@ -159,7 +168,7 @@ class Reset:
             # The question may have been open for long.
             again = self.plan(platform)
             self.refuse(again)
-            if more := {*again.paths, *again.volumes} - {*planned.paths, *planned.volumes}:
+            if more := again.losses - planned.losses:
                 details = "\n".join(sorted(more))
                 raise PlanMoved("There is more to delete than was confirmed", details=details, remedy="Run it again.")
             if planned.etcd and self.backs_up and not self.names:
@@ -180,6 +189,9 @@ class Reset:
         if found.volumes and not self.loses_volumes:
             volumes = ", ".join(found.volumes)
             yield f"no backup has the data of these volumes: {volumes}. Copy it, or add --allow-volume-loss"
+        refusals = [finding for finding in found.unsaved if finding.severity == "refuse"]
+        yield from (finding.brief for finding in refusals)
+        yield from dict.fromkeys(f"  try: {finding.remedy}" for finding in refusals)
 
     def _back_up(self, platform: Platform) -> NewBundle:
         try:
@@ -192,6 +204,20 @@ class Reset:
                 cause=error.cause,
                 remedy=f"{error.remedy}   To lose the cluster without a new backup: --no-backup",
             ) from error
+
+
+def _unsaved(platform: Platform, hosts: Sequence[str]) -> Iterator[PreflightFinding]:
+    """Asks only the hosts, because a reset works without the API."""
+    if not hosts:
+        return
+    seen = platform.look(dict.fromkeys(hosts, frozenset({FOLDERS})))
+    is_allowed = platform.request.allow_result_loss
+    for host in hosts:
+        waiting = on_disk(host, seen.of(host))
+        if waiting is None:
+            yield from loss_findings(host, None, is_allowed=is_allowed)
+        for files in waiting or ():
+            yield from loss_findings(host, [files], is_allowed=is_allowed)
 
 
 def _check_left(platform: Platform, hosts: Sequence[Host]) -> None:
