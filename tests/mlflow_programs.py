@@ -43,6 +43,11 @@ class MemoryS3:
             content = content[first : last + 1]
         return {"Body": io.BytesIO(content), "ContentLength": len(content)}
 
+    def put_object(self, **asked):
+        """As a full Garage, which takes nothing that adds to its size."""
+        assert len(asked["Body"]) <= len(self.objects[asked["Key"]])
+        self.objects[asked["Key"]] = asked["Body"]
+
     def delete_objects(self, **asked):
         for item in asked["Delete"]["Objects"]:
             del self.objects[item["Key"]]

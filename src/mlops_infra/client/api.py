@@ -20,6 +20,7 @@ from mlops_infra.client.runs import runs, schedules
 from mlops_infra.client.runs.follow import Follower
 from mlops_infra.client.runs.inside import next_child_id
 from mlops_infra.client.runs.pull import Pulled, pull
+from mlops_infra.client.runs.remove import Removal, Removed, check_not_removed, give_up, waiting_files
 from mlops_infra.client.runs.runs import Run
 from mlops_infra.client.runs.save_status import after_stop, final_state
 from mlops_infra.client.runs.saved_files import Listing, list_files
@@ -44,6 +45,7 @@ __all__ = [
     "Listing",
     "Options",
     "Pulled",
+    "Removed",
     "Run",
     "RunSize",
     "Schedule",
@@ -124,9 +126,12 @@ class Client:
         *,
         time_zone: str = "",
         deadline: str | None = None,
+        keep_last: int | None = None,
     ) -> Run:
         """Starts to create or change the schedule with the name in `options`. `wait` tells whether that has worked."""
-        return self.start(self.prepare_schedule(command, every, options, time_zone=time_zone, deadline=deadline))
+        return self.start(
+            self.prepare_schedule(command, every, options, time_zone=time_zone, deadline=deadline, keep_last=keep_last)
+        )
 
     @explaining()
     def get_schedule(self, name: str) -> Schedule:
@@ -230,6 +235,7 @@ class Client:
         session, found = self.session, self._find(run)
         if found.has_ended and not snapshot:
             runs.wait_until_saved(session, [found], self._say)
+        check_not_removed(session, found.id, found.artifacts, self._say)
         folder = self._folder / to if to else None
         pulled = pull(
             session, found, folder, self._folder, overwrite=overwrite, paths=paths, snapshot=snapshot, say=self._say
@@ -237,6 +243,17 @@ class Client:
         if pulled.problem and not allow_incomplete:
             raise pulled.problem
         return pulled
+
+    @explaining()
+    def remove_files(self, run: Run | str, paths: Sequence[str] = (), *, dry_run: bool = False) -> Removed:
+        """Deletes these paths, or all files, from all snapshots of a run or of a sweep's runs. It does not ask."""
+        removal = self.prepare_removal(run, paths)
+        return removal.planned if dry_run else removal.apply()
+
+    @explaining()
+    def remove_unsaved(self, run: Run | str) -> list[str]:
+        """Gives up those files of an ended run that wait for room, and returns the nodes that will delete them."""
+        return give_up(self.session, waiting_files(self.session, self._find(run)))
 
     @explaining()
     def stop(self, run: Run | str) -> Run:
@@ -359,12 +376,19 @@ class Client:
         return _below_outer_run(submission, list(command), options, sweep.values)
 
     def prepare_schedule(
-        self, command: Sequence[str], every: str, options: Options, *, time_zone: str, deadline: str | None
+        self,
+        command: Sequence[str],
+        every: str,
+        options: Options,
+        *,
+        time_zone: str,
+        deadline: str | None,
+        keep_last: int | None,
     ) -> Submission:
         self._check_new(command, options)
         schedules.check_name(options.name)
         options = with_defaults(options, "run", self._folder, self._say)
-        timetable = timetable_of(every, time_zone, deadline, options.limits().get("seconds", 0))
+        timetable = timetable_of(every, time_zone, deadline, options.limits().get("seconds", 0), keep_last)
         if options.name in (endpoint.name for endpoint in endpoints.list_endpoints(self.session)):
             raise UsageError(f"An endpoint has the name {options.name}", remedy="Choose another --name.")
         submission = self._of_project(command, options)
@@ -383,6 +407,13 @@ class Client:
                 raise InfraError(f"{earlier.person} has a schedule {earlier.name}", remedy=remedy)
             self._say(f"this replaces your schedule {earlier.name}: {earlier.command} at {earlier.every}")
         return _below_outer_run(submission, list(command), options, timetable)
+
+    def prepare_removal(self, run: Run | str, paths: Sequence[str]) -> Removal:
+        check_words("paths", paths)
+        found = self._find(run)
+        if found.has_ended:
+            runs.wait_until_saved(self.session, [found], self._say)
+        return Removal(self.session, found, paths)
 
     def _check_new(self, command: Sequence[str], options: Options) -> None:
         check_words("the command", command)

@@ -24,10 +24,13 @@ from mlops_infra.pod.common.job import (
     has_ended,
     refuse_missing_images,
 )
+from mlops_infra.pod.common.store_needs import UnreadableNeedsError
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import EXIT_CODE, Tracking, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import Launcher, recorded, stop_jobs, without_origin
+from mlops_infra.pod.jobs.last_files import unsaved_runs
+from mlops_infra.pod.jobs.retention import CRON_JOB_TAG, SUCCESS_TAG, remove_outdated_files
 from mlops_infra.pod.jobs.schedule import (
     BY_HAND,
     HAS_STARTED,
@@ -53,6 +56,9 @@ class Starter:
         self._deadline = _creation_of(own) + order.recipe.timetable.deadline
         self._has_started, self._obstacle = HAS_STARTED in own["metadata"].get("annotations", {}), ""
         self._has_seen_job = False
+        self._result: Result | None = None
+        self._keep_last = order.recipe.timetable.keep_last
+        self._cron_job = next((owner["uid"] for owner in own["metadata"].get("ownerReferences", ())), "none")
 
     def result(self) -> Result | None:
         """Waits for the end of the run, and of all that it has started. Returns None if this time is not wanted."""
@@ -60,8 +66,8 @@ class Starter:
             try:
                 if not self._has_started and not self._start_if_wanted():
                     return None
-                if self._has_started and (result := self._result_of_run()) and not self._unfinished():
-                    return result if result.exit_code else self._unnoticed_failure() or result
+                if self._has_started and (result := self._final_result()):
+                    return result
             except RunError as error:
                 stop_jobs(self._api, self._tracking, self._unfinished())
                 return Result(1, error.problem, error.remedy)
@@ -73,6 +79,41 @@ class Starter:
         if self._has_started:
             self._end_runs()
         return Result(TIMED_OUT, f"It has not ended within its deadline. {self._obstacle}".strip())
+
+    def remove_older_files(self, result: Result) -> None:
+        """Applies `--keep-last`. If that fails the result stays as it is, and the next time makes up for it."""
+        if not self._keep_last or not self._has_started:
+            return
+        try:
+            if own := self._recorded():
+                if not result.exit_code:
+                    self._tracking.post("runs/set-tag", run_id=own["info"]["run_id"], key=SUCCESS_TAG, value="true")
+                remove_outdated_files(self._api, self._tracking, self._name, self._cron_job, self._keep_last)
+        except (RequestError, UnreadableNeedsError) as error:
+            say(f"the files of older runs were not removed: {error}")
+
+    def _recorded(self) -> Json | None:
+        return recorded(self._tracking, self._order.identity.experiment_id, self._id)
+
+    def _final_result(self) -> Result | None:
+        """Returns None until the run and its inner runs have ended, and their nodes have saved what they can."""
+        self._result = self._result or self._result_of_run()
+        if not self._result or self._unfinished():
+            return None
+        inner = self._api("GET", "jobs", labelSelector=f"{PARENT}={self._id}")["items"]
+        unsaved = unsaved_runs(self._api, {self._id, *(job["metadata"]["labels"][ID] for job in inner)})
+        if unsaved is None:
+            self._wait_for("It has waited for its last files to be saved.")
+            return None
+        if self._result.exit_code:
+            return self._result
+        if unsaved:
+            id_ = min(unsaved)
+            return Result(1, f"Not all results of {id_} were saved: {unsaved[id_]}.", "mlops ps")
+        # A node that has given up some files says so only in MLflow.
+        if (own := self._recorded()) and tags_of(own).get(EXIT_CODE, "0") != "0":
+            return Result(1, "Not all results were saved.", f"mlops pull {self._id}")
+        return self._unnoticed_failure(inner) or self._result
 
     def _end_runs(self) -> None:
         """The run ends as after --time, so it says why. That limit does not count while a Job waits in the queue."""
@@ -95,14 +136,14 @@ class Starter:
                 refuse_missing_images(self._api("GET", "pods", labelSelector=f"{ID}={self._id}")["items"])
             return None
         # A stopped program may tell MLflow that it has finished, so only that of an expired Job is believed.
-        run = None if self._has_seen_job else recorded(self._tracking, self._order.identity.experiment_id, self._id)
+        run = None if self._has_seen_job else self._recorded()
         if run and run["info"]["status"] in ("FINISHED", "FAILED"):
             return Result(int(tags_of(run).get(EXIT_CODE, run["info"]["status"] == "FAILED")))
         return Result(1, "It was stopped.")
 
-    def _unnoticed_failure(self) -> Result | None:
+    def _unnoticed_failure(self, inner: list[Json]) -> Result | None:
         """Returns that of an inner run for which the script has not waited."""
-        for job in self._api("GET", "jobs", labelSelector=f"{PARENT}={self._id}")["items"]:
+        for job in inner:
             if (code := exit_code_of(job)) and IS_SEEN not in job["metadata"]["annotations"]:
                 id_ = job["metadata"]["labels"][ID]
                 return Result(code, f"The detached run {id_} has failed.", f"mlops logs {id_}")
@@ -119,7 +160,7 @@ class Starter:
                 return True
             if (login := self._api("GET", f"secrets/{SCHEDULE_LOGIN}")) is None:
                 raise RequestError("", 404, f"the Secret {SCHEDULE_LOGIN} is missing")
-            tags = without_origin(self._order.recipe.tags) | {SCHEDULE_TAG: self._name}
+            tags = without_origin(self._order.recipe.tags) | {SCHEDULE_TAG: self._name, CRON_JOB_TAG: self._cron_job}
             recipe = replace(self._order.recipe, kind="run", timetable=None, tags=tags)
             secret = login["data"] | own_secret.get("data", {})
             Launcher(self._order, self._api, self._tracking).start(self._id, recipe, secret)
@@ -169,11 +210,13 @@ def run(order: Order, job_name: str, api: Api, tracking: Tracking) -> int:
     path = f"jobs/{job_name}"
     if (own := api("GET", path)) is None:
         return 1
-    result = Result.of_job(own) or Starter(order, own, api, tracking).result()
+    starter = Starter(order, own, api, tracking)
+    result = Result.of_job(own) or starter.result()
     if result is None:
         # This time has been neither a success nor a failure.
         api("DELETE", path, propagationPolicy="Background")
         return 1
+    starter.remove_older_files(result)
     patch: Json = {"metadata": {"annotations": {RESULT: result.to_json()}}}
     if result.exit_code:
         patch["spec"] = {"backoffLimit": 0}

@@ -8,13 +8,14 @@ import pytest
 from botocore.exceptions import ClientError
 
 from ml_cluster import cluster
-from mlflow_programs import MemoryS3
+from mlflow_programs import RUN, MemoryS3
 from mlops_infra.addons.ml import collect
 from mlops_infra.addons.ml.collect_view import collected_shape, collected_text, garbage_text
 from mlops_infra.addons.ml.programs.server.bucket import Bucket
 from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.job import ID, SCHEDULE
 from mlops_infra.pod.serving.switching import ENDPOINT, PREVIOUS, STORED
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
 
@@ -84,29 +85,32 @@ def template(name):
     return {"metadata": {"annotations": {STORED: f"12/versions/{name}.tar.gz"}}}
 
 
-def platform_that(monkeypatch, *, lists, answers, schedules='{"items": []}'):
-    """A platform, and the commands that its pod of MLflow gets."""
+def listed(label, annotations=None, **content):
+    metadata = {"namespace": "apps", "name": "a", "labels": {label: "a"}, "annotations": annotations or {}}
+    return json.dumps({"items": [{"metadata": metadata, **content}]})
+
+
+def platform_that(monkeypatch, *, answers, **lists):
+    """A platform with these lists by kind, and the commands that its pod of MLflow gets."""
     commands = []
-    monkeypatch.setattr(StoreAdmin, "kubectl", lambda _, *words: lists if ENDPOINT in words else schedules)
+    monkeypatch.setattr(StoreAdmin, "kubectl", lambda _, *words: lists.get(words[1], '{"items": []}'))
     monkeypatch.setattr(StoreAdmin, "tool", lambda _, *words, deadline: commands.append(words[4:]) or answers)
     record = SimpleNamespace(members=())
     return SimpleNamespace(cluster=cluster(), record=lambda: record, locked=nullcontext), commands
 
 
 def test_the_pod_learns_every_archive_that_kubernetes_names(monkeypatch):
-    release = json.dumps({"serving": {"deployments": {"spec": {"template": template("next")}}}})
-    items = [
-        {"metadata": {"annotations": {PREVIOUS: json.dumps(template("last"))}}, "spec": {"template": template("now")}},
-        {"spec": {"template": {"metadata": {"annotations": {"mlops/run": release}}}}},
-    ]
+    release = json.dumps({"artifacts": RUN, "serving": {"deployments": {"spec": {"template": template("next")}}}})
+    deployments = listed(ENDPOINT, {PREVIOUS: json.dumps(template("last"))}, spec={"template": template("now")})
+    jobs = listed(ID, spec={"template": {"metadata": {"annotations": {"mlops/run": release}}}})
     deleted = {kind: {"count": 0, "bytes": 0} for kind in ("runs", "models", "experiments", "code", "versions")}
     deleted["versions"] = {"count": 2, "bytes": 2048}
     answer = "Run 1 has been deleted.\n" + json.dumps({"deleted": deleted, "problems": ["experiment 3: away"]})
-    platform, commands = platform_that(monkeypatch, lists=json.dumps({"items": items}), answers=answer)
+    platform, commands = platform_that(monkeypatch, deployments=deployments, jobs=jobs, answers=answer)
     planned = collect.Collect().plan(platform)
     done = collect.Collect().apply(platform, SimpleNamespace(note=str), planned)
     served = tuple(f"12/versions/{name}.tar.gz" for name in ("last", "next", "now"))
-    assert commands == [("plan-sweep", *served), ("sweep", *served)]
+    assert commands == [("plan-sweep", *served, "a" * 32), ("sweep", *served, "a" * 32)]
     assert garbage_text(planned, PLAIN).splitlines()[1:] == ["  2 served versions that no endpoint refers to (2.0 KiB)"]
     assert "Freed 2.0 KiB" in collected_text(done, PLAIN) and "experiment 3: away" in collected_text(done, PLAIN)
     shape = {"deleted": deleted, "freed_bytes": 2048, "problems": ["experiment 3: away"], "restored": []}
@@ -115,19 +119,19 @@ def test_the_pod_learns_every_archive_that_kubernetes_names(monkeypatch):
 
 def test_the_pod_learns_the_runs_of_schedules_and_the_plan_names_those_that_come_back(monkeypatch):
     run = "d" * 32
-    order = {"metadata": {"annotations": {"mlops/run": json.dumps({"run": run, "code": f"1/code/{A}.json.gz"})}}}
-    schedules = json.dumps({"items": [{"spec": {"jobTemplate": {"spec": {"template": order}}}}]})
+    order = {"metadata": {"annotations": {"mlops/run": json.dumps({"artifacts": f"1/{run}/artifacts"})}}}
+    schedules = listed(SCHEDULE, spec={"jobTemplate": {"spec": {"template": order}}})
     deleted = {kind: {"count": 0, "bytes": 0} for kind in ("runs", "models", "experiments", "code", "versions")}
     answer = json.dumps({"deleted": deleted, "problems": [], "restored": [run]})
-    platform, commands = platform_that(monkeypatch, lists='{"items": []}', answers=answer, schedules=schedules)
+    platform, commands = platform_that(monkeypatch, answers=answer, cronjobs=schedules)
     planned = collect.Collect().plan(platform)
     assert commands == [("plan-sweep", run)] and collect.Collect().is_needed(planned)
     assert f"restored instead: {run}" in garbage_text(planned, PLAIN)
 
 
-@pytest.mark.parametrize("unread", ["lists", "schedules"])
-def test_endpoints_or_schedules_that_cannot_be_read_are_not_taken_for_none(monkeypatch, unread):
-    platform, commands = platform_that(monkeypatch, **{"lists": '{"items": []}', unread: ""}, answers="")
+@pytest.mark.parametrize("unread", ["deployments", "cronjobs", "jobs", "pods", "configmaps"])
+def test_needs_that_cannot_be_read_are_not_taken_for_none(monkeypatch, unread):
+    platform, commands = platform_that(monkeypatch, **{unread: ""}, answers="")
     with pytest.raises(InfraError, match="Nothing was deleted"):
         collect.Collect().plan(platform)
     assert commands == []

@@ -82,6 +82,8 @@ class StandInKubernetes(dict):
         if "/" not in what:
             names = [name for name in self if name.startswith(f"{what}/") and is_selected(self[name], labelSelector)]
             names = [name for name in names if fieldSelector != f"metadata.name!={name.partition('/')[2]}"]
+            if fieldSelector.startswith("metadata.name="):
+                names = [name for name in names if name.endswith(f"/{fieldSelector.partition('=')[2]}")]
             return {"items": [self._answer(method, name, body) for name in names]}
         return self._answer(method, what, body) if what in self else None
 
@@ -218,7 +220,7 @@ class StandInPlatform:
         job, number = self.kubernetes[f"jobs/{run.job}"], next(self._numbers)
         name, pod = f"{run.job}-0-pod{number}", deepcopy(job["spec"]["template"])
         owner = {"apiVersion": "batch/v1", "kind": "Job", "name": run.job, "uid": job["metadata"]["uid"]}
-        pod["metadata"] |= {"name": name, "ownerReferences": [owner]}
+        pod["metadata"] |= {"name": name, "namespace": "apps", "ownerReferences": [owner]}
         pod["metadata"]["creationTimestamp"] = f"2026-01-01T00:00:{number:02}Z"
         pod["status"] = {"phase": "Running"}
         self.kubernetes[f"pods/{name}"] = pod

@@ -11,6 +11,7 @@ from mlops_infra.addons.ml.archives import ENDPOINTS
 from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.report import REPORT
+from mlops_infra.addons.workbench.store_checks import LAST_COLLECTION, UNMET, collection
 from mlops_infra.app.guards.waiting_files import NOTES
 from mlops_infra.core import ABSENT, CommandFact
 from mlops_infra.doctor import probes as p
@@ -66,6 +67,27 @@ def test_an_archive_is_missing_only_if_the_store_was_listed():
     assert found.remedy.endswith("mlops serve --keep --name wine models:/wine/3")
     assert archives.judge(without_archive("1/versions/a.tar.gz\n").view, "") == OK
     assert isinstance(archives.judge(without_archive("", rc=1).view, ""), Skipped)
+
+
+def without_code_of_a_schedule() -> Platform:
+    made = with_caches()
+    need = {"kind": "schedule", "namespace": "apps", "name": "nightly", "files": ["1/code/a.json.gz"]}
+    made.facts["m1"][UNMET] = CommandFact(0, json.dumps(need))
+    return made
+
+
+def with_failed_collection() -> Platform:
+    made = with_caches()
+    said = f"1/{'a' * 32}/artifacts/snapshots/0-1.json.gz: the list is damaged"
+    made.facts["m1"][LAST_COLLECTION] = f"{NOW.timestamp() - 60:.0f} 1\n{said}\n"
+    return made
+
+
+def test_the_newest_collection_of_all_masters_counts():
+    made = with_failed_collection()
+    assert f"mlops rm {'a' * 32}" in collection.judge(made.view, "").remedy
+    made.facts["m2"][LAST_COLLECTION] = f"{NOW.timestamp():.0f} 0\nFreed 0 B.\n"
+    assert collection.judge(made.view, "") == OK
 
 
 def verdict(check_id, made, host="w1"):

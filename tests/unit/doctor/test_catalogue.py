@@ -10,7 +10,13 @@ from pathlib import Path
 
 import pytest
 from sick import Platform, cluster_of, deployment, node, pod, service, status_line
-from test_caches import with_caches, with_waiting_files, without_archive
+from test_caches import (
+    with_caches,
+    with_failed_collection,
+    with_waiting_files,
+    without_archive,
+    without_code_of_a_schedule,
+)
 from test_checks import ADDONS, CASES, COPIED, TestWhatIsSwitchedOn, no_api_server, system
 from test_failures import with_allow_list, with_claimed_name, with_dns_on, with_volume, with_volume_backups
 from test_more_checks import ADVISED, MORE, POOL, has, watched
@@ -195,6 +201,8 @@ PRODUCED: dict[str, list[Callable[[], Platform]]] = {
     "workbench.caches": [lambda: with_caches(free=18)],
     "workbench.unsaved": [with_waiting_files],
     "workbench.archives": [without_archive],
+    "workbench.needs": [without_code_of_a_schedule],
+    "workbench.collection": [with_failed_collection],
     "addons.state": [with_broken_addon],
     "api.deprecated": [lambda: watched([], [{"removed_release": "1.32"}])],
 }

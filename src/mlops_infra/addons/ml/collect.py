@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 
+from mlops_infra.addons.ml.needs import all_needs
 from mlops_infra.addons.ml.stores import LONGEST, StoreAdmin
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.platform import Platform
 from mlops_infra.errors import UsageError
-from mlops_infra.pod.common.job import SCHEDULE
-from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["Amount", "Collect", "Collected", "Garbage"]
-
-_ARCHIVE = re.compile(r"[0-9]+/versions/[^/\"\\]+\.tar\.gz")
-_RUN = re.compile(r"\b[0-9a-f]{32}\b")
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,7 +25,7 @@ class Amount:
 class Garbage:
     """`amounts`: by kind, what goes. `problems`: why experiments are left as they are.
 
-    `restored`: the deleted runs that come back instead, because schedules need them.
+    `restored`: the deleted runs that come back instead, because schedules or unfinished runs need them.
     """
 
     amounts: Mapping[str, Amount]
@@ -75,11 +70,7 @@ class Collect(PlatformChange[Garbage, Collected]):
 
 def _ask(admin: StoreAdmin, command: str) -> Garbage:
     """Runs a command of programs/server/admin.py with the archives and the runs that are in use now."""
-    objects = admin.items("deployments,jobs,pods", "--all-namespaces", "-l", ENDPOINT)
-    # Annotations name them, some within JSON: the earlier template of a Deployment, and the plan of a release.
-    served = sorted(set(_ARCHIVE.findall(json.dumps(objects))))
-    schedules = admin.items("cronjobs", "--all-namespaces", "-l", SCHEDULE)
-    in_use = [*served, *sorted(set(_RUN.findall(json.dumps(schedules))))]
+    in_use = sorted({name for need in all_needs(admin) for name in (*need.archives, *need.runs)})
     said = admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", command, *in_use, deadline=LONGEST)
     try:
         report = json.loads(said.splitlines()[-1])

@@ -9,6 +9,7 @@ from urllib.parse import unquote, urlsplit
 
 from mlops_infra.addons.ml.archives import lost_endpoints
 from mlops_infra.addons.ml.dump import DUMP
+from mlops_infra.addons.ml.needs import all_needs, unmet_needs
 from mlops_infra.addons.ml.shared import NAMESPACE
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.app.platform import Platform
@@ -16,6 +17,7 @@ from mlops_infra.app.volumes.restic import Restic, Snapshot, raise_failure
 from mlops_infra.core.left_out import LeftOut
 from mlops_infra.kube.objects import Object
 from mlops_infra.phases.addon.objects import NAME_LABEL
+from mlops_infra.pod.common.store_needs import Need
 from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["MlDrill", "drill_ml", "missing_models"]
@@ -39,6 +41,8 @@ class MlDrill:
     """The endpoints whose archives it lacks although they are older."""
     later_endpoints: tuple[str, ...] = ()
     """Those that were released after it."""
+    unmet: tuple[Need, ...] = ()
+    """The schedules and unfinished runs whose files it lacks. They may be younger than it."""
 
     @property
     def is_complete(self) -> bool:
@@ -78,7 +82,8 @@ def drill_ml(platform: Platform) -> MlDrill:
         return MlDrill(snapshot, is_finished=True, runs=int(runs), left_out=left_out)
     files = [path.removeprefix("/objects/mlflow") for path in ask("files", "/objects/mlflow", "--recursive")]
     deployments = admin.items("deployments", "--all-namespaces", "-l", ENDPOINT)
-    lacking = lost_endpoints(platform.cluster, deployments, {path.lstrip("/") for path in files})
+    present = {path.lstrip("/") for path in files}
+    lacking = lost_endpoints(platform.cluster, deployments, present)
     saved = f"{snapshot.time:%Y-%m-%dT%H:%M:%SZ}"
     return MlDrill(
         snapshot,
@@ -89,6 +94,7 @@ def drill_ml(platform: Platform) -> MlDrill:
         left_out=left_out,
         lost_endpoints=tuple(lost.name for lost in lacking if lost.endpoint.changed < saved),
         later_endpoints=tuple(lost.name for lost in lacking if lost.endpoint.changed >= saved),
+        unmet=unmet_needs(platform.cluster, all_needs(admin), present),
     )
 
 

@@ -6,6 +6,7 @@ import json
 
 from mlops_infra.addons.ml.garage import peers_digest
 from mlops_infra.addons.ml.shared import ADMIN, NAMESPACE, Stores, instances_of
+from mlops_infra.addons.ml.tracking import FREEING_KEY
 from mlops_infra.core import ApiObject
 from mlops_infra.kube.objects import quantity
 from mlops_infra.model.cluster import Cluster
@@ -73,5 +74,7 @@ def _secrets(stores: Stores) -> dict[str, str]:
         for bucket in ("", *OWN_BUCKETS)
         for id_, key in (stores.key(bucket),)
     ]
+    id_, key = stores.key(FREEING_KEY)
+    keys.append({"name": FREEING_KEY, "id": id_, "secret": key, "buckets": ["mlflow"]})
     tracking = {"MLFLOW_PASSWORD": stores.context.secrets[ADMIN].reveal()} if stores.cluster.ml.tracking else {}
     return {"GARAGE_ADMIN_TOKEN": stores.garage_token, "S3_KEYS": json.dumps(keys), **tracking}

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from mlops_infra.addons.ml.archives import Lost, archives_of, lost_endpoints
 from mlops_infra.addons.ml.dump import DUMP
+from mlops_infra.addons.ml.needs import all_needs, unmet_needs
 from mlops_infra.addons.ml.room import check_room, space_of
 from mlops_infra.addons.ml.salts import EMPTIED
 from mlops_infra.addons.ml.shared import NAMESPACE, has_dump
@@ -20,6 +21,7 @@ from mlops_infra.errors import ConfigError, InfraError
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
 from mlops_infra.phases.access import team_record
+from mlops_infra.pod.common.store_needs import Need
 from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["MlRestore", "RestoreMl"]
@@ -37,6 +39,8 @@ class MlRestore:
     left_out: LeftOut
     lost_endpoints: tuple[Lost, ...] = ()
     heirs: tuple[str, ...] = ()
+    unmet: tuple[Need, ...] = ()
+    """The schedules and unfinished runs whose files the copy lacks."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,8 +65,9 @@ class RestoreMl(PlatformChange[MlRestore, Followed]):
             rooms = [one.room + one.used for one in space_of(store, admin.tool("space"))]
             check_room(int(admin.tool("dump", "size", deadline=LONGEST)), cluster.ml, rooms)
         left_out = parse_left_out(admin.tool("left_out").split("\n"))
-        saved, lost = saved.strip(), _without_archive(admin)
-        return MlRestore(saved, plan_follow_up(platform), cluster.ml, left_out, lost, heirs_after(admin, saved))
+        saved = saved.strip()
+        lost, unmet = _not_in_dump(admin)
+        return MlRestore(saved, plan_follow_up(platform), cluster.ml, left_out, lost, heirs_after(admin, saved), unmet)
 
     def refuse(self, planned: MlRestore) -> None:
         refuse(planned.follow_up.refusals)
@@ -90,14 +95,16 @@ def heirs_after(admin: StoreAdmin, saved: str) -> tuple[str, ...]:
     return tuple(team for team in admin.platform.cluster.team_names if team in deleted and team_record(team) in later)
 
 
-def _without_archive(admin: StoreAdmin) -> tuple[Lost, ...]:
-    """Returns the endpoints whose archives the dump lacks. Those in the site's own bucket stay where they are."""
+def _not_in_dump(admin: StoreAdmin) -> tuple[tuple[Lost, ...], tuple[Need, ...]]:
+    """Returns the endpoints, and the schedules and runs, whose files the dump lacks. A site's own bucket keeps them."""
     cluster = admin.platform.cluster
     if not (cluster.workbench.enabled and cluster.ml.has_object_store):
-        return ()
+        return (), ()
+    needs = all_needs(admin)
     deployments = admin.items("deployments", "--all-namespaces", "-l", ENDPOINT)
-    if not (paths := archives_of(cluster, deployments)):
-        return ()
+    paths = {*archives_of(cluster, deployments), *(path for need in needs for path in need.paths(cluster.team_names))}
+    if not paths:
+        return (), ()
     script = 'for path; do [ ! -f "/dump/objects/mlflow/$path" ] || printf "%s\\n" "$path"; done'
-    present = admin.tool("inside", DUMP, "sh", "-c", script, "sh", *paths).splitlines()
-    return tuple(lost_endpoints(cluster, deployments, present))
+    present = admin.tool("inside", DUMP, "sh", "-c", script, "sh", *sorted(paths)).splitlines()
+    return tuple(lost_endpoints(cluster, deployments, present)), unmet_needs(cluster, needs, present)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shlex import join
 
+from mlops_infra.addons.ml.collect_timer import timer_resources
 from mlops_infra.addons.ml.registry import node_file
 from mlops_infra.addons.ml.seaweedfs import replication
 from mlops_infra.addons.ml.shared import NAMESPACE, STATE, Stores, has_dump, instances_of
@@ -48,7 +49,7 @@ def _node_selector(cluster: Cluster, store: str) -> str:
 
 
 def hosts_phase(cluster: Cluster, context: PhaseContext) -> Phase:
-    """Nodes learn the registry. Masters get a timer that deletes expired logins."""
+    """Nodes learn the registry. Masters get timers that delete expired logins and unused packs."""
     stores = Stores(cluster, context)
     steps = tuple(
         Step(_PHASE, host.name, resources, needs=frozenset({StepId("runtime", host.name)}))
@@ -66,6 +67,7 @@ def _resources(stores: Stores, host: Host) -> tuple[Resource, ...]:
     script, unit, reload = LOGINS_SCRIPT, f"/etc/systemd/system/{_UNIT}", (daemon_reload(),)
     return (
         *pulls,
+        *(timer_resources() if cluster.workbench.enabled else ()),
         File(script, f"#!/bin/sh\n# Written by mlops-infra.\n{kubectl_prelude()}{tool(cluster, 'logins')}", mode=0o755),
         File(f"{unit}.service", render("ml/logins.service.j2", script=script), notifies=reload),
         File(f"{unit}.timer", render("ml/logins.timer.j2"), notifies=reload),

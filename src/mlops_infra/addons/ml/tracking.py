@@ -10,9 +10,11 @@ from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.pod.common import shipping
 
-__all__ = ["MLFLOW", "tracking_objects"]
+__all__ = ["FREEING_KEY", "MLFLOW", "tracking_objects"]
 
 MLFLOW = ApiObject("apps/v1", "Deployment", "mlflow", NAMESPACE)
+FREEING_KEY = "mlflow-freeing"
+"""The key with which the server frees room. On a nearly full disk its usual key cannot even delete."""
 _DATABASE = "postgresql+psycopg2://?connect_timeout=3&tcp_user_timeout=5000&keepalives_idle=5&keepalives_interval=2"
 """The variables of libpq have the rest. Without these limits a connection to a dead primary hangs for 15 minutes."""
 _LOGINS = f"""\
@@ -43,6 +45,8 @@ def tracking_objects(stores: Stores) -> tuple[Manifest, ...]:
     hosts = ",".join(f"{host},{host}:*" for host in (*names, "localhost"))
     values = {"url": url, "hosts": hosts, "database": _DATABASE, "place": stores.place("mlflow")}
     has_limits = cluster.ml.has_object_store and cluster.ml_store != SEAWEEDFS
+    if has_limits:
+        secrets["FREEING_KEY_ID"], secrets["FREEING_KEY_SECRET"] = stores.key(FREEING_KEY)
     objects = manifests(
         "ml/mlflow", cluster, files=files, secrets=secrets, has_limits=has_limits, **values,
         command=shipping.command(_SERVER), programs=programs.volume(name), programs_folder=shipping.FOLDER,

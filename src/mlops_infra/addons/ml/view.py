@@ -8,6 +8,7 @@ from typing import Any
 from mlops_infra.addons.ml.drill import MlDrill
 from mlops_infra.addons.ml.former_team import TeamData, TeamDataDeleted
 from mlops_infra.addons.ml.migrate import Migration, OldData, OldDataDeleted
+from mlops_infra.addons.ml.needs import remedy_for
 from mlops_infra.addons.ml.restore import MlRestore
 from mlops_infra.addons.ml.status import MlState, Service
 from mlops_infra.kube.queue import QueuedJob, amount_text
@@ -86,6 +87,11 @@ def restore_text(planned: MlRestore, style: Style) -> str:
         for lost in planned.lost_endpoints
     ]
     lines += [
+        f"{style.warn('warning:')} the dump lacks files that {need.title} needs. Afterwards, with a grant for its "
+        f"namespace, {remedy_for(need)}"
+        for need in planned.unmet
+    ]
+    lines += [
         f"{style.warn('warning:')} the dump is older than the team {team}, which may get the bucket and the workspace "
         f"of the deleted team with its name. To prevent that, first take {team} out of `teams`, and afterwards run: "
         f"mlops-infra ml delete-team-data {team}"
@@ -102,6 +108,9 @@ def drill_text(done: MlDrill, style: Style) -> str:
     if done.later_endpoints:
         later = ", ".join(done.later_endpoints)
         lines.append(f"endpoints  released after this backup, and not in it: {later}: `mlops-infra backup volumes`")
+    if done.unmet:
+        unmet = ", ".join(need.title for need in done.unmet)
+        lines.append(f"runs       this backup lacks files of {unmet}: `mlops-infra backup volumes`")
     if done.left_out.count:
         lines += [*left_out_lines("this backup", done.left_out, style), RENAME_OBJECTS]
     return "\n".join(lines)
@@ -133,6 +142,7 @@ def drill_shape(done: MlDrill | None) -> dict[str, Any] | None:
         "left_out": left_out,
         "lost_endpoints": list(done.lost_endpoints),
         "later_endpoints": list(done.later_endpoints),
+        "unmet_needs": [{"kind": need.kind, "name": f"{need.namespace}/{need.name}"} for need in done.unmet],
     }
 
 

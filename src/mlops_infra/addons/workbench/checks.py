@@ -8,6 +8,7 @@ from mlops_infra.addons.workbench.addon import ADDON
 from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.report import REPORT, CacheDisk, Report, gib
+from mlops_infra.addons.workbench.store_checks import collection, needed_files
 from mlops_infra.app.guards.waiting_files import NOTES, SAVE_THEM, noted
 from mlops_infra.core import Probe
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, kubectl
@@ -114,4 +115,4 @@ def _unsaved(view: View, _: str) -> Verdict:
     )
 
 
-CHECKS = {LAST: (_keeper, _caches, _unsaved, archives)}
+CHECKS = {LAST: (_keeper, _caches, _unsaved, archives, needed_files, collection)}

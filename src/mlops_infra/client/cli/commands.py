@@ -13,7 +13,7 @@ import typer
 
 from mlops_infra.client.base.run_options import Options, Priority, seconds_of
 from mlops_infra.client.cli import options as shared
-from mlops_infra.client.cli import schedule_commands, serve_commands
+from mlops_infra.client.cli import remove_commands, schedule_commands, serve_commands
 from mlops_infra.client.cli.screen import Screen
 from mlops_infra.errors import Declined, InfraError, UsageError
 
@@ -30,6 +30,7 @@ app = typer.Typer(
 )
 app.add_typer(serve_commands.app)
 app.add_typer(schedule_commands.app)
+app.add_typer(remove_commands.app)
 
 
 def command_line() -> Any:
@@ -139,6 +140,12 @@ def run(
         metavar="SPAN",
         help="For --every: the limit on queueing plus running. Default: 24h, or twice --time if that is longer.",
     ),
+    keep_last: int | None = typer.Option(
+        None,
+        "--keep-last",
+        metavar="N",
+        help="For --every: keep only the files of the last N runs, and of the last successful one.",
+    ),
     detach: bool = shared.DETACH,
     dry_run: bool = shared.DRY_RUN,
     as_json: bool = shared.JSON,
@@ -157,8 +164,10 @@ def run(
         data=data, env=shared.variables(env), secrets=secret, packages=packages, python=python, image=image,
         experiment=experiment, name=name, with_mlops=with_mlops,
     )  # fmt: skip
-    if every is None and (time_zone or deadline):
-        raise UsageError("--time-zone and --deadline are for a schedule", remedy='Add --every "0 3 * * *".')
+    if every is None and (time_zone or deadline or keep_last is not None):
+        raise UsageError(
+            "--keep-last, --time-zone and --deadline are for a schedule", remedy='Add --every "0 3 * * *".'
+        )
     if every is not None and (each or at_most):
         raise UsageError("A schedule cannot be a sweep", remedy="Schedule a script that has `mlops run --each …`.")
     if (every is not None or each) and (again or resume or snapshot):
@@ -170,7 +179,9 @@ def run(
     screen, words = Screen(as_json=as_json), command or []
     client = shared.client(screen)
     if every is not None:
-        prepared = client.prepare_schedule(words, every, options, time_zone=time_zone, deadline=deadline)
+        prepared = client.prepare_schedule(
+            words, every, options, time_zone=time_zone, deadline=deadline, keep_last=keep_last
+        )
     elif each:
         limit = USUAL_AT_MOST if at_most is None else at_most
         prepared = client.prepare_sweep(words, parse_each(each), options, at_most=limit)

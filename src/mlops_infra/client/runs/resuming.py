@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.remove import check_not_removed
 from mlops_infra.client.runs.runs import Run, notes_by_run, wait_until_saved
 from mlops_infra.client.runs.save_status import Kept, unsaved_error
 from mlops_infra.errors import InfraError
@@ -43,6 +44,7 @@ def wait_for_last_files(session: Session, run: Run, say: Callable[[str], None]) 
 
 def starting_point(session: Session, run: Run, recipe: Recipe, snapshot: str, say: Callable[[str], None]) -> Earlier:
     """Returns where the files of an ended run with this recipe are. Raises InfraError if it has none to resume from."""
+    check_not_removed(session, run.id, run.artifacts, say)
     kept = Kept.of(session, run, snapshot)
     if not kept.is_whole:
         raise InfraError(

@@ -30,6 +30,7 @@ from mlops_infra.client.project.typed_command import for_gpus, understood
 from mlops_infra.client.project.unsent import notices_about
 from mlops_infra.client.project.wheels import PYPI, Index
 from mlops_infra.client.runs.inside import ClientArchive, calls_mlops, works_with
+from mlops_infra.client.runs.remove import check_not_removed, refuse_old_platform
 from mlops_infra.client.runs.resuming import starting_point, wait_for_last_files, with_limit_tag, without_default_limit
 from mlops_infra.client.runs.run_logins import expiry_warning, login_for
 from mlops_infra.client.runs.runs import (
@@ -316,6 +317,11 @@ class Submission:
         if (self.client or self.recipe.launches) and not self.session.settings.can_launch:
             remedy = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
             raise InfraError("This platform is too old for schedules, sweeps and `mlops` inside a run", remedy=remedy)
+        if self.recipe.timetable and self.recipe.timetable.keep_last:
+            refuse_old_platform(self.session, "--keep-last")
+        if earlier := self.recipe.resumes:
+            # `--again` starts from the same files as the run that it repeats.
+            check_not_removed(self.session, earlier.id, earlier.artifacts, lambda _: None)
         first = with_values(self.recipe, self.recipe.sweep.values[0]) if self.recipe.sweep else self.recipe
         self._check_data(first)
         if self.recipe.sweep or self.recipe.timetable:

@@ -18,9 +18,13 @@ _NAMED = {"@hourly": "0 * * * *", "@daily": "0 0 * * *", "@weekly": "0 0 * * 0",
 _REMEDY = 'Give minute, hour, day, month and weekday, in quotes: "0 3 * * *" is each night at three.'
 
 
-def timetable_of(every: str, time_zone: str, deadline: str | None, run_seconds: int) -> Timetable:
+def timetable_of(
+    every: str, time_zone: str, deadline: str | None, run_seconds: int, keep_last: int | None = None
+) -> Timetable:
     """`run_seconds` is the time limit of each run, if there is one. Raises UsageError."""
     check_words("every and time_zone", [every, time_zone])
+    if keep_last is not None and (type(keep_last) is not int or keep_last < 1):
+        raise UsageError("--keep-last takes a whole number of at least 1")
     cron, zone = " ".join(_NAMED.get(every, every).split()), time_zone or _local_zone()
     if not _is_zone(zone):
         raise UsageError(f"--time-zone {zone} is not a time zone", remedy="Write it as Europe/Berlin or UTC.")
@@ -37,7 +41,7 @@ def timetable_of(every: str, time_zone: str, deadline: str | None, run_seconds: 
     seconds = max(_DAY, 2 * run_seconds) if deadline is None else seconds_of(deadline, "--deadline")
     if seconds < run_seconds:
         raise UsageError("--deadline is shorter than --time", remedy="It also includes the wait in the queue.")
-    return Timetable(cron=cron, time_zone=zone, deadline=seconds)
+    return Timetable(cron=cron, time_zone=zone, deadline=seconds, keep_last=keep_last or 0)
 
 
 def next_time(cron: str, time_zone: str) -> str:

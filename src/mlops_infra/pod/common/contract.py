@@ -194,6 +194,8 @@ class Timetable:
     cron: str
     time_zone: str
     deadline: int
+    keep_last: int = 0
+    """How many of its runs keep their files. With 0 all do."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -20,13 +20,21 @@ from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.jobs.children import Launcher, derived_id
-from mlops_infra.pod.jobs.trials import read_trials, table_of, title_of, with_values
+from mlops_infra.pod.jobs.last_files import unsaved_runs
+from mlops_infra.pod.jobs.trials import Trial, read_trials, table_of, title_of, with_values
 
 PROGRESS = "mlops/progress"
 """The annotation of a sweep's Job that says how far it is."""
 _STOPPED = -1
 """In place of the exit code of a run that somebody has stopped."""
 _IMAGES_CHECKED_EVERY = 15
+
+
+def _ended(trial: Trial, code: int) -> Trial:
+    """Returns a trial with the result that the sweep has seen. MLflow learns it only when the files are saved."""
+    if code == _STOPPED:
+        return replace(trial, state="stopped")
+    return replace(trial, state="failed" if code else "finished", exit_code=code)
 
 
 class RunningSweep:
@@ -59,11 +67,29 @@ class RunningSweep:
                 self._start(id_)
             self._tell_progress()
             self._job.sleep(min(seconds / 600, 5))
+        for id_, why in self._wait_for_last_files(save_log).items():
+            self._codes[id_] = self._codes[id_] or 1
+            self._log.say(f"{id_}: {why}")
         trials = self._waiting.when_possible(lambda: read_trials(self._tracking, self._job.id, self._sweep.values))
-        self._log.add(table_of(trials).encode())
+        for trial in trials:
+            if trial.exit_code and not self._codes[trial.id]:  # Its node has given up some files.
+                self._codes[trial.id] = trial.exit_code
+        self._log.add(table_of([_ended(trial, self._codes[trial.id]) for trial in trials]).encode())
         if failed := [id_ for id_, code in self._codes.items() if code]:
             remedy = f"`mlops logs {failed[0]}` shows why. To repeat those: mlops run --again {self._job.id}"
             raise RunError(f"Runs that have failed or were stopped: {len(failed)} of {len(self._codes)}.", remedy)
+
+    def _wait_for_last_files(self, save_log: Callable[[], None]) -> dict[str, str]:
+        """Says by id which runs have files that are lost or wait for room."""
+        looks = 0
+        while (unsaved := unsaved_runs(self._job.api, self._values)) is None:
+            looks += 1
+            if looks == 10:
+                self._tell_progress()
+                self._log.say("waiting until the last files of its runs are saved")
+                save_log()
+            self._job.sleep(min(looks / 5, 5))
+        return unsaved
 
     def _note_ends(self) -> bool:
         """Returns whether a run has ended since the last call."""

@@ -62,7 +62,7 @@ def read_trials(tracking: Tracking, sweep_id: str, all_values: Sequence[dict[str
     """The metrics are also those of the MLflow runs that a program has started itself. Raises RequestError."""
     ids = [derived_id(sweep_id, number) for number in range(len(all_values))]
     trials = {id_: Trial(id_, values) for id_, values in zip(ids, all_values, strict=True)}
-    for run in _runs_below(tracking, sweep_id):
+    for run in runs_tagged(tracking, PARENT_TAG, sweep_id):
         tags = tags_of(run)
         if not (trial := trials.get(tags.get("mlops.id", ""))):
             continue
@@ -75,11 +75,12 @@ def read_trials(tracking: Tracking, sweep_id: str, all_values: Sequence[dict[str
     return list(trials.values())
 
 
-def _runs_below(tracking: Tracking, sweep_id: str) -> Iterator[Json]:
+def runs_tagged(tracking: Tracking, tag: str, value: str) -> Iterator[Json]:
+    """Yields the runs of all experiments that have this tag, the oldest first."""
     listed = tracking.post("experiments/search", max_results=10_000).get("experiments", ())
     asked = {
         "experiment_ids": [experiment["experiment_id"] for experiment in listed],
-        "filter": f"tags.`{PARENT_TAG}` = '{sweep_id}'",
+        "filter": f"tags.`{tag}` = '{value}'",
         # A run that somebody has deleted there must not be repeated.
         "run_view_type": "ALL",
         "order_by": ["start_time ASC"],

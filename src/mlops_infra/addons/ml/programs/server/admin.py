@@ -7,8 +7,10 @@ import sys
 import time
 import urllib.request
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from typing import Any
+
+from mlops_infra.pod.common.store_needs import QUERIES, Need, UnreadableNeedsError, read_needs
 
 PASSWORD = os.environ["MLFLOW_AUTH_ADMIN_PASSWORD"]
 TEAMS = os.environ.get("TEAMS", "").split()
@@ -118,7 +120,7 @@ def collect() -> None:
 
 
 def sweep(*in_use: str) -> None:
-    """Collects all but these archives and runs of schedules. Its last line is a report for `ml collect`."""
+    """Collects all but these archives and runs. Its last line is a report for `ml collect`."""
     from mlops_infra.addons.ml.programs.server.collection import Collection
 
     sys.stdout.write(json.dumps(asdict(Collection(in_use).apply(gc_command()))) + "\n")
@@ -144,6 +146,38 @@ def archives() -> None:
         sys.stdout.writelines(f"{item.path}\n" for item in bucket.files(f"{folder}/versions"))
 
 
+def given_needs() -> list[Need]:
+    """Returns the needs of the objects that a master has sent on standard input."""
+    lists = dict(zip(QUERIES, json.load(sys.stdin), strict=True))
+    try:
+        return read_needs(lambda query: lists[query]["items"])
+    except UnreadableNeedsError as error:
+        sys.exit(str(error))
+
+
+def unmet_needs() -> None:
+    """Prints a line for each of the given needs with those of its files that the store lacks."""
+    needs = [need for need in given_needs() if need.files]
+    if not needs:
+        return
+    import boto3
+
+    from mlops_infra.addons.ml.programs.server.bucket import Bucket
+
+    client = boto3.client("s3")
+    bucket = Bucket(os.environ["ARTIFACTS"], lambda: client)
+    for need in needs:
+        if missing := tuple(path for path in need.paths(TEAMS) if not bucket.has(path)):
+            sys.stdout.write(json.dumps(asdict(replace(need, files=missing))) + "\n")
+
+
+def collect_packs(*options: str) -> None:
+    """Deletes the packs that neither a list nor one of the given needs refers to. MLflow's bin stays as it is."""
+    from mlops_infra.addons.ml.programs.server.timer import collect_if_due
+
+    sys.stdout.write(collect_if_due(given_needs(), is_forced="--if-due" not in options) + "\n")
+
+
 def forget(team: str) -> None:
     """Deletes the workspace of a former team. Its artifacts go first: without the workspace nothing reaches them."""
     if team in TEAMS:
@@ -160,6 +194,8 @@ COMMANDS: dict[str, Callable[..., None]] = {
     "sweep": sweep,
     "plan-sweep": plan_sweep,
     "archives": archives,
+    "unmet-needs": unmet_needs,
+    "collect-packs": collect_packs,
     "forget": forget,
 }
 

@@ -62,6 +62,9 @@ class Bucket:
             raise OSError(f"{path} does not have the bytes {start} to {end}")
         yield from _chunks(answer["Body"], size, path)
 
+    def write(self, path: str, content: bytes) -> None:
+        self.client().put_object(Bucket=self.name, Key=self.prefix + path, Body=content)
+
     def delete(self, paths: Sequence[str]) -> None:
         for first in range(0, len(paths), _BATCH):
             keys = [{"Key": self.prefix + path} for path in paths[first : first + _BATCH]]

@@ -1,7 +1,6 @@
 """Deletes for good what was deleted in MLflow, and then the files of `mlops` that nothing refers to."""
 
 import os
-import resource
 import subprocess
 import sys
 import time
@@ -10,21 +9,21 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from urllib.parse import urlsplit
 
-import boto3
 import sqlalchemy
 from botocore.exceptions import BotoCoreError, ClientError
 
-from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
+from mlops_infra.addons.ml.programs.server.bucket import Object
+from mlops_infra.addons.ml.programs.server.freeing import FreeingBucket, limit_memory
+from mlops_infra.addons.ml.programs.server.shared_packs import lent_packs
 from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
-from mlops_infra.pod.snapshots.snapshot import FormatError
+from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
 
-_MEMORY = 2**30
-"""Users write the lists of code, and the server runs in the same pod."""
 _IS_SPARED = "run_uuid = ANY(CAST(:spared AS text[]))"
+_HAS_SPARED = f"experiment_id IN (SELECT experiment_id FROM runs WHERE {_IS_SPARED})"  # noqa: S608
 _DELETED = {
     "runs": f"SELECT artifact_uri FROM runs WHERE lifecycle_stage = 'deleted' AND NOT {_IS_SPARED}",  # noqa: S608
     "models": "SELECT artifact_location FROM logged_models WHERE lifecycle_stage = 'deleted'",
-    "experiments": "SELECT '' FROM experiments WHERE lifecycle_stage = 'deleted'",
+    "experiments": f"SELECT '' FROM experiments WHERE lifecycle_stage = 'deleted' AND NOT {_HAS_SPARED}",  # noqa: S608
 }
 _CODE = "SELECT value FROM tags JOIN runs USING (run_uuid) WHERE key = 'mlops.code' AND value LIKE :path"
 _OF_SCHEDULES = """
@@ -32,7 +31,11 @@ _OF_SCHEDULES = """
     WHERE key = 'mlops.kind' AND value = 'schedule'
     AND runs.lifecycle_stage = 'deleted' AND experiments.lifecycle_stage != 'deleted'
 """
-_RESTORE = f"UPDATE runs SET lifecycle_stage = 'active', deleted_time = NULL WHERE {_IS_SPARED}"  # noqa: S608
+_IN_BIN = "SELECT run_uuid FROM runs WHERE lifecycle_stage = 'deleted'"
+_RESTORE = (
+    f"UPDATE experiments SET lifecycle_stage = 'active' WHERE {_HAS_SPARED}",  # noqa: S608
+    f"UPDATE runs SET lifecycle_stage = 'active', deleted_time = NULL WHERE {_IS_SPARED}",  # noqa: S608
+)
 
 
 @dataclass
@@ -50,24 +53,26 @@ class Report:
     )
     problems: list[str] = field(default_factory=list)
     restored: list[str] = field(default_factory=list)
-    """The deleted runs that have the code and the packages of a schedule. `mlflow gc` can spare only active ones."""
+    """The deleted runs that a schedule or an unfinished run needs. `mlflow gc` can spare only active ones."""
 
 
 class Collection:
     """One collection of garbage.
 
-    It keeps the archives and the runs of schedules that are `in_use`, by path and by id, or all if that is None.
+    It keeps the archives and the runs that are `in_use`, by path and by id. If that is None, it keeps all archives and
+    the runs of all schedules.
     """
 
     def __init__(self, in_use: Sequence[str] | None) -> None:
-        self.in_use, self.report, client = in_use, Report(), boto3.client("s3")
-        self.bucket = Bucket(os.environ["ARTIFACTS"], lambda: client)
+        self.in_use = in_use
+        self.report = Report()
+        self.bucket = FreeingBucket()
         self.database = sqlalchemy.create_engine(os.environ["MLFLOW_BACKEND_STORE_URI"], poolclass=sqlalchemy.NullPool)
 
     def plan(self) -> Report:
         """Returns what `apply` would delete."""
         with _explained():
-            self._find_runs_of_schedules()
+            self._find_needed_runs()
             self._count_deleted()
             self._sweep(is_plan=True)
         return self.report
@@ -75,25 +80,34 @@ class Collection:
     def apply(self, gc: Sequence[str]) -> Report:
         """Runs `gc`, which is MLflow's own command, and then deletes our files. Exits if that command fails."""
         with _explained():
-            self._find_runs_of_schedules()
-            self._count_deleted()
+            self._find_needed_runs()
             with self.database.begin() as connection:
-                connection.execute(sqlalchemy.text(_RESTORE), {"spared": self.report.restored})
+                for statement in _RESTORE:
+                    connection.execute(sqlalchemy.text(statement), {"spared": self.report.restored})
+            # The server would look for shared packs once for each run, and keep those of a run that goes later.
+            self.bucket.delete(self._count_deleted())
             if failure := subprocess.run(gc, check=False).returncode:
                 sys.exit(failure)
             self._sweep(is_plan=False)
         return self.report
 
-    def _find_runs_of_schedules(self) -> None:
-        self.report.restored = [run for run in self._values(_OF_SCHEDULES) if self.in_use is None or run in self.in_use]
+    def _find_needed_runs(self) -> None:
+        if self.in_use is None:
+            self.report.restored = self._values(_OF_SCHEDULES)
+        else:
+            self.report.restored = sorted(set(self._values(_IN_BIN)) & set(self.in_use))
 
-    def _count_deleted(self) -> None:
+    def _count_deleted(self) -> list[str]:
+        """Returns the paths of the snapshots of deleted runs, without the packs that other runs share."""
+        snapshots: list[str] = []
         for kind, query in _DELETED.items():
-            for place in map(urlsplit, self._values(query)):
-                amount = self.report.deleted[kind]
-                amount.count += 1
-                if place.scheme == "mlflow-artifacts":
-                    amount.bytes += sum(item.size for item in self.bucket.starting_with(f"{place.path.strip('/')}/"))
+            places = [urlsplit(uri) for uri in self._values(query)]
+            folders = [place.path.strip("/") for place in places if place.scheme == "mlflow-artifacts"]
+            sizes = {item.path: item.size for folder in folders for item in self.bucket.starting_with(f"{folder}/")}
+            going = sizes.keys() - lent_packs(self.bucket, sizes)
+            self.report.deleted[kind] = Amount(len(places), sum(sizes[path] for path in going))
+            snapshots += (path for path in going if f"/artifacts/{SNAPSHOTS}/" in path)
+        return sorted(snapshots)
 
     def _sweep(self, *, is_plan: bool) -> None:
         def tags(experiment: str) -> list[str]:
@@ -101,7 +115,7 @@ class Collection:
             query = f"{_CODE} AND (lifecycle_stage != 'deleted' OR {_IS_SPARED})" if is_plan else _CODE
             return self._values(query, path=f"%{experiment}/code/%")
 
-        resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY, _MEMORY))
+        limit_memory()
         for folder in experiment_folders(self.bucket):
             try:
                 found: dict[str, list[Object]] = {"code": unused_code(self.bucket, folder, tags, time.time())}
@@ -125,5 +139,7 @@ class Collection:
 def _explained() -> Iterator[None]:
     try:
         yield
+    except FormatError as error:
+        sys.exit(f"{error}\nRemove the files of that run with `mlops rm`, or delete the run in MLflow.")
     except (BotoCoreError, ClientError, sqlalchemy.exc.OperationalError) as error:
         sys.exit(f"MLflow's database or object store cannot be read: {error}\nSee why: mlops-infra ml status")

@@ -38,7 +38,7 @@ def identified(mlflow: ASGIApp) -> ASGIApp:
 
 
 def protect(bucket: Bucket) -> None:
-    protection = Protection(bucket, _is_operator, _is_tagged)
+    protection = Protection(bucket, is_operator, _is_tagged)
 
     def check_before(name: str, refuses: Callable[[str], bool]) -> None:
         method = getattr(S3ArtifactRepository, name)
@@ -71,7 +71,7 @@ def key_of(
     return key or posixpath.join(folder, artifact_path or "", posixpath.basename(local_file))
 
 
-def _is_operator(workspace: str) -> bool:
+def is_operator(workspace: str) -> bool:
     name, _, password = _LOGIN.get().decode(errors="replace").partition(":")
     # MLflow has just checked a login, but it knows other kinds than this header.
     user = auth._authenticate_cached(name, password) if name else None

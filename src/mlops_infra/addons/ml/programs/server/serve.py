@@ -25,6 +25,7 @@ def serve(port: str, destination: str) -> None:
     from mlops_infra.addons.ml.programs.server import (
         admin,
         downloads,
+        freeing_routes,
         operators,
         outputs,
         places,
@@ -47,6 +48,7 @@ def serve(port: str, destination: str) -> None:
     places.confine(destination)
     transfers.store_packs_whole()
     room = room_routes.start_counting(destination)
+    freeing_routes.spare_lent_packs()
     uploads.keep_within(room, destination)
     operators.protect(outputs.show(destination))
     uploads.explain_refusals()
@@ -54,7 +56,11 @@ def serve(port: str, destination: str) -> None:
     # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
     users.check_password_hash = functools.lru_cache(256)(users.check_password_hash)
     uvicorn.run(
-        workspaces.confined(operators.identified(room_routes.served(room, transfers.gathered(downloads.create_app())))),
+        workspaces.confined(
+            operators.identified(
+                room_routes.served(room, transfers.gathered(freeing_routes.served(downloads.create_app())))
+            )
+        ),
         host="0.0.0.0",  # noqa: S104 - in the pod
         port=int(port),
         log_config=str(server._UVICORN_LOG_CONFIG),

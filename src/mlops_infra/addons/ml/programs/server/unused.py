@@ -35,7 +35,7 @@ def unused_code(bucket: Bucket, folder: str, tags: Callable[[str], Iterable[str]
         unused.pop(path, None)
     for path in kept:
         if unused and path.endswith(LIST_SUFFIX):
-            for pack in _packs_of(bucket, path):
+            for pack in read_list(bucket, path).packs:
                 unused.pop(f"{folder}/code/{pack}", None)
     return sorted(unused.values(), key=lambda item: not item.path.endswith(LIST_SUFFIX))
 
@@ -56,8 +56,9 @@ def _without_workspaces(paths: Iterable[str]) -> set[str]:
     return {location_of(path).rest for path in paths}
 
 
-def _packs_of(bucket: Bucket, path: str) -> Iterable[str]:
+def read_list(bucket: Bucket, path: str) -> Snapshot:
+    """Raises a FormatError that names the list."""
     try:
-        return Snapshot.from_bytes(bucket.read(path, _LARGEST_LIST)).packs
+        return Snapshot.from_bytes(bucket.read(path, _LARGEST_LIST))
     except (FormatError, RecursionError, ArithmeticError, MemoryError) as error:
         raise FormatError(f"{path}: {str(error) or 'the list is too large'}") from None

@@ -1,0 +1,79 @@
+"""The command `mlops rm`."""
+
+from __future__ import annotations
+
+from dataclasses import asdict
+from typing import TYPE_CHECKING
+
+import typer
+
+from mlops_infra.client.cli import options as shared
+from mlops_infra.client.cli.screen import Screen
+from mlops_infra.errors import Declined, UsageError
+from mlops_infra.pod.common.text import size_text
+from mlops_infra.ui.console import count_of
+
+if TYPE_CHECKING:
+    from mlops_infra.client.runs.remove import Removed
+    from mlops_infra.client.runs.runs import Run
+
+app = typer.Typer()
+
+
+@app.command()
+def rm(
+    id_: str = typer.Argument(..., metavar="ID", help="A run, notebook or sweep that has ended."),
+    paths: list[str] | None = typer.Argument(
+        None, metavar="PATH", help="Files or folders, as `mlops pull --list` shows them. Default: all."
+    ),
+    unsaved: bool = typer.Option(False, "--unsaved", help="Give up the files that wait for room on a node instead."),
+    yes: bool = typer.Option(False, "--yes", "-y", help="Do not ask for confirmation."),
+    as_json: bool = shared.JSON,
+) -> None:
+    """Delete a run's files to free space. Its metrics and its log stay.
+
+    Example:  mlops rm ID checkpoints
+    """
+    if unsaved and paths:
+        raise UsageError("--unsaved takes no paths", remedy=f"mlops rm {id_} --unsaved")
+    from mlops_infra.client.runs.remove import give_up, waiting_files
+    from mlops_infra.client.runs.runs import find_run
+
+    screen = Screen(as_json=as_json)
+    client = shared.client(screen)
+    if unsaved:
+        run = find_run(client.session, id_)
+        notes = waiting_files(client.session, run)
+        _confirm(screen, f"This deletes those files of {run.person}'s {run.id} that cannot be saved now", yes=yes)
+        nodes = give_up(client.session, notes)
+        screen.answer({"nodes": nodes}, f"{', '.join(nodes)} will save what fits, and delete the rest.")
+        return
+    removal = client.prepare_removal(id_, paths or [])
+    if not (paths or removal.planned.files or removal.planned.freed_bytes):
+        screen.answer(asdict(removal.planned), f"{removal.run.id} has no files.")
+        return
+    _confirm(screen, _plan_text(removal.run, removal.planned), yes=yes)
+    done = removal.apply()
+    screen.answer(asdict(done), f"Removed {count_of(done.files, 'file')}, and freed {size_text(done.freed_bytes)}.")
+
+
+def _plan_text(run: Run, planned: Removed) -> str:
+    whose = f"{run.person}'s {run.id}"
+    if run.kind == "sweep":
+        whose = f"{count_of(len(planned.runs), 'run')} of {whose}"
+    text = f"This deletes {count_of(planned.files, 'file')} from all snapshots of {whose}"
+    if planned.names:
+        text += f" ({', '.join(planned.names)})"
+    text += f", and frees {size_text(planned.freed_bytes)}"
+    if planned.shared_bytes:
+        text += f". Another {size_text(planned.shared_bytes)} stay while other runs share them"
+    return text
+
+
+def _confirm(screen: Screen, plan: str, *, yes: bool) -> None:
+    if yes:
+        screen.say(f"{plan}.")
+    elif not screen.can_ask:
+        raise UsageError(plan, remedy="Add --yes.")
+    elif not screen.agrees(f"{plan}.\nDelete them for good?"):
+        raise Declined

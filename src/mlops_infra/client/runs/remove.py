@@ -1,0 +1,157 @@
+"""`mlops rm`: removes the files of a run. Its metrics, its log and its recipe stay."""
+
+from __future__ import annotations
+
+import posixpath
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.runs.runs import Run, notes_by_run, run_in_mlflow
+from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.pod.common.job import PARENT_TAG
+from mlops_infra.pod.common.notes import Note, ask_to_discard
+from mlops_infra.pod.common.removal import (
+    PARTLY_REMOVED,
+    REMOVED,
+    Answer,
+    ask_to_remove,
+    models_in_outputs,
+    note_removal,
+)
+from mlops_infra.pod.common.store_needs import Need, Query, UnreadableNeedsError, read_needs, run_in
+from mlops_infra.pod.common.tracking import tags_of
+from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.jobs.trials import runs_tagged
+
+
+@dataclass(frozen=True)
+class Removed:
+    """The ids of the runs, the number of their files that go, and the largest of these files and folders.
+
+    `shared_bytes` stay in the store, because other runs have the same files.
+    """
+
+    runs: list[str]
+    files: int
+    names: list[str]
+    freed_bytes: int
+    shared_bytes: int
+
+
+class Removal:
+    """The removal of some paths or all files from a run, or from a sweep's runs. Creating it changes nothing."""
+
+    def __init__(self, session: Session, run: Run, paths: Sequence[str]) -> None:
+        self.run = run
+        self._session = session
+        self._paths = [_plain(path, run) for path in paths]
+        refuse_old_platform(session, "`mlops rm`")
+        self._runs = [run]
+        if run.kind == "sweep":
+            below = runs_tagged(session.tracking, PARENT_TAG, run.id)
+            self._runs = [run_in_mlflow(found) for found in below if "mlops.kind" in tags_of(found)]
+        self._answer = self._ask("")
+        self.planned = self._shown(self._answer)
+
+    def apply(self) -> Removed:
+        """Removes what was planned. Raises InfraError if that has changed, or is needed by now."""
+        answer = self._ask(self._answer.version)
+        if answer.files or answer.freed_bytes:
+            for run in self._runs:
+                note_removal(self._session.tracking, run.run, self._paths, self._session.login.person)
+        return self._shown(answer)
+
+    def _shown(self, answer: Answer) -> Removed:
+        ids = [run.id for run in self._runs]
+        return Removed(ids, answer.files, list(answer.names), answer.freed_bytes, answer.shared_bytes)
+
+    def _ask(self, version: str) -> Answer:
+        tracking = self._session.tracking
+        models = models_in_outputs(tracking)
+        needs = _needs_in_workspace(self._session)
+        for run in (self.run, *self._runs):
+            _refuse_if_needed(run, needs)
+            if run.run in models:
+                remedy = f"Delete that version first, at {tracking.server.url}/#/models"
+                raise InfraError(f"{models[run.run]} needs the files of {run.id}", remedy=remedy)
+        answer = ask_to_remove(tracking, [run.artifacts for run in self._runs], self._paths, needs, version)
+        if answer.problem:
+            brief = "The removal has failed" if version else "Nothing was removed"
+            example = next(iter(self._runs), self.run).id
+            raise InfraError(f"{brief}: {answer.problem}", remedy=f"To see its files: mlops pull {example} --list")
+        return answer
+
+
+def refuse_old_platform(session: Session, what: str) -> None:
+    if not session.settings.keeps_folders:
+        remedy = "Ask your administrator to upgrade mlops-infra, and to run `mlops-infra up`."
+        raise InfraError(f"This platform is too old for {what}", remedy=remedy)
+
+
+def _plain(path: str, run: Run) -> str:
+    plain = posixpath.normpath(path)
+    if plain.split("/")[0] in ("", ".", ".."):
+        remedy = f"`mlops pull {run.id} --list` shows the paths. Without a path, all files go."
+        raise UsageError(f"`{path}` is not a path among the files of a run", remedy=remedy)
+    return plain
+
+
+def _needs_in_workspace(session: Session) -> list[Need]:
+    def items(query: Query) -> list[Json]:
+        return session.items(query.kind, query.labels, namespace=session.login.team, fieldSelector=query.fields)
+
+    try:
+        return read_needs(items)
+    except UnreadableNeedsError as error:
+        raise InfraError(f"Nothing was removed: {error}", remedy="Delete that object with `kubectl delete`.") from None
+
+
+def _refuse_if_needed(run: Run, needs: Sequence[Need]) -> None:
+    need = next((need for need in needs if run.run in need.runs), None)
+    if need is None:
+        return
+    remedy = f"Wait until `mlops ps` no longer lists {need.name}, or stop it: mlops stop {need.name}"
+    if need.kind == "schedule":
+        remedy = f"To remove the schedule: mlops stop {need.name}"
+    elif need.lacks_room:
+        remedy = f"Free room elsewhere, or give up the files that wait on its node: mlops rm {need.name} --unsaved"
+    if need.name == run.id:
+        raise InfraError(f"{run.id} has not ended, or its last files are not saved yet", remedy=remedy)
+    raise InfraError(f"The {need.kind} {need.name} needs the files of {run.id}", remedy=remedy)
+
+
+def waiting_files(session: Session, run: Run) -> list[Note]:
+    """Returns the notes of an ended run's files that wait on nodes. Raises InfraError if there are none."""
+    if run.state in ("waiting", "running"):
+        raise InfraError(f"{run.id} has not ended", remedy=f"mlops stop {run.id}")
+    ids = {run.id}
+    if run.kind == "sweep":
+        ids = {tags_of(found).get("mlops.id", "") for found in runs_tagged(session.tracking, PARENT_TAG, run.id)}
+    notes = [note for id_, found in notes_by_run(session).items() if id_ in ids for note in found]
+    if waiting := [note for note in notes if note.until and not note.has_expired(time.time())]:
+        return waiting
+    raise InfraError(f"No files of {run.id} wait on a node", remedy=f"To remove its saved files: mlops rm {run.id}")
+
+
+def give_up(session: Session, notes: Sequence[Note]) -> list[str]:
+    """Has the nodes save what fits, and delete the rest. Returns their names."""
+    for note in notes:
+        ask_to_discard(session.api, note.origin.pod)
+    return sorted({note.origin.node for note in notes})
+
+
+def check_not_removed(session: Session, id_: str, artifacts: str, say: Callable[[str], None]) -> None:
+    """Raises InfraError if all files of a run were removed, and says so if some were."""
+    try:
+        tags = tags_of(session.tracking.get("runs/get", run_id=run_in(artifacts))["run"])
+    except RequestError as error:
+        if error.status != 404:
+            raise
+        tags = {REMOVED: "it was deleted in MLflow"}
+    if REMOVED in tags:
+        remedy = f"To make them again: mlops run --again {id_}"
+        raise InfraError(f"{id_} has no files any more: {tags[REMOVED]}", remedy=remedy)
+    if PARTLY_REMOVED in tags:
+        say(f"{id_}: {tags[PARTLY_REMOVED]}")

@@ -1,0 +1,71 @@
+"""Has MLflow's server remove the files of runs, for `mlops rm` and for schedules. All raise RequestError."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from mlops_infra.pod.common.store_needs import Need
+from mlops_infra.pod.common.text import some_of, time_text
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.web import RequestError
+
+REMOVE_ROUTE = "/api/2.0/mlops/remove"
+REMOVED = "mlops.removed"
+"""The tag of a run whose files were all removed. It says by whom and when."""
+PARTLY_REMOVED = "mlops.partly_removed"
+"""The tag that tells of the last removal of some of a run's files."""
+_IN_OUTPUTS = re.compile(r"/([0-9a-f]{32})/(?:artifacts/)?outputs(?:/|$)")
+_LONGEST = 1800
+
+
+@dataclass(frozen=True)
+class Answer:
+    """What the server removes. With a `problem` it has not done so, or not all of it."""
+
+    files: int = 0
+    names: Sequence[str] = ()
+    """The largest files and folders."""
+    freed_bytes: int = 0
+    shared_bytes: int = 0
+    """What stays, because other runs share it."""
+    version: str = ""
+    """Stands for the files as they are now. The server removes them only if it gets this back."""
+    problem: str = ""
+
+
+def ask_to_remove(
+    tracking: Tracking, folders: Sequence[str], paths: Sequence[str], needs: Sequence[Need], version: str = ""
+) -> Answer:
+    """Removes these paths, or all files, from the runs with these artifacts. Without a `version` it only tells."""
+    in_use = sorted({run for need in needs for run in need.runs})
+    body = {"folders": list(folders), "paths": list(paths), "in_use": in_use, "version": version}
+    answer = json.loads(tracking.server.request("POST", REMOVE_ROUTE, body, {}, _LONGEST))
+    return Answer(**{name: answer[name] for name in vars(Answer())})
+
+
+def note_removal(tracking: Tracking, run: str, paths: Sequence[str], who: str) -> None:
+    """Tags the run, which works also while the store is full."""
+    text = f"{who} removed {some_of(paths) or 'its files'} on {time_text(time.time())}"
+    try:
+        tracking.post("runs/set-tag", run_id=run, key=PARTLY_REMOVED if paths else REMOVED, value=text[:5000])
+    except RequestError as error:
+        if error.status != 400:  # It is in MLflow's bin.
+            raise
+
+
+def models_in_outputs(tracking: Tracking) -> dict[str, str]:
+    """Returns by MLflow's id of a run a registered model that has no files but those in the run's `outputs`."""
+    found = {}
+    asked = {"filter": "source_path LIKE '%/outputs%'"}
+    while True:
+        page = tracking.get("model-versions/search", **asked)
+        for version in page.get("model_versions", ()):
+            if place := _IN_OUTPUTS.search(version["source"]):
+                found[place[1]] = f"models:/{version['name']}/{version['version']}"
+        if not page.get("next_page_token"):
+            return found
+        asked["page_token"] = page["next_page_token"]

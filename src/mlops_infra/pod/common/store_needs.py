@@ -1,0 +1,122 @@
+"""What endpoints, schedules and unfinished runs need from the store. All that deletes or restores files asks here."""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from mlops_infra.pod.common.contract import NOTES_MAP, ORDER
+from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of, has_ended
+from mlops_infra.pod.common.notes import read_notes
+from mlops_infra.pod.common.web import Json
+
+RECIPE = "mlops.json"
+UNFINISHED_PODS = "status.phase!=Succeeded,status.phase!=Failed"
+_ENDPOINT = "mlops/endpoint"
+_ARCHIVE = re.compile(r"[0-9]+/versions/[^/\"\\]+\.tar\.gz")
+_RUN = re.compile(r"[0-9]+/([0-9a-f]{32})/artifacts")
+
+
+class Query(NamedTuple):
+    """The objects of a kind that have a label, or match a field selector."""
+
+    kind: str
+    labels: str = ""
+    fields: str = ""
+
+
+QUERIES = (
+    Query("jobs", ID),
+    Query("pods", ID, UNFINISHED_PODS),
+    Query("configmaps", fields=f"metadata.name={NOTES_MAP}"),
+    Query("cronjobs", SCHEDULE),
+    Query("deployments", _ENDPOINT),
+    Query("pods", _ENDPOINT),
+)
+"""In the order in which one object hands a need on to the next, so that none is missed between two requests."""
+
+
+class UnreadableNeedsError(ValueError):
+    """An object does not tell what it needs."""
+
+
+@dataclass(frozen=True)
+class Need:
+    """What one `endpoint`, `schedule` or `run` needs. A path may lack the folder of its workspace."""
+
+    kind: str
+    namespace: str
+    name: str
+    runs: tuple[str, ...] = ()
+    """MLflow's ids of the runs whose records and files have to stay."""
+    files: tuple[str, ...] = ()
+    """The recipes and the code without which it cannot start."""
+    archives: tuple[str, ...] = ()
+    """The served versions that it has, or is about to store."""
+    lacks_room: bool = False
+
+    @property
+    def title(self) -> str:
+        return f"the {self.kind} {self.namespace}/{self.name}"
+
+    def paths(self, teams: Collection[str]) -> list[str]:
+        """Returns the paths of its `files` in MLflow's bucket."""
+        root = f"workspaces/{self.namespace}/" if self.namespace in teams else ""
+        return [path if path.startswith("workspaces/") else root + path for path in self.files]
+
+
+def run_in(path: str) -> str:
+    """Returns MLflow's id of the run among whose artifacts a path is, or nothing."""
+    found = _RUN.search(path)
+    return found[1] if found else ""
+
+
+def read_needs(items: Callable[[Query], Sequence[Mapping[str, Any]]]) -> list[Need]:
+    """Returns all needs. `items` lists objects of Kubernetes, or raises. Raises UnreadableNeedsError."""
+    needs: list[Need] = []
+    for query in QUERIES:
+        for item in items(query):
+            try:
+                needs += _needs_of(query, dict(item))
+            except (ValueError, LookupError, TypeError, AttributeError) as error:
+                name = f"{query.kind}/{item['metadata']['name']} in the namespace {item['metadata']['namespace']}"
+                raise UnreadableNeedsError(f"{name} does not tell which files it needs ({error!r})") from None
+    return list(dict.fromkeys(needs))
+
+
+def _needs_of(query: Query, item: Json) -> Iterator[Need]:
+    namespace = item["metadata"]["namespace"]
+    if query.kind == "configmaps":
+        for note in read_notes(lambda *_: item):
+            if not note.has_expired(time.time()):
+                recipe = f"{note.origin.artifacts}/{RECIPE}"
+                yield Need("run", namespace, note.origin.id, (note.origin.run,), (recipe,), lacks_room=note.lacks_room)
+        return
+    name = item["metadata"]["labels"][query.labels]
+    if query.labels == _ENDPOINT:
+        yield Need("endpoint", namespace, name, archives=_archives_in(item))
+    elif query.kind == "cronjobs":
+        yield _need_of_pod("schedule", namespace, name, item["spec"]["jobTemplate"]["spec"]["template"])
+    elif query.kind == "jobs" and exit_code_of(item) is None:
+        yield _need_of_pod("run", namespace, name, item["spec"]["template"])
+    elif query.kind == "pods" and not has_ended(item):
+        yield _need_of_pod("run", namespace, name, item)
+
+
+def _need_of_pod(kind: str, namespace: str, name: str, pod: Json) -> Need:
+    # Not as an Order: that of any release counts.
+    order = json.loads(pod["metadata"].get("annotations", {}).get(ORDER, "{}"))
+    folders = [part["artifacts"] for part in (order, order.get("resumes")) if part]
+    runs = map(run_in, (*folders, order.get("model") or ""))
+    files = [f"{folder}/{RECIPE}" for folder in folders]
+    files += (order.get("code", ""), (order.get("client") or {}).get("path", ""))
+    return Need(kind, namespace, name, tuple(filter(None, runs)), tuple(filter(None, files)), _archives_in(order))
+
+
+def _archives_in(value: Json) -> tuple[str, ...]:
+    """Annotations name them, some within JSON: the earlier template of a Deployment, and the plan of a release."""
+    return tuple(sorted(set(_ARCHIVE.findall(json.dumps(value)))))

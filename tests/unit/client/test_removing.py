@@ -1,0 +1,136 @@
+"""`mlops rm`, `--keep-last`, and how sweeps and schedules wait for last files, on a platform in memory."""
+
+import json
+import time
+from dataclasses import asdict, replace
+
+import pytest
+from stand_in_platform import SETTINGS
+from test_launching import NIGHTLY, PLAIN, _pods, end, next_starter, run_starter, runs_under_way, scheduled  # noqa: F401
+
+from mlflow_programs import MemoryS3
+from mlops_infra.addons.ml.programs.server.bucket import Bucket
+from mlops_infra.addons.ml.programs.server.removal import remove
+from mlops_infra.addons.ml.programs.server.run_files import Workspace
+from mlops_infra.client.api import InfraError
+from mlops_infra.client.main import run as mlops
+from mlops_infra.client.runs.runs import run_of
+from mlops_infra.errors import ExitCode
+from mlops_infra.pod.common import notes
+from mlops_infra.pod.jobs import retention
+
+
+@pytest.fixture(autouse=True)
+def _server(platform, monkeypatch):
+    s3 = MemoryS3()
+    s3.objects = platform.mlflow
+
+    def request(method, path, body, *_):
+        workspace = Workspace(Bucket("s3://mlflow", lambda: s3), "", body["in_use"], 1)
+        return json.dumps(asdict(remove(workspace, body["folders"], body["paths"], body["version"])))
+
+    platform.mlflow.server.request = request
+    platform.tell(replace(SETTINGS, keeps_folders=True).to_json())
+    monkeypatch.setattr(retention, "site_settings", lambda: SETTINGS)
+
+
+def end_runs(platform, code=0, then=lambda run: None):
+    """Each run ends with two files as soon as the API is asked. Returns those that have."""
+    ended = []
+
+    def before(method, what):
+        for job in runs_under_way(platform):
+            end(platform, job, code)
+            ended.append(run_of(job))
+            platform.mlflow.update({f"{ended[-1].artifacts}/outputs/{name}": b"-" for name in "ab"})
+            then(ended[-1])
+
+    platform.kubernetes.before = before
+    return ended
+
+
+def has_files(platform, run):
+    return bool(platform.mlflow.entries(f"{run.artifacts}/outputs"))
+
+
+def leave_on_node(platform, run, why):
+    origin = notes.Origin.of(asdict(run) | {"pod": run.id, "node": "w1", "rank": 0, "generation": 1, "logs": ""})
+    notes.write_note(platform.kubernetes, notes.Note(origin, why, time.time(), time.time() + 3600))
+
+
+def test_rm_asks_and_afterwards_pull_and_resume_say_why_files_are_missing(platform, client):
+    end_runs(platform)
+    run = client.run(["true"], PLAIN)
+    for words in ([], [".", "--yes"], ["", "--yes"], ["../a", "--yes"], ["a", "--unsaved"]):
+        assert mlops(["rm", run.id, *words]) == ExitCode.USAGE
+    assert client.remove_files(run, dry_run=True).files == 2 and client.remove_files(run, ["./a"]).names == ["a"]
+    assert len(client.pull(run).files) == 1 and "ada removed a on" in " ".join(client.said)
+    resumed = client.run(resume=run.id)
+    assert mlops(["rm", run.id, "--yes"]) == 0
+    for use in (lambda: client.pull(run), lambda: client.run(resume=run.id), lambda: client.run(again=resumed.id)):
+        with pytest.raises(InfraError, match="ada removed its files"):
+            use()
+    assert client.run(again=run.id)
+
+
+def test_what_is_needed_is_refused(platform, client):
+    end_runs(platform)
+    first = client.run(["true"], PLAIN)
+    scheduled(platform, client)
+    platform.kubernetes.before = lambda *_: None
+    second = client.run(resume=first.id)
+    set_up = next(run_of(job) for name, job in platform.kubernetes.items() if name.startswith("jobs/schedule-"))
+    for run, why in ((first, f"run {second.id} needs"), (second, "has not ended"), (set_up, "schedule nightly needs")):
+        with pytest.raises(InfraError, match=why):
+            client.remove_files(run)
+
+
+def test_files_that_wait_for_room_fail_a_sweep_and_a_schedule_and_can_be_given_up(platform, client):
+    ended = end_runs(platform, then=lambda run: leave_on_node(platform, run, notes.STORE_IS_FULL))
+    sweep = client.sweep(["echo", "{n}"], {"n": [0]}, PLAIN)
+    assert platform.run_pod(sweep) == 1 and "failed (1)" in "".join(client.logs(sweep).values())
+    with pytest.raises(InfraError, match="not saved yet"):
+        client.remove_files(sweep)
+    assert client.remove_unsaved(sweep) == ["w1"] and notes.is_discarded(platform.kubernetes, ended[0].id)
+    notes.remove_note(platform.kubernetes, ended[0].id)
+    assert client.remove_files(sweep).runs == [ended[0].id] and not has_files(platform, ended[0])
+    scheduled(platform, client)
+    assert run_starter(platform, next_starter(platform)) == 1
+    assert notes.STORE_IS_FULL in client.get_schedule("nightly").last.reason
+
+
+def test_a_sweep_and_a_schedule_wait_for_an_upload(platform, client):
+    def upload_slowly(run):
+        leave_on_node(platform, run, "")
+        looks = []
+
+        def before(method, what):
+            looks.append((method, what))
+            if method == "GET" and looks.count(("GET", notes.NOTES)) == 3:
+                notes.remove_note(platform.kubernetes, run.id)
+
+        platform.kubernetes.before = before
+
+    scheduled(platform, client)
+    sweep = client.sweep(["echo", "{n}"], {"n": [0]}, PLAIN)
+    for start in (lambda: platform.run_pod(sweep), lambda: run_starter(platform, next_starter(platform))):
+        end_runs(platform, then=upload_slowly)
+        assert start() == 0 and not platform.kubernetes[notes.NOTES]["data"]
+
+
+def test_a_schedule_keeps_its_last_runs_the_last_good_one_and_what_is_needed(platform, client):
+    assert platform.run_pod(client.schedule(["true"], "@daily", NIGHTLY, deadline="9999d", keep_last=2)) == 0
+    runs = []
+
+    def kept_after(*codes):
+        for code in codes:
+            ended = end_runs(platform, code)
+            assert run_starter(platform, next_starter(platform, len(runs))) == code
+            platform.mlflow.runs[-1]["info"]["start_time"] = len(runs)
+            runs.extend(ended)
+        return [number for number, run in enumerate(runs) if has_files(platform, run)]
+
+    assert kept_after(0, 0, 1, 1, 1) == [1, 3, 4]
+    leave_on_node(platform, runs[3], notes.STORE_IS_FULL)
+    assert kept_after(0) == [3, 4, 5]
+    assert not retention.outdated_runs(platform.mlflow.runs, "another CronJob with its name", 1)
