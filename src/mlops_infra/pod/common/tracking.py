@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
+from mlops_infra.pod.common.direct_transfers import DirectTransfers
 from mlops_infra.pod.common.web import Json, RequestError, Server
 
 LOG_PART = 2**20
@@ -41,6 +42,8 @@ class Tracking:
     def __init__(self, variables: Mapping[str, str], retry_seconds: float, *, uses_proxy: bool = False) -> None:
         url, ca = variables["MLFLOW_TRACKING_URI"], variables.get("MLFLOW_TRACKING_SERVER_CERT_PATH")
         self.server = Server(url, "", ca, retry_seconds, uses_proxy)
+        # Only `mlops` uses a proxy, and from outside the cluster it cannot reach the store as MLflow does.
+        self._direct = None if uses_proxy else DirectTransfers(self.server)
         self.log_in(variables)
 
     def log_in(self, variables: Mapping[str, str]) -> None:
@@ -60,11 +63,15 @@ class Tracking:
             self.post("runs/set-tag", run_id=run, key=EXIT_CODE, value=str(exit_code))
 
     def upload(self, path: str, content: bytes | Path) -> None:
+        if self._direct and isinstance(content, bytes) and self._direct.upload(path, content):
+            return
         self.server.send("PUT", f"{_ARTIFACTS}/{quote(path)}", content)
 
     def download(self, path: str, to: Path | None = None) -> bytes:
         if to:
             to.parent.mkdir(parents=True, exist_ok=True)
+        elif self._direct and (content := self._direct.download(path)):
+            return content
         return self.server.send("GET", f"{_ARTIFACTS}/{quote(path)}", to=to)
 
     def download_once(self, path: str) -> bytes:

@@ -30,6 +30,7 @@ def serve(port: str, destination: str) -> None:
         outputs,
         places,
         room_routes,
+        signed_uploads,
         transfers,
         uploads,
         workspaces,
@@ -55,12 +56,11 @@ def serve(port: str, destination: str) -> None:
     # Whenever MLflow's cache of logins expires, all waiting requests would run scrypt at once, so a busy server would
     # not recover. The stored hash is still read, and is part of the key: a revoked login fails as soon as before.
     users.check_password_hash = functools.lru_cache(256)(users.check_password_hash)
+    app = transfers.gathered(freeing_routes.served(downloads.create_app()))
+    app = room_routes.served(room, app)
+    app = signed_uploads.served(room, destination, app)
     uvicorn.run(
-        workspaces.confined(
-            operators.identified(
-                room_routes.served(room, transfers.gathered(freeing_routes.served(downloads.create_app())))
-            )
-        ),
+        workspaces.confined(operators.identified(app)),
         host="0.0.0.0",  # noqa: S104 - in the pod
         port=int(port),
         log_config=str(server._UVICORN_LOG_CONFIG),
