@@ -18,6 +18,7 @@ __all__ = ["Example", "examples_of", "masked", "matches", "outputs_of"]
 _BLOCK = re.compile(r"^```console\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 _END = "--- end of example ---"
 _VARYING = {
+    "SNAPSHOT": r"\b\d{8}-\d{6}(?=  )",
     "ID": r"\b(?:[0-9a-f]{8})+\b",
     "DATE": r"\b\d{4}-\d\d-\d\d( \d\d:\d\d:\d\d)?",
     "AGE": r"(?<=  )\d+[smhd](?=  )",
