@@ -46,7 +46,7 @@ from mlops_infra.pod.jobs.sweep import RunningSweep
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
 from mlops_infra.pod.node_cache.weights import copy_weights
-from mlops_infra.pod.saving.results_lifecycle import Keeping
+from mlops_infra.pod.saving.results_lifecycle import DISK_IS_USED_UP, Keeping
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.serving.release import Release
 from mlops_infra.pod.snapshots.restore import fetch_code
@@ -225,7 +225,7 @@ class Agent:
     def supervise(self, keeping: Keeping, script: str) -> int:
         """Starts the program, has what it writes saved, and returns its exit code."""
         program = self.program
-        keeping.prepare_saving()
+        keeping.prepare_saving(program)
         program.start(script, self.log.add)
         while not program.started.wait(2):
             if self.job.stopping.is_set():
@@ -256,6 +256,8 @@ class Agent:
         """Returns the result of the program, with the cause of its failure if there is evidence for one."""
         if not code or self.job.stopping.is_set():
             return Result(code)
+        if self.keeping and self.keeping.has_filled_disk:
+            return Result(1, DISK_IS_USED_UP, DISK_REMEDY)
         if code == 128 + signal.SIGKILL and self.has_run_out_of_memory():
             return Result(code, f"It ran out of memory ({self.recipe.memory or 'that of its node'}).", MEMORY_REMEDY)
         if code == 127 and not self.recipe.image and (missing := _NOT_FOUND.findall(self.log.tail)):

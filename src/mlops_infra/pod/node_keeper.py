@@ -8,6 +8,7 @@ import signal
 import time
 import traceback
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -19,9 +20,11 @@ from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.node_cache.cache_contents import Contents, Kind
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within, restore_reserve
+from mlops_infra.pod.watchdogs.reserve import ReserveWatch
 
 _LOGINS = Path("/etc/mlops/logins")
-_WATCHED_EVERY, _RESCUED_EVERY, _MEASURED_EVERY = 2, 15, 300
+_WATCHED_EVERY, _MEASURED_EVERY = 2, 300
+_UPLOADS_AT_ONCE = 4
 _SHORTEST_REST, _LONGEST_REST = 10, 60
 """Seconds between two measurements while the disk stays full."""
 _NAMED = 3
@@ -62,17 +65,21 @@ class Troubles:
 class CacheWatch:
     """Keeps each cache within `limit` bytes and its disk above the reserve. `report` is the file for `doctor`."""
 
-    def __init__(self, caches: Mapping[str, Path], limit: int, report: Path) -> None:
+    def __init__(self, caches: Mapping[str, Path], runs: Mapping[str, Path], limit: int, report: Path) -> None:
         self.caches, self.limit, self.report = caches, limit, report
         self.troubles = Troubles()
         self._due = self._rested = 0.0
         self._stayed_full = False
+        self._reserve = ReserveWatch(runs, say)
 
     def look(self) -> None:
         """Asks for the free space, which costs nothing, and measures the caches only if that is needed or due."""
         began = time.monotonic()
         is_urgent = self._stayed_full or self._is_full()
         if began < self._due and not (is_urgent and began >= self._rested):
+            # The caches have given what they can, and a run may take the rest within seconds.
+            if is_urgent and self._reserve.is_shrinking():
+                self._reserve.look()
             return
         self._due = began + _MEASURED_EVERY
         self.prune()
@@ -96,9 +103,15 @@ class CacheWatch:
                 by_disk.setdefault(root.stat().st_dev, {})[namespace] = cache
                 keep_within(self.limit, cache)
         disks = []
-        for device, caches in by_disk.items():
+        for caches in by_disk.values():
             with self.troubles.survived(f"freeing the disk of {', '.join(caches)}"):
                 restore_reserve(list(caches.values()))
+        with self.troubles.survived("measuring the folders of runs"):
+            self._reserve.look()
+        for device, caches in by_disk.items():
+            with self.troubles.survived(f"reporting the disk of {', '.join(caches)}"):
+                for namespace, cache in caches.items():
+                    cache.unsaved += self._reserve.size_of(namespace)
                 disk = Disk.of(next(iter(caches.values())).root)
                 disks.append(_disk_report(disk, caches))
                 for namespace, cache in caches.items():
@@ -152,13 +165,19 @@ def _disk_report(disk: Disk, caches: Mapping[str, Contents]) -> Json:
     }
 
 
-def save_results(namespace: str, cache: Path) -> None:
+def save_results(namespace: str, runs: Path, cache: Path) -> None:
+    """Runs for as long as the pod does."""
     # Here, so that not even a fault in these modules stops the pruning.
     from mlops_infra.pod.common.api import Api
-    from mlops_infra.pod.saving.rescue import rescue
+    from mlops_infra.pod.saving.left_spools import LeftSpools
 
-    variables = json.loads((_LOGINS / namespace).read_bytes())
-    rescue(cache, Tracking(variables, retry_seconds=0), Api(namespace), os.environ["NODE"], say)
+    # An upload of an hour must not begin again because of one failed request.
+    tracking = Tracking(json.loads((_LOGINS / namespace).read_bytes()), retry_seconds=20)
+    pool = ThreadPoolExecutor(_UPLOADS_AT_ONCE)
+    spools = LeftSpools(runs, cache, tracking=tracking, api=Api(namespace), node=os.environ["NODE"], pool=pool, say=say)
+    job = (f"{namespace}: deleting saved folders", spools.clear, _WATCHED_EVERY)
+    Thread(target=repeat, args=job, daemon=True).start()
+    repeat(f"{namespace}: saving results", spools.save, _WATCHED_EVERY)
 
 
 def repeat(name: str, work: Callable[[], None], seconds: float) -> None:
@@ -172,13 +191,14 @@ def repeat(name: str, work: Callable[[], None], seconds: float) -> None:
 def main() -> None:
     settings = json.loads(Path("/etc/mlops/settings/settings.json").read_bytes())
     caches = {namespace: Path(folder) for namespace, folder in settings["caches"].items()}
+    runs = {namespace: Path(folder) for namespace, folder in settings["runs"].items()}
     exit_at_sigterm()
     signal.signal(signal.SIGIO, signal.SIG_IGN)
     # One team's large upload must not hold up the others.
     for namespace, cache in caches.items():
-        job = (f"{namespace}: saving results", partial(save_results, namespace, cache), _RESCUED_EVERY)
+        job = (f"{namespace}: saving results", partial(save_results, namespace, runs[namespace], cache), _WATCHED_EVERY)
         Thread(target=repeat, args=job, daemon=True).start()
-    watch = CacheWatch(caches, settings["cache_size"], Path(settings["reports"], "caches.json"))
+    watch = CacheWatch(caches, runs, settings["cache_size"], Path(settings["reports"], "caches.json"))
     repeat("watching the caches", watch.look, _WATCHED_EVERY)
 
 

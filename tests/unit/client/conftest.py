@@ -3,14 +3,16 @@
 import os
 import signal
 import subprocess
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 from stand_in_platform import StandInPlatform
-from stand_in_store import StandInStore
+from stand_in_store import Pod, StandInStore
 
 from mlops_infra.client import api
+from mlops_infra.pod.node_cache.pruning import Disk
 
 
 @pytest.fixture(autouse=True)
@@ -53,7 +55,7 @@ def write(tmp_path):
 def roomy_node(monkeypatch):
     """A disk whose free space the test sets, and a process that survives a broken lease."""
     disk = SimpleNamespace(total=100 * 2**30, free=80 * 2**30)
-    monkeypatch.setattr("mlops_infra.pod.saving.results.shutil", SimpleNamespace(disk_usage=lambda _: disk))
+    monkeypatch.setattr(Disk, "of", lambda _: Disk(disk.free, disk.total))
     before = signal.signal(signal.SIGIO, signal.SIG_IGN)
     yield disk
     signal.signal(signal.SIGIO, before)
@@ -78,3 +80,20 @@ def client(platform, write, monkeypatch):
     client = api.Client(write({}), say=said.append)
     client.said = said
     return client
+
+
+@pytest.fixture
+def new_pod(tmp_path, store, roomy_node):
+    """Starts the next pod of a run, by default on another node."""
+    numbers = count(1)
+
+    def start(code=None, **settings):
+        number = next(numbers)
+        return Pod(tmp_path / f"pod-{number}", store, code, **{"born": number, **settings})
+
+    return start
+
+
+@pytest.fixture
+def pod(new_pod):
+    return new_pod()

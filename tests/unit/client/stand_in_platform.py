@@ -33,6 +33,7 @@ SETTINGS = Settings(
     cache_size=2**30,
     variables={},
     has_node_keeper=True,
+    keeps_folders=True,
     gateway_image="haproxy",
     can_launch=True,
     bucket="datasets",
@@ -225,7 +226,7 @@ class StandInPlatform:
         pod["status"] = {"phase": "Running"}
         self.kubernetes[f"pods/{name}"] = pod
         assert pod["metadata"]["labels"][ID] == run.id
-        work = self._folder / name
+        work = self._folder / "runs" / name / "work"
         with self._monkeypatch.context() as patch:
             self._enter_pod(patch, name, work)
             program = agent.Program(agent.CONTROL)
@@ -254,7 +255,7 @@ class StandInPlatform:
             for key, value in list(vars(module).items()):
                 if isinstance(value, Path) and value.is_relative_to("/work"):
                     patch.setattr(module, key, work / value.relative_to("/work"))
-            replaced = {"CACHE": node_cache, "SCRATCH": (work,)}
+            replaced = {"CACHE": node_cache, "SCRATCH": (work,), "RUNS_FOLDER": work.parents[1]}
             replaced |= {"Api": lambda *_, **__: self.kubernetes, "Tracking": lambda *_, **__: self.mlflow}
             for key in replaced.keys() & vars(module).keys():
                 patch.setattr(module, key, replaced[key])

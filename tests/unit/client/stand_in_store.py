@@ -1,20 +1,33 @@
 """Stand-ins for MLflow's artifacts and for the Kubernetes API, and a pod's real saving code on top of them."""
 
 import json
-import os
+import re
 from collections import Counter
+from concurrent.futures import Executor, Future
+from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 from mlops_infra.pod.common.contract import NO_SAVE_LIMIT
-from mlops_infra.pod.common.notes import Origin
+from mlops_infra.pod.common.notes import Origin, obstacle
+from mlops_infra.pod.common.open_files import accesses_in
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.saving.results import Results
-from mlops_infra.pod.saving.resume import restore_run, watch_after
+from mlops_infra.pod.saving.copying import Copier
+from mlops_infra.pod.saving.last_snapshot import LastSnapshot
+from mlops_infra.pod.saving.left_spools import LeftSpools
+from mlops_infra.pod.saving.peers import Peers
+from mlops_infra.pod.saving.results import Project, Results
+from mlops_infra.pod.saving.resume import begin_saving, choose, code_after, proposal, restore_run
+from mlops_infra.pod.saving.retention import settle
+from mlops_infra.pod.saving.reuse import PROJECT, EarlierFolders
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner
-from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.saving.uploader import Uploader
+from mlops_infra.pod.saving.watch import Ending, Watch
+from mlops_infra.pod.snapshots.generations import generation_of
+from mlops_infra.pod.snapshots.history import History
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import Snapshot
 from mlops_infra.pod.snapshots.spool import UNSAVED, Spool
@@ -31,11 +44,22 @@ class StandInStore(dict):
     """
 
     files, end = Tracking.files, Tracking.end
-    server = SimpleNamespace(url="")
 
     def __init__(self):
         self.errors, self.uploads, self.posted, self.runs, self.requests = {}, [], [], [], Counter()
         self.before = lambda method, path: None
+        self.server = SimpleNamespace(url="", call=self._room)
+        self.capacity = self.quota = None
+
+    @property
+    def size(self):
+        """The bytes of all packs."""
+        return sum(len(content) for path, content in list(self.items()) if "/packs-" in path)
+
+    def _room(self, method, route):
+        self._request("ROOM", route)
+        limits = {"in_store": self.capacity, "in_quota": self.quota}
+        return {name: None if limit is None else limit - self.size for name, limit in limits.items()}
 
     def _request(self, method, path):
         self.requests[method] += 1
@@ -54,6 +78,8 @@ class StandInStore(dict):
 
     def upload(self, path, content):
         self._request("PUT", path)
+        if self.capacity is not None and "/packs-" in path and self.size + len(content) > self.capacity:
+            raise FULL
         self.uploads.append(path)
         self[path] = content.read_bytes() if isinstance(content, Path) else content
 
@@ -101,30 +127,87 @@ class StandInApi(dict):
         return [json.loads(text) for text in self.values()]
 
 
+class AtOnce(Executor):
+    def submit(self, work):
+        future = Future()
+        future.set_result(work())
+        return future
+
+
+def keep(node, store, api=None):
+    """One turn of the real node keeper on the node with this folder. Returns the notes' API."""
+    api = StandInApi() if api is None else api
+    (node / "runs").mkdir(exist_ok=True)
+    spools = LeftSpools(node / "runs", node / "cache", tracking=store, api=api, node="n1", pool=AtOnce(), say=print)
+    try:
+        spools.save()
+    finally:
+        for task in spools._tasks.values():
+            task.rescue.spool.close()
+    spools.clear()
+    return api
+
+
+def own_accesses():
+    """What the script of the program's container would say of this process."""
+    texts = []
+    for file in (Path("/proc/self/maps"), *Path("/proc/self/fdinfo").iterdir()):
+        with suppress(OSError):
+            texts.append(file.read_text())
+    return accesses_in(re.sub(r"mnt_id:.*\n", "", "".join(texts)))
+
+
 class Pod:
-    """The real saving code of one pod in a folder of its own, with a clock that the test moves."""
+    """The real saving code of one pod, with a clock that the test moves.
+
+    `folder` is that of its node, unless `node` names another. The copies of one attempt have the same `born`, and
+    take snapshots before their end only if they share a `board`, which stands in for their annotations.
+    """
 
     def __init__(self, folder, store, code=None, *, rank=0, size=1, earlier=None, artifacts=ARTIFACTS, **settings):
-        self.top, self.cache, self.now, self.said, self.reported = folder / "code", folder / "cache", 0.0, [], []
-        for name, content in {"outputs/": "", **(code or {})}.items():
-            (self.top / os.path.dirname(name)).mkdir(parents=True, exist_ok=True)  # noqa: PTH120
-            if not name.endswith("/"):
-                (self.top / name).write_text(content)
-        scanner = Scanner(self.top, "outputs", Ignored(settings.get("ignored", {})), settings.get("scratch", ()))
-        sent = scanner.scan().versions
-        self.restored = restore_run(store, artifacts, earlier, self.top, rank=rank, size=size)
+        self.node, self.store = settings.get("node", folder), store
+        self.now, self.said, self.reported = 0.0, [], []
         shown = {"id": "a1", "kind": "run", "person": "ada", "command": "", "nodes": size, "submitted": ""}
         place = {"run": RUN, "experiment_id": "1", "artifacts": artifacts, "logs": f"{artifacts}/logs/pod"}
-        origin = Origin(**shown, **place, pod=folder.name, node="n1", rank=rank, generation=settings.get("born", 1))
-        self.spool = Spool.create(self.cache / UNSAVED / folder.name, origin)
-        self.watch = watch_after(self.restored, scanner, sent, lambda: self.now)
-        empty = Snapshot(outputs=settings.get("saved", "outputs"))
-        self.results = Results(self.watch, self.spool, store, empty, settings.get("limit", NO_SAVE_LIMIT))
-        if self.restored.snapshots or self.restored.files:
-            self.results.begin_with(self.restored.own)
-        self.saver = Saver(
-            self.watch, self.results, self.spool, store, say=self.said.append, report=self.reported.append
+        generation = generation_of(1_800_000_000 + settings.get("born", 1), 0)
+        origin = Origin(**shown, **place, pod=folder.name, node="n1", rank=rank, generation=generation)
+        history = History(store, artifacts)
+        commits = settle(history)
+        proposed = proposal(commits, history.names, origin)
+        if size == 1:
+            origin = replace(origin, generation=generation_of(proposed["attempt"], 0))
+        stays = settings.get("folder_stays", True)
+        self.spool = Spool(self.node / ("runs" if stays else f"cache/{UNSAVED}") / folder.name, origin)
+        self.top = self.spool.place / PROJECT if stays else folder / "code"
+        (self.top / "outputs").mkdir(parents=True)
+        self.write({name: content for name, content in (code or {}).items() if not name.endswith("/")})
+        ignored = settings.get("ignored", {})
+        scanner = Scanner(self.top, "outputs", Ignored(ignored), settings.get("scratch", ()))
+        sent = scanner.scan().versions
+        source = choose(store, commits, proposed["newest"], earlier)
+        self.restored = restore_run(
+            store, origin, source, earlier, self.top, take_local=EarlierFolders(self.spool).take
         )
+        project = Project(
+            code_after(self.restored, scanner, sent), "outputs", ignored, settings.get("limit", NO_SAVE_LIMIT)
+        )
+        self.watch = Watch(scanner, project.code, lambda: self.now, own_accesses)
+        uploader = Uploader(store, self.spool)
+        copier = Copier(self.top, self.spool, uploader)
+        copier.folder_stays = stays
+        self.results = Results(
+            project, Snapshot(outputs=settings.get("saved", "outputs")), copier, uploader, self.spool
+        )
+        peers = None
+        if size > 1:
+            board = settings.get("board", {})
+            others = [other for other in range(size) if other != rank]
+            peers = Peers(
+                lambda message: board.update({rank: message}),
+                lambda: [board.get(other, {}) for other in others if board.get(other) != "succeeded"],
+            )
+        self.saver = Saver(self.watch, self.results, peers, say=self.said.append, report=self.reported.append)
+        begin_saving(self.saver, self.restored, needs_first=False)
 
     def write(self, files):
         for name, content in files.items():
@@ -135,19 +218,37 @@ class Pod:
                 path.write_bytes(content.encode() if isinstance(content, str) else content)
 
     def wait(self, seconds, step=1.0):
-        end = self.now + seconds
-        while True:
-            self.watch.observe()
-            self.saver.step()
-            if self.now >= end:
-                return
-            self.now = min(self.now + step, end)
+        wait_together([self], seconds, step)
 
     def finish(self, ending=Ending.SUCCEEDED):
-        return self.saver.finish(ending)
+        """Stores the last snapshot, as a pod with few files does. Returns the obstacle."""
+        try:
+            self.saver.notices.name_lost(LastSnapshot.after(self.saver, ending).store())
+        except RequestError as error:
+            return obstacle(error)
+        return ""
+
+    def hand_over(self, ending=Ending.SUCCEEDED):
+        """Ends as a pod with large files does."""
+        LastSnapshot.after(self.saver, ending)
+        if ending is Ending.SUCCEEDED:
+            self.spool.end_file.write_text('["FINISHED", 0]')
+        self.spool.close()
 
     def files(self):
         return contents(self.top)
+
+
+def wait_together(pods, seconds, step=1.0):
+    end = pods[0].now + seconds
+    while True:
+        for pod in pods:
+            pod.saver.notices.name_large_folders(pod.watch.observe())
+            pod.saver.step()
+        if pods[0].now >= end:
+            return
+        for pod in pods:
+            pod.now = min(pod.now + step, end)
 
 
 def contents(top):

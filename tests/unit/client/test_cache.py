@@ -308,7 +308,11 @@ class Node:
         self.apps, self.vision = top / "apps", top / "vision"
         self.apps.mkdir()
         self.vision.mkdir()
-        self.watch = node_keeper.CacheWatch({"apps": self.apps, "vision": self.vision}, 10 * SIZE, top / "caches.json")
+        self.runs = top / "runs"
+        self.runs.mkdir()
+        self.watch = node_keeper.CacheWatch(
+            {"apps": self.apps, "vision": self.vision}, {"apps": self.runs}, 10 * SIZE, top / "caches.json"
+        )
         monkeypatch.setattr(Disk, "of", self.disk)
         monkeypatch.setattr(node_keeper.time, "monotonic", lambda: self.now)
 
@@ -406,7 +410,33 @@ def test_results_are_saved_with_the_login_of_their_namespace(tmp_path, monkeypat
     monkeypatch.setenv("NODE", "w1")
     monkeypatch.setattr(node_keeper, "_LOGINS", tmp_path)
     monkeypatch.setattr("mlops_infra.pod.common.api.Api", str.upper)
-    monkeypatch.setattr("mlops_infra.pod.saving.rescue.rescue", lambda *arguments: calls.append(arguments))
-    node_keeper.save_results("vision", Path("/caches/vision"))
-    ((root, tracking, api, name, _),) = calls
-    assert (root, tracking.server.url, api, name) == (Path("/caches/vision"), "http://mlflow", "VISION", "w1")
+    monkeypatch.setattr(node_keeper, "repeat", lambda _, work, __: calls.append(work.__self__))
+    node_keeper.save_results("vision", Path("/runs/vision"), Path("/caches/vision"))
+    assert (calls[0]._tracking.server.url, calls[0]._api, calls[0]._node) == ("http://mlflow", "VISION", "w1")
+
+
+def stopped(node):
+    return [mark.parent.name for mark in node.runs.glob("*/stop")]
+
+
+def test_the_run_that_takes_the_reserve_is_stopped_after_the_caches_have_gone(node):
+    fill(node.runs, *(f"large/{number}" for number in range(6)))
+    fill(node.apps, "a", "b", "c")
+    node.room = 12 * SIZE
+    node.look()
+    fill(node.runs, *(f"growing/{number}" for number in range(3)), "large/log")
+    node.look(after=2)
+    assert not stopped(node) and not left(node.apps, *"abc")
+    fill(node.runs, "growing/3", "growing/4")
+    assert node.look(after=2).disks[0].caches[0].unsaved >= 10 * SIZE
+    node.look(after=20)
+    assert stopped(node) == ["growing"]
+
+
+def test_no_run_is_stopped_when_something_else_fills_the_disk(node):
+    fill(node.runs, "training/1")
+    node.look()
+    fill(node.runs, "training/2")
+    node.room = 0
+    node.look(after=2)
+    assert not stopped(node)

@@ -10,6 +10,7 @@ from contextlib import suppress
 
 import pytest
 
+from mlops_infra.pod.common.open_files import Access
 from mlops_infra.pod.common.program import Program, shell_script
 
 DYING_AGENT = """
@@ -75,3 +76,29 @@ def test_the_program_is_paused_before_it_gets_the_signal(container, tmp_path):
     assert output == [b"on\n"]
     program.resume()
     assert program.ended.wait(30) and output[1:] == [b"got it\n"] and program.was_stopped and shell.wait() == 0
+
+
+OPENS_FILES = """
+import mmap, os, sys, time
+os.chdir(sys.argv[1])
+files = [open(mode, mode) for mode in ("w", "w+", "a")]
+with open("mapped", "w+b") as file:
+    file.truncate(9)
+    mapped = mmap.mmap(file.fileno(), 0)
+print("on", flush=True)
+time.sleep(600)
+"""
+
+
+def test_the_agent_learns_how_files_are_open(container, tmp_path):
+    shell, output = container(sys.executable, "-c", OPENS_FILES, tmp_path), []
+    (program := Program(tmp_path / "control")).start("", output.append)
+    while not output:
+        time.sleep(0.05)
+    program.kill()
+    while not program.is_paused:
+        time.sleep(0.05)
+    found = [program.accesses().get((tmp_path / name).stat().st_ino) for name in ("w", "w+", "a", "mapped")]
+    assert found == [None, Access.UPDATING, Access.APPENDING, Access.MAPPED]
+    program.resume()
+    assert program.ended.wait(30) and shell.wait()

@@ -2,42 +2,28 @@
 
 import gzip
 import json
+import mmap
 import os
 import sqlite3
+import subprocess
+import sys
 import zipfile
-from itertools import count
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from stand_in_store import ARTIFACTS, AWAY, FULL, RUN, Pod, StandInApi, contents
+from stand_in_store import ARTIFACTS
 
 from mlops_infra.pod.common.contract import Earlier
-from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.saving import results, scan
-from mlops_infra.pod.saving.rescue import rescue
+from mlops_infra.pod.saving import results, scan, uploader
 from mlops_infra.pod.saving.resume import OutdatedError
 from mlops_infra.pod.saving.watch import Ending
-from mlops_infra.pod.snapshots import spool
 from mlops_infra.pod.snapshots.history import last_snapshots
 from mlops_infra.pod.snapshots.ignore import Ignored
-from mlops_infra.pod.snapshots.packs import remove
 from mlops_infra.pod.snapshots.snapshot import FILE, LINK, Entry, FormatError, Snapshot
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 MIB = 2**20
-
-
-@pytest.fixture
-def new_pod(tmp_path, store):
-    numbers = count(1)
-    return lambda code=None, **settings: Pod(
-        tmp_path / f"pod-{(born := next(numbers))}", store, code, born=born, **settings
-    )
-
-
-@pytest.fixture
-def pod(new_pod):
-    return new_pod()
 
 
 def stored_bytes(store):
@@ -62,7 +48,7 @@ def test_a_run_without_files_costs_no_request_and_an_idle_one_none_more(pod, sto
     assert not store.requests
     pod.write({f"outputs/{number}": str(number) for number in range(400)})
     pod.wait(40)
-    assert store.requests == {"LIST": 2, "PUT": 2}
+    assert store.requests == {"LIST": 3, "PUT": 2}
 
 
 def test_a_link_out_of_the_project_is_kept_as_its_files(new_pod, tmp_path):
@@ -167,20 +153,12 @@ def test_the_budget_keeps_the_newest_whole_checkpoints_and_no_part_of_a_data_set
     }
 
 
-def test_a_crowded_folder_is_named_and_its_neighbours_are_kept(pod, new_pod, monkeypatch):
-    monkeypatch.setattr(scan, "MOST_ENTRIES", 5)
-    pod.write({f"{folder}/{number}": "" for folder in ("runs/samples", "outputs") for number in range(6)})
-    pod.write({"runs/last.pt": "1"})
-    pod.finish()
-    assert len(new_pod().files()) == 7 and pod.said[0].startswith("runs/samples is not kept")
-
-
 def test_the_store_does_not_grow_with_replaced_files_or_restarts(pod, new_pod, store, monkeypatch):
-    monkeypatch.setattr(spool, "_GARBAGE_BYTES", 0)
+    monkeypatch.setattr(uploader, "_GARBAGE_BYTES", 0)
     for step in range(8):
         pod.write({"outputs/last.pt": os.urandom(MIB), f"outputs/{step}": "1", "outputs/small": os.urandom(MIB // 2)})
         pod.wait(16)
-        assert stored_bytes(store) < 3.1 * MIB
+        assert stored_bytes(store) < 7.6 * MIB, "four snapshots, and one that a reader may have listed"
     store.uploads.clear()
     new_pod().finish()
     assert stored_bytes(store) < 1.6 * MIB and not any("/packs-" in path for path in store.uploads)
@@ -208,77 +186,32 @@ def test_a_pod_that_was_cut_off_harms_no_later_snapshot(pod, new_pod):
 
 
 def test_each_rank_gets_all_files_and_saves_its_own(new_pod, store):
-    first, second = new_pod(size=2), new_pod(rank=1, size=2)
+    first, second = new_pod(size=2), new_pod(rank=1, size=2, born=1)
     first.write({"outputs/weights": "w", "outputs/own": "0"})
     second.write({"outputs/own": "1"})
     assert first.finish() == second.finish() == ""
     again = new_pod(rank=1, size=2)
     assert again.files() == {"outputs/weights": "w", "outputs/own": "1"}
+    new_pod(size=2, born=3).finish()
     again.finish()
     assert "outputs/weights" not in last_snapshots(store, ARTIFACTS)[1].snapshot.entries
 
 
 @pytest.mark.parametrize("is_of_release_0_3", [False, True])
-def test_a_resumed_run_has_its_own_copy_from_its_start(pod, new_pod, store, is_of_release_0_3):
+def test_a_resumed_run_that_cannot_share_packs_has_its_own_copy(pod, new_pod, store, is_of_release_0_3):
     if is_of_release_0_3:
         store[f"{ARTIFACTS}/outputs/last.pt"] = b"whole"
     else:
         pod.write({"outputs/last.pt": "whole"})
         pod.finish()
-    resumed = new_pod(artifacts="2/next/artifacts", earlier=Earlier("a1", ARTIFACTS, "outputs"))
+    resumed = new_pod(
+        artifacts="2/next/artifacts", earlier=Earlier("a1", ARTIFACTS, "outputs"), folder_stays=is_of_release_0_3
+    )
     with (resumed.top / "outputs/last.pt").open("w"):
         resumed.wait(20)
     for path in [path for path in store if path.startswith(ARTIFACTS)]:
         del store[path]
     assert new_pod(artifacts="2/next/artifacts").files() == {"outputs/last.pt": "whole"}
-
-
-@pytest.mark.parametrize(("error", "why"), [(FULL, "is full"), (AWAY, "does not answer")])
-def test_files_wait_on_the_node_until_the_store_takes_them(pod, new_pod, store, error, why):
-    api = StandInApi()
-    store.fail(error, "PUT")
-    pod.write({"outputs/a": "1"})
-    pod.wait(16)
-    pod.write({"outputs/b": "2"})
-    assert why in pod.finish() and why in pod.said[0] and why in pod.reported[0]
-    pod.spool.end_file.write_text('["FINISHED", 0]')
-    rescue(pod.cache, store, api, "n1", print)
-    assert not api, "the pod still runs"
-    pod.spool.close()
-    rescue(pod.cache, store, api, "n1", print)
-    assert why in api.notes()[0]["why"] and not store.posted
-    store.fail(None)
-    rescue(pod.cache, store, api, "n1", print)
-    assert not api and not pod.spool.place.exists() and store.posted[0][1]["status"] == "FINISHED"
-    assert new_pod().files() == {"outputs/a": "1", "outputs/b": "2"}
-
-
-@pytest.mark.parametrize("cause", ["a day has passed", "a pack is damaged", "it names another place"])
-def test_a_loss_on_the_node_is_noted(pod, store, cause):
-    store.fail(FULL, "PUT")
-    pod.write({"outputs/a": "1"})
-    pod.finish()
-    pod.spool.close()
-    if cause == "a day has passed":
-        os.utime(pod.spool.place / "list", (1, 1))
-    elif cause == "a pack is damaged":
-        next(pod.spool.place.glob("packs/*")).write_text("")
-    else:
-        origin = pod.spool.place / "origin.json"
-        origin.write_text(origin.read_text().replace("/artifacts", "/../code"))
-    rescue(pod.cache, store, api := StandInApi(), "n1", print)
-    assert api.notes()[0]["is_lost"] and not pod.spool.place.exists() and not store
-
-
-def test_a_nearly_full_disk_gets_no_copy_and_a_loss_is_named(pod, new_pod, store, roomy_node):
-    roomy_node.free = roomy_node.total // 10
-    pod.write({"outputs/a": b"1" * MIB})
-    pod.wait(16)
-    store.fail(FULL, "PUT")
-    pod.write({"outputs/a": b"2" * MIB})
-    pod.finish()
-    assert not list(pod.spool.place.glob("packs/*")) and "outputs/a cannot be saved" in pod.said[-1]
-    assert pod.results.latest.lost and new_pod().files()["outputs/a"][0] == "1"
 
 
 @pytest.mark.parametrize("paths", [["../a"], ["/a"], ["a//b"], ["link", "link/a"]])
@@ -323,23 +256,6 @@ def test_the_patterns_mean_what_they_mean_to_git(write, git):
     assert {name for name, version in versions.items() if version.kind == FILE} == sent
 
 
-@pytest.mark.parametrize("name", ["log", "packs", "."])
-def test_the_keeper_follows_no_link_in_a_spool(pod, store, write, name):
-    other = write({"secret": "of another team", "packs/a": ""}, "other")
-    pod.spool.close()
-    remove(link := pod.spool.place / name)
-    link.symlink_to(other / "secret" if name == "log" else other)
-    os.utime(pod.spool.place, (1, 1), follow_symlinks=False)
-    rescue(pod.cache, store, StandInApi(), "n1", print)
-    assert not store and len(contents(other)) == 2 and not os.path.lexists(pod.spool.place)
-
-
-def test_a_run_whose_spool_was_deleted_still_saves(pod, new_pod):
-    remove(pod.cache)
-    pod.write({"outputs/a": "1"})
-    assert not pod.finish() and new_pod().files() == {"outputs/a": "1"}
-
-
 def test_a_model_beside_hugging_faces_downloads_is_kept(pod, new_pod):
     pod.write(
         dict.fromkeys(("models/CACHEDIR.TAG", "models/models--gpt2/a", "models/ft/model", "outputs/models--a/a"), "")
@@ -374,12 +290,12 @@ def test_a_checkpoint_waits_for_its_slowest_writer_and_for_a_late_one(pod, new_p
         assert not new_pod().files()
 
 
-@pytest.mark.parametrize(("ending", "step"), [(Ending.OBEYED, "step200"), (Ending.INTERRUPTED, "step100")])
-def test_a_pointer_goes_with_its_checkpoint(pod, new_pod, ending, step):
+@pytest.mark.parametrize(("mark", "step"), [(".mlops-complete", "step200"), ("other", "step100")])
+def test_a_pointer_goes_with_its_checkpoint(pod, new_pod, mark, step):
     pod.write({"outputs/step100/model": "", "outputs/step100/eval.json": "", "outputs/latest": "step100"})
     pod.wait(40)
-    pod.write({"outputs/step200/model": "", "outputs/latest": "step200"})
-    pod.finish(ending)
+    pod.write({"outputs/step200/model": "", f"outputs/step200/{mark}": "", "outputs/latest": "step200"})
+    pod.finish(Ending.INTERRUPTED)
     files = new_pod().files()
     assert files["outputs/latest"] == step and f"outputs/{step}/model" in files
 
@@ -390,22 +306,6 @@ def test_the_budget_cuts_no_checkpoint_in_half(new_pod, name):
     pod.write({f"runs/{name}/{number}": "x" * 1000 for number in range(4)} | {f"runs/{name}/../a": "", "runs/b": ""})
     pod.finish()
     assert not any(name.split("/")[0] in path for path in new_pod().files())
-
-
-def test_the_keeper_renews_the_notes_of_spools_that_wait_for_their_turn(new_pod, store, tmp_path, monkeypatch):
-    monkeypatch.setattr("mlops_infra.pod.saving.rescue._SIGN_OF_LIFE", -1)
-    pods, api, noted = [new_pod(artifacts=f"{number}/{RUN}/artifacts") for number in (1, 2)], StandInApi(), []
-    store.fail(AWAY)
-    for pod in pods:
-        pod.write({"outputs/a": "1"})
-        pod.finish()
-        pod.spool.end_file.write_text('["FINISHED", 0]')
-        pod.spool.close()
-    pods[1].spool.place.rename(pods[0].spool.place.with_name("pod-2"))
-    store.before = lambda *_: noted.append(set(api))
-    store.errors["runs/update"] = RequestError("", 400, "the run was deleted")
-    rescue(pods[0].cache, store, api, "n1", print)
-    assert noted[0] == {"pod-1", "pod-2"} and not api
 
 
 def test_a_restore_that_a_cut_off_pod_overtakes_is_no_failure(pod, new_pod, store):
@@ -432,3 +332,128 @@ def test_no_snapshot_takes_a_file_that_the_programs_death_has_just_closed(pod, n
     pod.wait(10 if is_signalled else 0.5, step=0.5)
     pod.finish(Ending.INTERRUPTED if is_signalled else Ending.KILLED)
     assert not new_pod().files()
+
+
+def test_a_crowded_folder_is_named_and_saved_at_the_end(pod, new_pod, monkeypatch):
+    monkeypatch.setattr(scan, "MOST_ENTRIES", 5)
+    pod.write({f"runs/samples/{number}": "" for number in range(6)} | {"runs/last.pt": "1"})
+    pod.wait(20)
+    assert new_pod().files() == {"runs/last.pt": "1"} and pod.said[0].endswith(": /runs/samples/")
+    pod.finish()
+    again = new_pod()
+    again.wait(20)
+    assert len(new_pod().files()) == 7
+
+
+def test_a_large_folder_is_named_at_once_with_a_line_that_ignores_it(pod):
+    pod.write({"raw [v2]/part/a": "", "outputs/b": ""})
+    for name in pod.files():
+        os.truncate(pod.top / name, 2**30)
+    pod.wait(1)
+    (said,) = pod.said
+    assert Ignored({".": said.rpartition(": ")[2]}).matches("raw [v2]", is_folder=True)
+
+
+def test_a_limit_removes_nothing_that_was_saved(new_pod):
+    pod = new_pod(limit=1000)
+    pod.write({"exp1/work.ipynb": "1", "grows": "small"})
+    pod.wait(20)
+    pod.write({"exp1/work.ipynb": "22", "exp1/model.pt": "x" * 2000, "grows": "x" * 2000})
+    pod.finish()
+    assert new_pod().files() == {"exp1/work.ipynb": "22", "grows": "small"}
+    assert [line.split()[0] for line in pod.said] == ["exp1/model.pt", "grows"]
+
+
+@pytest.mark.parametrize("ending", [Ending.INTERRUPTED, Ending.KILLED, "power cut"])
+@pytest.mark.parametrize("kind", ["mapped", "w+b", "ab"])
+def test_a_file_that_is_changed_in_place_has_what_its_progress_file_says(pod, new_pod, kind, ending):
+    pod.write({"rows/all": b"\0" * 3 if kind == "mapped" else b""})
+    with (pod.top / "rows/all").open("r+b" if kind == "mapped" else kind) as file:
+        rows = mmap.mmap(file.fileno(), 0) if kind == "mapped" else file
+        for step, seconds in enumerate((20, 20, 1), 1):
+            rows.write(b"x")
+            rows.flush()
+            pod.write({"rows/progress": str(step)})
+            pod.wait(seconds)
+        if ending is Ending.INTERRUPTED:
+            pod.watch.observe_before_signal()
+        rows.close()
+    if ending != "power cut":
+        pod.wait(0.5)
+        pod.finish(ending)
+    files = new_pod().files()
+    assert files["rows/all"].count("x") == int(files["rows/progress"]) == (2 if ending == "power cut" else 3)
+
+
+def test_a_checkpoint_that_is_written_again_through_a_readable_file_replaces_nothing(pod, new_pod):
+    pod.write({"outputs/model.h5": "a whole one"})
+    pod.wait(20)
+    with (pod.top / "outputs/model.h5").open("w+b", buffering=0) as file:
+        file.write(b"half")
+        pod.wait(40)
+        pod.watch.observe_before_signal()
+    pod.finish(Ending.INTERRUPTED)
+    assert new_pod().files() == {"outputs/model.h5": "a whole one"}
+
+
+def test_an_unfinished_file_stays_until_the_program_writes_it_again(pod, new_pod, store):
+    with (pod.top / "outputs/a").open("w"), (pod.top / "outputs/b").open("w"):
+        pod.watch.observe_before_signal()
+    pod.finish(Ending.INTERRUPTED)
+    again = new_pod()
+    again.wait(20)
+    again.write({"outputs/a": "whole"})
+    again.finish()
+    assert last_snapshots(store, ARTIFACTS)[0].snapshot.entries.keys() == {"outputs", "outputs/a", "outputs/b.partial"}
+
+
+BUSY_STUDY = """
+import sqlite3, sys, time
+study = sqlite3.connect(sys.argv[1], timeout=60)
+study.executescript(f"PRAGMA journal_mode={sys.argv[2]}; PRAGMA synchronous=OFF; PRAGMA wal_autocheckpoint=20")
+study.execute("create table trials (value unique)")
+while True:
+    with study:
+        study.executemany("insert into trials values (randomblob(300))", [()] * 50)
+    print(flush=True)
+    time.sleep(0.005)
+"""
+
+
+@pytest.mark.parametrize("mode", ["wal", "delete"])
+def test_a_busy_database_of_any_name_is_whole(pod, new_pod, mode):
+    def restored_rows():
+        with closing(sqlite3.connect(new_pod().top / "outputs/study")) as study:
+            assert study.execute("pragma integrity_check").fetchall() == [("ok",)]
+            return study.execute("select count(*) from trials").fetchone()[0]
+
+    command = [sys.executable, "-c", BUSY_STUDY, pod.top / "outputs/study", mode]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as program:
+        try:
+            for turn in range(1, 4):
+                program.stdout.read(20)
+                pod.wait(32, step=16)
+                assert restored_rows() >= turn * 1000
+        finally:
+            program.kill()
+        commits = 60 + len(program.stdout.read())
+    pod.finish(Ending.KILLED)
+    assert restored_rows() in (commits * 50, commits * 50 + 50)
+
+
+def test_a_growing_log_costs_its_new_bytes_and_is_exact_at_the_end(pod, new_pod, store):
+    pod.write({"outputs/train.log": b"x" * 3 * MIB})
+    pod.wait(16)
+    store.uploads.clear()
+    with (pod.top / "outputs/train.log").open("r+b", buffering=0) as log:
+        log.seek(0, os.SEEK_END)
+        for step in range(3):
+            log.write(b"step %d\n" % step)
+            pod.wait(16)
+        assert [len(store[path]) for path in store.uploads if "/packs-" in path] == [7] * 3
+        assert new_pod().files() == pod.files()
+        os.pwrite(log.fileno(), b"changed", MIB)
+        log.write(b"more")
+        pod.wait(16)
+    pod.finish()
+    assert new_pod().files() == pod.files()

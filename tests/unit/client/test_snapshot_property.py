@@ -1,27 +1,30 @@
-"""Random programs write, rename, replace and delete, while the pod or the store dies at a random request.
+"""Random programs write, pause, rename and delete, while the store fills, or it or a pod dies at a random request.
 
 The saving code, the files and the leases are real. The store is in memory, and the test moves the clock.
 """
 
+import mmap
 import os
 import random
 import shutil
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 
 import pytest
-from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInApi, StandInStore
+from stand_in_store import ARTIFACTS, AWAY, FULL, Pod, StandInStore, keep, wait_together
 
-from mlops_infra.pod.saving import results
-from mlops_infra.pod.saving.rescue import rescue
+from mlops_infra.pod.common.notes import LACKS_ROOM
+from mlops_infra.pod.saving import copying, results, uploader, watch
 from mlops_infra.pod.saving.watch import Ending
-from mlops_infra.pod.snapshots import packs, spool
+from mlops_infra.pod.snapshots import packs
 from mlops_infra.pod.snapshots.history import last_snapshots
 
 pytestmark = pytest.mark.usefixtures("roomy_node")
 CODE = {"train.py": "code", "conf/settings": "code"}
 SHARDS = ("config", "weights/shard-1", "weights/shard-2", "state")
-BETWEEN_FILES = 0.01
+BETWEEN_FILES = (0.01, 0.01, 0.01, 80)
+ROWS, PROGRESS = "embeddings/rows", "embeddings/progress"
 
 
 class PodDied(BaseException):
@@ -38,9 +41,14 @@ def _small_packs(monkeypatch):
         (results, "SMALL", 40),
         (results, "_BULK_FILES", 3),
         (results, "_BULK_BYTES", 60),
-        (results, "_MOST_SMALL_PACKS", 3),
-        (results, "_CLOCK_TICK", 0),
-        (spool, "_GARBAGE_SECONDS", -1),
+        (copying, "SMALL", 40),
+        (copying, "CONNECTIONS", 1),
+        (copying, "_MOST_SMALL_PACKS", 3),
+        (copying, "_CLOCK_TICK", 0),
+        (results, "UNCHECKED_BYTES", 30),
+        (uploader, "UNCHECKED_BYTES", 30),
+        (watch, "_SETTLING", 0),
+        (uploader, "_GARBAGE_SECONDS", -1),
     ):
         monkeypatch.setattr(module, name, value)
 
@@ -60,6 +68,7 @@ class Program:
     def __init__(self, top, dice, history):
         self.top, self.dice, self.history, self.writing = top, dice, history, None
         self.log = (top / "outputs/train.log").open("a", buffering=1)
+        self.rows = None
 
     def write(self, name, *, renames=False):
         content = f"{self.history.step} {name} " + "x" * self.dice.choice((0, 5, 150)) + " end"
@@ -90,7 +99,8 @@ class Program:
                 shutil.rmtree(folder)
         for shard in SHARDS:
             yield from self.write(f"{'staging' if renames else name}/{shard}")
-            yield BETWEEN_FILES
+            # Nothing tells that the very first checkpoint is incomplete.
+            yield self.dice.choice(BETWEEN_FILES) if old else 0.01
         if renames:
             (self.top / "runs").mkdir(exist_ok=True)
             (self.top / "staging").rename(self.top / name)
@@ -116,6 +126,19 @@ class Program:
                 pass
         yield 0
 
+    def mapped_rows(self):
+        if self.rows is None:
+            (self.top / ROWS).parent.mkdir(exist_ok=True)
+            with (self.top / ROWS).open("a+b") as file:
+                file.truncate(100)
+                self.rows = mmap.mmap(file.fileno(), 0)
+            yield 3
+        done = self.rows.find(b"\0", 0)
+        self.rows[done] = 1
+        self.rows.flush()
+        yield 0.1
+        (self.top / PROGRESS).write_text("." * (done + 1))
+
     def tidy_up(self):
         choice = self.dice.choice(("conf/settings", "samples-0", "samples-1", "outputs/empty"))
         if (self.top / choice).exists():
@@ -130,12 +153,13 @@ class Program:
             self.history.step += 1
             self.log.write(f"step {self.history.step}\n")
             actions = (self.checkpoint_folder, self.checkpoint_folder, self.pair, self.file_or_folder)
-            yield from self.dice.choice((*actions, self.many_files, self.tidy_up))()
+            yield from self.dice.choice((*actions, self.many_files, self.mapped_rows, self.tidy_up))()
             yield self.dice.choice((0.1, 1, 5, 20))
 
     def die(self):
-        for file in filter(None, (self.log, self.writing)):
+        for file in filter(None, (self.log, self.writing, self.rows)):
             file.close()
+        self.rows = None
 
 
 def step_of(content):
@@ -156,23 +180,24 @@ def state_of(top):
     return found
 
 
-def check(pod, history, store, has_had_checkpoint):
+def check(pod, history, has_had_checkpoint):
     """Checks a restored folder. Returns whether it has a whole checkpoint."""
     files = pod.files()
     listed = {
         path
-        for copy in last_snapshots(store, ARTIFACTS)
+        for copy in pod.restored.source.saved
         for path, entry in copy.snapshot.entries.items()
         if not entry.is_partial
     }
     assert files.keys() - CODE.keys() <= listed and all(os.path.lexists(pod.top / path) for path in listed)
     for name, content in files.items():
-        if name not in (*CODE, "outputs/train.log", "runs/latest"):
+        if name not in (*CODE, "outputs/train.log", "runs/latest", ROWS, PROGRESS):
             status = (pod.top / name).stat()
             assert history.whole.get(content) == (status.st_mtime_ns, status.st_mode & 0o777), f"{name} is not whole"
     assert all(line.startswith("step ") for line in files.get("outputs/train.log", "").splitlines())
     if "outputs/weights.pt" in files and "outputs/state.json" in files:
         assert step_of(files["outputs/weights.pt"]) == step_of(files["outputs/state.json"])
+    assert files.get(ROWS, "").count("\1") >= len(files.get(PROGRESS, ""))
     folders = list(pod.top.glob("runs/checkpoint-*"))
     whole = [folder for folder in folders if all((folder / shard).exists() for shard in SHARDS)]
     if has_had_checkpoint:
@@ -181,10 +206,10 @@ def check(pod, history, store, has_had_checkpoint):
     return bool(whole) and whole == folders
 
 
-def live(pod, program, dice, store):
-    """Runs a program until it or its pod ends. Returns the files as it has left them, if it has succeeded."""
+def disturb(store, dice, most_requests):
+    """Gives the store outages and perhaps little room, and lets a pod die at one of its requests."""
     failures = {dice.randrange(60): dice.choice((AWAY, FULL)) for _ in range(dice.randrange(3))}
-    last_request, requests, outage = dice.randrange(120), iter(range(10**9)), [None, 0]
+    last_request, requests, outage = dice.randrange(most_requests), iter(range(10**9)), [None, 0]
 
     def before(method, _):
         number = next(requests)
@@ -196,44 +221,134 @@ def live(pod, program, dice, store):
             raise outage[0]
 
     store.before = before
-    end, last_call = dice.choice(("success", "success", "signal", "kill", "power")), dice.randrange(80)
-    calls = program.run(dice.randrange(1, 9))  # Dropping the generator would close its file.
-    for call, seconds in enumerate(calls):
-        pod.wait(seconds, step=1.5)
-        if end != "success" and call == last_call:
-            break
-    else:
-        program.die()
-        left = state_of(pod.top)
-        return None if pod.finish() else left
-    if end == "signal":
+    store.capacity = dice.choice((None, None, store.size + dice.randrange(2000)))
+
+
+def end(pod, how, dice, close_files):
+    if how == "signal":
         pod.watch.observe_before_signal()
-    program.die()
-    if end != "power":
-        pod.finish(Ending.INTERRUPTED if end == "signal" else Ending.KILLED)
-    return None
+    close_files()
+    if how != "power":
+        ending = {"success": Ending.SUCCEEDED, "signal": Ending.INTERRUPTED, "kill": Ending.KILLED}[how]
+        dice.choice((pod.finish, pod.hand_over))(ending)
 
 
-SEEDS = [*range(30), 145, 162, 228]
+def fetchable(store, rank=0):
+    """The pairs of path and content that `pull` gives for a copy, whether they are set aside or not."""
+    found = set()
+    for copy in last_snapshots(store, ARTIFACTS)[rank : rank + 1]:
+        for path, entry in copy.snapshot.entries.items():
+            parts = (store[f"{copy.packs_folder}/{pack}"][start : start + size] for pack, start, size in entry.pieces)
+            found.add((path.replace(".partial", ""), entry.target or b"".join(parts).decode()))
+    return found
 
 
-@pytest.mark.parametrize("seed", [*SEEDS, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1000, 1500))])
-def test_a_restart_gets_the_last_committed_snapshot_whole(tmp_path, seed, monkeypatch):
-    monkeypatch.setattr("mlops_infra.pod.saving.watch._SETTLING", 0)
+def written_by(pod):
+    return {(path, str(content)) for path, content in pod.files().items() if path not in pod.watch.code}
+
+
+def save_what_is_left(pods, store):
+    """Checks that every file can be fetched, or else that a note fails the run until there is room."""
+    written = [written_by(pod) for pod in pods]
+    notes = [note for pod in pods for note in keep(pod.node, store).notes()]
+    if notes:
+        assert store.capacity is not None and all(note["why"] in LACKS_ROOM for note in notes)
+        store.capacity = None
+        assert not any(keep(pod.node, store) for pod in pods)
+    for rank, files in enumerate(written):
+        assert files <= fetchable(store, rank)
+
+
+SEEDS = [*range(25), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1000, 1500))]
+ENDS = ("success", "success", "signal", "kill", "power")
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_a_restart_gets_whole_files_and_none_is_dropped(tmp_path, seed):
     dice, store, history = random.Random(seed), StandInStore(), History()
-    has_checkpoint, left = False, None
+    has_checkpoint, left, node = False, None, tmp_path / "node"
     for number in range(4):
-        store.fail(None)
-        pod = Pod(tmp_path / f"pod-{number}", store, CODE, born=number + 1)
-        has_checkpoint = check(pod, history, store, has_checkpoint)
+        pod = Pod(tmp_path / f"pod-{number}", store, CODE, born=number + 1, node=node)
+        has_checkpoint = check(pod, history, has_checkpoint)
         if left is not None:
             assert state_of(pod.top) == left
         program, left = Program(pod.top, dice, history), None
+        disturb(store, dice, 400)
+        how, last_call = dice.choice(ENDS), dice.randrange(80)
+        calls = program.run(dice.randrange(1, 9))  # Dropping the generator would close its file.
         with suppress(PodDied):
-            left = live(pod, program, dice, store)
+            for call, seconds in enumerate(calls):
+                pod.wait(seconds, step=max(1.5, seconds / 8))
+                if how != "success" and call == last_call:
+                    break
+            else:
+                how, left = "success", state_of(pod.top)
+            end(pod, how, dice, program.die)
         program.die()
         pod.spool.close()
-        if dice.random() < 0.5:
-            store.fail(None)
-            rescue(pod.cache, store, api := StandInApi(), "n1", print)
-            assert not api and not pod.spool.place.exists()
+        store.fail(None)
+        if dice.random() < 0.6:
+            save_what_is_left([pod], store)
+        else:
+            node, left = tmp_path / f"node-{number}", None
+        store.capacity = None
+
+
+def write_shards(pods, step, dice, opened):
+    """Saves as a collective does: all copies open their shards together, and each takes its own time to finish."""
+    for folder in (f"outputs/series/step-{step}", "outputs/last"):
+        for rank, pod in enumerate(pods):
+            (pod.top / folder).mkdir(parents=True, exist_ok=True)
+            opened.append((pod.top / folder / f"__{rank}_0.distcp").open("w", buffering=1))
+            opened[-1].write(f"{step} {rank}\n")
+        dice.shuffle(opened)
+        while opened:
+            yield dice.choice((0, 1, 5, 40))
+            with opened.pop() as file:
+                file.write("x" * dice.choice((0, 150)) + "end")
+    for pod in pods:
+        for old in pod.top.glob("outputs/series/*"):
+            if old.name != f"step-{step}":
+                shutil.rmtree(old)
+        yield dice.choice((0, 3))
+    yield dice.choice((1, 20, 40))
+
+
+def newest_steps(pod, size):
+    """Checks that the checkpoints that a program would load have all shards of one step. Returns their steps."""
+    series = sorted(pod.top.glob("outputs/series/*"), key=lambda folder: int(folder.name[5:]))
+    found = {}
+    for folder in (*series[-1:], *pod.top.glob("outputs/last")):
+        shards = [file.read_text() for file in folder.iterdir()]
+        assert len(shards) == size and all(shard.endswith("end") for shard in shards), folder
+        (found[folder.parent.name],) = set(map(step_of, shards))
+    return found
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_all_copies_restart_from_one_whole_checkpoint(tmp_path, seed):
+    dice, store, before = random.Random(seed), StandInStore(), {}
+    size = dice.choice((2, 3))
+    for number in range(3):
+        shared = {"size": size, "born": number + 1, "board": {}}
+        pods = [Pod(tmp_path / f"pod-{number}-{rank}", store, rank=rank, **shared) for rank in range(size)]
+        steps = newest_steps(pods[0], size)
+        assert all(pod.files() == pods[0].files() for pod in pods)
+        assert all(steps.get(name, 0) >= step for name, step in before.items())
+        before, opened = steps, []
+        disturb(store, dice, 1000)
+        calls = (seconds for step in range(1, 4) for seconds in write_shards(pods, 10 * number + step, dice, opened))
+        with suppress(PodDied):
+            for seconds in islice(calls, dice.randrange(30)):
+                wait_together(pods, seconds, step=2)
+            for pod in pods:
+                own = [file for file in opened if file.name.startswith(str(pod.top))]
+                end(pod, dice.choice(("signal", *ENDS[2:])), dice, own[0].close if own else tuple)
+        for each in (*opened, *(pod.spool for pod in pods)):
+            each.close()
+        store.fail(None)
+        if dice.random() < 0.6:
+            save_what_is_left(pods, store)
+        else:
+            keep(dice.choice(pods).node, store)
+        store.capacity = None

@@ -28,7 +28,7 @@ from mlops_infra.phases.access import OPERATOR, VIEWER, team_role
 from mlops_infra.phases.addon.capabilities import HasInputs, IsMonitored, Reports, RunsOnHosts
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
-from mlops_infra.phases.addon.team_volumes import CACHE, free_released_volumes
+from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS, free_released_volumes
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
 from mlops_infra.phases.outbound import outbound_proxy
@@ -171,6 +171,7 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 has_queue=cluster.ml.queue,
                 gpu_grace=preemption_grace(cluster),
                 has_node_keeper=True,
+                keeps_folders=True,
                 can_launch=True,
                 has_run_logins=has_run_logins(cluster),
                 bucket=(team or next(iter(cluster.ml.buckets), "")) if cluster.ml.has_object_store else "",
@@ -188,7 +189,11 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
             }
             if cluster.workbench.ca_file:
                 files["wgetrc"] = f"ca_certificate = {contract.SITE_FOLDER}/ca.crt\n"
-            folders = {contract.CACHE_CLAIM: f"{CACHE}/{name}", contract.TOOLS_CLAIM: TOOLS}
+            folders = {
+                contract.CACHE_CLAIM: f"{CACHE}/{name}",
+                contract.RUNS_CLAIM: f"{RUN_FOLDERS}/{name}",
+                contract.TOOLS_CLAIM: TOOLS,
+            }
             yield from manifests(
                 "workbench/team", cluster, team=name, folders=folders, files=files, logins=logins, rights=_RIGHTS,
                 settings_map=contract.SETTINGS_MAP, notes_map=contract.NOTES_MAP,

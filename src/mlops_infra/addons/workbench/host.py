@@ -1,10 +1,10 @@
-"""What the pods of `mlops` mount from their node: the caches, and the programs for `mlops ssh`."""
+"""What the pods of `mlops` mount from their node: the caches, the folders of runs, and the programs for `mlops ssh`."""
 
 from __future__ import annotations
 
 from mlops_infra.core import FailurePolicy, Phase, Resource, Step, StepId
 from mlops_infra.model.cluster import Cluster
-from mlops_infra.phases.addon.team_volumes import CACHE
+from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.render import plain_templates
 from mlops_infra.resources import Directory, File, Packages, UnitState, daemon_reload, restart_unit
@@ -45,6 +45,8 @@ def _resources(cluster: Cluster) -> tuple[Resource, ...]:
         # The pods' user ID has no name on the hosts. The parent keeps the hosts' users out.
         Directory(CACHE, 0o700),
         *(Directory(f"{CACHE}/{team}", 0o777) for team in cluster.user_namespaces),
+        Directory(RUN_FOLDERS, 0o700),
+        *(Directory(f"{RUN_FOLDERS}/{team}", 0o777) for team in cluster.user_namespaces),
         Directory(REPORTS, 0o777),
         Packages("rsync", {"rsync": None}, notifies=(restart,)),
         *(File(f"{_SCRIPTS}/{name}", text, mode=0o755, notifies=(restart,)) for name, text in scripts.items()),

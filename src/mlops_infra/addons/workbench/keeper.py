@@ -13,7 +13,7 @@ from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.units import size_of
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest, digest
-from mlops_infra.phases.addon.team_volumes import CACHE
+from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
 from mlops_infra.pod.common import contract, shipping
 
 __all__ = ["NODE_KEEPER", "TRACKING_URI", "UNSAVED_RULE", "node_keeper_objects"]
@@ -38,9 +38,11 @@ class _Folder(NamedTuple):
 def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
     cluster = stores.cluster
     caches = {name: _Folder(f"{CACHE}/{name}", f"/caches/{name}") for name in cluster.user_namespaces}
+    runs = {name: _Folder(f"{RUN_FOLDERS}/{name}", f"/runs/{name}") for name in caches}
     reports = _Folder(REPORTS, "/reports")
     settings = {
         "caches": {name: folder.inside for name, folder in caches.items()},
+        "runs": {name: folder.inside for name, folder in runs.items()},
         "cache_size": size_of(cluster.workbench.cache_size),
         "reports": reports.inside,
     }
@@ -49,6 +51,7 @@ def node_keeper_objects(stores: Stores) -> tuple[Manifest, ...]:
     logins = {name: json.dumps(_variables(stores, name)) for name in caches}
     # A namespace's name can be too long for that of a volume.
     folders = {"reports": reports} | {f"cache-{digest(name)}": folder for name, folder in caches.items()}
+    folders |= {f"runs-{digest(name)}": folder for name, folder in runs.items()}
     return manifests(
         "workbench/node-keeper", cluster,
         files=files, logins=logins, mark=stores.derived("config", files, logins)[:16], folders=folders,

@@ -26,8 +26,8 @@ SCHEDULE_LOGIN = "mlops-schedules"
 """The Secret with the login of scheduled runs. It writes, and belongs to no person."""
 CACHE_CLAIM, TOOLS_CLAIM, SHARED_CLAIM = "mlops-cache", "mlops-tools", "mlops-shared"
 """The claims with the node's cache, with the programs for `mlops ssh`, and with the team's shared folder."""
-RUNS_CLAIM = "mlops-runs"
-"""The claim with the folders of runs on their node."""
+RUNS_CLAIM, RUNS_FOLDER = "mlops-runs", "/runs"
+"""The claim with the folders of runs on their node, and where an agent has it. A program has only its own."""
 RUN_ACCOUNT, RELEASE_ACCOUNT = "mlops-run", "mlops-release"
 """The service accounts of runs and notebooks, and of releases."""
 LAUNCH_ACCOUNT = "mlops-launch"
@@ -413,6 +413,11 @@ class Order:
     keeps_folders: bool = False
     rollout: Rollout | None = None
     placement: Gpus = field(default_factory=Gpus)
+
+    @property
+    def has_lasting_folder(self) -> bool:
+        """Whether its pods' /work and /tmp stay on their nodes until the files are saved."""
+        return self.keeps_folders and self.recipe.has_program
 
     @property
     def job_name(self) -> str:

@@ -169,13 +169,13 @@ class Job:
         """Waits until the pods of all ranks can start together, and returns the address of the first."""
         if self.size == 1:
             return "127.0.0.1"
-        self._annotate(_PEERS, "")
+        self.annotate(_PEERS, "")
         for _ in self.every(0.5):
             free = {pod["metadata"]["annotations"][RANK]: pod for pod in self.pods().values() if self._can_join(pod)}
             if len(free) == self.size:
                 break
         self.peers = [pod["metadata"]["name"] for pod in free.values()]
-        self._annotate(_PEERS, " ".join(self.peers))
+        self.annotate(_PEERS, " ".join(self.peers))
         return str(free["0"]["status"]["podIP"])
 
     def _can_join(self, pod: Json) -> bool:
@@ -202,10 +202,10 @@ class Job:
         self.api("PATCH", f"jobs/{self.name}", {"metadata": {"annotations": {WAITS: reason}}})
 
     def ask_for_pause(self) -> None:
-        self._annotate(_PAUSE, "true")
+        self.annotate(_PAUSE, "true")
 
     def take_blame_for_disk(self) -> None:
-        self._annotate(_FILLS_DISK, "true")
+        self.annotate(_FILLS_DISK, "true")
 
-    def _annotate(self, key: str, value: str) -> None:
+    def annotate(self, key: str, value: str) -> None:
         self.api("PATCH", f"pods/{self.pod_name}", {"metadata": {"annotations": {key: value}}})

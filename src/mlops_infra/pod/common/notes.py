@@ -14,12 +14,21 @@ from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 
 NOTES = f"configmaps/{NOTES_MAP}"
-KEPT_SECONDS = 24 * 3600
+KEPT_SECONDS = 7 * 86400
 """How long files wait on their node after their pod has ended."""
+_SILENT = 300
 STORE_IS_FULL = "the object store is full"
 QUOTA_IS_USED_UP = "the team's storage is full"
 SHARE_IS_USED_UP = "one run may take only half of the object store's free room"
+LACKS_ROOM = (STORE_IS_FULL, QUOTA_IS_USED_UP, SHARE_IS_USED_UP)
 LOGIN_IS_REFUSED = "the grant has expired or was revoked"
+
+
+class NoRoomError(RequestError):
+    """An upload was not tried, because it would not fit. The argument is one of LACKS_ROOM."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__("", 400, why)
 
 
 @dataclass(frozen=True)
@@ -64,7 +73,7 @@ class Note:
     @property
     def lacks_room(self) -> bool:
         """Whether the files wait until somebody frees room."""
-        return self.why in (STORE_IS_FULL, QUOTA_IS_USED_UP, SHARE_IS_USED_UP)
+        return self.why in LACKS_ROOM
 
     def has_expired(self, now: float) -> bool:
         return self.is_lost or (self.until or self.time + KEPT_SECONDS) < now
@@ -74,6 +83,8 @@ class Note:
         if self.has_expired(now):
             why = self.why or "it was unavailable"
             return f"its last files are lost: they could not be saved from {node}, because {why}"
+        if self.until and now > self.time + _SILENT:
+            return f"its last files wait on {node}, which has not reported since {time_text(self.time)}"
         if not self.why:
             return f"its last files are being saved from {node}"
         until = f" until {time_text(self.until)}" if self.until else ""
@@ -82,6 +93,8 @@ class Note:
 
 def obstacle(error: RequestError) -> str:
     """Says why a request to the store has failed."""
+    if isinstance(error, NoRoomError):
+        return error.message
     if "store is full" in error.message:
         return STORE_IS_FULL
     if "storage is full" in error.message:

@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path, PurePath
 from threading import Event, Thread
+
+from mlops_infra.pod.common.open_files import END_OF_LISTING, LISTING, Access, accesses_in
 
 _GAVE_UP = 75
 
@@ -17,7 +20,7 @@ def shell_script(control: PurePath, driver: PurePath) -> str:
 
     SIGTERM goes to the program, and then to what it leaves behind, such as the Python of a shell script. Before each
     signal the processes are paused, so that the agent can see which files they have open.
-    The pipe `alive` ends when the agent dies. Then the script ends too, and does not hold the GPUs.
+    The pipe `alive` has the agent's requests. When the agent dies the script ends too, and does not hold the GPUs.
     """
     folder = control.as_posix()
     return f"""\
@@ -29,7 +32,16 @@ exec 3<>{folder}/alive 4<{folder}/alive 3>&-
 read -r line <&4
 [ -e {folder}/start ] || exit {_GAVE_UP}
 . {folder}/start
-{{ read -r line <&4; while kill -TERM $$; do sleep 1; done; }} &
+list_open_files() {{
+  [ $$ = 1 ] && processes='[0-9]*' || processes=$(cat /proc/$$/task/$$/children)
+  (cd /proc; {LISTING}) >{folder}/open
+}}
+{{
+  while read -r line <&4; do
+    if [ "$line" = list ]; then list_open_files; elif [ $$ = 1 ]; then kill -KILL -1; else kill -TERM $$; fi
+  done 2>/dev/null
+  while kill -TERM $$; do sleep 1; done
+}} &
 watchdog=$!
 exec >{folder}/output 2>&1 4<&-
 trap 'true >{folder}/stopped' TERM
@@ -42,6 +54,7 @@ tenths=$((MLOPS_GRACE_SECONDS * 10)) others=$program
 send() {{
   kill -0 $2 || return
   kill -STOP $others
+  list_open_files
   true >{folder}/paused
   paused=0
   while [ -e {folder}/paused ] && [ $((paused += 1)) -lt 100 ]; do sleep 0.1; done
@@ -72,7 +85,7 @@ class Program:
         control.mkdir()
         # The script must not find the pipe before it has its writer.
         os.mkfifo(control / "next")
-        self._alive = os.open(control / "next", os.O_RDWR)
+        self._alive = os.open(control / "next", os.O_RDWR | os.O_NONBLOCK)
         (control / "next").rename(control / "alive")
 
     def start(self, script: str, show: Callable[[bytes], None]) -> None:
@@ -111,6 +124,30 @@ class Program:
 
     def resume(self) -> None:
         (self._control / "paused").unlink(missing_ok=True)
+
+    def accesses(self) -> dict[int, Access]:
+        """Returns by inode how the program has opened its files, as far as the script tells within two seconds."""
+        file = self._control / "open"
+        listing = ""
+        deadline = time.monotonic()
+        # After SIGTERM the script takes no requests, and lists the files before each signal.
+        if self.started.is_set() and not self.was_stopped:
+            deadline += 2
+            file.unlink(missing_ok=True)
+            self._request("list")
+        while True:
+            with suppress(OSError):
+                listing = file.read_text("latin-1")
+            if listing.splitlines()[-1:] == [END_OF_LISTING] or time.monotonic() >= deadline or self.ended.wait(0.02):
+                return accesses_in(listing)
+
+    def kill(self) -> None:
+        """Ends all of its processes at once, without the chance to write a checkpoint."""
+        self._request("kill")
+
+    def _request(self, word: str) -> None:
+        with suppress(BlockingIOError):
+            os.write(self._alive, f"{word}\n".encode())
 
     def _release(self, script: str) -> None:
         (self._control / "next").write_text(script, "utf-8")

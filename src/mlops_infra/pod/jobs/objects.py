@@ -200,6 +200,8 @@ def _pod_of_job(order: Order, settings: Settings) -> Json:
         spec["affinity"] |= order.placement.affinity
         spec["containers"].append(_program(order, settings, grace))
         spec["volumes"] += ({"name": name, "persistentVolumeClaim": {"claimName": name}} for name in settings.claims)
+    if order.has_lasting_folder:
+        _keep_folders_on_node(spec)
     if PARENT_TAG in recipe.tags or SCHEDULE_TAG in recipe.tags:
         # The queue would otherwise count its GPU hours for the service account that has created it.
         template["metadata"]["annotations"][contract.PERSON] = order.identity.person
@@ -211,6 +213,19 @@ def _pod_of_job(order: Order, settings: Settings) -> Json:
     spec["restartPolicy"] = "Never"
     spec["serviceAccountName"] = _account_of(order)
     return template
+
+
+def _keep_folders_on_node(spec: Json) -> None:
+    """Replaces the pod's own volumes by folders in its spool."""
+    names = ("work", "tmp")
+    spec["volumes"] = [volume for volume in spec["volumes"] if volume["name"] not in names]
+    spec["volumes"].append({"name": "runs", "persistentVolumeClaim": {"claimName": contract.RUNS_CLAIM}})
+    agent, program = spec["containers"]
+    for member, variable in ((agent, "POD"), (program, "MLOPS_POD")):
+        for mount in member["volumeMounts"]:
+            if mount["name"] in names:
+                mount.update(name="runs", subPathExpr=f"$({variable})/{mount['name']}")
+    agent["volumeMounts"].append({"name": "runs", "mountPath": contract.RUNS_FOLDER})
 
 
 def _account_of(order: Order) -> str:

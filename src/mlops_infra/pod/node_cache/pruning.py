@@ -14,6 +14,10 @@ _RESERVE, _MARGIN = 0.2, 2 * 2**30
 figures of addons/ml/programs/keeper/garage.py. The kubelet evicts pods only later."""
 _EARLY, _ENOUGH = 0.02, 0.04
 """The further parts of the disk at which pruning starts and ends, so that the store does not stop meanwhile."""
+_STOPS_RUNS = 0.01
+"""The further part at which a run that fills the disk is stopped, so that its files can stay."""
+_EVICTION = 0.16
+"""The kubelet evicts pods when a little less of a disk is free."""
 _FREE_INODES = 0.1
 """The kubelet evicts pods at half of this."""
 
@@ -36,6 +40,14 @@ class Disk:
     def room(self) -> int:
         """The bytes that fit before the reserve is touched. Negative if it is."""
         return int(self.free - self.total * _RESERVE) - _MARGIN
+
+    @property
+    def room_for_runs(self) -> int:
+        return self.room - int(self.total * _STOPS_RUNS)
+
+    @property
+    def room_before_eviction(self) -> int:
+        return int(self.free - self.total * _EVICTION)
 
     @property
     def is_below_reserve(self) -> bool:

@@ -1,4 +1,4 @@
-"""Chooses what is kept when the program has written more outside `outputs/` than its budget allows."""
+"""Chooses among files that do not all fit: into the user's `--save-limit`, or for now into the store."""
 
 from __future__ import annotations
 
@@ -7,8 +7,9 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
+from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.saving.scan import Version
-from mlops_infra.pod.snapshots.snapshot import FOLDER, Entry, is_inside
+from mlops_infra.pod.snapshots.snapshot import FOLDER, Entry, is_below, is_inside
 
 _MOST_CHOICES = 100
 """A folder with more entries is kept whole or not at all: a part of a data set would be taken for all of it."""
@@ -30,6 +31,37 @@ class _Node:
 
 def counted_size(entries: Mapping[str, Entry | Version], outputs: str) -> int:
     return sum(entry.size for path, entry in entries.items() if not is_inside(path, outputs))
+
+
+def within_limit(
+    entries: Mapping[str, Entry | Version], saved: Mapping[str, Entry], outputs: str, limit: int
+) -> tuple[dict[str, Entry | Version], dict[str, str]]:
+    """Returns what `--save-limit` allows, and by path why the rest is left out. What is saved already comes first."""
+    if counted_size(entries, outputs) <= limit:
+        return dict(entries), {}
+    kept = {path: entry for path, entry in entries.items() if path in saved and saved[path].kind == entry.kind}
+    new = {path: entry for path, entry in entries.items() if path not in kept}
+    room = limit - counted_size(kept, outputs)
+    growth = {path: kept[path].size - saved[path].size for path in kept if not is_inside(path, outputs)}
+    reasons = {}
+    for path in sorted(growth, key=lambda path: -growth[path]):
+        if room < 0 < growth[path]:
+            room += growth[path]
+            kept[path] = saved[path]
+            reasons[path] = f"{_excess_text(entries[path].size, limit)}, so its earlier version stays"
+    too_large = over_budget(new, outputs, max(room, 0))
+    kept |= {path: entry for path, entry in new.items() if not is_below(path, too_large)}
+    for root, size in too_large.items():
+        if root in kept:
+            files = [path for path in new if is_inside(path, root) and new[path].kind != FOLDER]
+            reasons |= {path: _excess_text(new[path].size, limit) for path in files}
+        else:
+            reasons[root] = _excess_text(size, limit)
+    return kept, reasons
+
+
+def _excess_text(size: int, limit: int) -> str:
+    return f"its {size_text(size)} exceed what is left of the {size_text(limit)} for files outside outputs/"
 
 
 def over_budget(entries: Mapping[str, Entry | Version], outputs: str, limit: int) -> dict[str, int]:

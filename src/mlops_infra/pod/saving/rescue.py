@@ -1,135 +1,215 @@
-"""Saves what pods have left on their node. The node's keeper calls this, with a login of the platform."""
+"""Saves what one pod has left on its node. The node keeper does this, with a login of the platform."""
 
 from __future__ import annotations
 
 import json
 import re
 import time
+import traceback
 from collections.abc import Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from threading import Lock
 
 from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.environment import CONTROL
 from mlops_infra.pod.common.log import save_file
-from mlops_infra.pod.common.notes import KEPT_SECONDS, Note, end_run, obstacle, read_notes, remove_note, write_note
+from mlops_infra.pod.common.notes import (
+    KEPT_SECONDS,
+    LACKS_ROOM,
+    Note,
+    end_run,
+    is_discarded,
+    obstacle,
+    remove_note,
+    write_note,
+)
+from mlops_infra.pod.common.text import size_text, some_of
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.snapshots.packs import remove
+from mlops_infra.pod.node_cache.pruning import Disk
+from mlops_infra.pod.saving.handover import has_folder_to_save
+from mlops_infra.pod.saving.last_snapshot import LastSnapshot
+from mlops_infra.pod.saving.left_folder import LeftFolder
+from mlops_infra.pod.saving.reuse import withdraw_offers
+from mlops_infra.pod.saving.uploader import MissingPacksError, Uploader
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
-from mlops_infra.pod.snapshots.spool import UNSAVED, MissingPacksError, Spool, open_file, pinned, read_file
+from mlops_infra.pod.snapshots.spool import SAVED, STOP, Spool, open_file, read_file, write_file
 
-_NOTED_SECONDS = 7 * 86400
-"""How long `mlops` is told of a loss."""
 _SIGN_OF_LIFE = 10
+_PATIENCE = 120
+"""The seconds that a disk may be nearly full before waiting files are deleted. The run that fills it goes first."""
 _ARTIFACTS = re.compile(r"(workspaces/[\w-]+/)?\d+/(?P<run>[0-9a-f]{32})/artifacts")
+_DISK_IS_FULL = "the node's disk had no room for them"
 
 
-def rescue(cache: Path, tracking: Tracking, api: Api, node: str, say: Callable[[str], None]) -> None:
-    """Tries once to upload each spool of a namespace that no pod holds, and deletes those that have had their day."""
-    with ExitStack() as opened:
-        try:
-            places = sorted(opened.enter_context(pinned(cache / UNSAVED)).iterdir())
-        except FileNotFoundError:
-            places = []
-        spools = [opened.enter_context(closing(spool)) for spool in map(_abandoned, places) if spool]
-        waiting = _Waiting(api, spools)
-        for spool in spools:
-            _rescue(spool, tracking, waiting, say)
-    _tidy_notes(cache / UNSAVED, api, node)
+class Rescue:
+    """The spool of an ended pod. `cache` is that of its namespace."""
 
+    def __init__(self, spool: Spool, cache: Path, tracking: Tracking, api: Api, say: Callable[[str], None]) -> None:
+        self.spool = spool
+        self._folder = LeftFolder(spool, cache)
+        self._tracking = tracking
+        self._api = api
+        self._say = say
+        self._uploader = Uploader(tracking, spool)
+        self._last: LastSnapshot | None = None
+        files = [spool.list_file, spool.log_file, spool.end_file, spool.folder / "ending"]
+        since = max((file.lstat().st_mtime for file in files if file.exists()), default=time.time())
+        self._note: Note | None = Note(spool.origin, "", 0, since + KEPT_SECONDS)
+        self._lock = Lock()
+        self._loss = ""
+        self._had_room = time.monotonic()
+        self._uploader.before_each = self._note_progress
 
-def _abandoned(place: Path) -> Spool | None:
-    try:
-        if not place.name.startswith("."):
-            return Spool(place, waits=False)
-    except BlockingIOError:
-        return None  # Its pod still runs.
-    except (OSError, ValueError, LookupError, TypeError):
-        pass
-    # Its pod is just making or deleting it, or it is no spool.
-    with suppress(OSError):
-        if time.time() - place.lstat().st_mtime > KEPT_SECONDS:
-            remove(place)
-    return None
-
-
-class _Waiting:
-    """The notes of the spools that wait for their turn. A run's next pod waits only while its note is renewed."""
-
-    def __init__(self, api: Api, spools: list[Spool]) -> None:
-        self.api, self._renewed, self._lock = api, time.monotonic(), Lock()
-        self.notes: dict[Spool, Note] = {}
-        for spool in spools:
-            files = [file for file in (spool.list_file, spool.log_file, spool.end_file) if file.exists()]
-            since = max((file.lstat().st_mtime for file in files), default=time.time())
-            self.notes[spool] = Note(spool.origin, "", time.time(), since + KEPT_SECONDS)
-
-    def renew(self) -> None:
+    def show_life(self) -> None:
+        """Renews the note from time to time. A run's next pod waits only while that happens."""
         with self._lock, suppress(RequestError):
-            if time.monotonic() > self._renewed + _SIGN_OF_LIFE:
-                self._renewed = time.monotonic()
-                whys = {note.origin.pod: note.why for note in read_notes(self.api)}
-                for note in self.notes.values():
-                    write_note(self.api, replace(note, why=whys.get(note.origin.pod, ""), time=time.time()))
+            if self._note and time.time() > self._note.time + _SIGN_OF_LIFE:
+                self._note = replace(self._note, time=time.time())
+                write_note(self._api, self._note)
 
-
-def _rescue(spool: Spool, tracking: Tracking, waiting: _Waiting, say: Callable[[str], None]) -> None:
-    note, pod = waiting.notes[spool], spool.origin.pod
-    try:
-        is_superseded = _upload(spool, tracking, waiting.renew)
-    except RequestError as error:
-        note = replace(note, why=obstacle(error), is_lost=time.time() > note.until)
-    except (MissingPacksError, FormatError, OSError, ValueError, TypeError):
-        note = replace(note, why="a part of them is damaged or missing", is_lost=True)
-    else:
-        del waiting.notes[spool]
-        remove_note(waiting.api, pod)
-        spool.delete()
-        say(f"the files of {pod} are discarded: a later pod has taken over" if is_superseded else f"{pod} is saved")
-        return
-    write_note(waiting.api, replace(note, time=time.time()))
-    if note.is_lost:
-        del waiting.notes[spool]
-        if spool.end_file.exists():
+    def attempt(self) -> bool:
+        """Tries once to save everything. Returns whether the spool is dealt with. Raises RequestError of the API."""
+        if self._folder.is_in_use():
+            return False
+        if self._note:
+            gives_up = time.time() > self._note.until
+            # If the request cannot be read, the files are kept until it can.
             with suppress(RequestError):
-                tracking.end(spool.origin.run, "FAILED")
-        spool.delete()
-        say(f"the files of {pod} are lost, because {note.why}")
+                gives_up = gives_up or is_discarded(self._api, self.spool.origin.pod)
+            if why := self._try_to_save(gives_up=gives_up):
+                if not gives_up:
+                    self._set_obstacle(why)
+                    return False
+                self._loss = why
+            self._conclude()
+        return True
+
+    def _try_to_save(self, *, gives_up: bool) -> str:
+        """Returns the obstacle, if there is one."""
+        try:
+            self._save_files(gives_up=gives_up)
+            self._save_log()
+            self._end_run()
+        except RequestError as error:
+            return obstacle(error)
+        except MissingPacksError:
+            self._loss = "a part of them is damaged or missing"
+        except Exception as error:  # The files stay, because an administrator can still copy them.
+            why = f"the node keeper cannot read them ({type(error).__name__})"
+            if self._note and self._note.why != why:
+                self._say(f"{self.spool.origin.pod} cannot be saved:\n{traceback.format_exc()}")
+            return why
+        return ""
+
+    def _save_files(self, *, gives_up: bool) -> None:
+        spool = self.spool
+        _check_origin(spool)
+        if has_folder_to_save(spool):
+            if self._last is None:
+                self._last = self._folder.last_snapshot(self._uploader)
+                if not self._last.remains.seen.scan.followed:
+                    self._folder.clear(keeps_project=True)
+            self._keep_reserve(self._last)
+        elif not spool.list_file.exists():
+            return
+        self._uploader.history.list_again()
+        if self._uploader.is_superseded():
+            self._say(f"the files of {spool.origin.pod} are discarded: a later pod has taken over")
+            withdraw_offers(spool.folder)
+        elif self._last:
+            if lost := self._last.store(gives_up=gives_up):
+                path, why = next(iter(lost.items()))
+                self._loss = self._loss or (why if why in LACKS_ROOM else f"{path[:200]!r} was unreadable ({why})")
+        else:
+            self._uploader.commit(spool.origin.generation, Snapshot.from_bytes(read_file(spool.list_file)))
+            spool.list_file.unlink()
+
+    def _save_log(self) -> None:
+        """Stores the log if the pod has failed to, or was killed."""
+        with suppress(OSError):
+            has_copy = self.spool.log_file.exists()
+            with open_file(self.spool.log_file) if has_copy else self._folder.open(CONTROL / "log") as log:
+                save_file(log, self._tracking, self.spool.origin.logs)
+            self.spool.log_file.unlink(missing_ok=True)
+            self._folder.delete_log()
+
+    def _end_run(self) -> None:
+        if self.spool.end_file.exists():
+            status, exit_code = json.loads(read_file(self.spool.end_file))
+            if self._loss and status == "FINISHED":
+                status = "FAILED"
+                exit_code = 1
+            end_run(self._tracking, self.spool.origin.run, status, exit_code)
+
+    def _keep_reserve(self, last: LastSnapshot) -> None:
+        """Deletes files if this run has broken the disk's reserve, or if the kubelet would otherwise evict pods."""
+        disk = Disk.of(self.spool.folder)
+        is_at_fault = (self.spool.folder / STOP).exists()
+        missing = -disk.room_for_runs if is_at_fault else -disk.room_before_eviction
+        if missing <= 0:
+            self._had_room = time.monotonic()
+        if missing <= 0 or (not is_at_fault and time.monotonic() < self._had_room + _PATIENCE):
+            return
+        copied = last.results.copier.copied
+        sizes = {path: self._folder.size_on_disk(path) for path, one in last.remains.seen.changed.items() if one.size}
+        for path in sorted(sizes.keys() & copied.keys(), key=lambda path: -sizes[path]):
+            if missing > 0:
+                self._folder.delete(path)
+                missing -= sizes[path]
+        if is_at_fault:
+            missing -= disk.room - disk.room_for_runs  # Only the reserve itself is worth a loss.
+        unsaved = sorted(sizes.keys() - copied.keys(), key=lambda path: -sizes[path])
+        if missing <= 0 or missing > sum(sizes[path] for path in unsaved):
+            return
+        doomed = []
+        for path in unsaved:
+            if missing > 0:
+                doomed.append(path)
+                self._folder.delete(path)
+                last.remains.seen.scan.unreadable[path] = _DISK_IS_FULL
+                missing -= sizes[path]
+        self._loss = _DISK_IS_FULL
+        freed = size_text(sum(sizes[path] for path in doomed))
+        self._say(f"{self.spool.origin.pod}: deleted {some_of(map(ascii, doomed))} ({freed}), because the disk is full")
+
+    def _note_progress(self) -> None:
+        if self._uploader.has_sent_packs:
+            self._set_obstacle("")
+
+    def _set_obstacle(self, why: str) -> None:
+        with self._lock:
+            if self._note and self._note.why != why:
+                self._note = replace(self._note, why=why, time=0)
+        self.show_life()
+
+    def _conclude(self) -> None:
+        pod = self.spool.origin.pod
+        if self._loss:
+            with suppress(RequestError, OSError, ValueError, TypeError):
+                _check_origin(self.spool)
+                self._end_run()
+        if self._loss or self.spool.end_file.exists():
+            withdraw_offers(self.spool.folder)
+        with self._lock:
+            assert self._note
+            if self._loss:
+                write_note(self._api, replace(self._note, why=self._loss, time=time.time(), is_lost=True))
+            # Before the note goes, for which the run's next pod waits.
+            write_file(self.spool.folder / SAVED, b"")
+            if not self._loss:
+                remove_note(self._api, pod)
+            self._note = None
+        self._say(f"files of {pod} are lost, because {self._loss}" if self._loss else f"{pod} is saved")
 
 
-def _upload(spool: Spool, tracking: Tracking, show_life: Callable[[], None]) -> bool:
-    """Uploads all that is in a spool. Returns whether its snapshot was superseded, and so left out."""
-    show_life()
+def _check_origin(spool: Spool) -> None:
+    """Raises FormatError. Any operator can write a spool, so the keeper writes only where a run's files go."""
     origin = spool.origin
-    # Any pod of the namespace can write a spool, so the keeper's login writes only where a run's own files go.
     place = _ARTIFACTS.fullmatch(origin.artifacts)
     is_log = re.fullmatch(rf"{re.escape(origin.artifacts)}/logs/\w[\w-]*", origin.logs)
-    if not (place and place["run"] == origin.run and is_log and {type(origin.rank), type(origin.generation)} == {int}):
+    has_numbers = {type(origin.rank), type(origin.generation), type(origin.nodes)} == {int}
+    if not (place and place["run"] == origin.run and is_log and has_numbers):
         raise FormatError("the spool names no run")
-    is_superseded = spool.list_file.exists() and spool.is_superseded(tracking)
-    if spool.list_file.exists() and not is_superseded:
-        spool.upload(tracking, Snapshot.from_bytes(read_file(spool.list_file)), before_each=show_life)
-        if spool.end_file.exists():  # Otherwise a later pod may be reading the earlier snapshot.
-            with suppress(RequestError):
-                spool.collect_garbage(tracking)
-    if spool.log_file.exists():
-        with open_file(spool.log_file) as log:
-            save_file(log, tracking, origin.logs)
-        spool.log_file.unlink()
-    if spool.end_file.exists():
-        end_run(tracking, origin.run, *json.loads(read_file(spool.end_file)))
-    return is_superseded
-
-
-def _tidy_notes(spools: Path, api: Api, node: str) -> None:
-    for note in read_notes(api):
-        age = time.time() - note.time
-        if age > _NOTED_SECONDS:
-            remove_note(api, note.origin.pod)
-            continue
-        is_gone = note.origin.node == node and not note.is_lost and not (spools / note.origin.pod).exists()
-        # A pod removes its note before its spool, and may have done both since the first read.
-        if is_gone and note in read_notes(api):
-            write_note(api, replace(note, why="they were deleted there", time=time.time(), is_lost=True))

@@ -1,297 +1,276 @@
-"""Takes snapshots of what the program has created or changed, and puts them into the pod's spool."""
+"""Takes snapshots of what the program has created or changed."""
 
 from __future__ import annotations
 
-import os
 import posixpath
-import shutil
 import time
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Mapping
-from contextlib import ExitStack, suppress
+from collections import defaultdict
+from collections.abc import Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import BinaryIO
 
-from mlops_infra.pod.common.text import size_text
-from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.notes import LACKS_ROOM, NoRoomError, obstacle
 from mlops_infra.pod.common.web import RequestError
-from mlops_infra.pod.saving.budget import counted_size, over_budget
+from mlops_infra.pod.saving.allowance import Room
+from mlops_infra.pod.saving.budget import counted_size, over_budget, within_limit
+from mlops_infra.pod.saving.copying import Copier, Copy, Failures, uses
+from mlops_infra.pod.saving.databases import JOURNALS
 from mlops_infra.pod.saving.scan import Version
-from mlops_infra.pod.saving.unfinished import Unfinished, is_below
-from mlops_infra.pod.saving.watch import Observation, Watch
-from mlops_infra.pod.snapshots.files import is_log, lease, open_for_reading, stays_open
-from mlops_infra.pod.snapshots.history import Saved
-from mlops_infra.pod.snapshots.packs import SMALL, Packer
-from mlops_infra.pod.snapshots.snapshot import FILE, Entry, Snapshot, parents_of
-from mlops_infra.pod.snapshots.spool import MissingPacksError, Spool
+from mlops_infra.pod.saving.set_aside import partial_roots, turned_back, whole_entries, with_companions, with_partial
+from mlops_infra.pod.saving.unfinished import Unfinished, may_belong_together
+from mlops_infra.pod.saving.uploader import UNCHECKED_BYTES, MissingPacksError, Uploader
+from mlops_infra.pod.saving.watch import Observation
+from mlops_infra.pod.snapshots.packs import SMALL
+from mlops_infra.pod.snapshots.snapshot import FILE, Entry, Snapshot, is_below
+from mlops_infra.pod.snapshots.spool import Spool
 
-PARTIAL = ".partial"
-_LEASED_AT_ONCE = 200
-"""So many of the newest files are locked before any is copied, so that they are of one moment."""
 _BULK_FILES, _BULK_BYTES = 500, 128 * 2**20
 """So many new small files in one folder are stored in portions of this size, and others go between them."""
-_MOST_SMALL_PACKS, _MOST_NAMED = 64, 100
-_RESERVE, _MARGIN, _EVICTION, _EMPTY = 0.2, 2 * 2**30, 0.15, 0.02
-"""Free parts of the node's disk. Below its reserve and margin the object store takes no uploads."""
-_NO_ROOM = "neither the store nor the node had room for it"
-_CLOCK_TICK = 0.02
+_MOST_NAMED = 100
 
 
-class _NoRoomError(Exception):
-    """A pack can be neither stored nor kept on the node."""
+@dataclass(frozen=True)
+class Project:
+    """What all snapshots of a pod share. `code` is the folder before the program, and `limit` is `--save-limit`."""
+
+    code: Mapping[str, Version]
+    outputs: str
+    ignored: Mapping[str, str]
+    limit: int
 
 
 @dataclass
-class _Round:
-    """What one attempt at a snapshot has found out about its files."""
+class Draft(Failures):
+    """A snapshot whose files are in packs."""
 
-    seen: Observation
-    unfinished: set[str]
-    lost: dict[str, str]
+    entries: dict[str, Entry] = field(default_factory=dict)
+    held_back: set[str] = field(default_factory=set)
+    """The paths that have their previous state in it."""
+    left_out: dict[str, str] = field(default_factory=dict)
     postponed: set[str] = field(default_factory=set)
-    is_refused: bool = False
-
-
-def over_budget_text(size: int, limit: int) -> str:
-    return f"its {size_text(size)} exceed what is left of the {size_text(limit)} for files outside outputs/"
+    """The small files that wait for the next portion."""
+    waiting: set[str] = field(default_factory=set)
+    """The whole files and folders that wait, because of `obstacle`."""
+    obstacle: str = ""
 
 
 class Results:
-    """The snapshots of one pod. `empty` has the fields that they all share, and `limit` is the budget."""
+    """The snapshots of one pod. At first `latest` has only the fields that they all share."""
 
-    def __init__(self, watch: Watch, spool: Spool, tracking: Tracking, empty: Snapshot, limit: int) -> None:
-        self.latest, self.limit = empty, limit
-        self.is_waiting = False
-        """Whether the latest snapshot is not committed yet."""
-        self.held_back: set[str] = set()
-        """The paths that have their previous state in the latest snapshot."""
-        self.has_more = False
-        """Whether whole files were postponed to the next snapshot."""
-        self._watch, self._spool, self._tracking = watch, spool, tracking
-        self._copied: dict[str, tuple[Version, Entry]] = {}
-        """The present files that are in packs, with the version that was copied."""
-        self._pack_sizes: dict[str, int] = {}
+    def __init__(self, project: Project, latest: Snapshot, copier: Copier, uploader: Uploader, spool: Spool) -> None:
+        self.project = project
+        self.latest = latest
+        self.copier = copier
+        self.uploader = uploader
+        self.spool = spool
 
-    def begin_with(self, restored: Saved | None) -> None:
-        """Takes a first snapshot of the restored files, which supersedes all that an earlier pod may still commit.
+    def adopt(self, restored: Snapshot, seen: Observation) -> None:
+        """Continues a snapshot whose packs are stored, and whose files are in the folder."""
+        self.latest = replace(self.latest, entries=restored.entries, packs=restored.packs)
+        self.copier.pack_sizes = dict(restored.packs)
+        for path, entry in whole_entries(restored.entries).items():
+            if entry.kind == FILE and path in seen.changed and path not in seen.databases:
+                self.copier.copied[path] = Copy(seen.changed[path], entry)
 
-        `restored` is that pod's snapshot, whose packs need no second upload.
-        """
-        seen, origin = self._watch.observe(), self._spool.origin
-        if restored:
-            self._spool.set_origin(replace(origin, generation=max(origin.generation, restored.generation + 1)))
-            self._pack_sizes = dict(restored.snapshot.packs)
-            for path, entry in restored.snapshot.entries.items():
-                if entry.kind == FILE and not entry.is_partial and path in seen.changed:
-                    self._copied[path] = seen.changed[path], entry
-        self.take(seen, is_first=True)
+    def rules(self, seen: Observation) -> Unfinished:
+        return Unfinished(seen, whole_entries(self.latest.entries), self.project.code)
 
-    def take(self, seen: Observation, *, is_first: bool = False) -> None:
-        """Makes the next snapshot. It needs the store only if the node's disk is nearly full.
-
-        The first one is taken before the program starts, so all of its files are whole.
-        """
-        self._copied = {path: known for path, known in self._copied.items() if seen.changed.get(path) == known[0]}
-        self._forget_wasteful_packs()
-        turn = _Round(seen, set(seen.unfinished), dict(seen.scan.unreadable))
-        rules = Unfinished(seen, seen.changed if is_first else self.latest.entries, self._watch.code)
+    def draft(self, seen: Observation, *, is_first: bool = False) -> Draft:
+        """Copies what is whole while the program runs. Before its start, which `is_first` says, all is whole."""
+        self.copier.forget_outdated(seen)
+        draft = Draft(set(seen.unfinished), dict(seen.scan.unreadable))
+        rules = Unfinished(seen, seen.changed, self.project.code) if is_first else self.rules(seen)
         # Copying may show that a file is being written, which changes the choice.
         while True:
-            roots = rules.roots(turn.unfinished, turn.postponed) | turn.lost.keys()
-            chosen, left_out = self._choose(seen, roots)
+            roots = rules.roots(draft.unfinished, draft.postponed) | rules.with_companions(draft.waiting)
+            chosen = self._choose(seen, roots | seen.scan.crowded, draft)
             if not (missing := self._not_copied(chosen)):
                 break
-            if not seen.ending and not is_first and not turn.postponed:
-                turn.postponed = _bulk_beyond_a_portion(missing, self.latest.entries, rules)
-            self._copy({path: missing[path] for path in missing.keys() - turn.postponed}, turn)
-        entries = {path: self._entry(path, source) for path, source in chosen.items()}
-        if seen.ending:
-            entries |= self._partial_entries(turn, roots - turn.lost.keys(), entries, left_out)
-        self._copied = {path: known for path, known in self._copied.items() if path in chosen or is_below(path, roots)}
-        self.held_back, self.has_more = roots, bool(turn.postponed)
-        self._set_latest(entries, left_out, turn, is_needed=is_first)
+            if not is_first and not draft.postponed:
+                draft.postponed = _bulk_beyond_a_portion(missing, self.latest.entries, rules)
+            files = {path: missing[path] for path in missing.keys() - draft.postponed}
+            try:
+                self._copy_if_there_is_room(files, seen, draft)
+            except RequestError as error:
+                draft.waiting.update(files)
+                draft.obstacle = obstacle(error)
+        draft.entries = {path: self._entry(path, source) for path, source in chosen.items()}
+        return draft
 
-    def upload(self, before_each: Callable[[], None] = lambda: None) -> None:
-        """Commits the latest snapshot. After MissingPacksError the next one has the missing files again."""
+    def last_draft(self, seen: Observation, unfinished: Collection[str]) -> Draft:
+        """Copies all that fits after the program's end, with `unfinished` paths set aside. Raises RequestError."""
+        self.copier.forget_outdated(seen)
+        draft = Draft(lost=dict(seen.scan.unreadable))
+        rules = self.rules(seen)
+        while True:
+            absent = rules.with_companions(draft.waiting) | rules.predecessors_of(draft.lost) | draft.lost.keys()
+            chosen = self._choose(seen, absent | set(unfinished), draft)
+            aside = {
+                path: version
+                for path, version in seen.changed.items()
+                if is_below(path, unfinished) and not is_below(path, absent)
+            }
+            outputs = self.project.outputs
+            too_large = over_budget(aside, outputs, self.project.limit - counted_size(chosen, outputs))
+            draft.left_out |= dict.fromkeys(too_large, "it was unfinished, and exceeds --save-limit")
+            aside = {path: version for path, version in aside.items() if not is_below(path, too_large)}
+            if not (missing := self._not_copied(chosen) or self._not_copied(aside)):
+                break
+            self._copy_if_there_is_room(missing, seen, draft)
+        for path in sorted(absent & seen.changed.keys()):
+            draft.lost.setdefault(path, draft.obstacle)
+        whole = {path: self._entry(path, source) for path, source in chosen.items()}
+        draft.entries = with_partial(whole, {path: self._entry(path, aside[path]) for path in aside}, unfinished)
+        return draft
+
+    def hold_back(self, draft: Draft, seen: Observation, ages: Mapping[str, float]) -> None:
+        """Gives their previous state to the paths that any copy is writing, which it has begun so many seconds ago."""
+        previous = whole_entries(self.latest.entries)
+
+        def goes_with(path: str, root: str) -> bool:
+            age = seen.time - seen.began.get(path, seen.time)
+            return path not in seen.in_place and may_belong_together(ages[root] - age)
+
+        roots = with_companions(ages, draft.entries, previous, goes_with)
+        draft.entries = turned_back(draft.entries, previous, roots)
+        draft.held_back |= roots
+
+    def snapshot_of(self, draft: Draft, seen: Observation) -> Snapshot:
+        """Returns it with the time of the latest one, so that the two are equal if nothing has changed."""
+        entries = self._still_set_aside(draft.entries) | draft.entries
+        sizes = self.copier.pack_sizes
+        return replace(
+            self.latest,
+            entries=entries,
+            packs={piece.pack: sizes[piece.pack] for entry in entries.values() for piece in entry.pieces},
+            deleted=seen.deleted,
+            left_out=dict(list(draft.left_out.items())[:_MOST_NAMED]),
+            lost=dict(list(draft.lost.items())[:_MOST_NAMED]),
+        )
+
+    def accept(self, snapshot: Snapshot, held_back: Collection[str]) -> None:
+        """Makes this the latest snapshot, and forgets the copies that neither it nor a later one needs."""
+        self.latest = replace(snapshot, time=time.time())
+        copier = self.copier
+        copier.copied = {
+            path: copy for path, copy in copier.copied.items() if path in snapshot.entries or is_below(path, held_back)
+        }
+        copier.pack_sizes = {pack: copier.pack_sizes[pack] for pack in self.wanted_packs()}
+
+    def wanted_packs(self) -> set[str]:
+        return self.copier.packs() | self.latest.packs.keys()
+
+    def commit(self, generation: int, snapshot: Snapshot) -> None:
+        """Raises RequestError. After MissingPacksError the next draft has the missing files again."""
         try:
-            self._spool.upload(self._tracking, self.latest, self._copied_packs(), before_each)
+            self.uploader.commit(generation, snapshot, () if snapshot.is_last else self.copier.packs())
         except MissingPacksError as error:
-            self._forget_packs(error.args[0])
-            whole = {path: entry for path, entry in self.latest.entries.items() if not _uses(entry, error.args[0])}
-            self.latest = replace(self.latest, entries=whole)
+            self.forget_packs(error.args[0])
             raise
-        self.is_waiting = False
+        except RequestError as error:
+            self._make_room_after(error)
+            raise
 
-    def _choose(self, seen: Observation, roots: set[str]) -> tuple[dict[str, Entry | Version], dict[str, str]]:
-        """Returns the present or the previous state of each path, and what is left out."""
+    def forget_packs(self, packs: Collection[str]) -> None:
+        """Forgets the copies in these packs. If the latest snapshot needs one, the stored snapshot takes its place."""
+        if not self.latest.packs.keys().isdisjoint(packs):
+            parts = [copy for commit in self.uploader.history.commits(only_current=True) for copy in commit.saved]
+            stored = next((copy.snapshot for copy in parts if copy.rank == self.spool.origin.rank), Snapshot())
+            entries = {path: entry for path, entry in stored.entries.items() if not uses(entry, packs)}
+            sizes = {pack: size for pack, size in stored.packs.items() if pack not in packs}
+            self.latest = replace(self.latest, entries=entries, packs=sizes)
+            self.copier.pack_sizes |= sizes
+        self.copier.forget_packs(packs)
+        self.spool.keep_only(self.copier.pack_sizes)
+
+    def _choose(self, seen: Observation, roots: set[str], draft: Draft) -> dict[str, Entry | Version]:
+        """Returns the present state of each path, or below `roots` the previous one."""
+        roots = roots | draft.lost.keys()
+        previous = whole_entries(self.latest.entries)
+        groups = [{path, *(path + ending for ending in JOURNALS)} for path in seen.databases]
+        # A database and its journals are of one moment.
+        for group in groups:
+            if not roots.isdisjoint(group):
+                roots |= group
         chosen: dict[str, Entry | Version] = {}
         chosen |= {path: version for path, version in seen.changed.items() if not is_below(path, roots)}
-        chosen |= {path: entry for path, entry in self.latest.entries.items() if is_below(path, roots)}
-        too_large = over_budget(chosen, self._watch.outputs, self.limit)
-        left_out = {path: over_budget_text(size, self.limit) for path, size in too_large.items()} | seen.scan.left_out
-        return {path: source for path, source in chosen.items() if not is_below(path, too_large)}, left_out
+        chosen |= {path: entry for path, entry in previous.items() if is_below(path, roots)}
+        chosen, too_large = within_limit(chosen, previous, self.project.outputs, self.project.limit)
+        for group in groups:
+            if not group.isdisjoint(too_large):
+                chosen = {path: source for path, source in chosen.items() if path not in group}
+                chosen |= {path: previous[path] for path in group & previous.keys()}
+        draft.held_back = roots
+        draft.left_out = too_large | seen.scan.left_out
+        return chosen
+
+    def _copy_if_there_is_room(self, files: Mapping[str, Version], seen: Observation, draft: Draft) -> None:
+        """Copies the files, or notes those that have to wait so that the others fit."""
+        previous = self.latest.entries
+        additions = dict(files)
+        for path, version in files.items():
+            if seen.stays_open(path) and path in previous:
+                additions[path] = version._replace(size=max(version.size - previous[path].size, 0))
+        size = sum(version.size for version in additions.values())
+        staying = {pack: self.copier.pack_sizes[pack] for pack in self.copier.packs()}
+        try:
+            room = self.uploader.room_for(size, staying, self.wanted_packs())
+        except NoRoomError as error:
+            room = Room(UNCHECKED_BYTES, obstacle(error))
+        except RequestError:
+            if seen.ending and self.copier.folder_stays:
+                raise
+            room = Room(size, "")  # The spool takes them meanwhile, and the commit asks again.
+        if size > room.size:
+            draft.waiting |= self._beyond_room(additions, room.size)
+            draft.obstacle = room.why
+            return
+        try:
+            self.copier.copy(files, seen, draft)
+        except RequestError as error:
+            self._make_room_after(error)
+            raise
+
+    def _beyond_room(self, files: Mapping[str, Version], room: int) -> set[str]:
+        """Returns what waits. In a folder that was there before, the small files do not wait for the large ones."""
+        roots = over_budget(files, "", room).keys()
+        known = {root for root in roots if root in self.latest.entries or root in self.project.code}
+        inside = {path for path in files if is_below(path, known)}
+        large = {path for path in inside if files[path].size >= SMALL}
+        return (roots - known) | (large or inside)
+
+    def _make_room_after(self, error: RequestError) -> None:
+        if obstacle(error) in LACKS_ROOM:
+            with suppress(RequestError):
+                self.uploader.make_room(obstacle(error), self.wanted_packs())
 
     def _not_copied(self, chosen: Mapping[str, Entry | Version]) -> dict[str, Version]:
         present = {path: source for path, source in chosen.items() if isinstance(source, Version)}
-        return {path: version for path, version in present.items() if version.kind == FILE and path not in self._copied}
+        return {
+            path: present[path] for path in present if present[path].kind == FILE and path not in self.copier.copied
+        }
 
     def _entry(self, path: str, source: Entry | Version) -> Entry:
         if isinstance(source, Entry):
             return source
         if source.kind == FILE:
-            return self._copied[path][1]
+            return self.copier.copied[path].entry
         return Entry(source.kind, source.mode, source.mtime_ns, target=source.target)
 
-    def _partial_entries(
-        self, turn: _Round, roots: set[str], whole: Mapping[str, Entry], left_out: dict[str, str]
-    ) -> dict[str, Entry]:
-        """Returns what the program was writing at its end, under names that nothing takes for a checkpoint."""
-        outputs = self._watch.outputs
-        present = {path: version for path, version in turn.seen.changed.items() if is_below(path, roots)}
-        too_large = over_budget(present, outputs, self.limit - counted_size(whole, outputs))
-        left_out |= dict.fromkeys(too_large, "it was unfinished, and too large")
-        present = {path: version for path, version in present.items() if not is_below(path, too_large)}
-        self._copy(self._not_copied(present), turn)
-        found = {}
-        for path in present.keys() - self._not_copied(present).keys():
-            root = next(root for root in (*reversed(list(parents_of(path))), path) if root in roots)
-            name = root + PARTIAL
-            while name in whole:
-                name += PARTIAL
-            found[name + path[len(root) :]] = self._entry(path, present[path])._replace(is_partial=True)
-        return found
-
-    def _set_latest(
-        self, entries: dict[str, Entry], left_out: dict[str, str], turn: _Round, *, is_needed: bool
-    ) -> None:
-        taken = replace(
-            self.latest,
-            entries=entries,
-            packs=self._packs_of(entries),
-            deleted=turn.seen.deleted,
-            left_out=dict(list(left_out.items())[:_MOST_NAMED]),
-            lost=dict(list(turn.lost.items())[:_MOST_NAMED]),
-            # A run that has never had a file needs no list.
-            is_last=turn.seen.ending is not None and bool(self.latest.time),
-        )
-        if is_needed or taken != self.latest or self.has_more or self.is_waiting:
-            self.latest = replace(taken, time=time.time(), is_last=turn.seen.ending is not None)
-            self.is_waiting = True
-            self._spool.set_list(self.latest, self._copied_packs())
-        self._pack_sizes = {pack: self._pack_sizes[pack] for pack in self._copied_packs() | self.latest.packs.keys()}
-
-    def _packs_of(self, entries: Mapping[str, Entry]) -> dict[str, int]:
-        return {piece.pack: self._pack_sizes[piece.pack] for entry in entries.values() for piece in entry.pieces}
-
-    def _copied_packs(self) -> set[str]:
-        return {piece.pack for _, entry in self._copied.values() for piece in entry.pieces}
-
-    def _forget_packs(self, packs: Collection[str]) -> None:
-        self._copied = {path: known for path, known in self._copied.items() if not _uses(known[1], packs)}
-        self._pack_sizes = {pack: size for pack, size in self._pack_sizes.items() if pack not in packs}
-
-    def _forget_wasteful_packs(self) -> None:
-        """Has small files copied again if their packs are mostly dead, or so many that a restart would be slow."""
-        used = Counter[str]()
-        for _, entry in self._copied.values():
-            if 0 < entry.size < SMALL:
-                used[entry.pieces[0].pack] += entry.size
-        wasteful = {pack for pack, size in used.items() if size * 2 < self._pack_sizes[pack]}
-        if len(small := {pack for pack, size in used.items() if size < SMALL}) > _MOST_SMALL_PACKS:
-            wasteful |= small
-        self._copied = {path: known for path, known in self._copied.items() if not _uses(known[1], wasteful)}
-
-    def _copy(self, files: Mapping[str, Version], turn: _Round) -> None:
-        """Puts files into packs. Those for which that fails are noted in `turn`."""
-        packer = Packer(lambda digest, content: self._keep(digest, content, turn))
-        newest_first = sorted(files, key=lambda path: -files[path].ctime_ns)
-        copied: dict[str, Version] = {}
-        with ExitStack() as leases, suppress(_NoRoomError):
-            leased = {path: self._lease(path, turn, leases) for path in newest_first[:_LEASED_AT_ONCE]}
-            for path in newest_first:
-                with ExitStack() as own_lease:
-                    file = leased[path] if path in leased else self._lease(path, turn, own_lease, files[path])
-                    if file and (version := _add(packer, path, own_lease.enter_context(file), turn)):
-                        copied[path] = version
-            packer.flush()
-        self._pack_sizes |= packer.sizes
-        for path, seen_as in files.items():
-            if path in copied and path in packer.pieces:
-                self._copied[path] = seen_as, Entry(FILE, copied[path].mode, copied[path].mtime_ns, packer.pieces[path])
-            elif path not in turn.unfinished and path not in turn.lost:
-                turn.unfinished.add(path)
-                turn.lost[path] = _NO_ROOM
-
-    def _lease(self, path: str, turn: _Round, stack: ExitStack, expected: Version | None = None) -> BinaryIO | None:
-        """Opens a file and keeps writers out. Returns None if it has one, is not as expected, or cannot be read."""
-        try:
-            file = stack.enter_context(open_for_reading(self._watch.top / path))
-            if turn.seen.ending or stays_open(path):
-                return file
-            if lease(file) and expected in (None, Version.of(os.fstat(file.fileno()))):
-                return file
-            turn.unfinished.add(path)
-        except (FileNotFoundError, NotADirectoryError, IsADirectoryError, BlockingIOError):
-            turn.unfinished.add(path)
-        except OSError as error:
-            turn.lost[path] = error.strerror or str(error)
-        return None
-
-    def _keep(self, digest: str, content: bytes, turn: _Round) -> None:
-        """Puts a pack into the spool, or into the store if the node's disk has to keep its room."""
-        if digest in self._pack_sizes:
-            return
-        disk = shutil.disk_usage(self._spool.folder)
-        free = disk.free - len(content)
-        if free >= disk.total * _RESERVE + _MARGIN and self._try_spool(digest, content):
-            return
-        if not turn.is_refused:
-            try:
-                self._spool.send_pack(self._tracking, digest, content)
-                return
-            except RequestError:
-                turn.is_refused = True
-        # After the program's end its files go with the pod, so their copy takes room only for a moment.
-        freed = sum(version.size for version in turn.seen.changed.values()) if turn.seen.ending else 0
-        has_room = free + freed >= disk.total * _EVICTION + _MARGIN / 2 and free >= disk.total * _EMPTY
-        if not (has_room and self._try_spool(digest, content)):
-            raise _NoRoomError
-
-    def _try_spool(self, digest: str, content: bytes) -> bool:
-        try:
-            self._spool.add_pack(digest, content)
-        except OSError:
-            return False
-        return True
-
-
-def _add(packer: Packer, path: str, file: BinaryIO, turn: _Round) -> Version | None:
-    """Adds a file to the packs. Returns the version that was read, or None if that was no whole one."""
-    version = Version.of(os.fstat(file.fileno()))
-    if abs(time.time() - version.ctime_ns / 1e9) < _CLOCK_TICK and not is_log(path):
-        time.sleep(_CLOCK_TICK)  # Otherwise a later change of the same size could get the same time.
-    try:
-        packer.add(path, file, version.size)
-    except EOFError:
-        turn.unfinished.add(path)
-        return None
-    except OSError as error:
-        turn.lost[path] = error.strerror or str(error)
-        return None
-    except _NoRoomError:
-        if version.size < SMALL:
-            raise
-        return None  # Smaller files may still fit.
-    # A database has no lease, and a lease holds a writer up for only 45 s. A new name does no harm.
-    after = Version.of(os.fstat(file.fileno()))
-    if not is_log(path) and (after.size, after.mtime_ns) != (version.size, version.mtime_ns):
-        turn.unfinished.add(path)
-        return None
-    return version
-
-
-def _uses(entry: Entry, packs: Collection[str]) -> bool:
-    return any(piece.pack in packs for piece in entry.pieces)
+    def _still_set_aside(self, entries: Mapping[str, Entry]) -> dict[str, Entry]:
+        """Returns what an earlier pod has set aside, unless the program has written it again since."""
+        previous = self.latest.entries
+        if not (roots := partial_roots(previous)):
+            return {}
+        files = {path for path, entry in entries.items() if entry.kind == FILE or entry.target}
+        staying = set()
+        for name, path in roots.items():
+            is_replaced = path in entries and (
+                path not in previous or entries[path].mtime_ns != previous[path].mtime_ns
+            )
+            if not is_replaced and name not in entries and not is_below(name, files):
+                staying.add(name)
+        return {path: entry for path, entry in previous.items() if is_below(path, staying)}
 
 
 def _bulk_beyond_a_portion(files: Mapping[str, Version], previous: Collection[str], rules: Unfinished) -> set[str]:

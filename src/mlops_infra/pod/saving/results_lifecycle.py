@@ -9,14 +9,15 @@ import shutil
 import time
 import traceback
 from contextlib import suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from datetime import datetime
-from threading import Thread
+from pathlib import Path
+from threading import Lock, Thread
 
 from mlops_infra.pod.common.api import Api
-from mlops_infra.pod.common.contract import Order
+from mlops_infra.pod.common.contract import RUNS_FOLDER, Order
 from mlops_infra.pod.common.environment import CODE, CONTROL, SCRATCH
-from mlops_infra.pod.common.job import Job, RunError
+from mlops_infra.pod.common.job import DISK_REMEDY, Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.notes import (
     KEPT_SECONDS,
@@ -29,20 +30,41 @@ from mlops_infra.pod.common.notes import (
     write_note,
 )
 from mlops_infra.pod.common.program import Program
-from mlops_infra.pod.common.text import time_text
+from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.tracking import Tracking, log_name
 from mlops_infra.pod.common.wait_for_platform import Waiting, present_login
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.node_cache.cache import CACHE
-from mlops_infra.pod.saving.results import Results
-from mlops_infra.pod.saving.resume import OutdatedError, Restored, restore_run, tell_about, watch_after
+from mlops_infra.pod.saving.copying import Copier
+from mlops_infra.pod.saving.last_snapshot import LastSnapshot
+from mlops_infra.pod.saving.peers import Peers
+from mlops_infra.pod.saving.results import Project, Results
+from mlops_infra.pod.saving.resume import (
+    OutdatedError,
+    Restored,
+    begin_saving,
+    choose,
+    code_after,
+    proposal,
+    restore_run,
+    tell_about,
+)
+from mlops_infra.pod.saving.retention import settle
+from mlops_infra.pod.saving.reuse import EarlierFolders, withdraw_offers
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner, Version
+from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Watch
+from mlops_infra.pod.snapshots.generations import generation_of
+from mlops_infra.pod.snapshots.history import History
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
-from mlops_infra.pod.snapshots.spool import UNSAVED, Spool
+from mlops_infra.pod.snapshots.spool import SAVED, STOP, UNSAVED, Spool
 
+DISK_IS_USED_UP = "Its node ran out of disk space, and this run had written the most."
+_STORED_BY_THE_POD = 64 * 2**20
+"""So many last bytes take no longer than handing them to the node keeper."""
+_PROGRESS_EVERY = 15
 _WITH_KEEPER, _WITHOUT_KEEPER = 15, 3600
 """The seconds for which the last upload waits for a store that is away."""
 
@@ -50,20 +72,26 @@ _WITH_KEEPER, _WITHOUT_KEEPER = 15, 3600
 class Keeping:
     """The results and the log of one pod.
 
-    Without a keeper on the node, as on a platform of release 0.3, nothing outlasts the pod.
+    On a platform of release 0.4 only a copy of the files outlasts the pod, and on one of 0.3 nothing does.
     """
 
     def __init__(self, order: Order, job: Job, log: Log) -> None:
         self._recipe, self._identity, self._has_keeper = order.recipe, order.identity, order.has_node_keeper
         self._job, self._log = job, log
         self._tracking, self._api = Tracking(os.environ, retry_seconds=5), Api(job.api.namespace)
-        folder = CACHE / UNSAVED / job.pod_name if self._has_keeper else CONTROL / UNSAVED
-        self._spool = Spool.create(folder, _origin_of(order, job))
+        self._folder_stays = order.has_lasting_folder
+        self._spool = Spool(_place_of_spool(order, job), _origin_of(order, job))
+        self._peers = Peers.of(job) if job.size > 1 else None
         outputs = posixpath.normpath(f"{order.recipe.folder}/outputs")
         self._scanner = Scanner(CODE, outputs, Ignored(order.recipe.ignored), (*SCRATCH, CACHE))
         self._code: dict[str, Version] = {}
         self._restored = Restored()
-        self._saving: tuple[Watch, Results, Saver] | None = None
+        self._saver: Saver | None = None
+        self._is_handed_over = False
+        """Whether the node keeper takes the last snapshot."""
+        self._told = 0.0
+        self._noting = Lock()
+        self._has_left = False
         self._is_noted, self._obstacle = False, ""
 
     def has_notes(self) -> bool:
@@ -84,33 +112,104 @@ class Keeping:
                 self._log.say(f"resuming without the last files on {note.origin.node}, which has not saved them")
                 remove_note(self._job.api, note.origin.pod)
         try:
-            self._restored = waiting.when_possible(
-                lambda: restore_run(tracking, origin.artifacts, earlier, CODE, rank=origin.rank, size=origin.nodes)
-            )
+            self._restored = self._restore_files(waiting, tracking)
         except OutdatedError:
             self._job.start_again()
         except FormatError as error:
             remedy = f"`mlops pull {earlier.id if earlier else origin.id}` fetches the files that are intact."
             raise RunError(f"The saved files cannot be restored: {error}.", remedy) from None
-        if earlier and not (self._restored.snapshots or self._restored.files):
+        if earlier and not (self._restored.source.saved or self._restored.files):
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
         tell_about(self._restored, earlier, self._code, origin.node, self._log.say)
 
-    def prepare_saving(self) -> None:
+    def _restore_files(self, waiting: Waiting, tracking: Tracking) -> Restored:
+        origin = self._spool.origin
+        earlier = self._recipe.resumes
+        history = History(tracking, origin.artifacts)
+        commits = waiting.when_possible(lambda: settle(history))
+        proposals = self._exchange(proposal(commits, history.names, origin))
+        attempt = max(each["attempt"] for each in proposals)
+        self._spool.set_origin(replace(origin, generation=generation_of(attempt, 0)))
+        newest = min(each["newest"] for each in proposals)
+        source = waiting.when_possible(lambda: choose(tracking, commits, newest, earlier))
+        folders = EarlierFolders(self._spool)
+        self._told = time.monotonic()
+        restored = waiting.when_possible(
+            lambda: restore_run(
+                tracking, origin, source, earlier, CODE, progress=self._tell_progress, take_local=folders.take
+            )
+        )
+        if folders.taken_size:
+            self._log.say(f"{size_text(folders.taken_size)} of the saved files were still on this node")
+        folders.delete()
+        return restored
+
+    def _exchange(self, own: dict[str, int]) -> list[dict[str, int]]:
+        """Returns what each copy proposes."""
+        if self._peers is None:
+            return [own]
+        meeting = self._peers.meet(0, **own)
+        while True:
+            try:
+                next(meeting)
+            except StopIteration as met:
+                return list(met.value)
+            self._job.leave_with_peers()
+            self._job.sleep(0.5)
+
+    def _tell_progress(self, done: int, total: int) -> None:
+        if self._job.stopping.is_set():
+            raise StoppedError
+        if self.has_filled_disk:
+            raise RunError(DISK_IS_USED_UP, DISK_REMEDY)
+        if time.monotonic() > self._told + _PROGRESS_EVERY:
+            self._told = time.monotonic()
+            self._log.say(f"restoring the saved files: {size_text(done)} of {size_text(total)}")
+
+    @property
+    def has_filled_disk(self) -> bool:
+        return (self._spool.folder / STOP).exists()
+
+    def prepare_saving(self, program: Program) -> None:
         """Takes the folder as the starting point of all snapshots. That is after `restore`, and before the program."""
-        watch = watch_after(self._restored, self._scanner, self._code)
-        empty = Snapshot(folder=self._recipe.folder, outputs=self._recipe.saved)
-        results = Results(watch, self._spool, self._tracking, empty, self._recipe.save_limit)
-        if self._restored.snapshots or self._restored.files or self._job.has_predecessors:
-            results.begin_with(self._restored.own)
-        saver = Saver(watch, results, self._spool, self._tracking, say=self._log.say, report=self._report)
-        self._saving = watch, results, saver
+        recipe = self._recipe
+        code = code_after(self._restored, self._scanner, self._code)
+        uploader = Uploader(self._tracking, self._spool)
+        copier = Copier(CODE, self._spool, uploader)
+        copier.folder_stays = self._folder_stays
+        project = Project(code, self._scanner.outputs, recipe.ignored, recipe.save_limit)
+        results = Results(project, Snapshot(folder=recipe.folder, outputs=recipe.saved), copier, uploader, self._spool)
+        watch = Watch(self._scanner, code, accesses=program.accesses)
+        saver = Saver(watch, results, self._peers, say=self._log.say, report=self._report)
+        begin_saving(saver, self._restored, needs_first=self._job.has_predecessors)
+        self._saver = saver
 
     def start_saving(self, program: Program) -> None:
-        assert self._saving
-        watch, _, saver = self._saving
-        Thread(target=_keep_watching, args=(watch, program), daemon=True).start()
-        saver.start()
+        assert self._saver
+        Thread(target=self._keep_watching, args=(self._saver, program), daemon=True).start()
+        Thread(target=self._note_stop, daemon=True).start()
+        self._saver.start()
+
+    def _keep_watching(self, saver: Saver, program: Program) -> None:
+        """Observes the project's folder as often as a few percent of a core allow, and before each signal."""
+        due = 0.0
+        while not program.ended.wait(0.1):
+            with suppress(OSError):
+                if program.is_paused:
+                    saver.watch.observe_before_signal()
+                    program.resume()
+                elif self.has_filled_disk:
+                    program.kill()
+                elif time.monotonic() >= due:
+                    began = time.thread_time()
+                    saver.notices.name_large_folders(saver.watch.observe())
+                    took = time.thread_time() - began
+                    due = time.monotonic() + max(min(50 * took, 1), 10 * took)
+
+    def _note_stop(self) -> None:
+        """A pod that is told to stop may be killed at any moment. Then the next one waits for the node keeper."""
+        self._job.stopping.wait()
+        self._report("")
 
     def save_log(self) -> None:
         self._tracking.log_in(present_login())
@@ -122,60 +221,84 @@ class Keeping:
         self._tracking.log_in(present_login())
         self._tracking.server.retry_seconds = _WITH_KEEPER if self._has_keeper else _WITHOUT_KEEPER
         lost = self._finish_results(ending)
+        node = self._spool.origin.node
         if self._obstacle and self._has_keeper:
             self._tracking.server.retry_seconds = 0
-            until, node = time_text(time.time() + KEPT_SECONDS), self._spool.origin.node
             self._log.say(
-                f"the last files are not saved yet, because {self._obstacle}. They wait on {node} until {until}, "
+                f"the last files are not saved yet, because {self._obstacle}. They wait on {node}, "
                 "without holding a GPU, and are saved as soon as that is possible."
             )
         try:
             self._log.save(self._tracking, self._spool.origin.logs)
         except RequestError as error:
-            if self._saving or not self._job.stopping.is_set():
+            if self._saver or not self._job.stopping.is_set():
                 self._obstacle = self._obstacle or obstacle(error)
                 with suppress(OSError):
                     shutil.copyfile(self._log.path, self._spool.log_file)
+        # The keeper would take it for the log of a pod that was killed.
+        self._log.path.unlink(missing_ok=True)
         return lost
 
     def leave(self, status: str, exit_code: int | None) -> None:
         """Gives MLflow the run's status, if it has ended. What is not done yet is left to the node's keeper."""
-        if status and not (self._obstacle and self._has_keeper):
+        if status and not (self._is_handed_over or (self._obstacle and self._has_keeper)):
             try:
                 end_run(self._tracking, self._identity.run, status, exit_code)
             except RequestError as error:
                 self._obstacle = obstacle(error)
-        if not self._obstacle:
-            self._report("")
-            if not self._is_noted:
-                self._spool.delete()
+        with self._noting:
+            self._has_left = True
+        if self._obstacle or self._is_handed_over:
+            if status:
+                with suppress(OSError):
+                    self._spool.end_file.write_text(json.dumps([status, exit_code]), "ascii")
+            # Without the note the run would count as saved.
+            self._api.server.retry_seconds = float("inf")
+            self._note(self._obstacle, until=time.time() + KEPT_SECONDS)
             return
+        self._remove_note()
         if status:
+            withdraw_offers(self._spool.folder)
+        if self._folder_stays:
             with suppress(OSError):
-                self._spool.end_file.write_text(json.dumps([status, exit_code]), "ascii")
-        self._api.server.retry_seconds = 60
-        self._note(self._obstacle, until=time.time() + KEPT_SECONDS)
+                (self._spool.folder / SAVED).touch()
+        elif not self._is_noted:
+            self._spool.delete()
 
     def _finish_results(self, ending: Ending) -> str:
-        if not self._saving:
+        if not self._saver:
             return ""
-        _, results, saver = self._saving
-        if self._job.stopping.is_set():
-            # This pod may be killed at any moment. Then the next one waits for the node's keeper.
-            self._note("", until=time.time() + KEPT_SECONDS)
         try:
-            self._obstacle = saver.finish(ending)
+            last = LastSnapshot.after(self._saver, ending)
+            if self._folder_stays and (size := last.unsaved_size()) > _STORED_BY_THE_POD:
+                self._is_handed_over = True
+                self._log.say(f"{self._spool.origin.node} saves the last {size_text(size)}, without holding a GPU")
+                return ""
+            lost = last.store()
+        except RequestError as error:
+            self._obstacle = obstacle(error)
+            can_wait = self._folder_stays or (self._has_keeper and self._spool.list_file.exists())
+            return "" if can_wait else self._obstacle
         except Exception as error:
             self._log.say(traceback.format_exc())
-            return f"the last snapshot has failed: {error!r}"
-        if self._obstacle and not (self._has_keeper and self._spool.list_file.exists()):
-            return self._obstacle
-        return "; ".join(f"{path!r}: {why}" for path, why in results.latest.lost.items())
+            self._is_handed_over = self._folder_stays
+            return "" if self._is_handed_over else f"the last snapshot has failed: {error!r}"
+        self._saver.notices.name_lost(lost)
+        return "; ".join(f"{path!r}: {why}" for path, why in lost.items())
 
     def _report(self, why: str) -> None:
-        if why:
-            self._note(why)
-        elif self._is_noted:
+        with self._noting:
+            if self._has_left:
+                return
+            if self._job.stopping.is_set():
+                self._note("", until=time.time() + KEPT_SECONDS)
+            elif why:
+                self._note(why)
+            else:
+                self._remove_note()
+
+    def _remove_note(self) -> None:
+        if self._is_noted:
             with suppress(RequestError):
                 remove_note(self._api, self._job.pod_name)
                 self._is_noted = False
@@ -185,6 +308,14 @@ class Keeping:
             self._is_noted = True
             with suppress(RequestError):
                 write_note(self._api, Note(self._spool.origin, why, time.time(), until))
+
+
+def _place_of_spool(order: Order, job: Job) -> Path:
+    if order.has_lasting_folder:
+        return Path(RUNS_FOLDER, job.pod_name)
+    if order.has_node_keeper:
+        return CACHE / UNSAVED / job.pod_name
+    return CONTROL / UNSAVED
 
 
 def _origin_of(order: Order, job: Job) -> Origin:
@@ -199,21 +330,6 @@ def _origin_of(order: Order, job: Job) -> Origin:
         pod=job.pod_name,
         node=os.environ["NODE"],
         rank=int(job.rank),
-        generation=int(datetime.fromisoformat(created.replace("Z", "+00:00")).timestamp()),
+        generation=generation_of(int(datetime.fromisoformat(created.replace("Z", "+00:00")).timestamp()), 0),
         logs=f"{order.identity.artifacts}/logs/{log_name(pod)}",
     )
-
-
-def _keep_watching(watch: Watch, program: Program) -> None:
-    """Observes the project's folder as often as a few percent of a core allow, and before each signal."""
-    due = 0.0
-    while not program.ended.wait(0.1):
-        with suppress(OSError):
-            if program.is_paused:
-                watch.observe_before_signal()
-                program.resume()
-            elif time.monotonic() >= due:
-                began = time.thread_time()
-                watch.observe()
-                took = time.thread_time() - began
-                due = time.monotonic() + max(min(50 * took, 1), 10 * took)

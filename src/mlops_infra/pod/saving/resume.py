@@ -2,20 +2,25 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from mlops_infra.pod.common.contract import Earlier
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.notes import Origin
 from mlops_infra.pod.common.text import some_of, time_text
 from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.saving.handover import write_project, write_state
+from mlops_infra.pod.saving.reuse import offer
+from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner, Version
-from mlops_infra.pod.saving.watch import Watch
-from mlops_infra.pod.snapshots.history import Saved, last_snapshots
-from mlops_infra.pod.snapshots.packs import PackError
+from mlops_infra.pod.saving.set_aside import COMPLETE, Restart, restarts
+from mlops_infra.pod.snapshots.generations import attempt_of, generations
+from mlops_infra.pod.snapshots.history import Commit, History, Saved, last_snapshots
+from mlops_infra.pod.snapshots.packs import PackError, Progress, TakeLocal
 from mlops_infra.pod.snapshots.restore import fetch_plain_files, restore
-from mlops_infra.pod.snapshots.snapshot import FOLDER, Snapshot
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, Entry, Snapshot
 
 
 class OutdatedError(Exception):
@@ -26,68 +31,135 @@ class OutdatedError(Exception):
 class Restored:
     """What a pod starts with."""
 
-    own: Saved | None = None
-    """The last snapshot of this pod's rank in this run."""
-    of_others: frozenset[str] = frozenset()
-    """The paths that other ranks save. This pod saves them only if it changes them."""
+    base: Snapshot = field(default_factory=Snapshot)
+    """The stored files that this pod's snapshots continue."""
+    borrowed: dict[str, str] = field(default_factory=dict)
+    of_others: dict[str, Entry] = field(default_factory=dict)
+    """What other ranks save. This pod saves it only if it changes it."""
     files: frozenset[str] = frozenset()
-    snapshots: list[Snapshot] = field(default_factory=list)
+    source: Restart = field(default_factory=lambda: Restart([]))
+    is_inherited: bool = False
+    """Whether the files are those of the run that it resumes."""
+
+
+def proposal(commits: list[Commit], names: Collection[str], origin: Origin) -> dict[str, int]:
+    """Returns the number that this attempt needs at least, and the newest whole snapshot. All copies must agree."""
+    earlier = [attempt_of(numbers[-1]) + 1 for numbers in generations(names).values()]
+    return {
+        "attempt": max([attempt_of(origin.generation), *earlier]),
+        "newest": next((commit.generation for commit in commits if commit.is_whole), 0),
+    }
+
+
+def choose(tracking: Tracking, commits: list[Commit], newest: int, earlier: Earlier | None) -> Restart:
+    """Returns the run's own snapshot `newest`, or without one that of the run that it resumes."""
+    if newest:
+        if restart := restarts(commits).get(newest):
+            return restart
+        raise OutdatedError
+    if earlier is None:
+        return Restart([])
+    whole = [commit for commit in History(tracking, earlier.artifacts).commits() if commit.is_whole]
+    if not earlier.generation:
+        return restarts(whole)[whole[0].generation] if whole else Restart([])
+    for commit in whole:
+        if commit.generation == earlier.generation:
+            return Restart(commit.saved)
+    remedy = f"`mlops pull {earlier.id} --list` shows the snapshots that it has."
+    raise RunError(f"The chosen snapshot of {earlier.id} is no longer in the store.", remedy)
 
 
 def restore_run(
-    tracking: Tracking, artifacts: str, earlier: Earlier | None, top: Path, *, rank: int, size: int
+    tracking: Tracking,
+    origin: Origin,
+    source: Restart,
+    earlier: Earlier | None,
+    top: Path,
+    *,
+    progress: Progress | None = None,
+    take_local: TakeLocal | None = None,
 ) -> Restored:
     """Restores the files of all ranks, because often the first one alone writes what all of them read."""
-    saved = last_snapshots(tracking, artifacts)
-    own = next((copy for copy in saved if copy.rank == rank), None)
+    if not source.saved:
+        return _restore_plain_files(tracking, origin, earlier, top) if earlier else Restored()
 
-    def heir(copy: Saved) -> int:
-        return copy.rank if copy.rank < size else 0
+    def is_own(copy: Saved) -> bool:
+        return copy.rank == origin.rank or (copy.rank >= origin.nodes and origin.rank == 0)
 
-    plain: list[str] = []
-    # A rank's first snapshot has all that it has inherited.
-    without_snapshot = set(range(size)) - {copy.rank for copy in saved}
-    if earlier and without_snapshot:
-        inherited = last_snapshots(tracking, earlier.artifacts)
-        saved += (copy for copy in inherited if heir(copy) in without_snapshot)
-        if not inherited and 0 in without_snapshot:
-            names = fetch_plain_files(tracking, earlier.artifacts, top / earlier.saved)
-            plain = [Path(earlier.saved, name).as_posix() for name in names]
-    saved.sort(key=lambda copy: (heir(copy) != rank, copy.rank))
+    saved = sorted(source.saved, key=lambda copy: (not is_own(copy), copy.rank))
+    is_inherited = saved[0].artifacts != origin.artifacts
     try:
-        entries = restore(tracking, saved, top)
+        entries = restore(tracking, saved, top, progress, take_local)
     except PackError:
-        if any(copy not in saved for copy in last_snapshots(tracking, artifacts)):
+        moment = max(copy.snapshot.time for copy in saved)
+        if any(copy.snapshot.time > moment for copy in last_snapshots(tracking, origin.artifacts)):
             raise OutdatedError from None
         raise
-    of_others = {path for path, stored in entries.items() if heir(saved[stored.rank]) != rank}
-    if rank:
-        of_others.update(plain)
-    files = {*plain, *(path for path, stored in entries.items() if stored.entry.kind != FOLDER)}
-    return Restored(own, frozenset(of_others), frozenset(files), [copy.snapshot for copy in saved])
+    own = {path: stored.entry for path, stored in entries.items() if is_own(saved[stored.rank])}
+    of_others = {path: stored.entry for path, stored in entries.items() if path not in own}
+    files = frozenset(path for path, stored in entries.items() if stored.entry.kind != FOLDER)
+    if not is_inherited:
+        return Restored(saved[0].snapshot, dict(saved[0].borrowed), of_others, files, source)
+    used = {piece.pack for entry in own.values() for piece in entry.pieces}
+    sizes = {}
+    borrowed = {}
+    for copy in filter(is_own, saved):
+        in_own_folder = tracking.entries(copy.packs_folder) if copy.borrowed else {}
+        for pack in used & copy.snapshot.packs.keys():
+            sizes[pack] = copy.snapshot.packs[pack]
+            borrowed[pack] = copy.packs_folder if pack in in_own_folder else copy.borrowed.get(pack, copy.packs_folder)
+    return Restored(Snapshot(own, sizes), borrowed, of_others, files, source, is_inherited=True)
 
 
-def watch_after(
-    restored: Restored, scanner: Scanner, code: Mapping[str, Version], clock: Callable[[], float] = time.monotonic
-) -> Watch:
-    """Returns a watch for which the files of other ranks are a part of the code."""
+def _restore_plain_files(tracking: Tracking, origin: Origin, earlier: Earlier, top: Path) -> Restored:
+    """Restores a run of release 0.3. The first rank saves its files."""
+    names = fetch_plain_files(tracking, earlier.artifacts, top / earlier.saved)
+    files = frozenset(Path(earlier.saved, name).as_posix() for name in names)
+    of_others = dict.fromkeys(files, Entry(FILE, 0, 0)) if origin.rank else {}
+    return Restored(of_others=of_others, files=files, is_inherited=True)
+
+
+def code_after(restored: Restored, scanner: Scanner, code: Mapping[str, Version]) -> dict[str, Version]:
+    """Returns the code with the files of other ranks, of which also only changes are saved."""
     present = scanner.scan().versions if restored.of_others else {}
-    return Watch(scanner, {**code, **{path: present[path] for path in restored.of_others & present.keys()}}, clock)
+    return {**code, **{path: present[path] for path in restored.of_others.keys() & present.keys()}}
+
+
+def begin_saving(saver: Saver, restored: Restored, *, needs_first: bool) -> None:
+    """Makes the restored files the starting point of all snapshots. That is before the program starts."""
+    results = saver.results
+    seen = saver.watch.observe()
+    # The platforms that keep no folders also know no shared packs.
+    if results.copier.folder_stays or not restored.is_inherited:
+        results.uploader.borrowed = restored.borrowed
+        results.adopt(restored.base, seen)
+    write_state(results, seen)
+    if needs_first or restored.source.saved or restored.files:
+        saver.take_first(seen)
+    if results.copier.folder_stays:
+        offer(results.spool, "others", restored.of_others)
+    write_project(results)
 
 
 def tell_about(
     restored: Restored, earlier: Earlier | None, code: Collection[str], node: str, say: Callable[[str], None]
 ) -> None:
     """Says with which files the program starts, and which it lacks."""
-    moment = max((snapshot.time for snapshot in restored.snapshots), default=0)
+    snapshots = [copy.snapshot for copy in restored.source.saved]
+    moment = max((snapshot.time for snapshot in snapshots), default=0)
     as_of = f", as of {time_text(moment)}" if moment else ""
     count = "1 file" if len(restored.files) == 1 else f"{len(restored.files)} files"
-    if earlier and not restored.own:
+    if earlier and restored.is_inherited:
         say(f"starting with {count} of {earlier.id}{as_of}")
-        deleted = {path for snapshot in restored.snapshots for path in snapshot.deleted}
+        deleted = {path for snapshot in snapshots for path in snapshot.deleted}
         if replaced := sorted(path for path in restored.files | deleted if path in code):
             say(f"these files of the project are replaced by those of that run: {some_of(replaced, 10)}")
     elif restored.files:
         say(f"started again on {node}, with the saved files ({count}{as_of})")
-    if lacking := sorted({path for snapshot in restored.snapshots for path in (*snapshot.left_out, *snapshot.lost)}):
+    for folder in sorted(restored.source.incomplete):
+        say(
+            f"{folder} lacks files that its predecessor has, so the program does not get it, but `mlops pull` does. "
+            f"To declare a checkpoint complete, create the file {COMPLETE} in it."
+        )
+    if lacking := sorted({path for snapshot in snapshots for path in (*snapshot.left_out, *snapshot.lost)}):
         say(f"these were not kept, and are missing now: {some_of(lacking, 10)}")

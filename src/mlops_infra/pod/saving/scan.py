@@ -10,10 +10,11 @@ from typing import NamedTuple
 
 from mlops_infra.pod.snapshots.ignore import Ignored
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, is_inside
+from mlops_infra.pod.snapshots.spool import pinned_inside
 
 MOST_ENTRIES = 200_000
-"""A folder outside `outputs/` with more entries is a data set. Watching it would take much memory and a core."""
-IGNORED, CROWDED = ".mlopsignore names it", f"it has more than {MOST_ENTRIES:,} files"
+"""A folder outside `outputs/` with more entries is listed only at the end. Watching it would take a core."""
+IGNORED = ".mlopsignore names it"
 _CACHES = frozenset(
     ("__pycache__", ".ipynb_checkpoints", ".venv", ".git", ".cache", ".mypy_cache", ".pytest_cache", ".ruff_cache")
 ) | {".tox", ".nox", ".pixi", "node_modules"}
@@ -48,6 +49,10 @@ class Scan:
     """By path, why it was passed over on purpose. Caches and environments are not listed."""
     unreadable: dict[str, str] = field(default_factory=dict)
     """By path, the error. Such an entry may well exist."""
+    crowded: set[str] = field(default_factory=set)
+    """The folders that were not listed, because they have too many entries."""
+    followed: dict[str, str] = field(default_factory=dict)
+    """The target of each link that stands for its target."""
 
 
 @dataclass
@@ -61,18 +66,28 @@ class Scanner:
     outputs: str
     ignored: Ignored = field(default_factory=lambda: Ignored({}))
     scratch: tuple[Path, ...] = ()
+    confined_to: Path = Path("/")
+    """A folder that has become a link out of this one is unreadable."""
     _crowded: set[str] = field(default_factory=set)
+    _lists_all: bool = True
 
-    def scan(self) -> Scan:
+    def scan(self, *, lists_all: bool = True) -> Scan:
+        """Unless it `lists_all`, it leaves out the folders with more than MOST_ENTRIES."""
+        self._lists_all = lists_all
         found = Scan()
         self._add_folder("", found, followed=(self.top,))
         return found
 
     def _add_folder(self, folder: str, found: Scan, followed: tuple[Path, ...]) -> bool:
         """Adds what is in a folder. Returns False if the folder is left out."""
-        may_be_crowded = bool(folder) and not is_inside(folder, self.outputs) and not is_inside(self.outputs, folder)
-        with os.scandir(self.top / folder) as listing:
-            children = list(listing)
+        with pinned_inside(self.top / folder, self.confined_to) as itself, os.scandir(itself) as listing:
+            return self._add_children(folder, list(listing), found, followed)
+
+    def _add_children(
+        self, folder: str, children: list[os.DirEntry[str]], found: Scan, followed: tuple[Path, ...]
+    ) -> bool:
+        is_exempt = not folder or is_inside(folder, self.outputs) or is_inside(self.outputs, folder)
+        may_be_crowded = not is_exempt and not self._lists_all
         if folder and folder != self.outputs and any(child.name in _MARKS_OF_ENVIRONMENTS for child in children):
             return False
         before = len(found.versions)
@@ -88,7 +103,7 @@ class Scanner:
                 while len(found.versions) > before:
                     found.versions.popitem()
                 self._crowded.add(folder)
-                found.left_out[folder] = CROWDED
+                found.crowded.add(folder)
                 return False
         return True
 
@@ -96,6 +111,7 @@ class Scanner:
         status = child.stat(follow_symlinks=False)
         if stat.S_ISLNK(status.st_mode) and (target := self._scratch_behind(path, followed)):
             status, followed = target.stat(), (*followed, target)
+            found.followed[path] = str(target)
         is_folder = stat.S_ISDIR(status.st_mode)
         if is_folder and child.name in _CACHES:
             return
@@ -104,13 +120,13 @@ class Scanner:
             return
         if not is_exempt and self.ignored.matches(path, is_folder=is_folder):
             found.left_out[path] = IGNORED
-        elif is_folder and path in self._crowded:
-            found.left_out[path] = CROWDED
+        elif is_folder and path in self._crowded and not self._lists_all:
+            found.crowded.add(path)
         elif is_folder:
             if self._add_folder(path, found, followed):
                 found.versions[path] = Version.of(status, FOLDER)
         elif stat.S_ISLNK(status.st_mode):
-            found.versions[path] = Version.of(status, LINK, self._target_of(path))
+            found.versions[path] = Version.of(status, LINK, self._target_of(path, child))
         elif stat.S_ISREG(status.st_mode):
             found.versions[path] = Version.of(status)
 
@@ -122,9 +138,9 @@ class Scanner:
             return None
         return target if target.exists() and any(map(target.is_relative_to, self.scratch)) else None
 
-    def _target_of(self, link: str) -> str:
+    def _target_of(self, link: str, entry: os.DirEntry[str]) -> str:
         """Returns a link's target. One within the project is made relative, so that it also works after a pull."""
-        target = os.readlink(self.top / link)  # noqa: PTH115 - a Path would normalize it
+        target = os.readlink(entry)  # noqa: PTH115 - a Path would normalize it
         if Path(target).is_relative_to(self.top):
             return os.path.relpath(target, (self.top / link).parent)
         return target

@@ -1,44 +1,41 @@
 """Decides what a snapshot leaves as it was, because the program is still writing it.
 
-The kernel tells which files are open for writing. Nothing tells that a folder is complete, or which files belong
-together, so these rules err on the side of the older state: that costs some work, and half a checkpoint the run.
+The kernel tells which files are open for writing. Unless the program declares it, nothing tells that a folder is
+complete, or which files belong together. So these rules err on the side of the older state: that costs some work, and
+half a checkpoint the run. They drop nothing, because the last snapshot has both states.
 """
 
 from __future__ import annotations
 
 import posixpath
-import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
 
 from mlops_infra.pod.saving.scan import Version
+from mlops_infra.pod.saving.set_aside import COMPLETE, POINTER_SIZE, form_of
 from mlops_infra.pod.saving.watch import PAUSE, Ending, Observation
-from mlops_infra.pod.snapshots.files import stays_open
-from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, parents_of
+from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, is_below, parents_of
 
 _TOGETHER = 30
 """Files that are begun within so many seconds may belong to one checkpoint."""
 _LONGEST_CHECKPOINT, _BETWEEN_SHARDS = 600, 10
 """The seconds that a numbered folder may take from its first file to its last, and between two files."""
-_POINTER = 4096
 _LONGEST_WAIT = 60
 """The seconds after which a new numbered folder without open files is taken as it is."""
 
 
-def is_below(path: str, roots: Collection[str]) -> bool:
-    """Whether the path is one of the roots, or lies in one of them."""
-    return bool(roots) and (path in roots or any(parent in roots for parent in parents_of(path)))
+def may_belong_together(seconds: float) -> bool:
+    """Whether a file that was begun so many seconds after an unfinished one may be of the same checkpoint."""
+    return -_TOGETHER <= seconds <= _LONGEST_CHECKPOINT
 
 
 def _is_numbered(folder: str) -> bool:
     return any(map(str.isdigit, posixpath.basename(folder)))
 
 
-def _form(path: str) -> tuple[str, str]:
-    """Returns what the checkpoints of a series share: their folder, and their name without its numbers."""
-    folder, name = posixpath.split(path)
-    return folder, re.sub(r"\d+", "0", name)
+def _marked_folders(paths: Iterable[str]) -> set[str]:
+    return {posixpath.dirname(path) for path in paths if path.endswith(f"/{COMPLETE}")}
 
 
 class Unfinished:
@@ -52,13 +49,29 @@ class Unfinished:
 
         `postponed` files are whole, but are not stored yet.
         """
+        if self._seen.ending:
+            open_files = [path for path in open_files if not self._is_vouched_for(path)]
         roots = {self._folder_being_written(path) or path for path in open_files}
         roots |= self._written_with({path for path in open_files if path in roots})
-        if self._seen.ending not in (Ending.SUCCEEDED, Ending.OBEYED):
+        if self._seen.ending is not Ending.SUCCEEDED:
+            roots |= self._undeclared()
+        if not self._seen.ending:
             roots |= {folder for folder in self._new_folders if self._may_get_more_files(folder)}
         roots |= self._pointers_to(filter(_is_numbered, roots & self._new_folders))
         roots |= {self.outermost_new_folder(path) or path for path in postponed}
-        return roots | self._links_into(roots) | self._predecessors_of(roots)
+        return roots | self._links_into(roots) | self.predecessors_of(roots)
+
+    def with_companions(self, waiting: set[str]) -> set[str]:
+        """Returns the paths that keep their previous state while these whole ones wait for the store."""
+        if not waiting:
+            return set()
+        roots = waiting | self._written_with(waiting & self._previous.keys())
+        roots |= self._pointers_to(filter(self._is_in_series, waiting))
+        return roots | self._links_into(roots) | self.predecessors_of(roots)
+
+    def _is_vouched_for(self, path: str) -> bool:
+        marks = [self._seen.changed[f"{folder}/{COMPLETE}"] for folder in self._declared.intersection(parents_of(path))]
+        return any(self._seen.changed[path].mtime_ns <= mark.mtime_ns for mark in marks)
 
     def outermost_new_folder(self, path: str) -> str:
         return next((folder for folder in reversed(list(parents_of(path))) if folder in self._new_folders), "")
@@ -79,18 +92,10 @@ class Unfinished:
         return found
 
     @cached_property
-    def _series(self) -> dict[tuple[str, str], list[str]]:
-        """The folders of each form, the oldest first."""
-
-        def age(folder: str) -> tuple[float, list[int]]:
-            began = self._seen.began[folder] if folder in self._new_folders else float("-inf")
-            return began, [int(number) for number in re.findall(r"\d+", posixpath.basename(folder))]
-
-        found = defaultdict(list)
+    def _series(self) -> Counter[tuple[str, str]]:
+        """The number of folders of each form."""
         stored = {path for path, entry in self._previous.items() if entry.kind == FOLDER}
-        for folder in sorted(self._new_folders | stored, key=age):
-            found[_form(folder)].append(folder)
-        return found
+        return Counter(map(form_of, self._new_folders | stored))
 
     def _began(self, path: str) -> float:
         return self._seen.began.get(path, self._seen.time)
@@ -98,11 +103,12 @@ class Unfinished:
     def _has_moved_on(self, since: str, others: Iterable[str], seconds: float = _TOGETHER) -> bool:
         """Whether the program has begun one of these files long after that path, which therefore just stays open."""
         limit = self._began(since) + seconds
-        return any(self._seen.began.get(path, limit) > limit and not stays_open(path) for path in others)
+        return any(self._seen.began.get(path, limit) > limit and not self._seen.stays_open(path) for path in others)
 
     def _folder_being_written(self, open_file: str) -> str:
         """Returns the new folder that is unfinished while this file is, if there is one."""
         folders = [folder for folder in reversed(list(parents_of(open_file))) if folder in self._new_folders]
+        folders = [folder for folder in folders if self._declared.isdisjoint({folder, *self._below[folder]})]
         spans = {folder: _LONGEST_CHECKPOINT if _is_numbered(folder) else _TOGETHER for folder in folders}
         folders = [
             folder for folder in folders if not self._has_moved_on(open_file, self._below[folder], spans[folder])
@@ -112,27 +118,41 @@ class Unfinished:
         return next(iter(in_series or folders), "")
 
     def _is_in_series(self, folder: str) -> bool:
-        return folder in self._new_folders and len(self._series[_form(folder)]) > 1
+        return folder in self._new_folders and self._series[form_of(folder)] > 1
 
     def _may_get_more_files(self, folder: str) -> bool:
-        series = self._series[_form(folder)]
-        # A checkpoint is judged as a whole, not by the folders in it.
-        if folder != series[-1] or any(map(self._is_in_series, parents_of(folder))):
+        """Judges a folder without a predecessor. A restart compares the others with theirs."""
+        if any(map(self._is_in_series, (folder, *parents_of(folder)))) or is_below(folder, self._declared):
             return False
         born = self._began(folder)
-        files = [path for path in self._below[folder] if path in self._seen.changed]
-        if len(series) > 1:
-            if not self._contents(series[-2]) - self._contents(folder):
-                return False
-            last = max(map(self._began, files), default=born)
-            return self._seen.time < min(last + _LONGEST_WAIT, born + _LONGEST_CHECKPOINT)
-        if self._seen.ending or self._seen.time >= born + (_LONGEST_WAIT if _is_numbered(folder) else _TOGETHER):
+        is_old = self._seen.time >= born + (_LONGEST_WAIT if _is_numbered(folder) else _TOGETHER)
+        if is_old or not self._declared.isdisjoint(self._below[folder]):
             return False
-        last = max((self._began(path) for path in files if not stays_open(path)), default=born)
+        files = [path for path in self._below[folder] if path in self._seen.changed and not self._seen.stays_open(path)]
+        last = max(map(self._began, files), default=born)
         return self._seen.time < last + (_BETWEEN_SHARDS if _is_numbered(folder) else PAUSE)
 
-    def _contents(self, folder: str) -> Counter[str]:
-        return Counter(re.sub(r"\d+", "0", path[len(folder) :]) for path in self._below[folder])
+    @cached_property
+    def _declared(self) -> set[str]:
+        """The folders that the program has declared complete, and in which it has replaced no file since."""
+        changed = self._seen.changed
+        found = set()
+        for folder in _marked_folders(changed):
+            mark = changed[f"{folder}/{COMPLETE}"]
+            saved = [path for path in self._below[folder] if path in changed and path in self._previous]
+            replaced = [
+                path for path in saved if changed[path].mtime_ns > max(mark.mtime_ns, self._previous[path].mtime_ns)
+            ]
+            if all(changed[path].kind != FILE or self._seen.stays_open(path) for path in replaced):
+                found.add(folder)
+        return found
+
+    def _undeclared(self) -> set[str]:
+        """Returns the folders that await their mark, because they or others of their series have had one."""
+        marked = _marked_folders(self._seen.changed) | _marked_folders(self._previous)
+        forms = set(map(form_of, marked))
+        awaiting = marked | {folder for folder in self._new_folders if form_of(folder) in forms}
+        return (awaiting & self._seen.changed.keys()) - self._declared
 
     def _written_with(self, open_files: Collection[str]) -> set[str]:
         """Returns the files that were replaced together with an open one, such as the state beside the weights."""
@@ -142,7 +162,12 @@ class Unfinished:
         found = set()
         for path, entry in self._previous.items():
             version, times = self._seen.changed.get(path), opened.get(posixpath.dirname(path), ())
-            if not version or version.kind == FOLDER or version.mtime_ns == entry.mtime_ns or stays_open(path):
+            if (
+                not version
+                or version.kind == FOLDER
+                or version.mtime_ns == entry.mtime_ns
+                or self._seen.stays_open(path)
+            ):
                 continue
             if any(self._began(path) <= began + _TOGETHER for began in times):
                 found.add(path)
@@ -155,8 +180,8 @@ class Unfinished:
         for path, version in self._seen.changed.items():
             is_later = self._began(path) >= since.get(posixpath.dirname(path), float("inf"))
             # Megatron's is latest_checkpointed_iteration.txt.
-            may_point = "latest" in posixpath.basename(path) or not stays_open(path)
-            if is_later and may_point and version.kind == FILE and version.size < _POINTER:
+            may_point = "latest" in posixpath.basename(path) or not self._seen.stays_open(path)
+            if is_later and may_point and version.kind == FILE and version.size < POINTER_SIZE:
                 found.add(path)
         return found
 
@@ -165,7 +190,7 @@ class Unfinished:
         targets = {path: posixpath.normpath(posixpath.join(posixpath.dirname(path), links[path])) for path in links}
         return {path for path, target in targets.items() if is_below(target, roots) and target not in self._previous}
 
-    def _predecessors_of(self, roots: Collection[str]) -> set[str]:
+    def predecessors_of(self, roots: Collection[str]) -> set[str]:
         """Returns what the program has deleted from a folder in which it is still writing something."""
         newest: dict[str, str] = {}
         for root in sorted(roots, key=self._began):

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from threading import Lock
 
+from mlops_infra.pod.common.open_files import Access
+from mlops_infra.pod.saving.databases import JOURNALS, database_of, is_database
+from mlops_infra.pod.saving.in_place import InPlace
 from mlops_infra.pod.saving.scan import Scan, Scanner, Version
-from mlops_infra.pod.snapshots.files import is_cut_short, lease, open_for_reading, stays_open
+from mlops_infra.pod.snapshots.files import is_cut_short, is_log, lease, open_for_reading
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, parents_of
 
 PAUSE = 3
@@ -54,12 +57,28 @@ class Observation:
     last_change: float = 0
     """When something has last changed, apart from logs and from files that change all the time."""
     ending: Ending | None = None
+    in_place: frozenset[str] = frozenset()
+    """The open files that the program changes in place, such as mapped ones."""
+    databases: frozenset[str] = frozenset()
+    """The databases of SQLite that are in use. Their journals are in `changed` only after the program's end."""
+    restless: frozenset[str] = frozenset()
+    """The files that are written again and again without a pause."""
+
+    def stays_open(self, path: str) -> bool:
+        """Whether a file is of use while it is open, and so is saved as it is."""
+        return is_log(path) or path in self.in_place or path in self.databases or database_of(path) in self.databases
 
 
 class Watch:
     """The observer of a project's folder, which several threads may use. `code` is the folder before the program."""
 
-    def __init__(self, scanner: Scanner, code: Mapping[str, Version], clock: Callable[[], float] = time.monotonic):
+    def __init__(
+        self,
+        scanner: Scanner,
+        code: Mapping[str, Version],
+        clock: Callable[[], float] = time.monotonic,
+        accesses: Callable[[], Mapping[int, Access]] = dict,
+    ) -> None:
         self.top, self.outputs, self.code, self.clock = scanner.top, scanner.outputs, code, clock
         self.latest = self._previous = Observation(clock())
         self._scanner, self._lock = scanner, Lock()
@@ -68,6 +87,9 @@ class Watch:
         """When each file was first seen closed after it had been open, for as long as that proves nothing."""
         self._open_at_signal: dict[str, Version] = {}
         self._streaks: dict[str, int] = {}
+        self._in_place = InPlace(accesses)
+        self._was_in_place: dict[str, float] = {}
+        """When each file was last seen changed in place, while the program's death may be what has closed it."""
 
     def observe(self) -> Observation:
         """Observes the folder while the program lives."""
@@ -83,6 +105,9 @@ class Watch:
 
     def observe_before_signal(self) -> None:
         """Notes which files are open while the program is paused, just before it gets a signal."""
+        self.observe()
+        with self._lock:
+            self._in_place.ask(self.clock())
         seen = self.observe()
         # A process is paused only when its present write has ended.
         for _ in range(20):
@@ -98,29 +123,43 @@ class Watch:
     def observe_end(self, ending: Ending) -> Observation:
         """Observes the folder after the program's end, when no file is open any more, whole or not."""
         with self._lock:
-            closed_in_life, seen = self._closed, self._observe()
+            closed_in_life = self._closed
+            in_place = frozenset(self._was_in_place)
+            seen = replace(self._observe(has_ended=True), in_place=in_place)
         if ending is Ending.SUCCEEDED:
             return replace(seen, ending=ending)
 
         def is_unfinished(path: str, version: Version) -> bool:
-            if version.kind != FILE or stays_open(path):
+            if version.kind != FILE or seen.stays_open(path):
                 return False
             is_proven = closed_in_life.get(path) == version and path not in self._just_closed
             if self._open_at_signal.get(path) == version or (ending is Ending.KILLED and not is_proven):
-                return True
+                return not is_database(self.top / path)
             return is_cut_short(self.top / path)  # A launcher has killed its worker, or an exception has closed it.
 
         unfinished = {path for path, version in seen.changed.items() if is_unfinished(path, version)}
         return replace(seen, unfinished=seen.unfinished | unfinished, ending=ending)
 
-    def _observe(self) -> Observation:
-        before, scan = self._previous, self._scanner.scan()
+    def observe_remains(self, whole: Mapping[str, Version], in_place: Collection[str]) -> Observation:
+        """Observes a folder whose own watch was killed. That had seen the `whole` files closed."""
+        self._closed = dict(whole)
+        self._was_in_place = dict.fromkeys(in_place, self.clock())
+        return self.observe_end(Ending.KILLED)
+
+    def _observe(self, *, has_ended: bool = False) -> Observation:
+        before = self._previous
+        scan = self._scanner.scan(lists_all=has_ended)
         changed = {path: version for path, version in scan.versions.items() if self._is_changed(path, version)}
+        databases = self._join_journals(changed, scan, has_ended=has_ended)
         for folder in {parent for path in changed for parent in parents_of(path)} - changed.keys():
             changed[folder] = scan.versions[folder]
-        files = {path: version for path, version in changed.items() if version.kind == FILE and not stays_open(path)}
+        files = {path: version for path, version in changed.items() if version.kind == FILE and not is_log(path)}
         self._closed = {path: version for path, version in files.items() if self._is_closed(path, version)}
-        unfinished, now = frozenset(files.keys() - self._closed.keys()), self.clock()
+        now = self.clock()
+        databases |= {path for path in files.keys() - self._closed.keys() if is_database(self.top / path)}
+        opened = {path: files[path] for path in files.keys() - self._closed.keys() - databases}
+        in_place = self._changed_in_place(opened, changed, now)
+        unfinished = frozenset(opened.keys() - in_place)
         closed_now = dict.fromkeys(before.unfinished & self._closed.keys(), now)
         self._just_closed = {path: at for path, at in self._just_closed.items() if now < at + _DYING} | closed_now
         began, last_change = {}, now if closed_now or before.changed.keys() - changed.keys() else before.last_change
@@ -130,16 +169,63 @@ class Watch:
             if earlier == version or (earlier and earlier.kind == version.kind == FOLDER):
                 began[path] = before.began[path]
                 continue
-            if path in before.unfinished:
+            if path in before.unfinished or path in before.in_place:
                 began[path] = before.began[path]
             else:
                 began[path] = now
                 is_again = earlier is not None and now < before.began[path] + PAUSE
                 self._streaks[path] = self._streaks.get(path, 0) + 1 if is_again else 1
-            if self._streaks.get(path, 0) < _RESTLESS and not (earlier and stays_open(path)):
+            if self._streaks.get(path, 0) < _RESTLESS and not (earlier and before.stays_open(path)):
                 last_change = now
-        self._previous = Observation(now, scan, changed, self._deleted(scan), unfinished, began, last_change)
+        self._previous = Observation(
+            now,
+            scan,
+            changed,
+            self._deleted(scan),
+            unfinished,
+            began,
+            last_change,
+            in_place=in_place,
+            databases=frozenset(databases),
+            restless=frozenset(path for path, count in self._streaks.items() if count >= _RESTLESS),
+        )
         return self._previous
+
+    def _join_journals(self, changed: dict[str, Version], scan: Scan, *, has_ended: bool) -> set[str]:
+        """Returns the databases that have journals. While the program runs, a change of these counts as theirs."""
+        databases = set()
+        for journal in [path for path in changed if path.endswith(JOURNALS)]:
+            database = database_of(journal)
+            if database not in scan.versions or changed[journal].kind != FILE or not is_database(self.top / database):
+                continue
+            databases.add(database)
+            version = changed.setdefault(database, scan.versions[database])
+            if journal.endswith("-shm"):
+                del changed[journal]  # SQLite builds it again.
+            elif not has_ended:
+                changed[database] = version._replace(ctime_ns=max(version.ctime_ns, changed.pop(journal).mtime_ns))
+        return databases
+
+    def _changed_in_place(
+        self, opened: Mapping[str, Version], changed: Mapping[str, Version], now: float
+    ) -> frozenset[str]:
+        began = self._previous.began
+
+        def has_noted_progress(path: str) -> bool:
+            """Whether the program has written and closed another file while this one was open."""
+            for other, version in changed.items():
+                is_later = began.get(other, 0) > began.get(path, now) or version.mtime_ns >= opened[path].mtime_ns
+                if is_later and opened[path].size and version.kind == FILE and self._is_closed(other, version):
+                    return True
+            return False
+
+        self._in_place.note(opened, self._previous.scan.versions, now)
+        found = frozenset(
+            path for path in self._in_place.paths(has_noted_progress) if not is_cut_short(self.top / path)
+        )
+        recent = {path: at for path, at in self._was_in_place.items() if path not in opened and now < at + _DYING}
+        self._was_in_place = recent | dict.fromkeys(found, now)
+        return found
 
     def _is_changed(self, path: str, version: Version) -> bool:
         sent = self.code.get(path)

@@ -14,18 +14,12 @@ _LOG = re.compile(
     r"\.(log(\.\d+)?|txt|csv|tsv|jsonl|ndjson|out|err|wandb)$|tfevents|(^|[/_.-])(log|logs|stdout|stderr)$",
     re.IGNORECASE,
 )
-DATABASE = re.compile(r"\.(db|sqlite3?)(-wal|-shm|-journal)?$")
 _LARGEST_HEADER = 2**26
 
 
 def is_log(path: str) -> bool:
     """Whether the name is that of a file that only grows, so that any beginning of it is of use."""
     return bool(_LOG.search(path.rpartition("/")[2]))
-
-
-def stays_open(path: str) -> bool:
-    """Whether a file is saved although it is open: a log, or a database of SQLite, which recovers from any moment."""
-    return is_log(path) or bool(DATABASE.search(path))
 
 
 def open_for_reading(path: Path) -> BinaryIO:

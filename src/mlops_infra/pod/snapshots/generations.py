@@ -46,6 +46,11 @@ def round_of(generation: int) -> int:
     return generation % _ROUNDS
 
 
+def has_rounds(generation: int) -> bool:
+    """Whether it is not of release 0.4, whose generation was its pod's time in seconds, as an attempt is now."""
+    return generation >= 10**12
+
+
 def list_name(rank: int, generation: int) -> str:
     return f"{rank}-{generation}{LIST_SUFFIX}"
 

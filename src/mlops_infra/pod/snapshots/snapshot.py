@@ -15,7 +15,7 @@ import json
 import posixpath
 import re
 import zlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -149,6 +149,11 @@ def parents_of(path: str) -> Iterator[str]:
 def is_inside(path: str, folder: str) -> bool:
     """Whether the path is this folder, or lies below it. The top is `.`."""
     return folder in (".", path) or path.startswith(f"{folder}/")
+
+
+def is_below(path: str, roots: Collection[str]) -> bool:
+    """Whether the path is one of the roots, or lies in one of them."""
+    return bool(roots) and (path in roots or any(parent in roots for parent in parents_of(path)))
 
 
 def stored_name(name: str) -> str:

@@ -1,0 +1,99 @@
+"""Stores what a program has left. Its pod does that for a few files, and the node keeper for all others."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from dataclasses import replace
+
+from mlops_infra.pod.common.notes import NoRoomError
+from mlops_infra.pod.saving.handover import Remains, forget_folder, write_remains, write_state
+from mlops_infra.pod.saving.results import Results
+from mlops_infra.pod.saving.reuse import offer
+from mlops_infra.pod.saving.save_loop import Saver
+from mlops_infra.pod.saving.uploader import MissingPacksError
+from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.snapshots.generations import LAST_ROUND, attempt_of, generation_of
+from mlops_infra.pod.snapshots.snapshot import Snapshot
+from mlops_infra.pod.snapshots.spool import write_file
+
+
+class LastSnapshot:
+    """The last snapshot of one pod."""
+
+    def __init__(self, results: Results, remains: Remains) -> None:
+        self.results = results
+        self.remains = remains
+        self._generation = generation_of(attempt_of(results.spool.origin.generation), LAST_ROUND)
+        self._stored: Snapshot | None = None
+
+    @classmethod
+    def after(cls, saver: Saver, ending: Ending) -> LastSnapshot:
+        """Ends a pod's saving. From its return on, the node keeper can do the rest."""
+        results = saver.results
+        saver.stop()
+        seen = saver.watch.observe_end(ending)
+        # The pod may be killed while it waits for a request of the saver's.
+        _note_remains(results, Remains(seen, results.rules(seen).roots(seen.unfinished), time.time()))
+        saver.join()
+        remains = Remains(seen, results.rules(seen).roots(seen.unfinished), time.time())
+        results.copier.forget_outdated(seen)
+        write_state(results, seen)
+        _note_remains(results, remains)
+        saver.notices.name_all_gaps(seen, remains.unfinished)
+        return cls(results, remains)
+
+    def unsaved_size(self) -> int:
+        """Returns at most how many bytes have to be read or uploaded."""
+        copied = self.results.copier.copied
+        size = sum(version.size for path, version in self.remains.seen.changed.items() if path not in copied)
+        return size + sum(self.results.spool.packs().values())
+
+    def store(self, *, gives_up: bool = False) -> dict[str, str]:
+        """Commits it, and returns by path why files are lost. Raises RequestError while any have to wait.
+
+        If it `gives_up`, those that do not fit are lost instead.
+        """
+        results = self.results
+        if gives_up:
+            results.forget_packs(results.spool.packs().keys() - results.uploader.stored())
+        while True:
+            with suppress(MissingPacksError):
+                snapshot = self._commit(gives_up=gives_up)
+                break
+        if self._stored:
+            has_succeeded = self.remains.seen.ending is Ending.SUCCEEDED and not snapshot.lost
+            results.uploader.conclude(has_succeeded=has_succeeded)
+        if results.copier.folder_stays:
+            offer(results.spool, "own", {path: copy.entry for path, copy in results.copier.copied.items()})
+            forget_folder(results.spool)
+        results.spool.list_file.unlink(missing_ok=True)
+        results.spool.keep_only(())
+        return snapshot.lost
+
+    def _commit(self, *, gives_up: bool) -> Snapshot:
+        results = self.results
+        spool = results.spool
+        is_alone = spool.origin.nodes == 1
+        draft = results.last_draft(self.remains.seen, self.remains.unfinished)
+        snapshot = results.snapshot_of(draft, self.remains.seen)
+        if is_alone and not results.latest.time and snapshot == results.latest:
+            return snapshot  # A run that has never had a file needs no list.
+        snapshot = replace(snapshot, time=self.remains.time, is_last=True)
+        if not results.copier.folder_stays:
+            with suppress(OSError):
+                spool.set_origin(replace(spool.origin, generation=self._generation))
+                write_file(spool.list_file, snapshot.to_bytes())
+        waits = bool(draft.waiting) and not gives_up
+        # A part that lacks files must not complete the snapshot of all copies.
+        if snapshot != self._stored and (is_alone or not waits):
+            results.commit(self._generation, snapshot)
+            self._stored = snapshot
+        if waits:
+            raise NoRoomError(draft.obstacle)
+        return snapshot
+
+
+def _note_remains(results: Results, remains: Remains) -> None:
+    if results.copier.folder_stays:
+        write_remains(results.spool, remains)

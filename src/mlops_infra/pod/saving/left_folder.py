@@ -1,0 +1,105 @@
+"""The folder of an ended pod, as the node keeper reaches it: at another path, and without trusting its links."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Mapping
+from contextlib import AbstractContextManager, suppress
+from pathlib import Path
+from typing import BinaryIO
+
+from mlops_infra.pod.common.environment import CODE, CONTROL
+from mlops_infra.pod.node_cache.cache import CACHE
+from mlops_infra.pod.node_cache.guarded_walk import TO_CHANGE, entered, erase
+from mlops_infra.pod.saving.handover import Remains, read_remains, read_results, write_remains
+from mlops_infra.pod.saving.last_snapshot import LastSnapshot
+from mlops_infra.pod.saving.results import Results
+from mlops_infra.pod.saving.reuse import PROJECT
+from mlops_infra.pod.saving.scan import Scanner
+from mlops_infra.pod.saving.uploader import Uploader
+from mlops_infra.pod.saving.watch import Observation, Watch
+from mlops_infra.pod.snapshots.files import open_for_reading
+from mlops_infra.pod.snapshots.ignore import Ignored
+from mlops_infra.pod.snapshots.snapshot import parents_of
+from mlops_infra.pod.snapshots.spool import Spool, pinned_inside
+
+
+class LeftFolder:
+    """The files in a spool. `cache` is that of its namespace, to which links in outputs/ may lead."""
+
+    def __init__(self, spool: Spool, cache: Path) -> None:
+        self._spool = spool
+        self._top = spool.folder.readlink()
+        self._cache = cache.resolve()
+        self._followed: Mapping[str, str] = {}
+
+    def open(self, in_pod: Path) -> BinaryIO:
+        """Opens a file by the path that it had in the pod."""
+        with self._pinned(in_pod) as path:
+            return open_for_reading(path)
+
+    def is_in_use(self) -> bool:
+        """Whether the program still runs, which it does for a while after its agent was killed."""
+        try:
+            with self.open(CONTROL / "output") as pipe:
+                return bool(os.read(pipe.fileno(), 2**16)) and not pipe.seekable()
+        except BlockingIOError:
+            return True
+        except OSError:
+            return False
+
+    def last_snapshot(self, uploader: Uploader) -> LastSnapshot:
+        results, known = read_results(self._spool, uploader, self._top / PROJECT)
+        results.copier.open = lambda path: self.open(self._in_pod(path))
+        remains = read_remains(self._spool)
+        if remains is None:
+            remains = self._after_sudden_end(results, known)
+            write_remains(self._spool, remains)
+        self._followed = remains.seen.scan.followed
+        results.copier.forget_outdated(remains.seen)
+        return LastSnapshot(results, remains)
+
+    def size_on_disk(self, path: str) -> int:
+        """Returns what deleting a file of the project would free."""
+        with suppress(OSError), self._pinned(self._in_pod(path)) as file:
+            return file.stat().st_blocks * 512
+        return 0
+
+    def delete(self, path: str) -> None:
+        file = self._in_pod(path)
+        with suppress(OSError), self._pinned(file.parent) as folder:
+            (folder / file.name).unlink()
+
+    def clear(self, *, keeps_project: bool) -> None:
+        """Deletes the pod's environment, HOME and /tmp. A container that starts late still needs CONTROL."""
+        spared = {"work": {CONTROL.name}, "tmp": set[str]()}
+        if keeps_project:
+            spared["work"].add(CODE.name)
+        for name, staying in spared.items():
+            with suppress(OSError), entered(self._spool.folder, [name], TO_CHANGE) as folder:
+                for inner in set(os.listdir(folder)) - staying:  # noqa: PTH208 - a descriptor
+                    erase(folder, inner, [])
+
+    def delete_log(self) -> None:
+        with suppress(OSError), self._pinned(CONTROL) as folder:
+            (folder / "log").unlink()
+
+    def _after_sudden_end(self, results: Results, known: Observation) -> Remains:
+        project = results.project
+        scanner = Scanner(self._top / PROJECT, project.outputs, Ignored(project.ignored), confined_to=self._top)
+        whole = {path: copy.version for path, copy in results.copier.copied.items()}
+        seen = Watch(scanner, project.code).observe_remains(whole, known.in_place)
+        # Only the pod could follow these links, so they keep the files that were saved for them.
+        return Remains(seen, results.rules(seen).roots(seen.unfinished) | known.scan.followed.keys(), time.time())
+
+    def _in_pod(self, path: str) -> Path:
+        for link in (path, *parents_of(path)):
+            if link in self._followed:
+                return Path(self._followed[link] + path[len(link) :])
+        return Path(CODE, path)
+
+    def _pinned(self, in_pod: Path) -> AbstractContextManager[Path]:
+        if in_pod.is_relative_to(CACHE):
+            return pinned_inside(self._cache / in_pod.relative_to(CACHE), self._cache)
+        return pinned_inside(self._top / in_pod.relative_to("/"), self._top)

@@ -1,0 +1,148 @@
+"""Finds the spools of one namespace whose pods have ended, has them saved, and deletes them."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable
+from concurrent.futures import Executor, Future
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from mlops_infra.pod.common.api import Api
+from mlops_infra.pod.common.notes import KEPT_SECONDS, read_notes, remove_note, write_note
+from mlops_infra.pod.common.tracking import Tracking
+from mlops_infra.pod.common.web import RequestError
+from mlops_infra.pod.node_cache.guarded_walk import erase
+from mlops_infra.pod.node_cache.pruning import Disk
+from mlops_infra.pod.saving.left_folder import LeftFolder
+from mlops_infra.pod.saving.rescue import Rescue
+from mlops_infra.pod.saving.reuse import OFFERS, withdraw_offers
+from mlops_infra.pod.snapshots.spool import SAVED, STOP, UNSAVED, Spool, pinned
+
+_RETRIED_EVERY = 15
+_REUSABLE_SECONDS = 86400
+"""How long a saved folder stays for its run's next pod."""
+_NOTED_SECONDS = 7 * 86400
+"""How long `mlops` is told of a loss."""
+
+
+@dataclass
+class _Task:
+    rescue: Rescue
+    attempt: Future[bool] | None = None
+    due: float = 0
+
+
+class LeftSpools:
+    """The spools in a namespace's folder `runs` and in its `cache`. `pool` runs the uploads."""
+
+    def __init__(
+        self,
+        runs: Path,
+        cache: Path,
+        *,
+        tracking: Tracking,
+        api: Api,
+        node: str,
+        pool: Executor,
+        say: Callable[[str], None],
+    ) -> None:
+        self._runs = runs
+        self._cache = cache
+        self._tracking = tracking
+        self._api = api
+        self._node = node
+        self._pool = pool
+        self._say = say
+        self._tasks: dict[str, _Task] = {}
+        self._cleared: set[str] = set()
+        self._tidied = float("-inf")
+
+    def save(self) -> None:
+        """Starts the uploads that are due, and renews the notes. It waits for no upload."""
+        self._visit(self._adopt)
+        for name, task in list(self._tasks.items()):
+            if task.attempt is None and time.monotonic() >= task.due:
+                task.attempt = self._pool.submit(task.rescue.attempt)
+            task.rescue.show_life()
+            if task.attempt and task.attempt.done():
+                attempt = task.attempt
+                task.attempt = None
+                task.due = time.monotonic() + _RETRIED_EVERY
+                with suppress(RequestError):
+                    if attempt.result():
+                        self._tasks.pop(name).rescue.spool.close()
+        if time.monotonic() >= self._tidied + _RETRIED_EVERY:
+            self._tidied = time.monotonic()
+            self._tidy_notes()
+
+    def clear(self) -> None:
+        """Deletes what is saved. That can take long, so it has a thread of its own."""
+        self._visit(self._clear)
+
+    def _visit(self, visit: Callable[[Path], None]) -> None:
+        for root in (self._runs, self._cache / UNSAVED):
+            with suppress(FileNotFoundError, NotADirectoryError), pinned(root) as folder:
+                for place in sorted(folder.iterdir()):
+                    # Its pod still runs, or is just making it, or it is no spool.
+                    with suppress(OSError, ValueError, LookupError, TypeError):
+                        if place.name not in self._tasks:
+                            visit(place)
+
+    def _adopt(self, place: Path) -> None:
+        if place.name.startswith(".") or (place / SAVED).exists():
+            return
+        spool = Spool(place)
+        if (spool.folder / SAVED).exists():
+            spool.close()
+            return
+        self._tasks[place.name] = _Task(Rescue(spool, self._cache, self._tracking, self._api, self._say))
+
+    def _clear(self, place: Path) -> None:
+        age = time.time() - place.lstat().st_mtime
+        if not (place / SAVED).exists():
+            if age > KEPT_SECONDS and not _is_spool(place):
+                erase(int(place.parent.name), place.name, [])
+            return
+        is_short = Disk.of(place.parent).needs_pruning and any(place.glob(OFFERS))
+        if place.name in self._cleared and age < _REUSABLE_SECONDS and not is_short:
+            return
+        with closing(Spool(place)) as spool:
+            if age >= _REUSABLE_SECONDS or not os.path.lexists(spool.folder / "work"):
+                erase(int(place.parent.name), place.name, [])
+                self._cleared.discard(place.name)
+                return
+            if is_short or (spool.folder / STOP).exists():
+                withdraw_offers(spool.folder)
+            folder = LeftFolder(spool, self._cache)
+            folder.clear(keeps_project=any(spool.folder.glob(OFFERS)))
+            folder.delete_log()
+            spool.keep_only(())
+            self._cleared.add(place.name)
+
+    def _tidy_notes(self) -> None:
+        for note in read_notes(self._api):
+            pod = note.origin.pod
+            if time.time() - max(note.time, 0 if note.is_lost else note.until) > _NOTED_SECONDS:
+                remove_note(self._api, pod)
+                continue
+            if note.origin.node != self._node or note.is_lost:
+                continue
+            places = [root / pod for root in (self._runs, self._cache / UNSAVED) if (root / pod).exists()]
+            is_saved = any((place / SAVED).exists() for place in places)
+            # Its note may have been removed or changed since the first read.
+            if (is_saved or not places) and note in read_notes(self._api):
+                if is_saved:
+                    remove_note(self._api, pod)
+                else:
+                    write_note(self._api, replace(note, why="they were deleted there", time=time.time(), is_lost=True))
+
+
+def _is_spool(place: Path) -> bool:
+    try:
+        Spool(place).close()
+    except (FileNotFoundError, NotADirectoryError, ValueError, LookupError, TypeError):
+        return False
+    return not place.name.startswith(".")

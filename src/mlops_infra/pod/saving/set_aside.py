@@ -1,0 +1,216 @@
+"""Decides which stored files a restart does not get. They stay in the snapshot, as `NAME.partial`."""
+
+from __future__ import annotations
+
+import posixpath
+import re
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
+
+from mlops_infra.pod.snapshots.files import is_log
+from mlops_infra.pod.snapshots.generations import LAST_ROUND, round_of
+from mlops_infra.pod.snapshots.history import Commit, Saved
+from mlops_infra.pod.snapshots.snapshot import FOLDER, Entry, Snapshot, is_below, parents_of
+
+PARTIAL = ".partial"
+COMPLETE = ".mlops-complete"
+"""The file with which a program declares that the checkpoint in its folder is complete."""
+POINTER_SIZE = 4096
+"""A smaller file beside a checkpoint may name it, as DeepSpeed's `latest` does."""
+_CHECKPOINT = re.compile(r"^\d+$|(checkpoint|ch?kpt|step|epoch|iter|save|snapshot|model|weights)[a-z]*\D?\d", re.I)
+_NO_CHECKPOINT = re.compile(r"(rank|node|shard|fold|seed|trial|lr)\D?\d", re.I)
+
+
+class Restart(NamedTuple):
+    """What a restart gets of a snapshot, and the incomplete checkpoint folders that are set aside in it."""
+
+    saved: list[Saved]
+    incomplete: frozenset[str] = frozenset()
+
+
+def form_of(path: str) -> tuple[str, str]:
+    """Returns what the checkpoints of a series share: their folder, and their name without its numbers."""
+    folder, name = posixpath.split(path)
+    return folder, re.sub(r"\d+", "0", name)
+
+
+def numbers_in(path: str) -> list[int]:
+    return [int(number) for number in re.findall(r"\d+", posixpath.basename(path))]
+
+
+def is_only_a_log(path: str) -> bool:
+    # Megatron's pointer is latest_checkpointed_iteration.txt.
+    return is_log(path) and "latest" not in posixpath.basename(path)
+
+
+def whole_entries(entries: Mapping[str, Entry]) -> dict[str, Entry]:
+    return {path: entry for path, entry in entries.items() if not entry.is_partial}
+
+
+def partial_roots(entries: Mapping[str, Entry]) -> dict[str, str]:
+    """Returns the outermost entries that are set aside, each with the path that it had."""
+    partial = {path for path, entry in entries.items() if entry.is_partial}
+    return {path: re.sub(r"(\.partial)+$", "", path) for path in partial if posixpath.dirname(path) not in partial}
+
+
+def with_partial(entries: Mapping[str, Entry], aside: Mapping[str, Entry], roots: Collection[str]) -> dict[str, Entry]:
+    """Returns the entries with those of `aside` under other names. These replace what had those names before."""
+    renamed = {}
+    for path, entry in aside.items():
+        root = next(root for root in (*reversed(list(parents_of(path))), path) if root in roots)
+        name = root + PARTIAL
+        while name in entries and not entries[name].is_partial:
+            name += PARTIAL
+        renamed[name + path[len(root) :]] = entry._replace(is_partial=True)
+    return {path: entry for path, entry in entries.items() if not is_below(path, renamed)} | renamed
+
+
+def with_companions(
+    roots: Collection[str],
+    present: Mapping[str, Entry],
+    previous: Mapping[str, Entry],
+    goes_with: Callable[[str, str], bool],
+) -> set[str]:
+    """Returns unfinished paths with their deleted predecessors, and with the changed files beside them.
+
+    `goes_with` gets such a file and the unfinished path, and says whether they may belong to one checkpoint.
+    """
+    beside = defaultdict(list)
+    for root in roots:
+        beside[posixpath.dirname(root)].append(root)
+    found = set(roots)
+    for path, entry in present.items():
+        neighbours = beside.get(posixpath.dirname(path), ())
+        may_belong = neighbours and entry.kind != FOLDER and entry != previous.get(path) and not is_only_a_log(path)
+        if may_belong and any(goes_with(path, root) for root in neighbours):
+            found.add(path)
+    forms = set(map(form_of, found))
+    return found | {path for path in previous.keys() - present.keys() if form_of(path) in forms}
+
+
+def turned_back(
+    present: Mapping[str, Entry], previous: Mapping[str, Entry], roots: Collection[str]
+) -> dict[str, Entry]:
+    """Returns the present entries, with the previous ones at and below these paths."""
+    entries = {path: entry for path, entry in present.items() if not is_below(path, roots)}
+    files = {path for path, entry in entries.items() if entry.kind != FOLDER}
+    return entries | {
+        path: entry for path, entry in previous.items() if is_below(path, roots) and not is_below(path, files)
+    }
+
+
+def _set_aside(
+    copy: Saved, earlier: Sequence[Saved], roots: Collection[str], goes_with: Callable[[Entry, str], bool]
+) -> Saved:
+    before = next((part.snapshot for part in earlier if part.rank == copy.rank), Snapshot())
+    entries = copy.snapshot.entries
+    present = whole_entries(entries)
+    previous = whole_entries(before.entries)
+    roots = with_companions(roots, present, previous, lambda path, root: goes_with(present[path], root))
+    # What the copy has set aside itself is newer than the state that it has kept.
+    aside_already = set(partial_roots(entries).values()) - set(partial_roots(before.entries).values())
+    changed = {path for path, entry in entries.items() if entry != previous.get(path)}
+    roots_to_keep = (roots & {*changed, *(folder for path in changed for folder in parents_of(path))}) - aside_already
+    aside = {path: entry for path, entry in entries.items() if is_below(path, roots_to_keep)}
+    entries = with_partial(turned_back(entries, previous, roots), aside, roots_to_keep)
+    sizes = before.packs | copy.snapshot.packs
+    packs = {piece.pack: sizes[piece.pack] for entry in entries.values() for piece in entry.pieces}
+    return replace(copy, snapshot=replace(copy.snapshot, entries=entries, packs=packs))
+
+
+def agreed(last: Sequence[Saved], previous: Sequence[Saved]) -> list[Saved]:
+    """Returns the last parts of all copies, after what was unfinished in one has been set aside in each."""
+    carried = {item for copy in previous for item in copy.snapshot.entries.items() if item[1].is_partial}
+    roots: set[str] = set()
+    for copy in last:
+        entries = copy.snapshot.entries
+        roots |= {root for name, root in partial_roots(entries).items() if (name, entries[name]) not in carried}
+        roots |= copy.snapshot.lost.keys()
+    return [_set_aside(copy, previous, roots, lambda *_: True) for copy in last]
+
+
+def _checkpoint_folders(saved: Iterable[Saved]) -> dict[str, dict[str, Entry]]:
+    """Returns the folders that are named like checkpoints, each with what all copies have in it."""
+    entries = {path: entry for copy in saved for path, entry in whole_entries(copy.snapshot.entries).items()}
+    found: dict[str, dict[str, Entry]] = {}
+    for path, entry in entries.items():
+        name = posixpath.basename(path)
+        if entry.kind == FOLDER and _CHECKPOINT.search(name) and not _NO_CHECKPOINT.search(name):
+            found[path] = {"": entry}
+    for path, entry in entries.items():
+        for folder in found.keys() & parents_of(path):
+            found[folder][path[len(folder) + 1 :]] = entry
+    return found
+
+
+def _lacks_files(folder: Collection[str], predecessor: Collection[str]) -> bool:
+    def forms(paths: Iterable[str]) -> Counter[str]:
+        # Orbax names files by digests, and how many it writes varies.
+        return Counter(re.sub(r"\d+", "0", path) for path in paths if not re.search("[0-9a-f]{16}", path))
+
+    return COMPLETE not in folder and bool(forms(predecessor) - forms(folder))
+
+
+def _restart(commit: Commit, previous: list[Saved], known: dict[str, dict[str, Entry]]) -> Restart:
+    """Judges one snapshot. `known` has the checkpoint folders of the earlier ones, and gets those of this one."""
+    present = _checkpoint_folders(commit.saved)
+    available = present.keys() | _checkpoint_folders(previous).keys()
+    known.update(present)
+    series = defaultdict(list)
+    for folder in sorted(known, key=numbers_in):
+        series[form_of(folder)].append(folder)
+    began = {}
+    for folders in series.values():
+        while folders and folders[-1] not in present:
+            folders.pop()
+        if available.intersection(folders[:-1]) and _lacks_files(present[folders[-1]], known[folders[-2]]):
+            began[folders[-1]] = min(entry.mtime_ns for entry in present[folders[-1]].values())
+    if not began:
+        return Restart(commit.saved)
+
+    def may_point_to(entry: Entry, folder: str) -> bool:
+        return entry.size < POINTER_SIZE and entry.mtime_ns >= began[folder]
+
+    return Restart([_set_aside(copy, previous, began, may_point_to) for copy in commit.saved], frozenset(began))
+
+
+def restarts(commits: Sequence[Commit]) -> dict[int, Restart]:
+    """Returns by generation what a restart would get of each whole snapshot. The newest commit is the first."""
+    found = {}
+    previous: list[Saved] = []
+    known: dict[str, dict[str, Entry]] = {}
+    for commit in reversed(commits):
+        if commit.is_whole:
+            found[commit.generation] = _restart(commit, previous, known)
+            previous = found[commit.generation].saved
+    return found
+
+
+def needed_generations(commits: list[Commit]) -> set[int]:
+    """Returns the generations that stay however short room is: the newest files, and what a restart gets instead."""
+    judged = restarts(commits)
+    needed = []
+    incomplete: frozenset[str] | None = None
+    for commit in commits:
+        if not commit.is_whole:
+            if incomplete is None:
+                needed.append(commit)
+            continue
+        if incomplete is None and _awaits_agreement(commit):
+            needed.append(commit)
+            continue
+        if judged[commit.generation].incomplete != incomplete:
+            needed.append(commit)
+        incomplete = judged[commit.generation].incomplete
+        if not incomplete:
+            break
+    return {copy.generation for commit in needed for copy in commit.saved}
+
+
+def _awaits_agreement(commit: Commit) -> bool:
+    is_last_of_several = len(commit.saved) > 1 and round_of(commit.generation) == LAST_ROUND
+    return is_last_of_several and any(
+        copy.snapshot.lost or partial_roots(copy.snapshot.entries) for copy in commit.saved
+    )
