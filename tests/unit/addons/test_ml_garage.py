@@ -651,7 +651,7 @@ def test_a_dump_has_the_packs_of_its_lists_while_runs_go_on_saving(store):
     runs = [Run(s3, rank) for rank in (0, 1)]
     for run in runs:
         run.save()
-    with repeating(runs[0].save, 3), repeating(runs[1].save, 4):
+    with repeating(lambda: [run.save() for run in runs], 3):
         for _ in range(4):
             assert script("save").returncode == 0 and script.left_out() == {}
             assert all(run.is_whole_in(script.files("mlflow")) for run in runs)
@@ -673,7 +673,7 @@ def test_a_dump_has_the_packs_of_its_list_whenever_the_run_saves_or_says_that_it
         save_while_the_run_saves_before({5, nth})
         assert run.is_whole_in(script.files("mlflow")) and script.left_out() == {}, nth
     save_while_the_run_saves_before(range(1000))
-    assert script.left_out() == {f"mlflow/{SNAPSHOTS}/packs-0/": "changing"}
+    assert script.left_out() == {f"mlflow/{SNAPSHOTS}/": "changing"}
 
 
 def test_a_dump_that_would_fill_its_disk_leaves_the_last_one_alone(store):
