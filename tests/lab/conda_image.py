@@ -28,3 +28,10 @@ def stand_in(reference, package, program):
     files += LayerFile(Path("/bin/dash"), "/usr/bin/sh"), LayerFile(Path("/bin/sleep"), "/usr/bin/sleep")
     layers = (*python_image(reference, layout.products, print).layers, layer_of_files(files, layout.products, "conda"))
     layout.registry.put(Image(reference, layers))
+
+
+def frameworks_image():
+    """Returns an image with PyTorch, transformers and Lightning for the CPU."""
+    image = "docker.io/pytorch/pytorch:frameworks"
+    stand_in(image, "pytorch=*=cpu_generic* transformers accelerate lightning", "/usr/local/bin/python")
+    return image

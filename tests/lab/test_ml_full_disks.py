@@ -2,7 +2,7 @@
 
 import pytest
 from host_disks import FILLER, fill_disk, require_own_disk
-from ml_site import WORKERS, wait_until_healthy
+from ml_site import wait_until_healthy
 from platform_lab import wait_for
 from run_programs import ON_CUE, cue, pulled, started
 
@@ -10,11 +10,11 @@ pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(3600),
-    pytest.mark.covers("pod/saving/rescue.py", "pod/snapshots/spool.py", "pod/watchdogs/disk.py"),
+    pytest.mark.covers(
+        "pod/saving/rescue.py", "pod/snapshots/spool.py", "pod/watchdogs/disk.py", "pod/watchdogs/reserve.py"
+    ),
     pytest.mark.independent,
 ]
-
-CACHE = "/var/lib/mlops-infra/cache/apps"
 
 
 @pytest.fixture(scope="module")
@@ -33,27 +33,31 @@ def test_a_full_store_is_waited_for_and_a_loss_is_reported(lab, ada):
         for id_ in (saved, lost):
             wait_for(lambda id_=id_: ada.listed(id_)["state"] == "saving", 120, 3)
         assert "store is full" in ada("ps").stdout and "not saved yet" in ada("pull", saved, rc=1).stderr
-        for node in WORKERS:
-            lab.on(node, f"touch -c -d '25 hours ago' {CACHE}/unsaved/run-{lost}-*/*")
+        ada("rm", lost, "--unsaved", "--yes")
         wait_for(lambda: ada.listed(lost)["state"] == "failed", 60, 3)
     finally:
         lab.on("worker-3", f"rm {FILLER}")
-    ada("logs", "-f", saved)
+    ada.until_state(saved, "finished")
     assert pulled(ada, saved) == ["runs/best.pt"]
     for command in (("logs", "-f"), ("pull",), ("stop",)):
         assert "are lost" in ada(*command, lost, rc=1).stderr
     wait_until_healthy(lab)
 
 
-def test_a_run_that_fills_its_node_is_not_repeated_on_the_next(lab, ada):
+def test_a_run_that_fills_its_node_is_stopped_and_no_other_pod(lab, ada):
     ada.write(
         "fill.py",
         """
-        import os, shutil, time
+        import os, pathlib, shutil, time
+        pathlib.Path("outputs/small").write_text("kept")
         disk = shutil.disk_usage(".")
-        os.posix_fallocate(os.open("large", os.O_CREAT | os.O_WRONLY), 0, disk.free - disk.total // 15)
+        os.posix_fallocate(os.open("large", os.O_CREAT | os.O_WRONLY), 0, disk.free - disk.total // 5)
         time.sleep(600)
     """,
     )
-    assert "Its node ran out of disk space" in ada("run", "python", "fill.py", rc=1, timeout=420).stderr
+    neighbours = started(ada, "--nodes=3", "--cpus=0.1", "sh", "-c", "echo 1 >outputs/a; echo ready; sleep 900")
+    run = ada.json("run", "-d", "python", "fill.py")["id"]
+    ada.until_state(run, "failed", timeout=300)
+    assert "Its node ran out of disk space" in ada.listed(run)["reason"] and pulled(ada, run, rc=1) == ["small"]
+    assert ada.listed(neighbours)["state"] == "running" and "started again" not in ada("logs", neighbours).stdout
     wait_until_healthy(lab, 600)

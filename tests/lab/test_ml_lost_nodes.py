@@ -1,16 +1,18 @@
 """A run goes on elsewhere when its node is drained or loses power."""
 
 import re
+from pathlib import Path
 
 import pytest
+from conda_image import frameworks_image
 from ml_site import wait_until_healthy
-from run_programs import COUNTS, HALF_A_CHECKPOINT, started
+from run_programs import COUNTS, HALF_A_CHECKPOINT, pulled, started
 
 pytestmark = [
     pytest.mark.lab,
     pytest.mark.long,
     pytest.mark.timeout(3600),
-    pytest.mark.covers("pod/jobs/objects.py", "pod/saving/resume.py"),
+    pytest.mark.covers("pod/jobs/objects.py", "pod/saving/peers.py", "pod/saving/resume.py", "pod/saving/set_aside.py"),
     pytest.mark.independent,
 ]
 
@@ -50,4 +52,35 @@ def test_half_a_checkpoint_on_a_dead_node_replaces_nothing(lab, ada):
         assert "with runs/checkpoint-1/state=1 runs/checkpoint-1/weights=1\n" in ada("logs", "-f", id_).stdout
     finally:
         lab("lab", "heal")
+    wait_until_healthy(lab)
+
+
+def test_one_sharded_checkpoint_survives_an_eviction_and_a_power_cut(lab, ada):
+    ada.write("train.py", (Path(__file__).parent / "trainings/with_distributed_checkpoint.py").read_text())
+    words = ("--nodes=2", "--cpus=0.1", "--image", frameworks_image(), "/opt/conda/bin/python", "train.py")
+    (expected,) = set(re.findall(r"weights \w{64}", ada("run", *words, "0", timeout=1200).stdout))
+    id_ = ada.json("run", "-d", *words, "0.6")["id"]
+
+    def wait_for_step(step):
+        with ada.start("mlops", "logs", "-f", id_) as client:
+            next(line for line in client.stdout if line.endswith(f"step {step} done\n"))
+            client.kill()
+
+    second = f"mlops/id={id_},batch.kubernetes.io/job-completion-index=1"
+    wait_for_step(19)
+    lab.kubectl(f"-n apps delete pod -l {second} --wait=false")
+    wait_for_step(85)
+    (node,) = ada.nodes_of(second)
+    assert len(set(ada.nodes_of(f"mlops/id={id_}"))) == 2
+    try:
+        lab("lab", "fail", "cable", node)
+        lab("lab", "fail", "power", node)
+        log = ada("logs", "-f", id_, timeout=1200).stdout
+    finally:
+        lab("lab", "heal")
+    starts = [int(step) for step in re.findall(r"(?m)^\[0\] from (\d+)", log)]
+    assert len(starts) == 3 and 0 == starts[0] < starts[1] < starts[2] and expected in log, log
+    assert pulled(ada, id_) == [
+        f"checkpoints/step-120/{name}" for name in (".metadata", "__0_0.distcp", "__1_0.distcp")
+    ]
     wait_until_healthy(lab)

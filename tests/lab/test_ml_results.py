@@ -1,20 +1,20 @@
-"""A run's results survive evictions, a store that is away, and the end of a grant.
+"""A run's results survive evictions, and a store that is unavailable.
 
 conda-forge's builds of PyTorch, transformers and Lightning stand in for PyPI's, with their gigabytes of CUDA.
 """
 
 import re
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from conda_image import stand_in
+from conda_image import frameworks_image
 from ml_platforms import NODE
 from ml_site import wait_until_healthy
 from platform_lab import wait_for
 from run_programs import HALF_A_CHECKPOINT, ON_CUE, cue, pod_of, pulled, started
-from workbench_site import Member
+
+from mlops_infra.phases.addon.team_volumes import RUN_FOLDERS
 
 pytestmark = [
     pytest.mark.lab,
@@ -114,26 +114,42 @@ def test_without_mlflow_files_and_runs_wait_and_hold_no_gpu(lab, ada):
     assert ada("logs", "-f", queued).stdout.endswith("at last\n")
 
 
-def test_results_outlast_their_grant_and_a_new_one_lets_a_run_save_again(lab, ada):
-    bob = replace(Member.logged_in(lab, "bob"), folder=ada.folder)
-    ending, going_on = (started(bob, "sh", "-c", script) for script in (ON_CUE, f"{ON_CUE}; sleep 900"))
-    lab.json("access", "revoke", "bob", "--yes")
-    for id_ in (ending, going_on):
-        cue(lab, id_)
-    ada("logs", "-f", ending)
-    assert pulled(ada, ending) == ["runs/best.pt"]
-    wait_for(lambda: "grant has expired" in ada.listed(going_on)["reason"], 60, 3)
-    Member.logged_in(lab, "bob")
-    ada.until_logged(going_on, "all files are saved again", timeout=240)
-    assert pulled(ada, going_on) == ["runs/best.pt"]
+IN_PLACE = """
+    import mmap, os, pathlib, signal, sqlite3, time
+    study, rows = sqlite3.connect("study", isolation_level=None), pathlib.Path("rows")
+    if rows.exists():
+        print("with", rows.read_text(), study.execute("select sum(1) from trials").fetchone(), os.path.getsize("large"))
+        raise SystemExit
+    study.executescript("pragma journal_mode=wal; create table trials (value); insert into trials values (1)")
+    with rows.open("w+b") as file:
+        file.truncate(4)
+        mapped = mmap.mmap(file.fileno(), 0)
+    time.sleep(20)
+    mapped[:] = b"done"
+    study.execute("insert into trials values (2)")
+    pathlib.Path("../.large").write_bytes(os.urandom(80_000_000))
+    signal.signal(signal.SIGTERM, lambda *_: (os.rename("../.large", "large"), os._exit(143)))
+    print("ready")
+    time.sleep(600)
+"""
+
+
+def test_open_files_and_a_large_last_one_stay_on_the_node_for_the_restart(lab, ada):
+    ada.write("embed.py", IN_PLACE)
+    id_ = started(ada, "python", "embed.py")
+    assert pulled(ada, id_) == ["rows", "study"]
+    lab.kubectl(f"-n apps delete {pod_of(lab, id_)}")
+    log = ada("logs", "-f", id_).stdout
+    assert (
+        "with done (2,) 80000000" in log and "saves the last" in log and "MiB of the saved files were still" in log
+    ), log
+    wait_for(lambda: not lab.on(NODE, f"find {RUN_FOLDERS} -name large"), 60, 2)
 
 
 @pytest.mark.parametrize("framework", ["trainer", "lightning"])
 def test_a_training_that_is_evicted_twice_ends_with_the_same_weights(lab, ada, framework):
-    image = "docker.io/pytorch/pytorch:frameworks"
-    stand_in(image, "pytorch=*=cpu_generic* transformers accelerate lightning", "/usr/local/bin/python")
     ada.write("train.py", Path(__file__).with_name("trainings").joinpath(f"with_{framework}.py").read_text())
-    words = ("--image", image, "/opt/conda/bin/python", "train.py")
+    words = ("--image", frameworks_image(), "/opt/conda/bin/python", "train.py")
     (expected,) = re.findall(r"weights \w+", ada("run", *words, timeout=1200).stdout)
     id_ = ada.json("run", "-d", *words)["id"]
     for step in (25, 65):
