@@ -46,7 +46,8 @@ class Cluster:
         self.noted.pop(path.rpartition("/")[2], None)
 
     def users_with(self, *jobs):
-        run_logins.follow_jobs(self, SETTINGS, list(jobs), self.known)
+        with logins.all_grants(self) as grants:
+            run_logins.follow_jobs(self, SETTINGS, grants, list(jobs), self.known)
         return self.users
 
 

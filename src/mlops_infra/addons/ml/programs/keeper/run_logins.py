@@ -29,8 +29,10 @@ _ENDS = {"Complete", "SuccessCriteriaMet", "Failed", "FailureTarget"}
 
 def watch(api: Api, settings: Json, memory: Json) -> None:
     """Brings the logins up to date, and then waits until a Job changes: a new run needs its login within a second."""
-    listed = api.call("GET", f"{JOBS}?{urlencode({'labelSelector': TICKET})}")
-    waits_for_pods = follow_jobs(api, settings, listed["items"], memory.setdefault("known", set()))
+    # The Jobs are read after the logins. Otherwise one that a second keeper has just made would seem to have none.
+    with logins.all_grants(api) as grants:
+        listed = api.call("GET", f"{JOBS}?{urlencode({'labelSelector': TICKET})}")
+        waits_for_pods = follow_jobs(api, settings, grants, listed["items"], memory.setdefault("known", set()))
     seconds = 3 if waits_for_pods else 20
     version = listed["metadata"]["resourceVersion"]
     query = urlencode({"labelSelector": TICKET, "watch": 1, "resourceVersion": version, "timeoutSeconds": seconds})
@@ -38,25 +40,24 @@ def watch(api: Api, settings: Json, memory: Json) -> None:
         events.readline()
 
 
-def follow_jobs(api: Api, settings: Json, jobs: list[Json], known: set[str]) -> bool:
+def follow_jobs(api: Api, settings: Json, grants: list[Grant], jobs: list[Json], known: set[str]) -> bool:
     """Returns whether a login waits for its last pods. `known` has the ids of those that the services were given."""
     unfinished = [job for job in jobs if _is_unfinished(job)]
-    with logins.all_grants(api) as grants:
-        for job in unfinished:
-            if login := _new_login(job, grants):
-                api.call("POST", path_of("secrets"), _secret_of(login))
-                grants.append(login)
-        present = [_note_end(api, login, unfinished) for login in grants if isinstance(login, RunLogin)]
-        unknown = {login.id for login in present if login.is_valid} - known
-        if new := [login for login in logins.in_force(grants, settings) if login.id in unknown]:
-            # MLflow comes last, because a pod starts its program as soon as it has its role there.
-            logins.s3(api, settings, new, retires=False)
-            logins.add_mlflow_users(new)
-            known.update(login.id for login in new)
-        for login in present:
-            if not login.is_valid:
-                _delete(api, settings, login)
-                known.discard(login.id)
+    for job in unfinished:
+        if login := _new_login(job, grants):
+            api.call("POST", path_of("secrets"), _secret_of(login))
+            grants.append(login)
+    present = [_note_end(api, login, unfinished) for login in grants if isinstance(login, RunLogin)]
+    unknown = {login.id for login in present if login.is_valid} - known
+    if new := [login for login in logins.in_force(grants, settings) if login.id in unknown]:
+        # MLflow comes last, because a pod starts its program as soon as it has its role there.
+        logins.s3(api, settings, new, retires=False)
+        logins.add_mlflow_users(new)
+        known.update(login.id for login in new)
+    for login in present:
+        if not login.is_valid:
+            _delete(api, settings, login)
+            known.discard(login.id)
     return any(login.is_valid and login.expires != NEVER for login in present)
 
 
