@@ -164,3 +164,8 @@ def test_nothing_goes_while_a_list_is_unreadable_and_rm_mends_that(store, name):
     store.failing = set()
     store.remove(SECOND)
     assert store.collect() == 3
+
+
+def test_earlier_snapshots_of_ended_runs_go_when_room_is_short(store):
+    assert store.collect() == store.collect(FIRST, short=[ROOT]) == 0
+    assert store.collect(short=[ROOT]) == len(b"early") and f"{FIRST}/snapshots/0-1.json.gz" not in store.objects

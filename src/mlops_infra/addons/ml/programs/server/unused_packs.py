@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager
 from mlops_infra.addons.ml.programs.server.bucket import Object
 from mlops_infra.addons.ml.programs.server.run_files import Workspace
 from mlops_infra.addons.ml.programs.server.unused import SPARED_SECONDS, read_list
+from mlops_infra.pod.saving.set_aside import needed_generations
 from mlops_infra.pod.snapshots.generations import all_parts
 from mlops_infra.pod.snapshots.history import Commit, Saved
 
@@ -49,10 +50,10 @@ def _earlier_lists(workspace: Workspace, folder: str) -> dict[Object, set[str]]:
         return {}
     saved = {key: Saved(folder, *key, read_list(workspace.bucket, item.path)) for item, key in run.lists.items()}
     commits = [Commit(parts.generation, [saved[key] for key in sorted(parts.by_rank.items())]) for parts in whole]
-    needed = {commit.generation for commit in commits}
+    needed = needed_generations(commits) | {whole[0].generation}
     kept = {key for parts in found if parts.generation in needed or not parts.is_whole for key in parts.by_rank.items()}
     return {
         item: workspace.paths_of(folder, key[0], saved[key].snapshot.packs)
         for item, key in run.lists.items()
-        if key not in kept
+        if key not in kept and key[1] not in needed
     }
