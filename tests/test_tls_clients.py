@@ -40,7 +40,7 @@ EXCEPTIONS = {
     "pod/common/tls.py": "it makes the context",
     "pod/common/web.py": "an empty context for http:// URLs",
     "addons/ml/programs/server/admin.py": "plain HTTP to MLflow, and boto3 as MLflow uses it",
-    "addons/ml/programs/server/collection.py": "boto3 as MLflow uses it",
+    "addons/ml/programs/server/freeing.py": "boto3 as MLflow uses it",
     "addons/queue/programs/webhooks.py": "a server",
     "app/backup/s3.py": "s3_tls.py replaces the context of boto3",
     "app/smoke/from_workstation.py": "it asks only whether the ingress answers",

@@ -214,7 +214,9 @@ class Client:
     def files(self, run: Run | str, *, paths: Sequence[str] = (), snapshot: str = "") -> Listing:
         """Returns the files that `pull` would fetch now, and the snapshots that can be chosen."""
         check_words("paths", paths)
-        return list_files(self.session, self._find(run), paths, snapshot)
+        found = self._find(run)
+        check_not_removed(self.session, found.id, found.artifacts, self._say)
+        return list_files(self.session, found, paths, snapshot)
 
     @explaining()
     def pull(

@@ -110,9 +110,6 @@ class Starter:
         if unsaved:
             id_ = min(unsaved)
             return Result(1, f"Not all results of {id_} were saved: {unsaved[id_]}.", "mlops ps")
-        # A node that has given up some files says so only in MLflow.
-        if (own := self._recorded()) and tags_of(own).get(EXIT_CODE, "0") != "0":
-            return Result(1, "Not all results were saved.", f"mlops pull {self._id}")
         return self._unnoticed_failure(inner) or self._result
 
     def _end_runs(self) -> None:

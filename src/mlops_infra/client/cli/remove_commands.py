@@ -75,5 +75,5 @@ def _confirm(screen: Screen, plan: str, *, yes: bool) -> None:
         screen.say(f"{plan}.")
     elif not screen.can_ask:
         raise UsageError(plan, remedy="Add --yes.")
-    elif not screen.agrees(f"{plan}.\nDelete them for good?"):
+    elif not screen.agrees(f"{plan}.\nDelete them permanently?"):
         raise Declined

@@ -72,7 +72,7 @@ class RunningSweep:
             self._log.say(f"{id_}: {why}")
         trials = self._waiting.when_possible(lambda: read_trials(self._tracking, self._job.id, self._sweep.values))
         for trial in trials:
-            if trial.exit_code and not self._codes[trial.id]:  # Its node has given up some files.
+            if trial.exit_code and not self._codes[trial.id]:  # The note about its lost files is gone.
                 self._codes[trial.id] = trial.exit_code
         self._log.add(table_of([_ended(trial, self._codes[trial.id]) for trial in trials]).encode())
         if failed := [id_ for id_, code in self._codes.items() if code]:
