@@ -15,7 +15,7 @@ pytestmark = [
         "addons/ml/programs/server/sizes.py",
         "addons/ml/programs/server/uploads.py",
         "addons/ml/programs/server/usage.py",
-        "app/guards/waiting_files.py",
+        "phases/addon/waiting_files.py",
         "app/nodes/last_files.py",
         "client/base/storage.py",
         "client/cli/usage.py",

@@ -11,7 +11,6 @@ import pytest
 from world import Person
 
 from mlops_infra.app.change import change
-from mlops_infra.app.guards.waiting_files import FOLDERS
 from mlops_infra.app.nodes import reset
 from mlops_infra.app.nodes.reset import Reset, ResetPlan
 from mlops_infra.app.platform import Platform, Request
@@ -21,6 +20,7 @@ from mlops_infra.engine.observation import ADMIN_KUBECONFIG, MANIFEST, Observati
 from mlops_infra.errors import Declined, ExitCode, InfraError, UnreachableError, UsageError
 from mlops_infra.kube.node import NODES
 from mlops_infra.operations.removal import MEMBERS, leftovers
+from mlops_infra.phases.addon.waiting_files import FOLDERS
 from mlops_infra.ui.output import Output
 from mlops_infra.ui.reset import reset_views
 from mlops_infra.ui.terminal import Terminal

@@ -10,10 +10,10 @@ from world import CONFIG, Person, World
 
 from ml_cluster import cluster
 from mlops_infra.addons.workbench import guards
-from mlops_infra.app.guards.waiting_files import FOLDERS, NOTES, on_disk
 from mlops_infra.core import UNKNOWN, CommandFact, Facts
 from mlops_infra.errors import InfraError
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS
+from mlops_infra.phases.addon.waiting_files import FOLDERS, NOTES, on_disk
 from mlops_infra.pod.common.contract import NOTES_MAP, SERVING_LOGIN
 from mlops_infra.pod.common.notes import QUOTA_IS_USED_UP, Note, Origin
 

@@ -12,11 +12,11 @@ from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.report import REPORT
 from mlops_infra.addons.workbench.store_checks import LAST_COLLECTION, UNMET, collection
-from mlops_infra.app.guards.waiting_files import NOTES
 from mlops_infra.core import ABSENT, CommandFact
 from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import OK, Skipped
+from mlops_infra.phases.addon.waiting_files import NOTES
 from mlops_infra.pod.serving.switching import ENDPOINT, SERVES, STORED
 
 GIB = 2**30

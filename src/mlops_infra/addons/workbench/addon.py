@@ -17,7 +17,6 @@ from mlops_infra.addons.workbench.host import HOSTS_PHASE, TOOLS, hosts_phase
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER, TRACKING_URI, UNSAVED_RULE, node_keeper_objects
 from mlops_infra.addons.workbench.report import REPORT, Report
 from mlops_infra.app.guards.capability import GuardsPlans
-from mlops_infra.app.guards.waiting_files import NOTES
 from mlops_infra.core import API, ApiObject, Facts, Phase, Plan, Probe, Resource, StepId
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.references import referenced_text
@@ -29,6 +28,7 @@ from mlops_infra.phases.addon.capabilities import HasInputs, IsMonitored, Report
 from mlops_infra.phases.addon.manifests import manifests
 from mlops_infra.phases.addon.objects import Manifest
 from mlops_infra.phases.addon.team_volumes import CACHE, RUN_FOLDERS, free_released_volumes
+from mlops_infra.phases.addon.waiting_files import NOTES
 from mlops_infra.phases.context import PhaseContext
 from mlops_infra.phases.host.proxy import proxy_environment
 from mlops_infra.phases.outbound import outbound_proxy

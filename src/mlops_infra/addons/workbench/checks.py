@@ -9,7 +9,6 @@ from mlops_infra.addons.workbench.archive_check import archives
 from mlops_infra.addons.workbench.keeper import NODE_KEEPER
 from mlops_infra.addons.workbench.report import REPORT, CacheDisk, Report, gib
 from mlops_infra.addons.workbench.store_checks import collection, needed_files
-from mlops_infra.app.guards.waiting_files import NOTES, SAVE_THEM, noted
 from mlops_infra.core import Probe
 from mlops_infra.doctor.check import NODES, OK, Check, Finding, Severity, Skipped, Verdict, kubectl
 from mlops_infra.doctor.evidence.addons import LAST
@@ -18,6 +17,7 @@ from mlops_infra.doctor.probes import CONTAINERS, SYSTEM
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
+from mlops_infra.phases.addon.waiting_files import NOTES, SAVE_THEM, noted
 from mlops_infra.pod.common.text import some_of, time_text
 
 __all__ = ["CHECKS"]

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from mlops_infra.addons.ml.archives import ENDPOINTS, Served
-from mlops_infra.app.guards.waiting_files import loss_findings, noted
 from mlops_infra.core import ApiList, Facts, Probe, Unknown
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.phases.access import team_role
+from mlops_infra.phases.addon.waiting_files import loss_findings, noted
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod.common import contract
 from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of

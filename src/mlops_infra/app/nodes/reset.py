@@ -10,7 +10,6 @@ from pathlib import PurePosixPath
 from mlops_infra.app.backup.create import NewBundle, StepTimer, take_backup
 from mlops_infra.app.backup.store import newest
 from mlops_infra.app.change import Person, apply_proposal
-from mlops_infra.app.guards.waiting_files import FOLDERS, loss_findings, on_disk
 from mlops_infra.app.no_api import no_api
 from mlops_infra.app.outage.guards import balances, foreign_platform
 from mlops_infra.app.platform import Platform, Proposal, check_names
@@ -26,6 +25,7 @@ from mlops_infra.kube.node import NODES, nodes_in
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.removal import MEMBERS, leftovers, members_of
+from mlops_infra.phases.addon.waiting_files import FOLDERS, loss_findings, on_disk
 from mlops_infra.phases.lifecycle.removal import reset_phases
 from mlops_infra.phases.preflight.finding import PreflightFinding
 
