@@ -440,3 +440,11 @@ def test_no_run_is_stopped_when_something_else_fills_the_disk(node):
     node.room = 0
     node.look(after=2)
     assert not stopped(node)
+
+
+def test_a_run_that_has_ended_in_time_is_not_blamed_for_the_next(node):
+    node.room = 6 * SIZE
+    node.look()
+    fill(node.runs, "ended/ending", "ended/1", "ended/2", "ended/3", "running/1", "running/2")
+    node.look(after=2)
+    assert stopped(node) == ["running"]

@@ -1,5 +1,6 @@
 """Earlier snapshots, what a restart gets of them, and the one commit of all copies. The store is a stand-in."""
 
+import mmap
 import os
 import shutil
 
@@ -158,3 +159,59 @@ def test_a_copy_continues_alone_after_the_other_has_succeeded(copies, new_pod, s
     assert new_pod(size=2).files() == shards(100, 0, 1) | {"outputs/report": "1"}
     first.finish()
     assert len([path for path in store if path.endswith(".json.gz")]) == 2
+
+
+def evict(pods, *open_files):
+    for pod in pods:
+        pod.watch.observe_before_signal()
+    for file in open_files:
+        file.close()
+    assert not any(pod.finish(Ending.INTERRUPTED) for pod in pods)
+
+
+def test_a_wrong_guess_about_a_folder_deletes_none_of_its_files(pod, new_pod, store):
+    pod.write(dict.fromkeys(("out/epoch0/1.png", "out/epoch0/2.png", "out/epoch1/3.png"), "image"))
+    evict([pod])
+    again = new_pod()
+    (again.top / "out/epoch1").mkdir()
+    again.finish()
+    assert "out/epoch1.partial/3.png" in last_snapshots(store, ARTIFACTS)[0].snapshot.entries
+
+
+def test_a_notebook_gets_all_of_its_numbered_folders(new_pod):
+    notebook = new_pod(saved=".")
+    notebook.write(dict.fromkeys(("model1/work.ipynb", "model1/plot.png", "model2/work.ipynb"), "1"))
+    evict([notebook])
+    assert new_pod().files() == notebook.files()
+
+
+def test_the_mark_of_one_copy_does_not_stand_for_all(copies, new_pod):
+    for pod in copies:
+        pod.write({"outputs/series/step-100/.mlops-complete": ""})
+    copies[0].write({"outputs/series/step-200/__0_0": "200", "outputs/series/step-200/.mlops-complete": ""})
+    evict(copies)
+    assert "200" not in new_pod(size=2).files().values()
+
+
+def test_ranks_with_a_folder_each_restart_from_one_step(copies, new_pod):
+    for rank, pod in enumerate(copies):
+        pod.write({f"state/rank{rank}/weights": "100"})
+    wait_together(copies, 60)
+    copies[0].write({"state/rank0/weights": "200"})
+    evict(copies, (copies[1].top / "state/rank1/weights").open("w"))
+    assert set(new_pod(size=2).files().values()) == {"100"}
+
+
+@pytest.mark.parametrize(("seconds", "has_checkpoint"), [(40, False), (800, True)])
+def test_another_copys_open_file_holds_back_no_mapped_or_much_later_file(copies, new_pod, seconds, has_checkpoint):
+    first, second = copies
+    first.write({"outputs/rows": "00"})
+    with (first.top / "outputs/rows").open("r+b") as file:
+        rows = mmap.mmap(file.fileno(), 0)
+    trace = (second.top / "outputs/trace.json").open("w")
+    wait_together(copies, seconds, step=10)
+    rows[:] = b"11"
+    first.write({"outputs/checkpoint.pt": "1"})
+    evict(copies, rows, trace)
+    files = new_pod(size=2).files()
+    assert files["outputs/rows"] == "11" and ("outputs/checkpoint.pt" in files) == has_checkpoint

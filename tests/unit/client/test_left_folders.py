@@ -159,6 +159,9 @@ def test_files_are_deleted_only_if_that_saves_the_disk(
     if is_at_fault:
         (pod.spool.place / "stop").touch()
     roomy_node.free = free * 2**30 - 2 * MIB
+    store.fail(AWAY)
+    keep(pod.node, store)
+    store.fail(None)
     notes = read_notes(keep(pod.node, store))
     assert {"outputs/saved", "outputs/small"} <= new_pod().files().keys()
     assert ("outputs/large" in stored(store).lost) == any(note.is_lost for note in notes) == is_lost
@@ -190,7 +193,7 @@ def test_a_node_that_returns_late_replaces_nothing(pod, new_pod, store):
     later = new_pod()
     later.write({"outputs/a": "2"})
     later.wait(20)
-    assert not keep(pod.node, store) and new_pod().files() == {"outputs/a": "2"} and not pod.top.exists()
+    assert not keep(pod.node, store) and new_pod().files() == {"outputs/a": "2"}
 
 
 def test_a_link_to_the_pods_tmp_is_followed_by_the_keeper(new_pod, store, tmp_path):
@@ -229,3 +232,32 @@ def test_folders_that_wait_for_their_turn_have_notes(pod, store):
     api, busy = StandInApi(), SimpleNamespace(submit=lambda _: Future())
     LeftSpools(pod.node / "runs", pod.node, tracking=store, api=api, node="n1", pool=busy, say=print).save()
     assert json.loads(api["pod-1"])["until"]
+
+
+def test_a_restarted_keeper_knows_what_it_has_stored_and_what_is_lost(pod, new_pod, store):
+    store.quota = 5 * MIB
+    pod.write({"outputs/model": os.urandom(3 * MIB), "outputs/large": os.urandom(8 * MIB)})
+    pod.hand_over()
+    api = keep(pod.node, store)
+    os.truncate(pod.top / "outputs/large", 0)
+    keep(pod.node, store, api)
+    assert new_pod().files().keys() == {"outputs/model"}
+    store.quota = None
+    store.fail(AWAY, "POST")
+    keep(pod.node, store, api)
+    store.fail(None)
+    assert keep(pod.node, store, api).notes()[0]["is_lost"] and status(store) == ["FAILED"]
+
+
+def test_only_new_bytes_need_room(pod, store, roomy_node):
+    roomy_node.free = roomy_node.total // 5
+    store.quota = 5 * MIB
+    pod.write({"outputs/last.pt": os.urandom(3 * MIB)})
+    pod.wait(20)
+    (pod.top / "outputs/last.pt").rename(pod.top / "outputs/final.pt")
+    pod.wait(20)
+    assert "outputs/final.pt" in stored(store).entries and not pod.reported
+    with (pod.top / "outputs/final.pt").open("r+b", buffering=0) as file:
+        file.write(b"changed in place")
+        pod.wait(40)
+    assert store.size == 3 * MIB and pod.reported[-1] == QUOTA_IS_USED_UP

@@ -390,10 +390,11 @@ def test_a_checkpoint_that_is_written_again_through_a_readable_file_replaces_not
     pod.wait(20)
     with (pod.top / "outputs/model.h5").open("w+b", buffering=0) as file:
         file.write(b"half")
+        pod.write({"gpu.csv": "of a monitor"})
         pod.wait(40)
         pod.watch.observe_before_signal()
     pod.finish(Ending.INTERRUPTED)
-    assert new_pod().files() == {"outputs/model.h5": "a whole one"}
+    assert new_pod().files()["outputs/model.h5"] == "a whole one"
 
 
 def test_an_unfinished_file_stays_until_the_program_writes_it_again(pod, new_pod, store):
@@ -457,3 +458,14 @@ def test_a_growing_log_costs_its_new_bytes_and_is_exact_at_the_end(pod, new_pod,
         pod.wait(16)
     pod.finish()
     assert new_pod().files() == pod.files()
+
+
+def test_a_locked_database_is_named_and_holds_back_nothing_else(pod, new_pod, monkeypatch):
+    monkeypatch.setattr("mlops_infra.pod.saving.databases._LONGEST_BACKUP", 0)
+    pod.write({"outputs/model.pt": "1"})
+    pod.wait(20)
+    with closing(sqlite3.connect(pod.top / "outputs/study")) as study:
+        study.execute("create table trials (value)")
+        pod.write({"outputs/model.pt": "2"})
+        pod.wait(20)
+    assert new_pod().files() == {"outputs/model.pt": "2"} and "no backup of outputs/study" in pod.said[0]

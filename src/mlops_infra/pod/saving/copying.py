@@ -53,6 +53,8 @@ class Failures:
 
     unfinished: set[str] = field(default_factory=set)
     lost: dict[str, str] = field(default_factory=dict)
+    locked: set[str] = field(default_factory=set)
+    """The databases of which no backup could be made."""
 
 
 def uses(entry: Entry, packs: Collection[str]) -> bool:
@@ -76,6 +78,8 @@ class Copier:
         self._in_place: frozenset[str] = frozenset()
         self._grown: dict[str, Copy] = {}
         """The outdated copies of logs."""
+        self._measured: dict[Version, dict[str, int]] = {}
+        """The packs that files would have which wait for room."""
 
     def packs(self) -> set[str]:
         return {piece.pack for copy in self.copied.values() for piece in copy.entry.pieces}
@@ -86,6 +90,7 @@ class Copier:
         # Writing to a mapped file need not change its times.
         volatile = self._in_place | seen.in_place
         self._in_place = seen.in_place
+        self._measured = {version: self._measured[version] for version in self._measured.keys() & seen.changed.values()}
         current = {}
         self._grown = {}
         for path, copy in self.copied.items():
@@ -125,6 +130,22 @@ class Copier:
         for path, copy in made.items():
             pieces = copy.entry.pieces + packer.pieces[path]
             self.copied[path] = copy._replace(entry=copy.entry._replace(pieces=pieces))
+
+    def new_bytes(self, path: str, seen: Observation) -> int:
+        """Reads a large file, and returns how much of it is in no pack yet."""
+        version = seen.changed[path]
+        if version not in self._measured:
+            began = time.monotonic()
+            packer = Packer(lambda *_: self._uploader.before_each())
+            try:
+                with self.open(path) as file:
+                    packer.add(path, file, version.size)
+            except (OSError, EOFError):
+                return version.size
+            self._measured[version] = packer.sizes
+            if seen.stays_open(path):
+                self.seconds_in_place += time.monotonic() - began
+        return sum(size for pack, size in self._measured[version].items() if pack not in self.pack_sizes)
 
     def _forget_wasteful_packs(self) -> None:
         """Has small files copied again if their packs are mostly dead, or so many that a restart would be slow."""
@@ -203,7 +224,7 @@ class Copier:
         if status.st_size > max(Disk.of(self._spool.folder).room / _COPIES_ON_DISK, PACK_SIZE):
             raise BlockingIOError
         backup = Path(stack.enter_context(TemporaryDirectory(dir=self._spool.place)), "backup")
-        if not back_up(database, backup):
+        if not back_up(database, backup, self._uploader.before_each):
             raise BlockingIOError
         backup.chmod(status.st_mode & 0o777)
         return stack.enter_context(backup.open("rb"))
@@ -258,5 +279,7 @@ def _sample(file: BinaryIO, size: int) -> str:
 def _note_change(path: str, seen: Observation, failures: Failures) -> None:
     if seen.ending:
         failures.lost[path] = GONE
+    elif path in seen.databases:
+        failures.locked.add(path)
     else:
         failures.unfinished.add(path)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import time
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -36,13 +38,19 @@ def is_database(path: Path) -> bool:
     return False
 
 
-def back_up(database: Path, copy: Path) -> bool:
+def back_up(database: Path, copy: Path, give_way: Callable[[], None]) -> bool:
     """Writes a consistent copy that needs no journal. Returns False if the database is locked or too busy.
 
     That takes a process of its own: SQLite would lose its locks whenever another thread here closes the file.
+    `give_way` may raise to end it.
     """
     command = [sys.executable, "-I", "-S", "-c", _BACKUP, f"{database.as_uri()}?mode=ro", str(copy)]
-    try:
-        return subprocess.run(command, capture_output=True, timeout=_LONGEST_BACKUP, check=False).returncode == 0
-    except subprocess.TimeoutExpired:
-        return False
+    deadline = time.monotonic() + _LONGEST_BACKUP
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as process:
+        try:
+            while process.poll() is None and time.monotonic() < deadline:
+                give_way()
+                time.sleep(0.02)
+        finally:
+            process.kill()
+    return process.returncode == 0

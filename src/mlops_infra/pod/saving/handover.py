@@ -21,10 +21,10 @@ from mlops_infra.pod.saving.scan import Scan, Version
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Ending, Observation
 from mlops_infra.pod.snapshots.snapshot import Entry, Piece, Snapshot
-from mlops_infra.pod.snapshots.spool import Spool, read_file, write_file
+from mlops_infra.pod.snapshots.spool import ENDING, Spool, read_file, write_file
 
 _FORMAT = 1
-_CODE, _STATE, _ENDING = "code", "state", "ending"
+_CODE, _STATE, _LOST = "code", "state", "lost"
 _LARGEST_TEXT = 2**30
 
 
@@ -68,22 +68,30 @@ def write_remains(spool: Spool, remains: Remains) -> None:
         "deleted": seen.deleted,
         "unfinished": sorted(remains.unfinished),
         "in_place": sorted(seen.in_place),
+        "began": {path: seen.began[path] - seen.time for path in remains.unfinished if path in seen.began},
         "databases": sorted(seen.databases),
         "left_out": seen.scan.left_out,
         "unreadable": seen.scan.unreadable,
         "followed": seen.scan.followed,
     }
     with suppress(OSError):
-        _write(spool, _ENDING, values)
+        _write(spool, ENDING, values)
 
 
 def has_folder_to_save(spool: Spool) -> bool:
     return (spool.folder / _CODE).exists()
 
 
-def forget_folder(spool: Spool) -> None:
-    """Notes that the last snapshot is stored."""
-    for name in (_CODE, _STATE, _ENDING):
+def read_lost(spool: Spool) -> dict[str, str]:
+    """Returns by path why files are missing in the stored last snapshot."""
+    return dict(_read(spool, _LOST)["lost"]) if (spool.folder / _LOST).exists() else {}
+
+
+def forget_folder(spool: Spool, lost: Mapping[str, str]) -> None:
+    """Notes that the last snapshot is stored, without these files."""
+    if lost:
+        _write(spool, _LOST, {"lost": lost})
+    for name in (_CODE, _STATE, ENDING):
         (spool.folder / name).unlink(missing_ok=True)
 
 
@@ -106,7 +114,7 @@ def read_results(spool: Spool, uploader: Uploader, top: Path) -> tuple[Results, 
 def read_remains(spool: Spool) -> Remains | None:
     """Returns None if the pod was killed before it had noted its program's end."""
     try:
-        values = _read(spool, _ENDING)
+        values = _read(spool, ENDING)
     except FileNotFoundError:
         return None
     seen = Observation(
@@ -116,6 +124,7 @@ def read_remains(spool: Spool) -> Remains | None:
         deleted=tuple(values["deleted"]),
         in_place=frozenset(values["in_place"]),
         databases=frozenset(values["databases"]),
+        began=values.get("began", {}),
         ending=Ending[values["ending"]],
     )
     return Remains(seen, set(values["unfinished"]), values["time"])

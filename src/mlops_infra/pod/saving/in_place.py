@@ -11,13 +11,15 @@ from dataclasses import dataclass
 from mlops_infra.pod.common.open_files import Access
 from mlops_infra.pod.saving.scan import Version
 
+_OPENING = 10
+
 
 @dataclass
 class _OpenFile:
     since: float
     latest: Version
-    has_kept_content: bool
-    """Whether it had content before it was opened, and has not been seen truncated."""
+    had_content: bool
+    was_truncated: bool = False
     access: Access | None = None
 
 
@@ -38,8 +40,9 @@ class InPlace:
                 earlier = before.get(path)
                 has_content = earlier is not None and earlier.inode == version.inode and earlier.size > 0
                 known = _OpenFile(now, earlier or version, has_content)
-            if version.size < known.latest.size:
-                known.has_kept_content = False
+            # A library may also shrink a file that it has long been updating.
+            if version.size < known.latest.size and now < known.since + _OPENING:
+                known.was_truncated = True
             known.latest = version
             files[path] = known
         self._files = files
@@ -62,7 +65,9 @@ class InPlace:
         """
         found = set()
         for path, file in self._files.items():
-            is_updated = file.access is Access.UPDATING and (file.has_kept_content or has_noted_progress(path))
+            is_updated = False
+            if file.access is Access.UPDATING:
+                is_updated = not file.was_truncated if file.had_content else has_noted_progress(path)
             if is_updated or file.access in (Access.MAPPED, Access.APPENDING):
                 found.add(path)
         return found

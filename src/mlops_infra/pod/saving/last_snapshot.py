@@ -13,6 +13,7 @@ from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.uploader import MissingPacksError
 from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.snapshots.files import is_log
 from mlops_infra.pod.snapshots.generations import LAST_ROUND, attempt_of, generation_of
 from mlops_infra.pod.snapshots.snapshot import Snapshot
 from mlops_infra.pod.snapshots.spool import write_file
@@ -66,7 +67,7 @@ class LastSnapshot:
             results.uploader.conclude(has_succeeded=has_succeeded)
         if results.copier.folder_stays:
             offer(results.spool, "own", {path: copy.entry for path, copy in results.copier.copied.items()})
-            forget_folder(results.spool)
+            forget_folder(results.spool, snapshot.lost)
         results.spool.list_file.unlink(missing_ok=True)
         results.spool.keep_only(())
         return snapshot.lost
@@ -80,6 +81,8 @@ class LastSnapshot:
         if is_alone and not results.latest.time and snapshot == results.latest:
             return snapshot  # A run that has never had a file needs no list.
         snapshot = replace(snapshot, time=self.remains.time, is_last=True)
+        if not is_alone:
+            snapshot = self._with_notes_for_peers(snapshot)
         if not results.copier.folder_stays:
             with suppress(OSError):
                 spool.set_origin(replace(spool.origin, generation=self._generation))
@@ -90,8 +93,22 @@ class LastSnapshot:
             results.commit(self._generation, snapshot)
             self._stored = snapshot
         if waits:
+            # Otherwise a restarted keeper would ask for room for what is stored already.
+            write_state(results, self.remains.seen)
             raise NoRoomError(draft.obstacle)
         return snapshot
+
+    def _with_notes_for_peers(self, snapshot: Snapshot) -> Snapshot:
+        seen = self.remains.seen
+        return replace(
+            snapshot,
+            in_place=sorted(path for path in seen.changed if seen.stays_open(path) and not is_log(path)),
+            began={
+                path: self.remains.time + seen.began[path] - seen.time
+                for path in self.remains.unfinished
+                if path in seen.began
+            },
+        )
 
 
 def _note_remains(results: Results, remains: Remains) -> None:

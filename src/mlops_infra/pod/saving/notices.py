@@ -46,6 +46,8 @@ class Notices:
     def name_new_gaps(self, seen: Observation, draft: Draft) -> None:
         self._name_left_out(seen)
         self.name_lost({path: draft.lost[path] for path in self._new("lost", draft.lost)})
+        if locked := self._new("locked", draft.locked):
+            self._say(f"no backup of {some_of(locked)} can be made now. It is saved later, at the latest at the end.")
         still_open = {path for path in seen.unfinished if seen.time >= seen.began[path] + _NAMED_AFTER}
         if new := self._new("open", still_open):
             waiting = sorted(path for path in draft.held_back - still_open if path in seen.changed)

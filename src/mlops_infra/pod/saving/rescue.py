@@ -29,13 +29,13 @@ from mlops_infra.pod.common.text import size_text, some_of
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.node_cache.pruning import Disk
-from mlops_infra.pod.saving.handover import has_folder_to_save
+from mlops_infra.pod.saving.handover import forget_folder, has_folder_to_save, read_lost, write_remains
 from mlops_infra.pod.saving.last_snapshot import LastSnapshot
 from mlops_infra.pod.saving.left_folder import LeftFolder
-from mlops_infra.pod.saving.reuse import withdraw_offers
+from mlops_infra.pod.saving.reuse import offer, withdraw_offers
 from mlops_infra.pod.saving.uploader import MissingPacksError, Uploader
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
-from mlops_infra.pod.snapshots.spool import SAVED, STOP, Spool, open_file, read_file, write_file
+from mlops_infra.pod.snapshots.spool import ENDING, SAVED, STOP, Spool, open_file, read_file, write_file
 
 _SIGN_OF_LIFE = 10
 _PATIENCE = 120
@@ -55,11 +55,12 @@ class Rescue:
         self._say = say
         self._uploader = Uploader(tracking, spool)
         self._last: LastSnapshot | None = None
-        files = [spool.list_file, spool.log_file, spool.end_file, spool.folder / "ending"]
+        files = [spool.list_file, spool.log_file, spool.end_file, spool.folder / ENDING]
         since = max((file.lstat().st_mtime for file in files if file.exists()), default=time.time())
         self._note: Note | None = Note(spool.origin, "", 0, since + KEPT_SECONDS)
         self._lock = Lock()
         self._loss = ""
+        self._outcome = "is saved"
         self._had_room = time.monotonic()
         self._uploader.before_each = self._note_progress
 
@@ -81,6 +82,8 @@ class Rescue:
                 gives_up = gives_up or is_discarded(self._api, self.spool.origin.pod)
             if why := self._try_to_save(gives_up=gives_up):
                 if not gives_up:
+                    if self._last and has_folder_to_save(self.spool):
+                        self._keep_reserve(self._last, can_upload=False)
                     self._set_obstacle(why)
                     return False
                 self._loss = why
@@ -91,6 +94,10 @@ class Rescue:
         """Returns the obstacle, if there is one."""
         try:
             self._save_files(gives_up=gives_up)
+            for path, why in read_lost(self.spool).items():
+                self._loss = self._loss or (
+                    why if why in (*LACKS_ROOM, _DISK_IS_FULL) else f"{path[:200]!r} was unreadable ({why})"
+                )
             self._save_log()
             self._end_run()
         except RequestError as error:
@@ -112,17 +119,16 @@ class Rescue:
                 self._last = self._folder.last_snapshot(self._uploader)
                 if not self._last.remains.seen.scan.followed:
                     self._folder.clear(keeps_project=True)
-            self._keep_reserve(self._last)
+            self._keep_reserve(self._last, can_upload=True)
         elif not spool.list_file.exists():
             return
         self._uploader.history.list_again()
         if self._uploader.is_superseded():
-            self._say(f"the files of {spool.origin.pod} are discarded: a later pod has taken over")
-            withdraw_offers(spool.folder)
+            self._outcome = "is not saved, because a later pod has taken over; its folder stays for up to a day"
+            offer(spool, "own", {})
+            forget_folder(spool, {})
         elif self._last:
-            if lost := self._last.store(gives_up=gives_up):
-                path, why = next(iter(lost.items()))
-                self._loss = self._loss or (why if why in LACKS_ROOM else f"{path[:200]!r} was unreadable ({why})")
+            self._last.store(gives_up=gives_up)
         else:
             self._uploader.commit(spool.origin.generation, Snapshot.from_bytes(read_file(spool.list_file)))
             spool.list_file.unlink()
@@ -144,7 +150,7 @@ class Rescue:
                 exit_code = 1
             end_run(self._tracking, self.spool.origin.run, status, exit_code)
 
-    def _keep_reserve(self, last: LastSnapshot) -> None:
+    def _keep_reserve(self, last: LastSnapshot, *, can_upload: bool) -> None:
         """Deletes files if this run has broken the disk's reserve, or if the kubelet would otherwise evict pods."""
         disk = Disk.of(self.spool.folder)
         is_at_fault = (self.spool.folder / STOP).exists()
@@ -159,6 +165,8 @@ class Rescue:
             if missing > 0:
                 self._folder.delete(path)
                 missing -= sizes[path]
+        if can_upload and disk.room_before_eviction >= 0:
+            return
         if is_at_fault:
             missing -= disk.room - disk.room_for_runs  # Only the reserve itself is worth a loss.
         unsaved = sorted(sizes.keys() - copied.keys(), key=lambda path: -sizes[path])
@@ -171,7 +179,7 @@ class Rescue:
                 self._folder.delete(path)
                 last.remains.seen.scan.unreadable[path] = _DISK_IS_FULL
                 missing -= sizes[path]
-        self._loss = _DISK_IS_FULL
+        write_remains(self.spool, last.remains)
         freed = size_text(sum(sizes[path] for path in doomed))
         self._say(f"{self.spool.origin.pod}: deleted {some_of(map(ascii, doomed))} ({freed}), because the disk is full")
 
@@ -202,7 +210,7 @@ class Rescue:
             if not self._loss:
                 remove_note(self._api, pod)
             self._note = None
-        self._say(f"files of {pod} are lost, because {self._loss}" if self._loss else f"{pod} is saved")
+        self._say(f"files of {pod} are lost, because {self._loss}" if self._loss else f"{pod} {self._outcome}")
 
 
 def _check_origin(spool: Spool) -> None:

@@ -16,10 +16,11 @@ from mlops_infra.pod.saving.budget import counted_size, over_budget, within_limi
 from mlops_infra.pod.saving.copying import Copier, Copy, Failures, uses
 from mlops_infra.pod.saving.databases import JOURNALS
 from mlops_infra.pod.saving.scan import Version
-from mlops_infra.pod.saving.set_aside import partial_roots, turned_back, whole_entries, with_companions, with_partial
+from mlops_infra.pod.saving.set_aside import still_set_aside, turned_back, whole_entries, with_companions, with_partial
 from mlops_infra.pod.saving.unfinished import Unfinished, may_belong_together
 from mlops_infra.pod.saving.uploader import UNCHECKED_BYTES, MissingPacksError, Uploader
 from mlops_infra.pod.saving.watch import Observation
+from mlops_infra.pod.snapshots.files import is_log
 from mlops_infra.pod.snapshots.packs import SMALL
 from mlops_infra.pod.snapshots.snapshot import FILE, Entry, Snapshot, is_below
 from mlops_infra.pod.snapshots.spool import Spool
@@ -83,7 +84,7 @@ class Results:
         # Copying may show that a file is being written, which changes the choice.
         while True:
             roots = rules.roots(draft.unfinished, draft.postponed) | rules.with_companions(draft.waiting)
-            chosen = self._choose(seen, roots | seen.scan.crowded, draft)
+            chosen = self._choose(seen, roots | seen.scan.crowded | draft.locked, draft)
             if not (missing := self._not_copied(chosen)):
                 break
             if not is_first and not draft.postponed:
@@ -137,7 +138,7 @@ class Results:
 
     def snapshot_of(self, draft: Draft, seen: Observation) -> Snapshot:
         """Returns it with the time of the latest one, so that the two are equal if nothing has changed."""
-        entries = self._still_set_aside(draft.entries) | draft.entries
+        entries = still_set_aside(self.latest.entries, draft.entries) | draft.entries
         sizes = self.copier.pack_sizes
         return replace(
             self.latest,
@@ -209,7 +210,7 @@ class Results:
         previous = self.latest.entries
         additions = dict(files)
         for path, version in files.items():
-            if seen.stays_open(path) and path in previous:
+            if is_log(path) and path in previous:
                 additions[path] = version._replace(size=max(version.size - previous[path].size, 0))
         size = sum(version.size for version in additions.values())
         staying = {pack: self.copier.pack_sizes[pack] for pack in self.copier.packs()}
@@ -222,6 +223,12 @@ class Results:
                 raise
             room = Room(size, "")  # The spool takes them meanwhile, and the commit asks again.
         if size > room.size:
+            # A file that was renamed, or changed in place, may be stored already in large part.
+            stored_sizes = {entry.size for entry in previous.values()}
+            for path, version in files.items():
+                if version.size >= SMALL and not is_log(path) and (version.size in stored_sizes or path in previous):
+                    additions[path] = version._replace(size=self.copier.new_bytes(path, seen))
+        if sum(version.size for version in additions.values()) > room.size:
             draft.waiting |= self._beyond_room(additions, room.size)
             draft.obstacle = room.why
             return
@@ -256,21 +263,6 @@ class Results:
         if source.kind == FILE:
             return self.copier.copied[path].entry
         return Entry(source.kind, source.mode, source.mtime_ns, target=source.target)
-
-    def _still_set_aside(self, entries: Mapping[str, Entry]) -> dict[str, Entry]:
-        """Returns what an earlier pod has set aside, unless the program has written it again since."""
-        previous = self.latest.entries
-        if not (roots := partial_roots(previous)):
-            return {}
-        files = {path for path, entry in entries.items() if entry.kind == FILE or entry.target}
-        staying = set()
-        for name, path in roots.items():
-            is_replaced = path in entries and (
-                path not in previous or entries[path].mtime_ns != previous[path].mtime_ns
-            )
-            if not is_replaced and name not in entries and not is_below(name, files):
-                staying.add(name)
-        return {path: entry for path, entry in previous.items() if is_below(path, staying)}
 
 
 def _bulk_beyond_a_portion(files: Mapping[str, Version], previous: Collection[str], rules: Unfinished) -> set[str]:

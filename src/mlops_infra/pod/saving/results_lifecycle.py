@@ -50,7 +50,7 @@ from mlops_infra.pod.saving.resume import (
     tell_about,
 )
 from mlops_infra.pod.saving.retention import settle
-from mlops_infra.pod.saving.reuse import EarlierFolders, withdraw_offers
+from mlops_infra.pod.saving.reuse import EarlierFolders, unsaved_predecessors, withdraw_offers
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner, Version
 from mlops_infra.pod.saving.uploader import Uploader
@@ -65,6 +65,7 @@ DISK_IS_USED_UP = "Its node ran out of disk space, and this run had written the 
 _STORED_BY_THE_POD = 64 * 2**20
 """So many last bytes take no longer than handing them to the node keeper."""
 _PROGRESS_EVERY = 15
+_KEEPER_STARTS = 180
 _WITH_KEEPER, _WITHOUT_KEEPER = 15, 3600
 """The seconds for which the last upload waits for a store that is away."""
 
@@ -98,6 +99,8 @@ class Keeping:
         """Whether files of an earlier pod of this run wait on a node."""
         if not self._has_keeper or not self._recipe.has_program:
             return False
+        if self._folder_stays and unsaved_predecessors(self._spool):
+            return True
         return any(note.origin.id == self._identity.id for note in read_notes(self._job.api))
 
     def note_code(self) -> None:
@@ -108,6 +111,7 @@ class Keeping:
         """Lays the last committed snapshots over the code."""
         origin, earlier = self._spool.origin, self._recipe.resumes
         if self._has_keeper and origin.kind != "release":
+            self._wait_for_keeper()
             for note in waiting.for_unsaved_files():
                 self._log.say(f"resuming without the last files on {note.origin.node}, which has not saved them")
                 remove_note(self._job.api, note.origin.pod)
@@ -121,6 +125,13 @@ class Keeping:
         if earlier and not (self._restored.source.saved or self._restored.files):
             raise RunError(f"The files of {earlier.id} are no longer in the store.", "Start without --resume.")
         tell_about(self._restored, earlier, self._code, origin.node, self._log.say)
+
+    def _wait_for_keeper(self) -> None:
+        """After a reboot this pod may start before the node keeper has found the folder of the earlier one."""
+        for seconds in self._job.every(1):
+            pods = unsaved_predecessors(self._spool)
+            if not pods or seconds > _KEEPER_STARTS or pods <= {note.origin.pod for note in read_notes(self._job.api)}:
+                return
 
     def _restore_files(self, waiting: Waiting, tracking: Tracking) -> Restored:
         origin = self._spool.origin

@@ -15,7 +15,7 @@ from mlops_infra.pod.saving.handover import write_project, write_state
 from mlops_infra.pod.saving.reuse import offer
 from mlops_infra.pod.saving.save_loop import Saver
 from mlops_infra.pod.saving.scan import Scanner, Version
-from mlops_infra.pod.saving.set_aside import COMPLETE, Restart, restarts
+from mlops_infra.pod.saving.set_aside import COMPLETE, Restart, partial_roots, restarts
 from mlops_infra.pod.snapshots.generations import attempt_of, generations
 from mlops_infra.pod.snapshots.history import Commit, History, Saved, last_snapshots
 from mlops_infra.pod.snapshots.packs import PackError, Progress, TakeLocal
@@ -161,5 +161,7 @@ def tell_about(
             f"{folder} lacks files that its predecessor has, so the program does not get it, but `mlops pull` does. "
             f"To declare a checkpoint complete, create the file {COMPLETE} in it."
         )
+    if aside := sorted({name for snapshot in snapshots for name in partial_roots(snapshot.entries).values()}):
+        say(f"these are set aside as unfinished, and are missing or older now: {some_of(aside, 10)}")
     if lacking := sorted({path for snapshot in snapshots for path in (*snapshot.left_out, *snapshot.lost)}):
         say(f"these were not kept, and are missing now: {some_of(lacking, 10)}")

@@ -33,6 +33,16 @@ def withdraw_offers(folder: Path) -> None:
         file.unlink(missing_ok=True)
 
 
+def unsaved_predecessors(spool: Spool) -> set[str]:
+    """Returns the earlier pods of this spool's rank whose folders are on the node, and are not saved yet."""
+    found = set()
+    for file in spool.place.parent.glob(f"*{spool.origin.id}*/{ORIGIN}"):
+        with suppress(OSError, ValueError, LookupError):
+            if json.loads(read_file(file))["rank"] == spool.origin.rank and not file.with_name(SAVED).exists():
+                found.add(file.parent.name)
+    return found - {spool.origin.pod}
+
+
 class EarlierFolders:
     """The folders that earlier pods of this spool's run have left on the node, and that are saved."""
 

@@ -226,7 +226,7 @@ class Saver:
 
 def _ages_of_unfinished(draft: Draft, seen: Observation) -> dict[str, float]:
     """Returns the seconds since the program has begun each path that a draft holds back. An annotation is small."""
-    paths = (draft.held_back - draft.lost.keys() - draft.postponed) & seen.changed.keys()
+    paths = (draft.held_back - draft.lost.keys() - draft.postponed - draft.locked) & seen.changed.keys()
     while len(paths) > _MOST_SHARED_PATHS and any("/" in path for path in paths):
         paths = {posixpath.dirname(path) or path for path in paths}
     return {path: round(seen.time - seen.began[path], 1) for path in sorted(paths)[:_MOST_SHARED_PATHS]}

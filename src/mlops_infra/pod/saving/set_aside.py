@@ -19,6 +19,8 @@ COMPLETE = ".mlops-complete"
 """The file with which a program declares that the checkpoint in its folder is complete."""
 POINTER_SIZE = 4096
 """A smaller file beside a checkpoint may name it, as DeepSpeed's `latest` does."""
+LONGEST_CHECKPOINT = 600
+"""The seconds that a checkpoint may take from its first file to its last."""
 _CHECKPOINT = re.compile(r"^\d+$|(checkpoint|ch?kpt|step|epoch|iter|save|snapshot|model|weights)[a-z]*\D?\d", re.I)
 _NO_CHECKPOINT = re.compile(r"(rank|node|shard|fold|seed|trial|lr)\D?\d", re.I)
 
@@ -33,7 +35,11 @@ class Restart(NamedTuple):
 def form_of(path: str) -> tuple[str, str]:
     """Returns what the checkpoints of a series share: their folder, and their name without its numbers."""
     folder, name = posixpath.split(path)
-    return folder, re.sub(r"\d+", "0", name)
+    return folder, _without_numbers(name)
+
+
+def _without_numbers(path: str) -> str:
+    return re.sub(r"\d+", "0", path)
 
 
 def numbers_in(path: str) -> list[int]:
@@ -56,7 +62,7 @@ def partial_roots(entries: Mapping[str, Entry]) -> dict[str, str]:
 
 
 def with_partial(entries: Mapping[str, Entry], aside: Mapping[str, Entry], roots: Collection[str]) -> dict[str, Entry]:
-    """Returns the entries with those of `aside` under other names. These replace what had those names before."""
+    """Returns the entries with those of `aside` under other names."""
     renamed = {}
     for path, entry in aside.items():
         root = next(root for root in (*reversed(list(parents_of(path))), path) if root in roots)
@@ -64,7 +70,24 @@ def with_partial(entries: Mapping[str, Entry], aside: Mapping[str, Entry], roots
         while name in entries and not entries[name].is_partial:
             name += PARTIAL
         renamed[name + path[len(root) :]] = entry._replace(is_partial=True)
-    return {path: entry for path, entry in entries.items() if not is_below(path, renamed)} | renamed
+    files = {path for path, entry in renamed.items() if entry.kind != FOLDER}
+    return {path: entry for path, entry in entries.items() if not is_below(path, files)} | renamed
+
+
+def still_set_aside(previous: Mapping[str, Entry], entries: Mapping[str, Entry]) -> dict[str, Entry]:
+    """Returns what the previous snapshot has set aside, without the files that the program has written again since."""
+    if not (roots := partial_roots(previous)):
+        return {}
+    files = {path for path, entry in entries.items() if entry.kind != FOLDER}
+    staying = set()
+    for name, entry in previous.items():
+        if not entry.is_partial or entry.kind == FOLDER or is_below(name, files):
+            continue
+        root = next(root for root in (name, *parents_of(name)) if root in roots)
+        path = roots[root] + name[len(root) :]
+        if path not in entries or (path in previous and entries[path].mtime_ns == previous[path].mtime_ns):
+            staying.update((name, *parents_of(name)))
+    return {name: entry for name, entry in previous.items() if entry.is_partial and name in staying}
 
 
 def with_companions(
@@ -79,10 +102,13 @@ def with_companions(
     """
     beside = defaultdict(list)
     for root in roots:
-        beside[posixpath.dirname(root)].append(root)
+        beside[_without_numbers(posixpath.dirname(root))].append(root)
     found = set(roots)
     for path, entry in present.items():
-        neighbours = beside.get(posixpath.dirname(path), ())
+        folder = posixpath.dirname(path)
+        # Each rank may overwrite a folder of its own. A new file in a similar folder is of another checkpoint.
+        similar = beside.get(_without_numbers(folder), ())
+        neighbours = [root for root in similar if path in previous or posixpath.dirname(root) == folder]
         may_belong = neighbours and entry.kind != FOLDER and entry != previous.get(path) and not is_only_a_log(path)
         if may_belong and any(goes_with(path, root) for root in neighbours):
             found.add(path)
@@ -108,7 +134,10 @@ def _set_aside(
     entries = copy.snapshot.entries
     present = whole_entries(entries)
     previous = whole_entries(before.entries)
-    roots = with_companions(roots, present, previous, lambda path, root: goes_with(present[path], root))
+    in_place = set(copy.snapshot.in_place)
+    roots = with_companions(
+        roots, present, previous, lambda path, root: path not in in_place and goes_with(present[path], root)
+    )
     # What the copy has set aside itself is newer than the state that it has kept.
     aside_already = set(partial_roots(entries).values()) - set(partial_roots(before.entries).values())
     changed = {path for path, entry in entries.items() if entry != previous.get(path)}
@@ -128,12 +157,22 @@ def agreed(last: Sequence[Saved], previous: Sequence[Saved]) -> list[Saved]:
         entries = copy.snapshot.entries
         roots |= {root for name, root in partial_roots(entries).items() if (name, entries[name]) not in carried}
         roots |= copy.snapshot.lost.keys()
-    return [_set_aside(copy, previous, roots, lambda *_: True) for copy in last]
+    began = {root: moment for copy in last for root, moment in copy.snapshot.began.items()}
+
+    def goes_with(entry: Entry, root: str) -> bool:
+        return root not in began or entry.mtime_ns / 1e9 < began[root] + LONGEST_CHECKPOINT
+
+    return [_set_aside(copy, previous, roots, goes_with) for copy in last]
 
 
 def _checkpoint_folders(saved: Iterable[Saved]) -> dict[str, dict[str, Entry]]:
     """Returns the folders that are named like checkpoints, each with what all copies have in it."""
-    entries = {path: entry for copy in saved for path, entry in whole_entries(copy.snapshot.entries).items()}
+    entries = {}
+    for copy in saved:
+        # In a notebook a person names the folders, and chooses what to load.
+        if copy.snapshot.outputs != ".":
+            for path, entry in whole_entries(copy.snapshot.entries).items():
+                entries[f"{path}{copy.rank}" if path.endswith(COMPLETE) else path] = entry
     found: dict[str, dict[str, Entry]] = {}
     for path, entry in entries.items():
         name = posixpath.basename(path)
@@ -145,12 +184,20 @@ def _checkpoint_folders(saved: Iterable[Saved]) -> dict[str, dict[str, Entry]]:
     return found
 
 
-def _lacks_files(folder: Collection[str], predecessor: Collection[str]) -> bool:
-    def forms(paths: Iterable[str]) -> Counter[str]:
+def _lacks_files(folder: str, paths: Iterable[str], of_predecessor: Iterable[str]) -> bool:
+    def forms(names: Iterable[str]) -> Counter[str]:
         # Orbax names files by digests, and how many it writes varies.
-        return Counter(re.sub(r"\d+", "0", path) for path in paths if not re.search("[0-9a-f]{16}", path))
+        return Counter(_without_numbers(name) for name in names if not re.search("[0-9a-f]{16}", name))
 
-    return COMPLETE not in folder and bool(forms(predecessor) - forms(folder))
+    present = forms(paths)
+    lacking = forms(of_predecessor) - present
+    mark = f"{COMPLETE}0"
+    if mark in present:
+        return mark in lacking
+    # A mere number may also be a class, with fewer samples than another.
+    if posixpath.basename(folder).isdigit():
+        return bool(lacking.keys() - present.keys())
+    return bool(lacking)
 
 
 def _restart(commit: Commit, previous: list[Saved], known: dict[str, dict[str, Entry]]) -> Restart:
@@ -165,7 +212,7 @@ def _restart(commit: Commit, previous: list[Saved], known: dict[str, dict[str, E
     for folders in series.values():
         while folders and folders[-1] not in present:
             folders.pop()
-        if available.intersection(folders[:-1]) and _lacks_files(present[folders[-1]], known[folders[-2]]):
+        if available.intersection(folders[:-1]) and _lacks_files(folders[-1], present[folders[-1]], known[folders[-2]]):
             began[folders[-1]] = min(entry.mtime_ns for entry in present[folders[-1]].values())
     if not began:
         return Restart(commit.saved)

@@ -13,21 +13,21 @@ from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property
 
 from mlops_infra.pod.saving.scan import Version
-from mlops_infra.pod.saving.set_aside import COMPLETE, POINTER_SIZE, form_of
+from mlops_infra.pod.saving.set_aside import COMPLETE, LONGEST_CHECKPOINT, POINTER_SIZE, form_of
 from mlops_infra.pod.saving.watch import PAUSE, Ending, Observation
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, is_below, parents_of
 
 _TOGETHER = 30
 """Files that are begun within so many seconds may belong to one checkpoint."""
-_LONGEST_CHECKPOINT, _BETWEEN_SHARDS = 600, 10
-"""The seconds that a numbered folder may take from its first file to its last, and between two files."""
+_BETWEEN_SHARDS = 10
+"""The seconds that may pass between two files of a numbered folder."""
 _LONGEST_WAIT = 60
 """The seconds after which a new numbered folder without open files is taken as it is."""
 
 
 def may_belong_together(seconds: float) -> bool:
     """Whether a file that was begun so many seconds after an unfinished one may be of the same checkpoint."""
-    return -_TOGETHER <= seconds <= _LONGEST_CHECKPOINT
+    return -_TOGETHER <= seconds <= LONGEST_CHECKPOINT
 
 
 def _is_numbered(folder: str) -> bool:
@@ -109,7 +109,7 @@ class Unfinished:
         """Returns the new folder that is unfinished while this file is, if there is one."""
         folders = [folder for folder in reversed(list(parents_of(open_file))) if folder in self._new_folders]
         folders = [folder for folder in folders if self._declared.isdisjoint({folder, *self._below[folder]})]
-        spans = {folder: _LONGEST_CHECKPOINT if _is_numbered(folder) else _TOGETHER for folder in folders}
+        spans = {folder: LONGEST_CHECKPOINT if _is_numbered(folder) else _TOGETHER for folder in folders}
         folders = [
             folder for folder in folders if not self._has_moved_on(open_file, self._below[folder], spans[folder])
         ]

@@ -28,6 +28,8 @@ PACK_SIZE = 16 * 2**20
 FILE, FOLDER, LINK = "file", "folder", "link"
 _DIGEST = re.compile(r"[0-9a-f]{64}")
 _LARGEST_LIST, _LONGEST_PATH = 2**29, 8192
+_LATER_FIELDS = ("in_place", "began")
+"""They are in a second member of the gzip file. Release 0.4 reads only the first, and refuses unknown fields there."""
 _ELSEWHERE = "project-files"
 _ESCAPES = {code: f"~{code:02X}" for code in (*b"~#%?;\\", *range(1, 32))}
 
@@ -86,6 +88,10 @@ class Snapshot:
     time: float = 0.0
     is_last: bool = False
     """Whether it was taken after the program had ended."""
+    in_place: list[str] = field(default_factory=list)
+    """The files that the program was changing in place at its end. Only the copies of a distributed run note them."""
+    began: dict[str, float] = field(default_factory=dict)
+    """When such a copy had begun each path that it has set aside."""
 
     def to_bytes(self) -> bytes:
         """Returns the stored list. The same snapshot always gives the same bytes."""
@@ -95,13 +101,18 @@ class Snapshot:
             pieces = [(numbers[piece.pack], piece.start, piece.size) for piece in entry.pieces]
             entries[path] = (entry.kind, entry.mode, entry.mtime_ns, pieces, entry.target, entry.is_partial)
         fields = {**vars(self), "format": FORMAT, "entries": entries, "packs": sorted(self.packs.items())}
-        return gzip.compress(json.dumps(fields, sort_keys=True, separators=(",", ":")).encode(), 3, mtime=0)
+        later = {name: fields.pop(name) for name in _LATER_FIELDS}
+        return _compressed(fields) + (_compressed(later) if any(later.values()) else b"")
 
     @classmethod
     def from_bytes(cls, content: bytes) -> Snapshot:
         """Reads a list. Raises FormatError, also for a path that would lead out of the folder."""
         try:
-            fields = json.loads(zlib.decompressobj(wbits=31).decompress(content, _LARGEST_LIST))
+            stream = zlib.decompressobj(wbits=31)
+            fields = json.loads(stream.decompress(content, _LARGEST_LIST))
+            if stream.unused_data:
+                later = json.loads(zlib.decompressobj(wbits=31).decompress(stream.unused_data, _LARGEST_LIST))
+                fields |= {name: later[name] for name in _LATER_FIELDS if name in later}
             if (found := fields.pop("format")) != FORMAT:
                 raise FormatError(f"the list has the format {found}, which needs a newer `mlops`")
             packs = [(str(pack), int(size)) for pack, size in fields.pop("packs")]
@@ -125,6 +136,10 @@ class Snapshot:
         for folder in {parent for path in self.entries for parent in parents_of(path)}:
             if folder in self.entries and self.entries[folder].kind != FOLDER:
                 raise ValueError(f"{folder!r} has entries, but is not a folder")
+
+
+def _compressed(fields: Mapping[str, object]) -> bytes:
+    return gzip.compress(json.dumps(fields, sort_keys=True, separators=(",", ":")).encode(), 3, mtime=0)
 
 
 def _entry(values: list[Any], packs: list[tuple[str, int]]) -> Entry:

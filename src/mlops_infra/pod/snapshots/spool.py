@@ -9,6 +9,7 @@ It outlasts its pod. The pod holds a lock on it, and the node keeper saves what 
     code, state    the project's folder before the program, and what the latest snapshot has of it
     ending         the project's folder after the program
     stop           a mark: the node keeper stops the program, because it fills the disk
+    lost           the files that are missing in the stored last snapshot
     saved          a mark: nothing is left to store
     reusable-*     lists of stored files that the run's next pod can take from work/
 
@@ -33,7 +34,7 @@ from mlops_infra.pod.snapshots.packs import checked
 
 UNSAVED = "unsaved"
 """The folder in a namespace's cache with the spools that have no work/."""
-ORIGIN, SAVED, STOP = "origin.json", "saved", "stop"
+ORIGIN, ENDING, SAVED, STOP = "origin.json", "ending", "saved", "stop"
 _LARGEST_FILE = 2**29
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.node_cache.guarded_walk import TO_READ, entered, walk
 from mlops_infra.pod.node_cache.pruning import Disk
-from mlops_infra.pod.snapshots.spool import SAVED, STOP, pinned
+from mlops_infra.pod.snapshots.spool import ENDING, SAVED, STOP, pinned
 
 _LEAST_GROWTH = 0.005
 """The part of the disk that a run must have added to be stopped."""
@@ -56,10 +56,11 @@ class ReserveWatch:
             if disk.room_for_runs >= 0:
                 return
             growth = {place: size - self._sizes_before.get(place, 0) for place, size in self._sizes.items()}
-            if max(growth.values(), default=0) < disk.total * _LEAST_GROWTH:
+            running = {place: size for place, size in growth.items() if not (place / ENDING).exists()}
+            if max(running.values(), default=0) < disk.total * _LEAST_GROWTH:
                 return
             if sum(growth.values()) >= (self._free_before - disk.free) * _LEAST_SHARE:
-                self._stop(max(growth, key=growth.__getitem__))
+                self._stop(max(running, key=running.__getitem__))
         self._sizes_before = self._sizes
         self._free_before = disk.free
 
