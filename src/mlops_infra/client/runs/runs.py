@@ -355,16 +355,13 @@ def wait_until_saved(session: Session, runs: Sequence[Run], say: Callable[[str],
             say(f"waiting up to {GRACE} s for the program to end, and for its last files")
         time.sleep(1)
     for seconds in itertools.count():
-        uploads = [note for note in read_notes(session.api) if note.origin.id in ids and _is_uploading(note)]
+        notes = (note for note in read_notes(session.api) if note.origin.id in ids)
+        uploads = [note for note in notes if not (note.why or note.is_lost or is_silent(note))]
         if not uploads:
             return
         if seconds == 2:
             say(f"waiting for {uploads[0].origin.id}: {uploads[0].text(time.time())}. {SAVING_GOES_ON}")
         time.sleep(1)
-
-
-def _is_uploading(note: Note) -> bool:
-    return not (note.why or note.is_lost or is_silent(note))
 
 
 def is_silent(note: Note) -> bool:
