@@ -54,6 +54,8 @@ def test_a_resumed_run_outlasts_the_one_whose_packs_it_shares(lab, ada):
     assert ada.json("rm", second["id"], "--yes")["freed_bytes"] > 2 * SIZE
     assert "ada removed its files" in ada("pull", second["id"], rc=1).stderr
 
+    # The timer passes over a run whose recipe is only minutes old.
+    mlflow(ada, "DELETE", f"mlflow-artifacts/artifacts/{second['artifacts']}/mlops.json")
     damaged = f"mlflow-artifacts/artifacts/{second['artifacts']}/snapshots"
     for name in ("0-1.json.gz", f"packs-0/{'0' * 64}"):
         mlflow(ada, "PUT", f"{damaged}/{name}", "damaged")
