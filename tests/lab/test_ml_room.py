@@ -16,7 +16,7 @@ pytestmark = [
         "addons/ml/programs/server/uploads.py",
         "addons/ml/programs/server/usage.py",
         "phases/addon/waiting_files.py",
-        "app/nodes/last_files.py",
+        "app/outage/last_files.py",
         "client/base/storage.py",
         "client/cli/usage.py",
     ),

@@ -117,3 +117,19 @@ def test_up_strands_no_files(change):
     assert severities(waiting, change) == severities(UNKNOWN, change) == ["refuse"]
     assert severities(waiting, change, is_allowed=True) == ["warn"]
     assert severities((), change) == severities(waiting, {}) == severities(notes("", 0), change) == []
+
+
+@pytest.mark.parametrize("command", ["patch", "maintenance", "upgrade"])
+@pytest.mark.parametrize("why", ["", QUOTA_IS_USED_UP])
+def test_other_drains_wait_for_an_upload_and_warn_of_what_stays(world, command, why):
+    def save():
+        if world.log[-1].endswith("drain w1"):
+            world.hosts["w1"].files[f"{FOLDER}/saved"] = b""
+
+    leave_files(world, why)
+    world.each_pause = save
+    person = Person()
+    assert world.do(command, "w1", person).exit_code == 0
+    assert len(world.did("drain w1")) == 1
+    assert (f"{FOLDER}/saved" in world.hosts["w1"].files) == (not why)
+    assert any("stay on their node" in note for note in person.notes) == bool(why)

@@ -9,8 +9,8 @@ from pathlib import Path
 from mlops_infra.app.addon_data import copies_on
 from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
-from mlops_infra.app.nodes.last_files import LastFiles
 from mlops_infra.app.outage.guards import foreign_hosts, obstacles, refuse_obstacles
+from mlops_infra.app.outage.last_files import LastFiles
 from mlops_infra.app.outage.leaving import Allowed, Leaving
 from mlops_infra.app.outage.rollout import Rollout
 from mlops_infra.app.outage.situation import Situation
@@ -113,7 +113,7 @@ class Departing(PlatformChange[Departure, Departed]):
                 rollout.take_out(leaving)
             with rollout.else_given_back(leaving):
                 if planned.last_files:
-                    planned.last_files.wait(person.note)
+                    planned.last_files.wait_or_refuse(person.note)
                 if drains:  # That can take long.
                     _spare(planned, leaving.now, leaving.allowed, person)
                     leaving = rollout.ask(leaving.hosts, leaving.now.platform)

@@ -9,6 +9,7 @@ from itertools import chain
 
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.outage.guards import foreign_hosts, obstacles, refuse_obstacles
+from mlops_infra.app.outage.last_files import unsaved_on, wait_or_warn
 from mlops_infra.app.outage.leaving import Allowed, Leaving
 from mlops_infra.app.outage.rounds import next_workers
 from mlops_infra.app.outage.situation import Situation, look
@@ -107,6 +108,10 @@ class Rollout:
                 wait_for_jobs(leaving, self.person.note)
                 leaving = self.ask(leaving.hosts)
             leaves = [(outage, outage.leave()) for outage in outages(leaving)]
+            if unsaved := unsaved_on(leaving):
+                # A reboot during their upload would send a run back to an earlier checkpoint.
+                self.apply(chain(*(out for _, out in leaves)), confirmed)
+                wait_or_warn(unsaved, self.person.note)
             works = [tuple(work(outage, ids_of(out))) if work else () for outage, out in leaves]
             run = self._run(chain(*(out for _, out in leaves), *works), confirmed)
             if work is None and run.exit_code is ExitCode.DONE:

@@ -82,4 +82,7 @@ def _runs_text(storage: Storage) -> str:
     for run in storage.largest_runs:
         name = f"{run.name} (deleted in MLflow)" if run.deleted else run.name
         rows.append((run.id or run.mlflow_run, run.person, size_text(run.bytes), name))
-    return f"{_table(rows)}\n`mlops rm ID [PATH]` deletes a run's files, and keeps its metrics."
+    return (
+        f"{_table(rows)}\n`mlops rm ID [PATH]` deletes a run's files, and keeps its metrics. For models and artifacts\n"
+        "that were logged to MLflow, delete them there, and ask your administrator for `mlops-infra ml collect`."
+    )

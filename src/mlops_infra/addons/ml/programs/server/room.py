@@ -66,7 +66,8 @@ class Room:
         return (
             f"The team's storage is full: {team} has {size_text(left)} of {size_text(report['teams'][team]['quota'])} "
             "left. Find large runs with `mlops usage` and delete their files with `mlops rm ID`, or ask your "
-            "administrator to raise the team's `storage`."
+            "administrator to raise the team's `storage`. What was logged to MLflow is freed by deleting it there, and "
+            "then by the administrator's `mlops-infra ml collect`."
         )
 
     def _fresh_report(self) -> Json:
