@@ -106,7 +106,7 @@ def revoke(
     ctx: typer.Context,
     wanted: list[str] = typer.Argument(None, metavar="NAME|ID", help="All access of a person, or one grant by its id."),
     expired: bool = typer.Option(False, "--expired", help="Remove grants that have expired."),
-    stop_runs: bool = typer.Option(False, "--stop-runs", help="Also stop the runs that the named grants have started."),
+    stop_runs: bool = typer.Option(False, "--stop-runs", help="Also stop the runs of the named people and grants."),
 ) -> int:
     """Revoke access at once.
 

@@ -185,7 +185,7 @@ def _run_lines(done: Revoked, style: Style) -> list[str]:
         return []
     ids = ", ".join(run.id for run in done.runs)
     if done.has_stopped_runs:
-        return [f"These runs were stopped, and their files are kept: {ids}"]
+        return [f"These runs are being stopped: {ids}. `mlops ps` lists them until their files are saved."]
     return [
         f"{style.warn('warning:')} these runs of this access go on: {ids}. Their logins work whenever their person "
         "has another grant. If a grant was stolen, stop them:",

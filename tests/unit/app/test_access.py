@@ -486,7 +486,7 @@ def test_the_runs_of_a_revoked_grant_are_stopped_only_on_request(tmp_path, monke
         for name, id_ in (("run-a1", grants[0].id), ("run-b2", "0000000b"))
     ]
     stopped = []
-    monkeypatch.setattr("mlops_infra.app.access.revoke.read_runs", lambda _, named: runs_among(jobs, named))
+    monkeypatch.setattr("mlops_infra.app.access.revoke.read_runs", lambda _, *named: runs_among(jobs, *named))
     monkeypatch.setattr("mlops_infra.app.access.revoke.stop_runs", lambda _, runs: stopped.extend(runs))
     monkeypatch.setattr("mlops_infra.app.access.revoke.leftovers_of", lambda *_: ())
     context = context_of(tmp_path)
@@ -495,3 +495,13 @@ def test_the_runs_of_a_revoked_grant_are_stopped_only_on_request(tmp_path, monke
     text = revoked_text(kind.apply(platform, person, Revocation(grants, NOW)), Style())
     assert [run.job for run in stopped] == (["run-a1"] if stops else [])
     assert ("run-a1" in text) == bool(kind.names)
+
+
+def test_a_name_stands_also_for_the_runs_of_earlier_grants_but_not_for_scheduled_ones():
+    def job(id_, labels):
+        about = {"mlops/about": '{"person": "ada"}'}
+        return Object({"metadata": {"name": id_, "labels": {"mlops/id": id_, **labels}, "annotations": about}})
+
+    jobs = [job("a", {"mlops/login": "0000000a-1"}), job("b", {}), job("c", {"mlops/schedule": "nightly"})]
+    assert [run.id for run in runs_among(jobs, (), ["ada"])] == ["a", "b"]
+    assert not runs_among(jobs, (), ["bob"])

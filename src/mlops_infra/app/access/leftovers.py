@@ -19,7 +19,7 @@ from mlops_infra.pod.common.contract import ABOUT, ORDER, SERVING_LOGIN
 from mlops_infra.pod.common.job import ID, SCHEDULE
 from mlops_infra.pod.serving.switching import ENDPOINT
 
-__all__ = ["Leftovers", "bound_accounts", "is_unfinished", "leftovers_in", "leftovers_of"]
+__all__ = ["Leftovers", "bound_accounts", "is_unfinished", "leftovers_in", "leftovers_of", "person_of"]
 
 _JOBS = ApiList("jobs", api_version="batch/v1")
 _KEYS = ApiList("secrets", ENDPOINT, "v1")
@@ -73,7 +73,7 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
         return [item for item in api.value(probe) or () if Object(item).namespace == namespace]
 
     unfinished = [job for job in map(Object, listed(_JOBS)) if is_unfinished(job)]
-    theirs = [job for job in unfinished if _person_of(job) in people and SCHEDULE not in job.labels]
+    theirs = [job for job in unfinished if person_of(job) in people and SCHEDULE not in job.labels]
     secrets = map(Object, listed(_KEYS))
     return Leftovers(
         namespace=namespace,
@@ -100,7 +100,7 @@ def bound_accounts(bindings: Iterable[Mapping[str, Any]], namespace: str) -> tup
     return tuple(sorted({account["name"] for account in accounts if account.get("namespace", namespace) == namespace}))
 
 
-def _person_of(job: Object) -> str:
+def person_of(job: Object) -> str:
     with suppress(KeyError, ValueError, TypeError):
         return str(json.loads(job.annotations[ABOUT])["person"])
     return Object(job.spec.get("template") or {}).annotations.get(PERSON, "")

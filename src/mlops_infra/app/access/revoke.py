@@ -58,7 +58,7 @@ class Revoke(PlatformChange[Revocation, Revoked]):
         done = end_grants(platform, planned)
         failed = share_revocations(platform) if done.still_valid else ()
         # They are read only now that these grants can start no more.
-        done = replace(done, runs=read_runs(platform, self._named_operators(planned)))
+        done = replace(done, runs=read_runs(platform, self._named_operators(planned), self.names))
         if done.runs and (self.stops_runs or _agrees_to_stop(person, done.runs)):
             stop_runs(platform, done.runs)
             done = replace(done, has_stopped_runs=True)

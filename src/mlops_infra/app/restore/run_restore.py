@@ -11,6 +11,7 @@ from pathlib import Path
 from mlops_infra.app.access.listing import Register, read_register
 from mlops_infra.app.access.revocations import read_revocations
 from mlops_infra.app.access.revoke import Revocation, end_grants
+from mlops_infra.app.access.runs import read_runs, stop_commands
 from mlops_infra.app.addon_data import recover
 from mlops_infra.app.backup.chosen import bundle_named, identities_of
 from mlops_infra.app.backup.create import StepTimer
@@ -155,6 +156,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         proof = _prove(platform, person, self.steps)
         # The ML services were down the first time.
         revoked |= _revoke_again(platform, revocations)
+        _name_runs(platform, person, list(revoked.values()))
         grants, seconds = _grants(platform), time.monotonic() - started
         return Restored(
             planned, run, self.steps.seconds, seconds, empty, proof, volumes, grants, revocations,
@@ -221,6 +223,16 @@ def _revoke_again(platform: Platform, revocations: frozenset[str]) -> dict[str, 
         with suppress(InfraError):
             end_grants(platform, Revocation(back, register.at, register.addons))
     return {grant.id: grant for grant in back}
+
+
+def _name_runs(platform: Platform, person: Person, revoked: list[Grant]) -> None:
+    """Names the runs of revoked grants that the bundle has brought back, with their logins."""
+    runs = read_runs(platform, revoked)
+    if runs is None:
+        person.note("Runs of revoked grants may be back, but cannot be listed: kubectl get jobs -A -L mlops/login")
+        return
+    for command in stop_commands(runs):
+        person.note(f"Runs of revoked grants are back. If a grant was stolen, stop them: {command}")
 
 
 def _prove(platform: Platform, person: Person, steps: StepTimer) -> Proof:
