@@ -111,7 +111,7 @@ def revoke(
     """Revoke access at once.
 
     The certificate itself stays valid until it expires, but its user has no rights. It names the unfinished runs of
-    these grants, and asks whether to stop them; with --yes they go on. Exit 2: another binding still grants rights to
+    these grants, and asks whether to stop them; --yes stops none. Exit 2: another binding still grants rights to
     one of these users, an ML service is down and may still know their logins, or --stop-runs could not list the runs.
     """
     from mlops_infra.app.access.grant import Revoked

@@ -187,7 +187,7 @@ def _run_lines(done: Revoked, style: Style) -> list[str]:
     if done.has_stopped_runs:
         return [f"These runs are being stopped: {ids}. `mlops ps` lists them until their files are saved."]
     return [
-        f"{style.warn('warning:')} these runs of this access go on: {ids}. Their logins work whenever their person "
+        f"{style.warn('warning:')} these runs of this access continue: {ids}. Their logins work whenever their person "
         "has another grant. If a grant was stolen, stop them:",
         *(f"  {command}" for command in stop_commands(done.runs)),
     ]
