@@ -45,6 +45,7 @@ class RoomWatch:
     def __init__(self, tracking: Tracking) -> None:
         self._tracking = tracking
         self._at_start: StoreRoom | None = None
+        self._reported = StoreRoom()
         self._asked = 0.0
         self._paused_until = 0.0
         self._why = ""
@@ -83,9 +84,9 @@ class RoomWatch:
     def _ask(self) -> StoreRoom:
         self._asked = time.monotonic()
         try:
-            return store_room(self._tracking)
+            self._reported = store_room(self._tracking)
         except RequestError as error:
+            # The server has no figures now, so its last ones count. Checkpoints must not wait for the first ones.
             if error.status != 503:
                 raise
-            # The server has no figures now. It still refuses what does not fit, so checkpoints need not wait for them.
-            return StoreRoom()
+        return self._reported
