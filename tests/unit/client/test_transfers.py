@@ -143,6 +143,24 @@ def test_a_second_pull_downloads_only_what_is_new(client, run, save, fetched, mo
     assert client.pull(run).files[1].read_bytes() == LARGE + b"more" and fetched == [pack_path(run, b"more")]
 
 
+def test_a_chosen_snapshot_is_replaced_only_with_overwrite_and_one_download(client, run, save, fetched):
+    good = save({"model": LARGE[::-1]}, 1)
+    save({"model": LARGE})
+    (rescued,) = client.pull(run, snapshot=good).files
+    assert rescued.parent.name == f"{run.id}-{good}"
+    with pytest.raises(InfraError, match="different content"):
+        client.pull(run, rescued.parent)
+    fetched.clear()
+    client.pull(run, rescued.parent, overwrite=True)
+    assert rescued.read_bytes() == LARGE and not fetched
+
+
+def test_a_path_brings_the_files_of_all_copies(client, run, save):
+    for rank in (0, 1):
+        save({"last/shard": b"%d" % rank}, rank=rank, copies=2)
+    assert [file.read_text() for file in client.pull(run, paths=["last"]).files] == ["0", "1"]
+
+
 def test_a_run_that_outruns_the_pull_ends_it(platform, client, run, save):
     rounds = itertools.count(2)
 
@@ -212,10 +230,12 @@ def test_a_long_upload_is_waited_for(platform, run, save, monkeypatch, capsys, c
     assert capsys.readouterr().err.count("being saved from worker") == 1
 
 
-def test_a_silent_node_is_not_waited_for(platform, client, run):
-    leave_note(platform, run, "", age=3600)
-    with pytest.raises(InfraError, match="worker"):
-        client.pull(run)
+@pytest.mark.parametrize(("why", "age"), [("", 3600), ("the node keeper cannot read them (OSError)", 0)])
+def test_a_node_that_needs_a_repair_is_not_waited_for(platform, client, run, why, age):
+    leave_note(platform, run, why, age)
+    for call in (client.pull, client.wait):
+        with pytest.raises(InfraError, match="worker"):
+            call(run)
 
 
 @pytest.mark.parametrize("how", ["again", "resume"])

@@ -386,7 +386,10 @@ def pull(
     lists: bool = typer.Option(False, "--list", help="List the files and the snapshots, and fetch nothing."),
     snapshot: str = typer.Option("", "--snapshot", metavar="NAME", help="A snapshot from --list. Default: the newest."),
     to: Path | None = typer.Option(
-        None, "--to", metavar="FOLDER", help="Default: outputs/ID; for a notebook, the project."
+        None,
+        "--to",
+        metavar="FOLDER",
+        help="Default: outputs/ID; for a notebook, the project; with --snapshot, outputs/ID-NAME.",
     ),
     overwrite: bool = typer.Option(False, "--overwrite", help="Overwrite local files that differ."),
     as_json: bool = shared.JSON,

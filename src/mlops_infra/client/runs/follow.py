@@ -19,8 +19,21 @@ from mlops_infra.errors import ExitCode, UnreachableError
 from mlops_infra.pod.common import log
 from mlops_infra.pod.common.contract import RESULT
 from mlops_infra.pod.common.job import ID, IS_SEEN, has_ended
+from mlops_infra.pod.common.notes import LOGIN_IS_REFUSED, Note
 from mlops_infra.pod.common.tracking import LOG_PART, Tracking, log_name
 from mlops_infra.pod.common.web import Json, RequestError
+
+_LONGEST_SILENCE = 1800
+"""The seconds after which a node with unsaved files is no longer taken to be rebooting."""
+
+
+def _needs_somebody(note: Note) -> bool:
+    """Whether the files of an ended program will stay on their node until somebody acts."""
+    if time.time() > note.time + _LONGEST_SILENCE and note.until:
+        return True
+    # The node keeper has a login of its own.
+    may_pass = note.why in ("", LOGIN_IS_REFUSED) or "does not answer" in note.why
+    return bool(note.until) and not may_pass
 
 
 def _is_refusal(error: Exception) -> bool:
@@ -68,7 +81,7 @@ class Follower:
     def steps(self) -> Iterator[Run]:
         """Yields the run a few times a second at first, and ends when all of its log is shown and its files are saved.
 
-        If they wait for room, it ends too, and leaves the run in the state `saving`.
+        If they wait for room or for a repair, it ends too, and leaves the run in the state `saving`.
         """
         start = explained = time.monotonic()
         while True:
@@ -151,7 +164,7 @@ class Follower:
         if noted.state != "saving":
             return noted
         waiting = [note for note in notes[noted.id] if not note.has_expired(time.time())]
-        if any(note.lacks_room and note.until for note in waiting):
+        if any(map(_needs_somebody, waiting)):
             return replace(noted, exit_code=self.run.exit_code or int(ExitCode.FAILED))
         if silent := [note.origin.node for note in waiting if is_silent(note)]:
             self._tell(f"the last files are on {silent[0]}, which has stopped reporting. {SAVING_GOES_ON}")

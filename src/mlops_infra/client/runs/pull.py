@@ -19,7 +19,15 @@ from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.contract import NewerFormatError, Recipe
 from mlops_infra.pod.common.text import some_of
 from mlops_infra.pod.common.tracking import Tracking
-from mlops_infra.pod.snapshots.packs import PackError, Progress, digest_of, in_parallel, remove, set_time_and_mode
+from mlops_infra.pod.snapshots.packs import (
+    SMALL,
+    PackError,
+    Progress,
+    digest_of,
+    in_parallel,
+    remove,
+    set_time_and_mode,
+)
 from mlops_infra.pod.snapshots.restore import fetch_code, fetch_entries
 from mlops_infra.pod.snapshots.snapshot import FILE, FOLDER, LINK, Entry, FormatError, stored_name
 
@@ -58,7 +66,7 @@ def pull(
     if not entries:
         return Pulled([], kept.notices(), unsaved_error(run, notes, kept.loss()))
     if to is None:
-        to = root_of(here.resolve()) if run.kind == "notebook" else here / "outputs" / run.id
+        to = root_of(here.resolve()) if run.kind == "notebook" and not snapshot else here / "outputs" / _label(kept)
     _refuse_obstacles(run, entries, to)
     with staging(run.id, to, say) as staged:
         transfer = _Transfer(session, kept, entries, staged, to, overwrite)
@@ -114,11 +122,12 @@ class _Transfer:
         try:
             self._refuse_changed_files([*new, *own], set(new.values()))
         except InfraError:
-            remove(self.staged)
+            if sum(entry.size for entry in self._wanted().values()) < SMALL:
+                remove(self.staged)  # A larger download stays for --overwrite.
             raise
         # First, so that the next pull knows the files also if this one is interrupted.
-        marks = {*_read_marks(run), *new.values(), *(_source_mark(new[name], self.entries[name]) for name in new)}
-        _marks_file(run).write_text("\n".join(sorted(marks)), "ascii")
+        marks = {*_read_marks(self.kept), *new.values(), *(_source_mark(new[name], self.entries[name]) for name in new)}
+        _marks_file(self.kept).write_text("\n".join(sorted(marks)), "ascii")
         for name in journals:
             (self.folder / name).unlink()
         _move(self._wanted(), self.staged, self.folder, is_project=run.kind == "notebook")
@@ -164,7 +173,7 @@ class _Transfer:
 
     def _compare_with_local_files(self) -> None:
         """Finds the unchanged files, and refuses before a long download what the sizes alone show to be different."""
-        marks = _read_marks(self.kept.run)
+        marks = _read_marks(self.kept)
         different = []
         self.unchanged = set()
         for name, entry in self.entries.items():
@@ -182,7 +191,7 @@ class _Transfer:
         if self.overwrite:
             return
         run = self.kept.run
-        known = {*_read_marks(run), *new_marks}
+        known = {*_read_marks(self.kept), *new_marks}
         changed = {}
         for name in names:
             path = _place(self.folder / name, self.entries[name].kind if name in self.entries else FILE)
@@ -262,14 +271,19 @@ def _refuse_obstacles(run: Run, entries: Mapping[str, Entry], folder: Path) -> N
             raise InfraError(brief, remedy=f"mlops pull {run.id} --to ANOTHER-FOLDER")
 
 
-def _marks_file(run: Run) -> Path:
-    return home() / "pulled" / run.id
+def _label(kept: Kept) -> str:
+    """Returns the name of a pull. A chosen snapshot has its own, because the store may soon have no copy of it."""
+    return f"{kept.run.id}-{kept.name}" if kept.is_chosen else kept.run.id
 
 
-def _read_marks(run: Run) -> set[str]:
-    if not _marks_file(run).exists():
+def _marks_file(kept: Kept) -> Path:
+    return home() / "pulled" / _label(kept)
+
+
+def _read_marks(kept: Kept) -> set[str]:
+    if not _marks_file(kept).exists():
         return set()
-    return set(_marks_file(run).read_text("ascii").split())
+    return set(_marks_file(kept).read_text("ascii").split())
 
 
 def _source_mark(mark: str, entry: Entry) -> str:

@@ -126,6 +126,8 @@ def most_pressing(notes: Sequence[Note], now: float) -> Note:
 
 def remedy_for(note: Note) -> str:
     """Returns what to do about files that still wait on their node."""
+    if is_silent(note):
+        return f"{note.origin.node} has stopped reporting. Ask your administrator to run `mlops-infra doctor`."
     if not note.lacks_room:
         return "`mlops ps` lists it until they are saved."
     remedy = "They are saved once there is room: `mlops usage` lists the largest runs, and `mlops rm ID` frees theirs."
@@ -144,7 +146,7 @@ def with_notes(run: Run, notes: Mapping[str, list[Note]]) -> Run:
         is_news = note.why and not note.has_expired(now) and run.state == "running"
         return replace(run, reason=note.text(now)) if is_news else run
     if not note.has_expired(now):
-        remedy = remedy_for(note) if note.lacks_room else ""
+        remedy = remedy_for(note) if note.why or is_silent(note) else ""
         return replace(run, state="saving", gpus=0, exit_code=None, reason=note.text(now), remedy=remedy)
     if run.state == "finished":
         run = replace(run, state="failed", exit_code=1)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import posixpath
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import PurePath
@@ -86,7 +87,8 @@ def chosen_entries(session: Session, kept: Kept, paths: Sequence[str]) -> dict[s
 
 
 def _below(path: str, names: Iterable[str]) -> set[str]:
-    return {name for name in names if is_inside(name, path)}
+    """Returns the names at and below a path, also those that are shown below `rank-N` because two copies have them."""
+    return {name for name in names if is_inside(name, path) or is_inside(re.sub(r"^_*rank-\d+/", "", name), path)}
 
 
 def _with_companions(chosen: set[str], entries: Mapping[str, Entry]) -> list[str]:
