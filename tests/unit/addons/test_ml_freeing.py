@@ -2,6 +2,7 @@
 
 import json
 from contextlib import nullcontext
+from dataclasses import replace
 
 import pytest
 from botocore.exceptions import ClientError
@@ -103,6 +104,13 @@ def test_a_path_goes_from_all_snapshots(store):
         ]
 
 
+def test_a_shortened_list_keeps_the_notes_for_other_copies(store):
+    path = f"{FIRST}/snapshots/0-2.json.gz"
+    store.objects[path] = replace(Snapshot.from_bytes(store.objects[path]), began={"outputs/model": 1.0}).to_bytes()
+    store.remove(FIRST, "ckpt")
+    assert Snapshot.from_bytes(store.objects[path]).began == {"outputs/model": 1.0}
+
+
 def test_paths_are_those_that_pull_shows_for_several_copies():
     store = Store()
     store.save(FIRST, "0-1", {"log": b"0", "shard": b"a", "same": b"s"})
@@ -123,13 +131,14 @@ def test_only_what_was_shown_is_removed(store):
     assert "changed" in remove(store.workspace(), [FIRST], [], planned.version).problem
 
 
-def test_a_run_in_use_keeps_what_it_resumes_and_all_that_it_has_borrowed(store):
+def test_a_run_in_use_keeps_what_it_resumes_until_it_has_saved_and_then_what_it_has_borrowed(store):
     recipe = f"{SECOND}/mlops.json"
+    own_list = store.objects.pop(f"{SECOND}/snapshots/0-1.json.gz")
     store.objects[recipe] = json.dumps({"resumes": {"artifacts": FIRST}}).encode()
     assert store.remove(FIRST, in_use=[SECOND]).problem
     store.times[recipe] = NOW
     assert store.remove(FIRST).problem
-    del store.objects[recipe]
+    store.objects[f"{SECOND}/snapshots/0-1.json.gz"] = own_list
     store.remove(FIRST, in_use=[SECOND])
     assert store.packs() == {b"shared", b"late", b"own"}
 

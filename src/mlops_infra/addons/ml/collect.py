@@ -70,7 +70,7 @@ class Collect(PlatformChange[Garbage, Collected]):
 
 def _ask(admin: StoreAdmin, command: str) -> Garbage:
     """Runs a command of programs/server/admin.py with the archives and the runs that are in use now."""
-    in_use = sorted({name for need in all_needs(admin) for name in (*need.archives, *need.runs)})
+    in_use = sorted({name for need in all_needs(admin) for name in (*need.archives, *need.runs, *need.resumed)})
     said = admin.tool("inside", "mlflow", "python", "/etc/mlflow/admin.py", command, *in_use, deadline=LONGEST)
     try:
         report = json.loads(said.splitlines()[-1])

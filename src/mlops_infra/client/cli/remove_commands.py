@@ -18,6 +18,10 @@ if TYPE_CHECKING:
     from mlops_infra.client.runs.runs import Run
 
 app = typer.Typer()
+_WHAT_STAYS = (
+    "models and artifacts that were logged to MLflow stay. To free their room, delete them there, and ask your "
+    "administrator to run `mlops-infra ml collect`."
+)
 
 
 @app.command()
@@ -50,11 +54,16 @@ def rm(
         return
     removal = client.prepare_removal(id_, paths or [])
     if not (paths or removal.planned.files or removal.planned.freed_bytes):
-        screen.answer(asdict(removal.planned), f"{removal.run.id} has no files.")
+        screen.answer(
+            asdict(removal.planned), f"{removal.run.id} has no files to remove{_shared_text(removal.planned)}."
+        )
+        screen.say(_WHAT_STAYS)
         return
     _confirm(screen, _plan_text(removal.run, removal.planned), yes=yes)
     done = removal.apply()
     screen.answer(asdict(done), f"Removed {count_of(done.files, 'file')}, and freed {size_text(done.freed_bytes)}.")
+    if not paths:
+        screen.say(_WHAT_STAYS)
 
 
 def _plan_text(run: Run, planned: Removed) -> str:
@@ -64,10 +73,11 @@ def _plan_text(run: Run, planned: Removed) -> str:
     text = f"This deletes {count_of(planned.files, 'file')} from all snapshots of {whose}"
     if planned.names:
         text += f" ({', '.join(planned.names)})"
-    text += f", and frees {size_text(planned.freed_bytes)}"
-    if planned.shared_bytes:
-        text += f". Another {size_text(planned.shared_bytes)} stay while other runs share them"
-    return text
+    return f"{text}, and frees {size_text(planned.freed_bytes)}{_shared_text(planned)}"
+
+
+def _shared_text(planned: Removed) -> str:
+    return f". {size_text(planned.shared_bytes)} stay while other runs share them" if planned.shared_bytes else ""
 
 
 def _confirm(screen: Screen, plan: str, *, yes: bool) -> None:

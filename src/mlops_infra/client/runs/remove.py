@@ -5,7 +5,7 @@ from __future__ import annotations
 import posixpath
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import Run, notes_by_run, run_in_mlflow
@@ -13,6 +13,7 @@ from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.job import PARENT_TAG
 from mlops_infra.pod.common.notes import Note, ask_to_discard
 from mlops_infra.pod.common.removal import (
+    IS_NEEDED,
     PARTLY_REMOVED,
     REMOVED,
     Answer,
@@ -77,6 +78,10 @@ class Removal:
                 remedy = f"Delete that version first, at {tracking.server.url}/#/models"
                 raise InfraError(f"{models[run.run]} needs the files of {run.id}", remedy=remedy)
         answer = ask_to_remove(tracking, [run.artifacts for run in self._runs], self._paths, needs, version)
+        if answer.problem == IS_NEEDED:
+            for run in self._runs:
+                _refuse_if_needed(run, [replace(need, runs=need.resumed) for need in needs])
+            raise InfraError(f"Nothing was removed: {answer.problem}", remedy="`mlops ps` lists these runs.")
         if answer.problem:
             brief = "The removal has failed" if version else "Nothing was removed"
             example = next(iter(self._runs), self.run).id

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import json
-import re
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from mlops_infra.pod.common.store_needs import Need
+from mlops_infra.pod.common.store_needs import Need, run_with_model
 from mlops_infra.pod.common.text import some_of, time_text
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.web import RequestError
@@ -18,7 +17,7 @@ REMOVED = "mlops.removed"
 """The tag of a run whose files were all removed. It says by whom and when."""
 PARTLY_REMOVED = "mlops.partly_removed"
 """The tag that tells of the last removal of some of a run's files."""
-_IN_OUTPUTS = re.compile(r"/([0-9a-f]{32})/(?:artifacts/)?outputs(?:/|$)")
+IS_NEEDED = "a run that has not ended or is not saved yet needs these files"
 _LONGEST = 1800
 
 
@@ -64,8 +63,8 @@ def models_in_outputs(tracking: Tracking) -> dict[str, str]:
     while True:
         page = tracking.get("model-versions/search", **asked)
         for version in page.get("model_versions", ()):
-            if place := _IN_OUTPUTS.search(version["source"]):
-                found[place[1]] = f"models:/{version['name']}/{version['version']}"
+            if run := run_with_model(version["source"]):
+                found[run] = f"models:/{version['name']}/{version['version']}"
         if not page.get("next_page_token"):
             return found
         asked["page_token"] = page["next_page_token"]

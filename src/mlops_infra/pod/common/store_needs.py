@@ -18,6 +18,7 @@ RECIPE = "mlops.json"
 UNFINISHED_PODS = "status.phase!=Succeeded,status.phase!=Failed"
 _ENDPOINT = "mlops/endpoint"
 _ARCHIVE = re.compile(r"[0-9]+/versions/[^/\"\\]+\.tar\.gz")
+_IN_OUTPUTS = re.compile(r"/([0-9a-f]{32})/(?:artifacts/)?outputs(?:/|$)")
 _RUN = re.compile(r"[0-9]+/([0-9a-f]{32})/artifacts")
 
 
@@ -57,6 +58,8 @@ class Need:
     """The recipes and the code without which it cannot start."""
     archives: tuple[str, ...] = ()
     """The served versions that it has, or is about to store."""
+    resumed: tuple[str, ...] = ()
+    """The run that it resumes. Once it has a snapshot of its own, it needs only the packs that it shares."""
     lacks_room: bool = False
 
     @property
@@ -72,6 +75,12 @@ class Need:
 def run_in(path: str) -> str:
     """Returns MLflow's id of the run among whose artifacts a path is, or nothing."""
     found = _RUN.search(path)
+    return found[1] if found else ""
+
+
+def run_with_model(source: str) -> str:
+    """Returns MLflow's id of the run whose `outputs` are the source of a registered model, or nothing."""
+    found = _IN_OUTPUTS.search(source)
     return found[1] if found else ""
 
 
@@ -111,10 +120,13 @@ def _need_of_pod(kind: str, namespace: str, name: str, pod: Json) -> Need:
     # Not as an Order: that of any release counts.
     order = json.loads(pod["metadata"].get("annotations", {}).get(ORDER, "{}"))
     folders = [part["artifacts"] for part in (order, order.get("resumes")) if part]
-    runs = map(run_in, (*folders, order.get("model") or ""))
-    files = [f"{folder}/{RECIPE}" for folder in folders]
+    runs = map(run_in, (*folders[:1], order.get("model") or ""))
+    files = [f"{folder}/{RECIPE}" for folder in folders[:1]]
     files += (order.get("code", ""), (order.get("client") or {}).get("path", ""))
-    return Need(kind, namespace, name, tuple(filter(None, runs)), tuple(filter(None, files)), _archives_in(order))
+    resumed = tuple(map(run_in, folders[1:]))
+    return Need(
+        kind, namespace, name, tuple(filter(None, runs)), tuple(filter(None, files)), _archives_in(order), resumed
+    )
 
 
 def _archives_in(value: Json) -> tuple[str, ...]:

@@ -40,7 +40,7 @@ def remove_outdated_files(api: Api, tracking: Tracking, name: str, cron_job: str
     """What is still needed goes at a later time. Raises RequestError and UnreadableNeedsError."""
     outdated = outdated_runs(list(runs_tagged(tracking, SCHEDULE_TAG, name)), cron_job, count)
     needs = _needs_in_workspace(api)
-    needed = {run for need in needs for run in need.runs} | models_in_outputs(tracking).keys()
+    needed = {run for need in needs for run in (*need.runs, *need.resumed)} | models_in_outputs(tracking).keys()
     going = [run["info"] for run in outdated if run["info"]["run_id"] not in needed]
     if not going:
         return

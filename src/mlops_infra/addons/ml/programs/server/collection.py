@@ -16,6 +16,7 @@ from mlops_infra.addons.ml.programs.server.bucket import Object
 from mlops_infra.addons.ml.programs.server.freeing import FreeingBucket, limit_memory
 from mlops_infra.addons.ml.programs.server.shared_packs import lent_packs
 from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
+from mlops_infra.pod.common.store_needs import run_with_model
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
 
 _IS_SPARED = "run_uuid = ANY(CAST(:spared AS text[]))"
@@ -53,7 +54,7 @@ class Report:
     )
     problems: list[str] = field(default_factory=list)
     restored: list[str] = field(default_factory=list)
-    """The deleted runs that a schedule or an unfinished run needs. `mlflow gc` can spare only active ones."""
+    """The deleted runs that are still needed. `mlflow gc` can spare only active ones."""
 
 
 class Collection:
@@ -92,10 +93,9 @@ class Collection:
         return self.report
 
     def _find_needed_runs(self) -> None:
-        if self.in_use is None:
-            self.report.restored = self._values(_OF_SCHEDULES)
-        else:
-            self.report.restored = sorted(set(self._values(_IN_BIN)) & set(self.in_use))
+        needed = set(self._values(_OF_SCHEDULES) if self.in_use is None else self.in_use)
+        needed.update(map(run_with_model, self._values("SELECT source FROM model_versions")))
+        self.report.restored = sorted(needed.intersection(self._values(_IN_BIN)))
 
     def _count_deleted(self) -> list[str]:
         """Returns the paths of the snapshots of deleted runs, without the packs that other runs share."""

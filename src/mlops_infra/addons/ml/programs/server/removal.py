@@ -2,6 +2,7 @@
 
 import gzip
 import hashlib
+import zlib
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -10,8 +11,7 @@ from dataclasses import replace
 from mlops_infra.addons.ml.programs.server.bucket import Object
 from mlops_infra.addons.ml.programs.server.run_files import Workspace
 from mlops_infra.addons.ml.programs.server.unused import read_list
-from mlops_infra.pod.common.removal import Answer
-from mlops_infra.pod.common.store_needs import run_in
+from mlops_infra.pod.common.removal import IS_NEEDED, Answer
 from mlops_infra.pod.common.text import some_of
 from mlops_infra.pod.snapshots.generations import all_parts
 from mlops_infra.pod.snapshots.snapshot import FOLDER, SNAPSHOTS, FormatError, Snapshot, is_inside, own_name, shown
@@ -21,8 +21,8 @@ _MOST_NAMES = 20
 
 def remove(workspace: Workspace, folders: Sequence[str], paths: Sequence[str], version: str) -> Answer:
     """Answers `ask_to_remove`. Raises if the store fails, and FormatError."""
-    if used := [run_in(folder) for folder in folders if workspace.is_in_use(folder)]:
-        return Answer(problem=f"a run that has not ended or is not saved yet needs the files of {some_of(used)}")
+    if any(map(workspace.is_in_use, folders)):
+        return Answer(problem=IS_NEEDED)
     removal = _Removal(workspace, paths)
     for folder in folders:
         removal.add(folder)
@@ -128,7 +128,15 @@ class _Removal:
             self._packs |= self._workspace.paths_of(folder, rank, snapshot.packs.keys() - packs.keys())
             # A full store takes an object only in place of one that is at least as large.
             content = replace(snapshot, entries=entries, packs=packs).to_bytes()
-            self._rewritten[item] = min(content, gzip.compress(gzip.decompress(content), 9, mtime=0), key=len)
+            self._rewritten[item] = min(content, _compressed_harder(content), key=len)
+            Snapshot.from_bytes(self._rewritten[item])  # It replaces the only copy.
+
+
+def _compressed_harder(content: bytes) -> bytes:
+    """A list may have a second member of gzip, which has to stay apart."""
+    first = zlib.decompressobj(wbits=31)
+    text = first.decompress(content)
+    return gzip.compress(text, 9, mtime=0) + first.unused_data
 
 
 def _shown_names(snapshots: Mapping[int, Snapshot]) -> Iterator[tuple[int, str, str]]:

@@ -10,6 +10,7 @@ from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.shared_packs import BORROWED, PACK, RUN, borrowed_packs, objects_of_workspace
 from mlops_infra.addons.ml.programs.server.unused import read_list
 from mlops_infra.pod.common.store_needs import RECIPE, run_in
+from mlops_infra.pod.snapshots.generations import current_parts
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError, packs_name
 
 _IN_RUN = re.compile(rf"{RUN}/(?P<name>.+)", re.DOTALL)
@@ -50,7 +51,7 @@ class Workspace:
         return Workspace(self.bucket, self.root, self._given, self._since)
 
     def is_in_use(self, path: str) -> bool:
-        """Whether a path belongs to a run that may still save, or that such a run resumes."""
+        """Whether a path belongs to a run that may still save, or from whose files such a run would start."""
         return run_in(path) in self._in_use
 
     def borrowed_by(self, folder: str) -> dict[int, dict[str, str]]:
@@ -109,7 +110,8 @@ class Workspace:
                 continue
             yield run_in(folder)
             try:
-                if earlier := json.loads(self.bucket.read(run.recipe.path, _LARGEST_RECIPE)).get("resumes"):
-                    yield run_in(earlier["artifacts"])
+                recipe = json.loads(self.bucket.read(run.recipe.path, _LARGEST_RECIPE))
+                if recipe.get("resumes") and len(current_parts(run.names)) < recipe.get("nodes", 1):
+                    yield run_in(recipe["resumes"]["artifacts"])
             except (ValueError, LookupError, TypeError, AttributeError) as error:
                 raise FormatError(f"{run.recipe.path}: the recipe is damaged ({error})") from None
