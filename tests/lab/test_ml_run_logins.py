@@ -117,5 +117,5 @@ def test_a_sweep_shares_its_login_only_with_its_runs_and_is_stopped_with_its_gra
     revoked = lab.json("access", "revoke", grant_of(eve), "--stop-runs", "--yes")
     assert {run["id"] for run in revoked["runs"]} == {sweep, id_} and revoked["runs_stopped"]
     wait_for(lambda: answers(ada, login) == REFUSED, 120, 3)
-    assert ada.listed(id_)["state"] == "stopped"
+    assert not lab.kubectl(jobs).strip()
     lab.json("access", "revoke", "eve", "finn", "--yes")
