@@ -261,3 +261,13 @@ def test_only_new_bytes_need_room(pod, store, roomy_node):
         file.write(b"changed in place")
         pod.wait(40)
     assert store.size == 3 * MIB and pod.reported[-1] == QUOTA_IS_USED_UP
+
+
+def test_the_keeper_ignores_the_fields_of_a_later_client(pod, new_pod, store):
+    pod.write({"outputs/a": "1"})
+    pod.hand_over()
+    file = pod.spool.place / "state"
+    file.write_bytes(
+        gzip.compress(gzip.decompress(file.read_bytes()).replace(b'"latest": {', b'"a": 1, "latest": {"b": 2,'))
+    )
+    assert not keep(pod.node, store) and new_pod().files() == {"outputs/a": "1"}

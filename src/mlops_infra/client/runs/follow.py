@@ -19,21 +19,9 @@ from mlops_infra.errors import ExitCode, UnreachableError
 from mlops_infra.pod.common import log
 from mlops_infra.pod.common.contract import RESULT
 from mlops_infra.pod.common.job import ID, IS_SEEN, has_ended
-from mlops_infra.pod.common.notes import LOGIN_IS_REFUSED, Note
 from mlops_infra.pod.common.tracking import LOG_PART, Tracking, log_name
 from mlops_infra.pod.common.web import Json, RequestError
-
-_LONGEST_SILENCE = 1800
-"""The seconds after which a node with unsaved files is no longer taken to be rebooting."""
-
-
-def _needs_somebody(note: Note) -> bool:
-    """Whether the files of an ended program will stay on their node until somebody acts."""
-    if time.time() > note.time + _LONGEST_SILENCE and note.until:
-        return True
-    # The node keeper has a login of its own.
-    may_pass = note.why in ("", LOGIN_IS_REFUSED) or "does not answer" in note.why
-    return bool(note.until) and not may_pass
+from mlops_infra.pod.jobs.last_files import needs_somebody
 
 
 def _is_refusal(error: Exception) -> bool:
@@ -164,7 +152,7 @@ class Follower:
         if noted.state != "saving":
             return noted
         waiting = [note for note in notes[noted.id] if not note.has_expired(time.time())]
-        if any(map(_needs_somebody, waiting)):
+        if any(map(needs_somebody, waiting)):
             return replace(noted, exit_code=self.run.exit_code or int(ExitCode.FAILED))
         if silent := [note.origin.node for note in waiting if is_silent(note)]:
             self._tell(f"the last files are on {silent[0]}, which has stopped reporting. {SAVING_GOES_ON}")

@@ -1,6 +1,7 @@
 """The files in a spool from which the node keeper takes a pod's last snapshot.
 
 The agent is of the user's release and the keeper of the platform's, so these are a stored format.
+A later release may add fields, which this one ignores.
 """
 
 from __future__ import annotations
@@ -106,7 +107,8 @@ def read_results(spool: Spool, uploader: Uploader, top: Path) -> tuple[Results, 
     for path, (version, entry, is_provisional, *_) in state["copied"].items():
         copier.copied[path] = Copy(Version(*version), _entry(entry), is_provisional)
     entries = {path: _entry(values) for path, values in state["latest"]["entries"].items()}
-    latest = replace(Snapshot(**state["latest"]), entries=entries, deleted=tuple(state["latest"]["deleted"]))
+    fields = {name: value for name, value in state["latest"].items() if name in vars(Snapshot())}
+    latest = replace(Snapshot(**fields), entries=entries, deleted=tuple(state["latest"]["deleted"]))
     known = Observation(0, Scan(followed=state["followed"]), in_place=frozenset(state["in_place"]))
     return Results(project, latest, copier, uploader, spool), known
 

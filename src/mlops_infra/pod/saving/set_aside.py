@@ -79,7 +79,7 @@ def still_set_aside(previous: Mapping[str, Entry], entries: Mapping[str, Entry])
     if not (roots := partial_roots(previous)):
         return {}
     files = {path for path, entry in entries.items() if entry.kind != FOLDER}
-    staying = set()
+    staying: set[str] = set()
     for name, entry in previous.items():
         if not entry.is_partial or entry.kind == FOLDER or is_below(name, files):
             continue
