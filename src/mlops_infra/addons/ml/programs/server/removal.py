@@ -55,7 +55,7 @@ class _Removal:
         # Release 0.3 has stored each file by itself.
         for item in self._bucket.starting_with(f"{folder}/outputs/"):
             name = own_name(item.path.removeprefix(f"{folder}/outputs/"))
-            if self._match(name):
+            if self._match(name, f"outputs/{name}"):
                 self._sizes[folder, name] = item.size
                 self._deleted.append(item)
         run = self._workspace.runs[folder]
@@ -94,9 +94,11 @@ class _Removal:
         self._bucket.delete([item.path for item in self._deleted])
         return self._workspace.delete_unneeded(self._packs) + sum(item.size for item in self._deleted)
 
-    def _match(self, name: str) -> bool:
+    def _match(self, name: str, written_as: str) -> bool:
         """Returns whether an entry goes, and notes the paths that name it."""
         found = [path for path in self._paths if is_inside(name, path)]
+        # `pull` shows outputs/ at the top, but also takes the path that the program has used.
+        found += (path for path in self._paths if is_inside(path, "outputs") and is_inside(written_as, path))
         self.matched.update(found)
         return bool(found) or not self._paths
 
@@ -112,7 +114,7 @@ class _Removal:
         for group in groups:
             generations = dict(group)
             for rank, path, name in _shown_names({key[0]: snapshots[key] for key in group}):
-                if self._match(name):
+                if self._match(name, path):
                     going[rank, generations[rank]].add(path)
                     entry = snapshots[rank, generations[rank]].entries[path]
                     if entry.kind != FOLDER:
