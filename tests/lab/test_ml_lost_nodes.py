@@ -78,7 +78,8 @@ def test_one_sharded_checkpoint_survives_an_eviction_and_a_power_cut(lab, ada):
         log = ada("logs", "-f", id_, timeout=1200).stdout
     finally:
         lab("lab", "heal")
-    starts = [int(step) for step in re.findall(r"(?m)^\[0\] from (\d+)", log)]
+    # While MLflow is down with the node, the logs of earlier attempts follow the live one.
+    starts = sorted(map(int, re.findall(r"(?m)^\[0\] from (\d+)", log)))
     assert len(starts) == 3 and 0 == starts[0] < starts[1] < starts[2] and expected in log, log
     assert pulled(ada, id_) == [
         f"checkpoints/step-120/{name}" for name in (".metadata", "__0_0.distcp", "__1_0.distcp")
