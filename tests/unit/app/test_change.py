@@ -63,6 +63,7 @@ WITH_A_STALE_FILE = {"mlops_infra.app.access.revoke.Revoke", "mlops_infra.app.re
 WRITERS = {
     "mlops_infra.app.access.grant.grant",
     "mlops_infra.app.access.grant.revoke",
+    "mlops_infra.app.access.runs.stop_runs",
     "mlops_infra.app.backup.resources.put_back",
     "mlops_infra.app.restore.restore.apply_restore",
     "mlops_infra.app.restore.schedules.pause_schedules",
@@ -209,6 +210,7 @@ def test_nobody_else_asks_for_a_yes_or_applies_a_plan() -> None:
         "app/config_pull.py",
         "cli/lab.py",
         "app/backup/age_question.py",
+        "app/access/revoke.py",  # A grant's runs are known only after it has ended, so it asks a second time.
     }
     # Inside a change of their own, a restore makes its own engine, and a partial `up` brings its record to all masters.
     assert applies == {"app/change.py", "app/restore/restore.py", "app/up.py"}
