@@ -24,7 +24,7 @@ _SILENT = 60
 _NEW_LOGIN = 20
 """The seconds for which it is no news that the run's login does not work yet."""
 _NO_LOGIN = (
-    "MLflow does not accept the run's login. If you have a valid grant, ask your administrator to run "
+    "MLflow does not accept the run's login yet. If that lasts with a valid grant, ask your administrator to run "
     "`mlops-infra doctor --only ml`. If that finds nothing, stop the run and start it again"
 )
 _Result = TypeVar("_Result")

@@ -16,11 +16,12 @@ from typing import BinaryIO, NamedTuple
 from mlops_infra.pod.node_cache.pruning import Disk
 from mlops_infra.pod.saving.databases import back_up
 from mlops_infra.pod.saving.scan import Version
+from mlops_infra.pod.saving.set_aside import COMPLETE
 from mlops_infra.pod.saving.uploader import Uploader
 from mlops_infra.pod.saving.watch import Observation
 from mlops_infra.pod.snapshots.files import is_log, lease, open_for_reading
 from mlops_infra.pod.snapshots.packs import CONNECTIONS, SMALL, Packer, digest_of
-from mlops_infra.pod.snapshots.snapshot import FILE, PACK_SIZE, Entry, Piece
+from mlops_infra.pod.snapshots.snapshot import FILE, PACK_SIZE, Entry, Piece, parents_of
 from mlops_infra.pod.snapshots.spool import Spool
 
 _LEASED_AT_ONCE = 200
@@ -78,6 +79,9 @@ class Copier:
         self._in_place: frozenset[str] = frozenset()
         self._grown: dict[str, Copy] = {}
         """The outdated copies of logs."""
+        self._newer: set[str] = set()
+        self._newer_before: set[str] = set()
+        """The files that had changed again when they were to be copied, in this snapshot and in the previous one."""
         self._measured: dict[Version, dict[str, int]] = {}
         """The packs that files would have which wait for room."""
 
@@ -87,6 +91,8 @@ class Copier:
     def forget_outdated(self, seen: Observation) -> None:
         """Begins a snapshot."""
         self.seconds_in_place = 0
+        self._newer_before = self._newer
+        self._newer = set()
         # Writing to a mapped file need not change its times.
         volatile = self._in_place | seen.in_place
         self._in_place = seen.in_place
@@ -205,10 +211,14 @@ class Copier:
             file = stack.enter_context(self.open(path))
             if seen.ending or seen.stays_open(path):
                 return file
-            # The files that are locked together are of one moment, but the other copies have agreed on an earlier one.
-            may_be_newer = is_early and (self._spool.origin.nodes == 1 or path in seen.restless)
-            if lease(file) and (may_be_newer or seen.changed[path] == Version.of(os.fstat(file.fileno()))):
-                return file
+            if lease(file):
+                if seen.changed[path] == Version.of(os.fstat(file.fileno())):
+                    return file
+                # A newer version does not go with the other files. But one that always changes must be saved too.
+                self._newer.add(path)
+                is_declared = any(f"{folder}/{COMPLETE}" in seen.changed for folder in parents_of(path))
+                if is_early and not is_declared and (path in seen.restless or path in self._newer_before):
+                    return file
         except (FileNotFoundError, NotADirectoryError, IsADirectoryError, BlockingIOError):
             pass
         except OSError as error:
