@@ -151,7 +151,7 @@ def main(mebibytes: int = 256) -> int:
         runs = start_writers(ada, mebibytes)
         try:
             lines, is_within_bounds = compare(ada, runs)
-            nodes = ", ".join(sorted(ada.nodes_of("app.kubernetes.io/name=garage")))
+            nodes = ", ".join(sorted(ada.nodes_of("'app.kubernetes.io/name in (garage,garage-single)'")))
             about = (
                 f"Garage on {nodes}, and {WRITERS} pods with {mebibytes} MiB each; once. rclone has its "
                 "defaults. `mlops` is timed from the end of the programs until MLflow lists all their files."
