@@ -11,6 +11,9 @@ from stand_in_store import ARTIFACTS, Pod, contents, wait_together
 from mlops_infra.pod.saving.watch import Ending
 from mlops_infra.pod.snapshots.history import History
 
+# It needs the history, which an exported or shallow checkout lacks.
+pytestmark = pytest.mark.long
+
 RELEASE = "3498d24c"
 PULL = f"""
 import os
