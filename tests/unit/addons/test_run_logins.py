@@ -129,3 +129,18 @@ def test_a_failed_read_deletes_no_login(cluster, unreadable):
     with pytest.raises(RequestError):
         cluster.users_with()
     assert cluster.users == {RUN} and cluster.noted
+
+
+def test_settled_logins_cost_no_request_and_one_without_a_role_delays_no_other(monkeypatch):
+    settled = [replace(ADA, user=f"user-{number}") for number in range(50)]
+    asked = []
+
+    def call_mlflow(_, path, **fields):
+        asked.append(fields.get("username"))
+        users = [{"username": grant.user, "roles": [{"id": 1}]} for grant in settled]
+        return {"users": users, "roles": [{"workspace": "vision", "name": "mlops-infra-operator", "id": 1}]}
+
+    monkeypatch.setattr(logins, "call_mlflow", call_mlflow)
+    with pytest.raises(RequestError, match="no role for bob"):
+        logins.add_mlflow_users([replace(ADA, user="bob", team="speech"), *settled, NEXT])
+    assert asked == [None, None, NEXT.user, NEXT.user]

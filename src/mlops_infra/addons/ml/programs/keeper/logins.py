@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from urllib.parse import quote
 
 from mlops_infra.addons.ml.programs.keeper.garage import Garage, create_buckets, is_full, working
 from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE, is_ready, path_of
@@ -234,8 +233,10 @@ def call_mlflow(method: str, path: str, **fields: object) -> Json:
     return answer
 
 
-def mlflow_users() -> set[str]:
-    return {user["username"] for user in call_mlflow("GET", "2.0/mlflow/users/list")["users"]}
+def mlflow_users() -> dict[str, set[int]]:
+    """Returns the ids of each user's roles."""
+    users = call_mlflow("GET", "2.0/mlflow/users/list")["users"]
+    return {user["username"]: {role["id"] for role in user["roles"]} for user in users}
 
 
 def delete_mlflow_user(name: str) -> None:
@@ -246,20 +247,23 @@ def add_mlflow_users(grants: list[Grant]) -> None:
     present = mlflow_users()
     listed = call_mlflow("GET", "3.0/mlflow/roles/list")["roles"]
     roles = {(role["workspace"], role["name"]): role["id"] for role in listed}
+    without_role = []
     for grant in grants:
         # Outside the teams a viewer needs no role.
         role = roles.get((grant.team or "default", f"mlops-infra-{grant.role}"))
         if role is None and (grant.team or grant.role == "operator"):
-            raise unavailable(f"MLflow has no role for {grant.user} yet: mlops-infra ml apply")
+            without_role.append(grant.user)
+            continue
         if grant.user not in present:
             call_mlflow("POST", "2.0/mlflow/users/create", username=grant.user, password=grant.password)
-        assigned = call_mlflow("GET", f"3.0/mlflow/users/roles/list?username={quote(grant.user)}").get("roles", ())
-        if role is not None and all(other["id"] != role for other in assigned):
+        if role is not None and role not in present.get(grant.user, ()):
             call_mlflow("POST", "3.0/mlflow/roles/assign", username=grant.user, role_id=role)
+    if without_role:
+        raise unavailable(f"MLflow has no role for {', '.join(without_role)} yet: mlops-infra ml apply")
 
 
 def mlflow(_: Api, __: Json, grants: list[Grant]) -> None:
-    gone = [name for name in mlflow_users() - {grant.user for grant in grants} if GRANTED.fullmatch(name)]
+    gone = [name for name in set(mlflow_users()) - {grant.user for grant in grants} if GRANTED.fullmatch(name)]
     for name in gone:
         delete_mlflow_user(name)
     add_mlflow_users(grants)

@@ -4,12 +4,11 @@ A report has `room`, the bytes that MLflow can still write, and `teams`. For eac
 bytes, and `counts_artifacts`.
 """
 
-import base64
 import json
 import os
 
 from mlops_infra.addons.ml.programs.keeper.garage import bytes_in, free_room, quotas, say_once
-from mlops_infra.addons.ml.programs.keeper.objects import NAMESPACE
+from mlops_infra.addons.ml.programs.keeper.logins import MLFLOW, basic
 from mlops_infra.pod.common.store_room import REPORT_ROUTE
 from mlops_infra.pod.common.web import Json, RequestError, request
 
@@ -28,11 +27,10 @@ def report_of(settings: Json, buckets: dict[str, Json], members: list[Json], cap
 
 def send(report: Json) -> dict[str, int] | None:
     """Returns the bytes of artifacts by workspace, or None if MLflow does not tell them."""
-    login = base64.b64encode(f"admin:{os.environ['MLFLOW_PASSWORD']}".encode()).decode()
-    url = f"http://mlflow.{NAMESPACE}:5000{REPORT_ROUTE}"
+    admin = basic(f"admin:{os.environ['MLFLOW_PASSWORD']}")
     try:
         # The disks are not watched meanwhile.
-        return dict(json.loads(request("POST", url, report, {"Authorization": f"Basic {login}"}, timeout=3)))
+        return dict(json.loads(request("POST", MLFLOW + REPORT_ROUTE, report, admin, timeout=3)))
     except RequestError as error:
         say_once(f"MLflow has not answered a report on the room: {error}")
         return None

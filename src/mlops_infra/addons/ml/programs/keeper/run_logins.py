@@ -49,15 +49,18 @@ def follow_jobs(api: Api, settings: Json, grants: list[Grant], jobs: list[Json],
             grants.append(login)
     present = [_note_end(api, login, unfinished) for login in grants if isinstance(login, RunLogin)]
     unknown = {login.id for login in present if login.is_valid} - known
-    if new := [login for login in logins.in_force(grants, settings) if login.id in unknown]:
-        # MLflow comes last, because a pod starts its program as soon as it has its role there.
-        logins.s3(api, settings, new, retires=False)
-        logins.add_mlflow_users(new)
-        known.update(login.id for login in new)
-    for login in present:
-        if not login.is_valid:
-            _delete(api, settings, login)
-            known.discard(login.id)
+    new = [login for login in logins.in_force(grants, settings) if login.id in unknown]
+    try:
+        if new:
+            # MLflow comes last, because a pod starts its program as soon as it has its role there.
+            logins.s3(api, settings, new, retires=False)
+            logins.add_mlflow_users(new)
+            known.update(login.id for login in new)
+    finally:
+        for login in present:
+            if not login.is_valid:
+                _delete(api, settings, login)
+                known.discard(login.id)
     return any(login.is_valid and login.expires != NEVER for login in present)
 
 
