@@ -15,8 +15,9 @@ from mlops_infra.addons.ml.programs.server.bucket import Bucket
 from mlops_infra.addons.ml.programs.server.unused import experiment_folders, unused_code, unused_versions
 from mlops_infra.addons.ml.stores import StoreAdmin
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS
 from mlops_infra.pod.common.job import ID, SCHEDULE
-from mlops_infra.pod.serving.switching import ENDPOINT, PREVIOUS, STORED
+from mlops_infra.pod.serving.switching import STORED
 from mlops_infra.pod.snapshots.snapshot import FormatError, Snapshot
 
 NOW, FOLDER = 10**6, "workspaces/vision/1"

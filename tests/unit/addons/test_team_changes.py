@@ -11,7 +11,7 @@ from mlops_infra.addons.ml import garage_nodes
 from mlops_infra.addons.ml.archives import ENDPOINTS, archives_of, lost_endpoints
 from mlops_infra.addons.ml.guards import _inheritances
 from mlops_infra.addons.ml.new_instances import room_findings
-from mlops_infra.addons.ml.restore import heirs_after
+from mlops_infra.addons.ml.restore import _not_in_dump, heirs_after
 from mlops_infra.addons.ml.shared import STATE
 from mlops_infra.addons.ml.tool import tool
 from mlops_infra.addons.workbench import guards
@@ -28,7 +28,9 @@ from mlops_infra.phases.earlier_operators import IN_NAMESPACES, LABEL, EarlierOp
 from mlops_infra.phases.record import FORMAT
 from mlops_infra.phases.user_pods import POLICY, user_pods_policy
 from mlops_infra.pod.common import contract
-from mlops_infra.pod.serving.switching import ENDPOINT, PREVIOUS, SERVES, STORED
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS, SERVES
+from mlops_infra.pod.common.store_needs import need_of_deployment
+from mlops_infra.pod.serving.switching import STORED
 from mlops_infra.resources import ENFORCE
 
 VISION = [{"name": "vision"}]
@@ -145,8 +147,27 @@ def test_a_running_platform_gets_the_policy_for_pods_only_with_the_setting(setti
 )
 def test_an_endpoint_without_its_archive_gets_the_command_that_mends_it(present, serves, remedies):
     deployments = [endpoint("vision", serves=serves), endpoint("vision", kind="canary"), endpoint("former")]
-    assert len(archives_of(cluster(teams=VISION), deployments)) == 2
-    assert [lost.remedy for lost in lost_endpoints(cluster(teams=VISION), deployments, present)] == remedies
+    needs = list(map(need_of_deployment, deployments))
+    assert len(archives_of(cluster(teams=VISION), needs)) == 2
+    assert [lost.remedy for lost in lost_endpoints(cluster(teams=VISION), needs, set(present))] == remedies
+
+
+@pytest.mark.parametrize("has_them", [True, False])
+def test_a_restore_names_the_endpoints_schedules_and_runs_whose_files_the_dump_lacks(has_them):
+    pod = {"metadata": {"annotations": {contract.ORDER: json.dumps({"artifacts": f"1/{'a' * 32}/artifacts"})}}}
+    nightly = item(
+        "vision", "nightly", {"mlops/schedule": "nightly"}, spec={"jobTemplate": {"spec": {"template": pod}}}
+    )
+    run = item("vision", "run-a1", {"mlops/id": "a1"}, spec={"template": pod}, status={})
+    objects = {"deployments": [endpoint("vision")], "cronjobs": [nightly], "jobs": [run]}
+    admin = SimpleNamespace(
+        platform=SimpleNamespace(cluster=cluster(teams=VISION, workbench={"enabled": True})),
+        items=lambda kind, *_: objects.get(kind, []),
+        tool=lambda *words: "\n".join(word for word in words if has_them and word.startswith("workspaces/vision/")),
+    )
+    lost, unmet = _not_in_dump(admin)
+    named = [one.name for one in (*lost, *unmet)]
+    assert named == ([] if has_them else ["vision/wine", "a1", "nightly"])
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,8 @@ from mlops_infra.doctor import probes as p
 from mlops_infra.doctor.catalogue import CHECKS
 from mlops_infra.doctor.check import OK, Skipped
 from mlops_infra.phases.addon.waiting_files import NOTES
-from mlops_infra.pod.serving.switching import ENDPOINT, SERVES, STORED
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
+from mlops_infra.pod.serving.switching import STORED
 
 GIB = 2**30
 SUMMARY = "the caches of mlops take 41.0 GiB in /var/lib/mlops-infra/cache (vision 40.0 GiB, apps 1.0 GiB)"

@@ -18,7 +18,6 @@ from mlops_infra.core.left_out import LeftOut
 from mlops_infra.kube.objects import Object
 from mlops_infra.phases.addon.objects import NAME_LABEL
 from mlops_infra.pod.common.store_needs import Need
-from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["MlDrill", "drill_ml", "missing_models"]
 
@@ -81,9 +80,9 @@ def drill_ml(platform: Platform) -> MlDrill:
     if not ml.has_object_store:
         return MlDrill(snapshot, is_finished=True, runs=int(runs), left_out=left_out)
     files = [path.removeprefix("/objects/mlflow") for path in ask("files", "/objects/mlflow", "--recursive")]
-    deployments = admin.items("deployments", "--all-namespaces", "-l", ENDPOINT)
+    needs = all_needs(admin)
     present = {path.lstrip("/") for path in files}
-    lacking = lost_endpoints(platform.cluster, deployments, present)
+    lacking = lost_endpoints(platform.cluster, needs, present)
     saved = f"{snapshot.time:%Y-%m-%dT%H:%M:%SZ}"
     return MlDrill(
         snapshot,
@@ -92,9 +91,9 @@ def drill_ml(platform: Platform) -> MlDrill:
         models=len(models),
         missing=missing_models(models, files),
         left_out=left_out,
-        lost_endpoints=tuple(lost.name for lost in lacking if lost.endpoint.changed < saved),
-        later_endpoints=tuple(lost.name for lost in lacking if lost.endpoint.changed >= saved),
-        unmet=unmet_needs(platform.cluster, all_needs(admin), present),
+        lost_endpoints=tuple(lost.name for lost in lacking if lost.served.changed < saved),
+        later_endpoints=tuple(lost.name for lost in lacking if lost.served.changed >= saved),
+        unmet=unmet_needs(platform.cluster, needs, present),
     )
 
 

@@ -22,7 +22,6 @@ from mlops_infra.kube.objects import Object
 from mlops_infra.model.sections.ml import SEAWEEDFS, Ml
 from mlops_infra.phases.access import team_record
 from mlops_infra.pod.common.store_needs import Need
-from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["MlRestore", "RestoreMl"]
 
@@ -101,10 +100,9 @@ def _not_in_dump(admin: StoreAdmin) -> tuple[tuple[Lost, ...], tuple[Need, ...]]
     if not (cluster.workbench.enabled and cluster.ml.has_object_store):
         return (), ()
     needs = all_needs(admin)
-    deployments = admin.items("deployments", "--all-namespaces", "-l", ENDPOINT)
-    paths = {*archives_of(cluster, deployments), *(path for need in needs for path in need.paths(cluster.team_names))}
+    paths = {*archives_of(cluster, needs), *(path for need in needs for path in need.paths(cluster.team_names))}
     if not paths:
         return (), ()
     script = 'for path; do [ ! -f "/dump/objects/mlflow/$path" ] || printf "%s\\n" "$path"; done'
     present = admin.tool("inside", DUMP, "sh", "-c", script, "sh", *sorted(paths)).splitlines()
-    return tuple(lost_endpoints(cluster, deployments, present)), unmet_needs(cluster, needs, present)
+    return tuple(lost_endpoints(cluster, needs, set(present))), unmet_needs(cluster, needs, present)

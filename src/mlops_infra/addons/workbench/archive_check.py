@@ -12,7 +12,8 @@ from mlops_infra.doctor.check import NO_API, OK, Check, Finding, Severity, Skipp
 from mlops_infra.doctor.view import View
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
-from mlops_infra.pod.serving.switching import ENDPOINT
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
+from mlops_infra.pod.common.store_needs import need_of_deployment
 from mlops_infra.resources import kubectl_prelude
 
 __all__ = ["archives"]
@@ -53,7 +54,8 @@ def archives(view: View, _: str) -> Verdict:
         return OK
     if (deployments := view.observation.api.value(ENDPOINTS)) is None:
         return NO_API
-    if not archives_of(view.cluster, deployments):
+    needs = list(map(need_of_deployment, deployments))
+    if not archives_of(view.cluster, needs):
         return OK
     answers = (facts.value(_STORED) for facts in view.observation.facts.values())
     listings = [answer.stdout for answer in answers if answer and answer.rc == 0]
@@ -62,10 +64,10 @@ def archives(view: View, _: str) -> Verdict:
     findings = tuple(
         Finding(
             f"the endpoint {lost.name} cannot start a new replica: its archive is missing",
-            f"{lost.endpoint.archive} is not among MLflow's artifacts",
+            f"{' or '.join(lost.served.present)} is not among MLflow's artifacts",
             "",
             f"with a grant for {lost.endpoint.namespace}: {lost.remedy}",
         )
-        for lost in lost_endpoints(view.cluster, deployments, set(" ".join(listings).split()))
+        for lost in lost_endpoints(view.cluster, needs, set(" ".join(listings).split()))
     )
     return findings or OK

@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from mlops_infra.addons.ml.archives import ENDPOINTS, Served
+from mlops_infra.addons.ml.archives import ENDPOINTS
 from mlops_infra.core import ApiList, Facts, Probe, Unknown
 from mlops_infra.kube.objects import Object
 from mlops_infra.model.cluster import Cluster
@@ -15,6 +15,7 @@ from mlops_infra.phases.addon.waiting_files import loss_findings, noted
 from mlops_infra.phases.preflight.finding import PreflightFinding
 from mlops_infra.pod.common import contract
 from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of
+from mlops_infra.pod.common.store_needs import need_of_deployment
 from mlops_infra.resources.api_inventory import Inventory
 
 __all__ = ["PROBES", "refusals", "stranded_files"]
@@ -42,7 +43,7 @@ def refusals(cluster: Cluster, api: Facts) -> Iterator[PreflightFinding]:
             brief = f"{namespace} would {change}, and its endpoints, schedules and runs cannot be read"
             yield PreflightFinding("", "refuse", brief, "", "mlops-infra doctor")
             continue
-        names = sorted({served.name for served in map(Served.of, deployments) if served.namespace == namespace})
+        names = sorted({need.name for need in map(need_of_deployment, deployments) if need.namespace == namespace})
         if names:
             brief = f"{namespace} would {change} while it has endpoints: {', '.join(names)}"
             remedy = f"with a grant for {namespace}, stop them first: mlops stop --keep-keys {' '.join(names)}"

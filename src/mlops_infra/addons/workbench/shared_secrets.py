@@ -17,11 +17,12 @@ from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.objects import Object
 from mlops_infra.kube.pod import Pod
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.jobs.schedule import STARTS
 from mlops_infra.pod.serving import keys
 from mlops_infra.pod.serving.counts import LONGEST_WAIT
 from mlops_infra.pod.serving.replicas import has_helper, why_unscheduled
-from mlops_infra.pod.serving.switching import ENDPOINT, is_recreating, is_rolled_out
+from mlops_infra.pod.serving.switching import is_recreating, is_rolled_out
 from mlops_infra.resources.api_apply import FIELD_MANAGER
 from mlops_infra.resources.api_ownership import is_applied
 

@@ -16,8 +16,8 @@ from mlops_infra.kube.fit import holds
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.contract import ABOUT, ORDER, SERVING_LOGIN
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.job import ID, SCHEDULE
-from mlops_infra.pod.serving.switching import ENDPOINT
 
 __all__ = ["Leftovers", "bound_accounts", "is_unfinished", "leftovers_in", "leftovers_of", "person_of"]
 

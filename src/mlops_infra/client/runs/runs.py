@@ -20,6 +20,7 @@ from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
 from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.contract import ABOUT, ORDER, SHARED_CLAIM, WITH_PROGRAM, Result
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, has_ended, is_final
 from mlops_infra.pod.common.notes import Note, read_notes
 from mlops_infra.pod.common.tracking import EXIT_CODE, artifact_path, tags_of
@@ -27,7 +28,6 @@ from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.jobs.children import stop_children
 from mlops_infra.pod.jobs.objects import GRACE
 from mlops_infra.pod.jobs.sweep import PROGRESS
-from mlops_infra.pod.serving.switching import ENDPOINT
 
 ENDPOINT_TAG, RESUMES_TAG = "mlops.endpoint", "mlops.resumes"
 SAVING_GOES_ON = "Ctrl-C ends only the wait, and not the saving."

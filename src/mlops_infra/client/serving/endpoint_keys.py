@@ -14,12 +14,12 @@ from mlops_infra.client.serving.endpoints import keys_secret
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.contract import METRICS_PORT
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.job import is_leaving
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving import keys
 from mlops_infra.pod.serving.replicas import has_helper
-from mlops_infra.pod.serving.switching import ENDPOINT
 
 _CALLER = re.compile(r"[a-z0-9]([a-z0-9_-]{0,48}[a-z0-9])?")
 _MOST_KEYS, _LONGEST_WAIT = 200, 120

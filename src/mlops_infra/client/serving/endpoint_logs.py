@@ -10,8 +10,9 @@ from typing import NoReturn
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.serving.endpoints import endpoint_named
 from mlops_infra.errors import InfraError, UnreachableError
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.web import Json
-from mlops_infra.pod.serving.switching import ENDPOINT, VERSION
+from mlops_infra.pod.serving.switching import VERSION
 
 _USUAL_TAIL = 200
 

@@ -11,13 +11,12 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.client.runs.runs import Run, run_of, stop, wait_until_saved
 from mlops_infra.client.serving.serving_objects import subdomain
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.serving.keys import DEFAULT_ENTRY, caller_of
 from mlops_infra.pod.serving.replicas import has_helper
 from mlops_infra.pod.serving.switching import (
-    ENDPOINT,
     INGRESS_DELAY,
-    SERVES,
     STORED,
     VERSION,
     adjust,

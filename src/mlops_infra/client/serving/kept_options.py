@@ -18,8 +18,9 @@ from mlops_infra.client.serving.language_models import is_language_model
 from mlops_infra.client.serving.served_model import SERVER_PACKAGES
 from mlops_infra.client.serving.serving_objects import OPTIONS
 from mlops_infra.errors import InfraError
+from mlops_infra.pod.common.endpoint_labels import SERVES
 from mlops_infra.pod.common.web import Json, RequestError
-from mlops_infra.pod.serving.switching import SERVES, version_of
+from mlops_infra.pod.serving.switching import version_of
 
 _OF_ENDPOINT = (*ENDPOINT_DEFAULTS, "max_replicas", "port", "health", "sticky")
 _OF_PROGRAM = ("gpus", "cpus", "memory", "env", "secrets", "packages", "python", "image", "data")

@@ -37,9 +37,10 @@ from mlops_infra.kube.objects import quantity
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.sizes import COMPACT_REPLICA_CPUS
 from mlops_infra.pod.common.contract import Rollout
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.objects import manifest
-from mlops_infra.pod.serving.switching import ENDPOINT, ROUTING
+from mlops_infra.pod.serving.switching import ROUTING
 
 _LONGEST_EXAMPLE = 2000
 _HAS_SESSIONS = re.compile(rb"(?m)^\s*(?:import|from) +(gradio|streamlit|chainlit|nicegui)\b")

@@ -21,6 +21,7 @@ from mlops_infra.pod.common.contract import (
     Rollout,
     Settings,
 )
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
 from mlops_infra.pod.common.environment import CODE, ENVIRONMENT
 from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.objects import (
@@ -35,7 +36,7 @@ from mlops_infra.pod.jobs.objects import (
     with_python_of,
 )
 from mlops_infra.pod.serving.counts import LONGEST_WAIT
-from mlops_infra.pod.serving.switching import ENDPOINT, NGINX, ROLLING, ROUTING, SCALE, SERVES, STORED, VERSION
+from mlops_infra.pod.serving.switching import NGINX, ROLLING, ROUTING, SCALE, STORED, VERSION
 
 OPTIONS = "mlops/options"
 """The annotation of an endpoint's pods with the options that `--keep` reuses."""

@@ -6,17 +6,17 @@ import json
 import re
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, NamedTuple
 
 from mlops_infra.pod.common.contract import NOTES_MAP, ORDER
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT, PREVIOUS, SERVES
 from mlops_infra.pod.common.job import ID, SCHEDULE, exit_code_of, has_ended
 from mlops_infra.pod.common.notes import read_notes
 from mlops_infra.pod.common.web import Json
 
 RECIPE = "mlops.json"
 UNFINISHED_PODS = "status.phase!=Succeeded,status.phase!=Failed"
-_ENDPOINT = "mlops/endpoint"
 _ARCHIVE = re.compile(r"[0-9]+/versions/[^/\"\\]+\.tar\.gz")
 _IN_OUTPUTS = re.compile(r"/([0-9a-f]{32})/(?:artifacts/)?outputs(?:/|$)")
 _RUN = re.compile(r"[0-9]+/([0-9a-f]{32})/artifacts")
@@ -35,14 +35,24 @@ QUERIES = (
     Query("pods", ID, UNFINISHED_PODS),
     Query("configmaps", fields=f"metadata.name={NOTES_MAP}"),
     Query("cronjobs", SCHEDULE),
-    Query("deployments", _ENDPOINT),
-    Query("pods", _ENDPOINT),
+    Query("deployments", ENDPOINT),
+    Query("pods", ENDPOINT),
 )
 """In the order in which one object hands a need on to the next, so that none is missed between two requests."""
 
 
 class UnreadableNeedsError(ValueError):
     """An object does not tell what it needs."""
+
+
+@dataclass(frozen=True)
+class Served:
+    """The archives of an endpoint's two versions, its model or command, and the time of its roll-out in ISO 8601."""
+
+    present: tuple[str, ...]
+    previous: tuple[str, ...]
+    serves: str
+    changed: str
 
 
 @dataclass(frozen=True)
@@ -61,6 +71,8 @@ class Need:
     resumed: tuple[str, ...] = ()
     """The run that it resumes. Once it has a snapshot of its own, it needs only the packs that it shares."""
     lacks_room: bool = False
+    served: Served | None = None
+    """Only that of an endpoint's Deployment has it, and not those of its canary and its pods."""
 
     @property
     def title(self) -> str:
@@ -68,8 +80,11 @@ class Need:
 
     def paths(self, teams: Collection[str]) -> list[str]:
         """Returns the paths of its `files` in MLflow's bucket."""
+        return self.in_bucket(self.files, teams)
+
+    def in_bucket(self, paths: Sequence[str], teams: Collection[str]) -> list[str]:
         root = f"workspaces/{self.namespace}/" if self.namespace in teams else ""
-        return [path if path.startswith("workspaces/") else root + path for path in self.files]
+        return [path if path.startswith("workspaces/") else root + path for path in paths]
 
 
 def run_in(path: str) -> str:
@@ -106,7 +121,9 @@ def _needs_of(query: Query, item: Json) -> Iterator[Need]:
                 yield Need("run", namespace, note.origin.id, (note.origin.run,), (recipe,), lacks_room=note.lacks_room)
         return
     name = item["metadata"]["labels"][query.labels]
-    if query.labels == _ENDPOINT:
+    if query.kind == "deployments":
+        yield need_of_deployment(item)
+    elif query.labels == ENDPOINT:
         yield Need("endpoint", namespace, name, archives=_archives_in(item))
     elif query.kind == "cronjobs":
         yield _need_of_pod("schedule", namespace, name, item["spec"]["jobTemplate"]["spec"]["template"])
@@ -114,6 +131,24 @@ def _needs_of(query: Query, item: Json) -> Iterator[Need]:
         yield _need_of_pod("run", namespace, name, item["spec"]["template"])
     elif query.kind == "pods" and not has_ended(item):
         yield _need_of_pod("run", namespace, name, item)
+
+
+def need_of_deployment(deployment: Mapping[str, Any]) -> Need:
+    metadata = deployment["metadata"]
+    need = Need(
+        "endpoint", metadata["namespace"], metadata["labels"][ENDPOINT], archives=_archives_in(dict(deployment))
+    )
+    if not metadata["name"].startswith("serve-"):
+        return need
+    template = deployment["spec"]["template"]
+    conditions = {one["type"]: one for one in deployment.get("status", {}).get("conditions", ())}
+    served = Served(
+        present=_archives_in(template),
+        previous=_archives_in(json.loads(metadata.get("annotations", {}).get(PREVIOUS) or "{}")),
+        serves=template["metadata"].get("annotations", {}).get(SERVES, ""),
+        changed=conditions.get("Progressing", {}).get("lastUpdateTime", ""),
+    )
+    return replace(need, served=served)
 
 
 def _need_of_pod(kind: str, namespace: str, name: str, pod: Json) -> Need:

@@ -6,12 +6,13 @@ import json
 from collections.abc import Callable
 from typing import Any
 
+from mlops_infra.pod.common.endpoint_labels import PREVIOUS
 from mlops_infra.pod.common.web import Json
 
-ENDPOINT, SERVES = "mlops/endpoint", "mlops/serves"
-"""The label of all objects of an endpoint, and the annotation of its pods with the model or the command."""
-VERSION, PREVIOUS, STORED = "mlops/version", "mlops/previous", "mlops/stored"
-"""The label of a version's pods, and the annotations with the earlier pod template and the path of the archive."""
+VERSION = "mlops/version"
+"""The label of a version's pods."""
+STORED = "mlops/stored"
+"""Their annotation with the path of the archive."""
 ROUTING, SCALE = "mlops/routing", "mlops/scale"
 """The annotations of a pod template with its version's optional annotations for the Ingress, and its replicas."""
 REPLACED = "mlops/replaced"
