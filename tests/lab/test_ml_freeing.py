@@ -45,7 +45,12 @@ def test_a_resumed_run_outlasts_the_one_whose_packs_it_shares(lab, ada):
     ada.write("train.sh", TRAIN)
     first = ada.json("run", "--", "sh", "train.sh")
     second = ada.json("run", "--resume", first["id"])
-    removed = ada.json("rm", first["id"], "b", "--yes")
+    model = {"name": first["id"]}
+    mlflow(ada, "POST", "mlflow/registered-models/create", model)
+    mlflow(ada, "POST", "mlflow/model-versions/create", model | {"source": f"runs:/{first['run']}/outputs"})
+    assert f"models:/{first['id']}/1 needs" in ada("rm", first["id"], "--yes", rc=1).stderr
+    mlflow(ada, "DELETE", "mlflow/registered-models/delete", model)
+    removed = ada.json("rm", first["id"], "outputs/b", "--yes")
     assert (removed["freed_bytes"], removed["shared_bytes"]) == (0, SIZE)
     mlflow(ada, "POST", "mlflow/runs/delete", {"run_id": first["run"]})
     assert lab.json("ml", "collect", "--yes")["deleted"]["runs"]["count"]

@@ -178,3 +178,9 @@ def test_nothing_goes_while_a_list_is_unreadable_and_rm_mends_that(store, name):
 def test_earlier_snapshots_of_ended_runs_go_when_room_is_short(store):
     assert store.collect() == store.collect(FIRST, short=[ROOT]) == 0
     assert store.collect(short=[ROOT]) == len(b"early") and f"{FIRST}/snapshots/0-1.json.gz" not in store.objects
+
+
+@pytest.mark.parametrize("path", ["model", "outputs/model"])
+def test_a_path_may_be_written_as_the_program_saw_it(store, path):
+    assert store.remove(FIRST, path).files == 1
+    assert "outputs/model" not in Snapshot.from_bytes(store.objects[f"{FIRST}/snapshots/0-2.json.gz"]).entries

@@ -52,6 +52,7 @@ def rm(
         nodes = give_up(client.session, notes)
         screen.answer({"nodes": nodes}, f"{', '.join(nodes)} will save what fits, and delete the rest.")
         return
+    screen.say(f"checking which files of {id_} are still needed")
     removal = client.prepare_removal(id_, paths or [])
     if not (paths or removal.planned.files or removal.planned.freed_bytes):
         screen.answer(
@@ -60,7 +61,11 @@ def rm(
         screen.say(_WHAT_STAYS)
         return
     _confirm(screen, _plan_text(removal.run, removal.planned), yes=yes)
-    done = removal.apply()
+    try:
+        done = removal.apply()
+    except KeyboardInterrupt:
+        screen.say(f"the server may still finish the removal. To see what is left: mlops pull {id_} --list")
+        raise
     screen.answer(asdict(done), f"Removed {count_of(done.files, 'file')}, and freed {size_text(done.freed_bytes)}.")
     if not paths:
         screen.say(_WHAT_STAYS)
@@ -73,6 +78,8 @@ def _plan_text(run: Run, planned: Removed) -> str:
     text = f"This deletes {count_of(planned.files, 'file')} from all snapshots of {whose}"
     if planned.names:
         text += f" ({', '.join(planned.names)})"
+    if not (planned.freed_bytes or planned.shared_bytes):
+        return f"{text}. That frees no room, because they are stored together with files that stay"
     return f"{text}, and frees {size_text(planned.freed_bytes)}{_shared_text(planned)}"
 
 

@@ -5,6 +5,7 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import cache, partial
 
 from mlops_infra.addons.ml.programs.server.bucket import Bucket, Object
 from mlops_infra.addons.ml.programs.server.shared_packs import BORROWED, PACK, RUN, borrowed_packs, objects_of_workspace
@@ -41,6 +42,7 @@ class Workspace:
         self.runs: dict[str, RunFiles] = defaultdict(RunFiles)
         """By the folder of their artifacts."""
         self.packs: dict[str, Object] = {}
+        self._borrowed = cache(partial(borrowed_packs, bucket))
         self._since = since
         self._given = set(in_use)
         for item in objects_of_workspace(bucket, root):
@@ -56,12 +58,12 @@ class Workspace:
 
     def borrowed_by(self, folder: str) -> dict[int, dict[str, str]]:
         """Returns the paths of the packs that a run has borrowed, by rank and digest."""
-        return {rank: borrowed_packs(self.bucket, item.path) for rank, item in self.runs[folder].borrowed.items()}
+        return {rank: self._borrowed(item.path) for rank, item in self.runs[folder].borrowed.items()}
 
     def paths_of(self, folder: str, rank: int, digests: Iterable[str]) -> set[str]:
         """Returns where the packs are that a list of this run names."""
         note = self.runs[folder].borrowed.get(rank)
-        borrowed = borrowed_packs(self.bucket, note.path) if note else {}
+        borrowed = self._borrowed(note.path) if note else {}
         own = {digest: f"{folder}/{SNAPSHOTS}/{packs_name(rank)}/{digest}" for digest in digests}
         return {path if path in self.packs else borrowed.get(digest, path) for digest, path in own.items()}
 
