@@ -146,6 +146,16 @@ def test_open_files_and_a_large_last_one_stay_on_the_node_for_the_restart(lab, a
     wait_for(lambda: not lab.on(NODE, f"find {RUN_FOLDERS} -name large"), 60, 2)
 
 
+def test_a_stopped_notebook_keeps_its_work_beside_a_large_file(lab, ada):
+    ada.mirror()
+    id_ = ada("notebook", "--detach").stdout.strip()
+    wait_for(lambda: ada("ssh", id_, "--", "curl -s 127.0.0.1:8888/api", rc=None).returncode == 0, 600, 5)
+    ada("ssh", id_, "--", "echo {} >work.ipynb; head -c 200M /dev/urandom >model.pt")
+    ada("stop", id_)
+    wait_for(lambda: id_ not in ada("ps").stdout, 300, 3)
+    assert {"work.ipynb", "model.pt"} <= {Path(name).name for name in pulled(ada, id_)}
+
+
 @pytest.mark.parametrize("framework", ["trainer", "lightning"])
 def test_a_training_that_is_evicted_twice_ends_with_the_same_weights(lab, ada, framework):
     ada.write("train.py", Path(__file__).with_name("trainings").joinpath(f"with_{framework}.py").read_text())

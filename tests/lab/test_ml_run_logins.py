@@ -75,6 +75,19 @@ def test_a_login_outlasts_its_grant_and_ends_with_its_run(lab, ada):
     lab.json("access", "revoke", "cleo", "--yes")
 
 
+def test_a_login_outlasts_a_grant_that_really_expires(lab, ada):
+    gil = Member.logged_in(lab, "gil", "operator", "--expires", "10m")
+    first = gil.json("env")
+    submitted = gil("run", "-d", "--cpus=0.05", "--time=1h", "sleep", "3000")
+    assert "grant" in submitted.stderr
+    id_ = submitted.stdout.strip()
+    pod_login = login_of(lab, id_)
+    User.granted(lab, "gil")
+    wait_for(lambda: answers(ada, {name: first[name] for name in pod_login if name in first}) == REFUSED, 1500, 30)
+    assert answers(ada, pod_login) == ACCEPTED and ada.listed(id_)["state"] == "running"
+    lab.json("access", "revoke", "gil", "--stop-runs", "--yes")
+
+
 def test_results_outlast_their_grant_and_a_new_one_lets_a_run_save_again(lab, ada):
     dan = replace(Member.logged_in(lab, "dan"), folder=ada.folder)
     ending, going_on = (started(dan, "sh", "-c", script) for script in (ON_CUE, f"{ON_CUE}; sleep 900"))
