@@ -12,7 +12,10 @@ Program = Literal["model", "engine", "http", "grpc"]
 CONFIG_FILE, LUA_FILE = "haproxy.cfg", "limit.lua"
 MOST_MEBIBYTES = 100
 _TOO_LARGE = f"The request is larger than {MOST_MEBIBYTES} MiB."
-_PUBLIC_PATHS = "/v1/models /v1/chat/completions /v1/completions /v1/embeddings /v1/responses /health"
+_PUBLIC_PATHS = (
+    "/v1/models /v1/chat/completions /v1/completions /v1/embeddings /v1/responses /v1/rerank /v2/rerank "
+    "/v1/messages /v1/messages/count_tokens /v1/audio/transcriptions /v1/audio/translations /health"
+)
 """Those of a language model's engine. On the same port it can be paused, and be given other weights."""
 _CONNECTIONS = {
     # It keeps idle connections for longer than HAProxy does.
