@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import hashlib
+import json
+from collections.abc import Iterable, Iterator, Mapping
 
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.s3 import Bucket, Entry
@@ -32,3 +34,17 @@ class Source:
                 raise
             remedy = "Correct the name. `aws s3 ls` lists the buckets that your key can access."
             raise RunError(f"{self.url} cannot be read: {error.message}", remedy) from None
+
+
+def digest_of_data(urls: Iterable[str], variables: Mapping[str, str]) -> str:
+    """Returns a digest that changes when an object behind these addresses is added, removed, renamed or changed.
+
+    Raises RunError as `Source.files` does, and RequestError while the store is away.
+    """
+    digest = hashlib.sha256()
+    for url in urls:
+        files = Source(url, variables, retry_seconds=60).files()
+        # Stores differ in the order of their listings.
+        listed = sorted((path, entry.etag, entry.size) for path, entry in files)
+        digest.update(json.dumps([url, listed]).encode())
+    return digest.hexdigest()
