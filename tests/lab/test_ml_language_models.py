@@ -19,7 +19,8 @@ from ml_site import BRIDGE, DOMAIN, install, series
 from platform_lab import wait_for
 from workbench_site import Member
 
-from mlops_infra.client.serving.language_models import CPU_ENGINE, LLAMA_CPP
+from mlops_infra.client.serving.language_models import CPU_ENGINE
+from mlops_infra.client.serving.llama_cpp import LLAMA_CPP
 from mlops_infra.mirror import default_directory
 from mlops_infra.mirror.layout import MirrorLayout
 
@@ -28,7 +29,11 @@ pytestmark = [
     pytest.mark.long,
     pytest.mark.timeout(3600),
     pytest.mark.covers(
-        "client/serving/language_models.py", "client/serving/model_files.py", "pod/node_cache/weights.py"
+        "client/serving/language_models.py",
+        "client/serving/model_files.py",
+        "pod/node_cache/weights.py",
+        "client/serving/llama_cpp.py",
+        "pod/serving/first_request.py",
     ),
 ]
 
@@ -76,12 +81,12 @@ def ada(lab):
 
 @pytest.fixture(scope="module")
 def chat(ada, tmp_path_factory):
-    """Asks the endpoint `chat` with OpenAI's client, and checks the answers."""
+    """Asks the endpoint `chat` by its own name with OpenAI's client, and checks the answers."""
     python = [*install(tmp_path_factory.mktemp("openai"), "openai"), sys.executable]
     ada.write("../caller.py", CALLER)
 
     def ask(model):
-        words = " ".join((*python, "../caller.py", f"https://chat-vision.{DOMAIN}/v1", model))
+        words = " ".join((*python, "../caller.py", f"https://chat-vision.{DOMAIN}/v1", "chat"))
         done = json.loads(ada.shell(f"KEY=$(mlops key chat) {words}"))
         assert "Paris" in done["whole"] and "".join(done["pieces"]) == done["whole"] and done["pauses"] > 2
         assert done["models"] == [model]
@@ -114,6 +119,7 @@ def test_a_gated_gguf_file_is_copied_once_and_served_by_llama_cpp(lab, ada, chat
         assert "add --secret HF_TOKEN" in refused.stderr
         done = ada.run("env", f"HF_TOKEN={TOKEN}", "mlops", *words, "--secret=HF_TOKEN", "--", "--ctx-size", "2048")
     assert "copying" in done.stdout and TOKEN not in done.stdout + done.stderr
+    assert "has answered its first request" in done.stdout
     chat("lab/chat-gguf")
     key = ada("key", "chat").stdout.strip()
     for path in ("/metrics", "/slots", "/v1/models/../../props --path-as-is"):
@@ -139,10 +145,14 @@ def test_weights_in_s3_are_served_also_when_they_have_gone(lab, ada, chat):
 
 
 def test_a_model_that_cannot_fit_the_gpus_is_refused(ada):
-    """The mirror only describes it, so a download would fail."""
+    """The mirror lacks its weights, so a download would fail."""
     (repository := MirrorLayout(default_directory()).huggingface / "lab/huge").mkdir(parents=True, exist_ok=True)
-    listed = [{"rfilename": name, "size": size} for name, size in (("config.json", 9), ("a.safetensors", 29 * 2**30))]
-    (repository / "model.json").write_text(json.dumps({"sha": GGUF_COMMIT, "siblings": listed}))
+    (repository / GGUF_COMMIT).mkdir(exist_ok=True)
+    (repository / GGUF_COMMIT / "config.json").write_text("{}")
+    sizes = {"config.json": 2, "a.safetensors": 29 * 2**30}
+    listed = [{"rfilename": name, "size": size, "blobId": "1"} for name, size in sizes.items()]
+    for name in (GGUF_COMMIT, "model"):
+        (repository / f"{name}.json").write_text(json.dumps({"sha": GGUF_COMMIT, "siblings": listed}))
     try:
         assert "needs about 35.8 GiB" in ada("serve", "hf://lab/huge", "--gpus=1", rc=1).stderr
     finally:

@@ -1,75 +1,20 @@
 """`mlops serve hf://…` on a platform in memory. The hub is our own mirror's server, with files that are no models."""
 
-import hashlib
-import json
 import threading
 from dataclasses import replace
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from stand_in_platform import SETTINGS
+from stand_in_hub import COMMIT, GIB, gguf, prepared, stand_in_hub  # noqa: F401 - a fixture
 
 from mlops_infra.client.api import EndpointOptions, InfraError, Options
-from mlops_infra.mirror import hub as mirror
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.gateway_helper import engine_samples
 from mlops_infra.pod.node_cache import source, weights
 
-COMMIT, GIB = "c" * 40, 2**30
-SAFETENSORS = {"config.json": 9, "model.safetensors": 2 * GIB, "pytorch_model.bin": 2 * GIB, "onnx/model.onnx": GIB}
-
-
-@pytest.fixture
-def hub(tmp_path, platform, monkeypatch):
-    """`add` describes a model by the sizes or the contents of its files. `cuts` downloads break off."""
-    made = SimpleNamespace(cuts=0, downloads=0)
-
-    class Handler(BaseHTTPRequestHandler):
-        def do_GET(self):
-            answer = mirror.answer(tmp_path, self.path.lstrip("/"))
-            is_file = isinstance(answer.body, Path)
-            body = answer.body.read_bytes() if is_file else json.dumps(answer.body).encode()
-            self.send_response(answer.status)
-            self.send_header("Content-Length", len(body))
-            self.end_headers()
-            made.downloads += is_file
-            self.wfile.write(body[:-1] if is_file and made.downloads <= made.cuts else body)
-
-        def log_message(self, *_):
-            pass
-
-    def add(files):
-        (folder := tmp_path / "org/Chat-1B" / COMMIT).mkdir(parents=True)
-        listed = []
-        for name, content in files.items():
-            listed.append({"rfilename": name, "size": content, "blobId": "1"})
-            if isinstance(content, bytes):
-                (folder / name).write_bytes(content)
-                listed[-1] |= {"size": len(content), "lfs": {"sha256": hashlib.sha256(content).hexdigest()}}
-        for name in ("model", COMMIT):
-            (folder.parent / f"{name}.json").write_text(json.dumps({"sha": COMMIT, "siblings": listed}))
-        return folder
-
-    made.add = add
-    with ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
-        monkeypatch.setenv("HF_ENDPOINT", url := f"http://127.0.0.1:{server.server_port}")
-        monkeypatch.setenv("no_proxy", "127.0.0.1")
-        platform.tell(replace(SETTINGS, cache_size=100 * GIB, variables={"HF_ENDPOINT": url}).to_json())
-        labels = {"nvidia.com/gpu.product": "L4", "nvidia.com/gpu.memory": "24000"}
-        platform.kubernetes["nodes/worker"]["metadata"]["labels"] = labels
-        yield made
-        server.shutdown()
-
-
-def prepared(client, *words, **options):
-    version = client.prepare_version(list(words), EndpointOptions(), Options(**options), resume="")
-    deployment = version.plan().serving["deployments"]
-    return version, deployment, deployment["spec"]["template"]["spec"]["containers"][0]
+SAFETENSORS = {"config.json": b"{}", "model.safetensors": 2 * GIB, "pytorch_model.bin": 2 * GIB, "onnx/model.onnx": GIB}
 
 
 def test_safetensors_on_gpus_run_on_vllm_from_a_pinned_copy(hub, client):
@@ -86,12 +31,12 @@ def test_safetensors_on_gpus_run_on_vllm_from_a_pinned_copy(hub, client):
 def test_without_gpus_they_run_on_transformers(hub, client):
     hub.add(SAFETENSORS)
     version, _, program = prepared(client, f"hf://org/Chat-1B@{COMMIT}")
-    assert "transformers" in program["command"] and "pytorch-cpu" in version.submission.recipe.needs.conda
+    assert "transformers" in str(program["command"]) and "pytorch-cpu" in version.submission.recipe.needs.conda
     assert program["resources"]["requests"]["memory"] == "3481Mi"
 
 
 def test_a_split_gguf_file_runs_on_llama_cpp(hub, client):
-    hub.add({"q4/a-00001-of-00002.gguf": 5, "q4/a-00002-of-00002.gguf": 5, "q8.gguf": 20})
+    hub.add({"q4/a-00001-of-00002.gguf": gguf({}), "q4/a-00002-of-00002.gguf": 5, "q8.gguf": 20})
     version, _, program = prepared(client, "hf://org/Chat-1B:q4/a-00002-of-00002.gguf")
     assert len(version.submission.recipe.weights.sizes) == 2 and "llama.cpp" in program["image"]
     assert "/models/org/Chat-1B/q4/a-00001-of-00002.gguf" in program["command"]
@@ -100,9 +45,9 @@ def test_a_split_gguf_file_runs_on_llama_cpp(hub, client):
 @pytest.mark.parametrize(
     ("files", "words", "gpus", "said"),
     [
-        ({"config.json": 9, "model.safetensors": 30 * GIB}, ["hf://org/Chat-1B"], 1, "needs about 37.0 GiB"),
-        ({"config.json": 9, "model.safetensors": 30 * GIB}, ["hf://org/Chat-1B"], 0, "could never start"),
-        ({"config.json": 9, "model.safetensors": 101 * GIB}, ["hf://org/Chat-1B"], 0, "caches at most"),
+        ({"config.json": b"{}", "model.safetensors": 30 * GIB}, ["hf://org/Chat-1B"], 1, "needs about 37.0 GiB"),
+        ({"config.json": b"{}", "model.safetensors": 30 * GIB}, ["hf://org/Chat-1B"], 0, "could never start"),
+        ({"config.json": b"{}", "model.safetensors": 101 * GIB}, ["hf://org/Chat-1B"], 0, "caches at most"),
         ({"a.gguf": 5}, ["hf://org/Chat-1B"], 0, "no weights with a config.json"),
         ({"a.gguf": 5}, ["hf://org/Chat-1B:b.gguf"], 0, "no GGUF file b.gguf"),
         (SAFETENSORS, ["hf://org/Other"], 0, "does not offer"),
@@ -119,19 +64,21 @@ def test_what_cannot_work_is_refused_before_any_download(hub, client, files, wor
 
 
 def test_a_copy_goes_on_after_a_broken_download_is_made_once_and_is_checked(hub, client, monkeypatch):
-    folder, stored = hub.add({"a.gguf": b"0123456789"}), {}
+    folder, stored = hub.add({"a.gguf": gguf({})}), {}
     bucket = SimpleNamespace(
         entries=lambda *_: [SimpleNamespace(key=key, size=len(stored[key])) for key in stored],
         write=lambda key, parts: stored.update({key: b"".join(parts)}),
     )
     for name, value in {"Bucket": lambda *_, **__: bucket, "_PART": 4, "_PAUSE": 0}.items():
         monkeypatch.setattr(weights, name, value)
-    wanted, hub.cuts = prepared(client, "hf://org/Chat-1B:a.gguf")[0].submission.recipe.weights, 2
+    wanted = prepared(client, "hf://org/Chat-1B:a.gguf")[0].submission.recipe.weights
+    hub.downloads = 0
+    hub.cuts = 2
     for _ in range(2):
         weights.copy_weights(wanted, print, threading.Event())
-    assert ([*stored.values()], hub.downloads) == ([b"0123456789"], 3)
+    assert ([*stored.values()], hub.downloads) == ([gguf({})], 3)
     stored.clear()
-    (folder / "a.gguf").write_bytes(b"9876543210")
+    (folder / "a.gguf").write_bytes(gguf({})[::-1])
     with pytest.raises(RunError, match="digest"):
         weights.copy_weights(wanted, print, threading.Event())
     assert not stored
@@ -153,7 +100,8 @@ def test_weights_in_s3_are_served_from_a_copy_that_a_later_training_does_not_cha
     hub, client, monkeypatch, address, copied
 ):
     names = ("config.json", "model.safetensors", "optimizer.pt", "checkpoint-9/model.safetensors", "q4/a.gguf")
-    stored = {f"tuned/{name}": b"first weights" for name in names}
+    content = gguf({}) if address.endswith(".gguf") else b'{"a": 1}'
+    stored = {f"tuned/{name}": content for name in names}
 
     def read_part(entry, start, size):
         if entry.etag != stored[entry.key].hex():
@@ -175,9 +123,9 @@ def test_weights_in_s3_are_served_from_a_copy_that_a_later_training_does_not_cha
     weights.copy_weights(recipe.weights, print, threading.Event())
     (url,) = recipe.data.values()
     copies = {key: content for key, content in stored.items() if key.startswith("mlops-models/")}
-    assert copies == {f"{url.split('/', 3)[3]}/{name}": b"first weights" for name in copied}
+    assert copies == {f"{url.split('/', 3)[3]}/{name}": content for name in copied}
 
-    stored = {f"tuned/{name}": b"later weights" for name in names}
+    stored = {f"tuned/{name}": content + b" " for name in names}
     assert url not in prepared(client, address)[0].submission.recipe.data.values()
     with pytest.raises(RunError, match="has changed since"):
         weights.copy_weights(recipe.weights, print, threading.Event())

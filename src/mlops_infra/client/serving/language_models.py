@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 import shlex
 from collections.abc import Callable, Sequence
@@ -11,17 +12,25 @@ from mlops_infra.client.base.gpu_types import GpuType, fits
 from mlops_infra.client.base.run_options import EndpointOptions, Options
 from mlops_infra.client.project.plan import CONDA, with_python
 from mlops_infra.client.project.python import DEFAULT
-from mlops_infra.client.serving.model_files import ModelFiles
+from mlops_infra.client.serving.engine_words import has_option
+from mlops_infra.client.serving.llama_cpp import LlamaCpp
+from mlops_infra.client.serving.model_files import MODELS, ModelFiles
+from mlops_infra.client.serving.vllm import can_split, path_on_vllm, with_vllm
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.common.contract import Needs, Recipe, Settings
 from mlops_infra.pod.common.text import size_text
+from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, EXAMPLES, RERANK, TRANSCRIPTIONS
 
 ENGINE_PORT, HEALTH = 8080, "/health"
-VLLM = "docker.io/vllm/vllm-openai:v0.33.0"
-LLAMA_CPP, LLAMA_CPP_FOR_GPUS = (f"ghcr.io/ggml-org/llama.cpp:{name}-b9445" for name in ("server", "server-cuda"))
 CPU_ENGINE = (f"{CONDA}pytorch-cpu", "transformers==5.27.1", "accelerate", "openai", "fastapi", "uvicorn")
 """The values of --with for `transformers serve`. PyPI's torch would bring gigabytes of CUDA."""
-_FOLDER, _GIB = "/models", 2**30
+_TRANSFORMERS_FOR_ANY_NAME = (
+    "from transformers.cli.serving.utils import BaseHandler; resolve = BaseHandler._resolve_model; "
+    "BaseHandler._resolve_model = lambda self, body: resolve(self, body | {'model': None}); "
+    "from transformers.cli.transformers import main; main()"
+)
+"""The command `transformers` of the version above. It has no option to answer for a second name."""
+_GIB = 2**30
 _NEEDS_LESS = ("--quantization", "--dtype", "--cpu-offload-gb", "-ngl", "--n-gpu-layers", "--cpu-moe", "--n-cpu-moe")
 """With these options of an engine, the size of the files says too little about the memory."""
 
@@ -33,6 +42,8 @@ class Engine:
     recipe: Recipe
     memory: str
     has_metrics: bool
+    path: str
+    """The path of the API that the model is made for, if that is known."""
 
 
 def is_language_model(words: Sequence[str]) -> bool:
@@ -46,6 +57,20 @@ def with_own_defaults(endpoint: EndpointOptions) -> EndpointOptions:
     return replace(endpoint, replicas=replicas, max_replicas=most, start_timeout=start_timeout)
 
 
+def warn_about_scaling(recipe: Recipe, endpoint: EndpointOptions, say: Callable[[str], None]) -> None:
+    if recipe.gpus and endpoint.max_replicas and endpoint.max_replicas > endpoint.value("replicas"):
+        say("warning: --max-replicas follows the CPU load, which says little about a model on GPUs. Prefer --replicas.")
+
+
+def example_for_curl(model: str, path: str) -> tuple[str, str]:
+    """Returns a path that the model answers, and the end of a command of curl that calls it."""
+    if path == TRANSCRIPTIONS:
+        return path, f" -F model={model} -F file=@speech.wav"
+    path = path or CHAT
+    body = json.dumps({"model": model, **EXAMPLES[path]})
+    return path, f" -H 'Content-Type: application/json' -d {shlex.quote(body)}"
+
+
 def engine_for(  # noqa: PLR0917
     files: ModelFiles,
     words: Sequence[str],
@@ -57,19 +82,31 @@ def engine_for(  # noqa: PLR0917
 ) -> Engine:
     """Completes the recipe of an endpoint. `words` go to the engine. Raises InfraError if the model cannot fit."""
     _check_words(words)
+    chooses_format = has_option(words, "--load-format", "--config-format", "--tokenizer-mode")
+    if recipe.gpus and files.mistral_weights and not chooses_format:
+        files = replace(files, weights=files.mistral_weights)
     if (whole := sum(files.weights.sizes.values())) > settings.cache_size:
         brief = f"{files.name} has {size_text(whole)}, and a node caches at most {size_text(settings.cache_size)}"
         raise InfraError(brief, remedy="Ask your administrator for a larger `workbench.cache_size`.")
-    # The engine needs room for the context and its own code besides the weights.
-    needed, folder = int(1.2 * files.size) + _GIB, f"{_FOLDER}/{files.name}"
-    if recipe.gpus and not any(word.partition("=")[0] in _NEEDS_LESS for word in words):
-        recipe = replace(recipe, gpu_type=_type_with_room(files, needed, recipe, types, say))
+    if recipe.gpus and not has_option(words, *_NEEDS_LESS):
+        recipe = replace(recipe, gpu_type=_type_with_room(files, recipe, types, say))
     if files.gguf:
-        title, recipe = "llama.cpp", _with_llama_cpp(recipe, files, folder)
+        title = "llama.cpp"
+        llama_cpp = LlamaCpp(recipe, files, words, _least_gpu_memory(recipe, types))
+        recipe = llama_cpp.completed_recipe(say)
+        memory = llama_cpp.memory()
+        path = llama_cpp.path
     elif recipe.gpus:
-        title, recipe = "vLLM", _with_vllm(recipe, files, folder)
+        title = "vLLM"
+        _check_split(files, words, recipe, types)
+        recipe = with_vllm(recipe, files, words, say)
+        memory = min(files.needed + 2 * _GIB, 8 * _GIB)
+        path = path_on_vllm(files.facts, words)
     else:
-        title, recipe = "transformers", _with_transformers(recipe, files, options)
+        title = "transformers"
+        recipe = _with_transformers(recipe, files, options)
+        memory = files.needed
+        path = files.facts.path
     if recipe.image and (options.packages or options.python):
         raise UsageError(
             f"{title} comes as an image", remedy="Leave out --with and --python, or give your own --image."
@@ -79,65 +116,93 @@ def engine_for(  # noqa: PLR0917
         recipe,
         command=[*recipe.command, "--host", "127.0.0.1", "--port", str(ENGINE_PORT), *words],
         env={"HF_HUB_OFFLINE": "1", **recipe.env},
-        data=recipe.data | {folder: files.weights.url},
+        data=recipe.data | {files.folder: files.weights.url},
         weights=files.weights,
         tags={"mlops.command": shlex.join([files.address, *words])},
     )
-    memory = min(needed + 2 * _GIB, 8 * _GIB) if recipe.gpus else needed
-    return Engine(recipe, f"{memory // 2**20}Mi", has_metrics=title != "transformers")
+    return Engine(recipe, f"{memory // 2**20}Mi", has_metrics=title != "transformers", path=path)
 
 
 def _check_words(words: Sequence[str]) -> None:
-    for option in (word.partition("=")[0] for word in words):
-        if option in ("--host", "--port", "--api-key"):
+    for option in ("--host", "--port", "--api-key"):
+        if has_option(words, option):
             raise UsageError(f"The gateway decides the engine's {option}", remedy="Leave it out.")
 
 
-def _type_with_room(
-    files: ModelFiles, needed: int, recipe: Recipe, types: Sequence[GpuType], say: Callable[[str], None]
-) -> str:
+def _allowed(recipe: Recipe, types: Sequence[GpuType]) -> list[GpuType]:
+    """Returns the types that a replica may get."""
+    named = [kind for kind in types if not recipe.gpu_type or fits(recipe.gpu_type, kind)]
+    return [kind for kind in named if kind.most_on_a_node >= recipe.gpus]
+
+
+def _least_gpu_memory(recipe: Recipe, types: Sequence[GpuType]) -> int:
+    """Returns the bytes that a replica has for itself on any of its nodes, or 0 if they are unknown."""
+    if recipe.gpu_type == "shared":
+        return 0
+    sizes = [kind.memory or 0 for kind in _allowed(recipe, types) if not kind.shared]
+    return min(sizes, default=0) * 2**20 * recipe.gpus
+
+
+def _is_too_small(kind: GpuType, gpus: int, files: ModelFiles) -> bool:
+    return bool(kind.memory and kind.memory * 2**20 * gpus < files.needed)
+
+
+def _type_with_room(files: ModelFiles, recipe: Recipe, types: Sequence[GpuType], say: Callable[[str], None]) -> str:
     """Returns the type for --gpus that keeps the replicas off the GPUs that are too small."""
-    allowed = [kind for kind in types if fits(recipe.gpu_type, kind)] if recipe.gpu_type else list(types)
-    allowed = [kind for kind in allowed if kind.most_on_a_node >= recipe.gpus]
-    small = [kind for kind in allowed if kind.memory and kind.memory * 2**20 * recipe.gpus < needed]
-    if small and len(small) == len(allowed):
+    allowed = _allowed(recipe, types)
+    small = [kind for kind in allowed if _is_too_small(kind, recipe.gpus, files)]
+    if not small:
+        return recipe.gpu_type
+    least = math.ceil(files.needed / recipe.gpus / 10**9)
+    if len(small) == len(allowed):
         largest = max(kind.memory or 0 for kind in small) * 2**20
+        given = size_text(largest * recipe.gpus)
+        brief = f"{files.name} needs about {size_text(files.needed)}, and --gpus gives it {given}"
+        if not files.gguf:
+            raise InfraError(
+                brief, details="\n".join(kind.text for kind in types), remedy=_advice(files, recipe, types)
+            )
+        say(f"warning: {brief}. llama.cpp shortens the context, and computes what does not fit on the CPU.")
+        least = largest // 10**9
+    if recipe.gpu_type:
+        return recipe.gpu_type
+    say(f"it gets only GPUs with at least {least}GB")
+    return f"{least}g"
+
+
+def _check_split(files: ModelFiles, words: Sequence[str], recipe: Recipe, types: Sequence[GpuType]) -> None:
+    if not can_split(files.facts, recipe.gpus) and not has_option(words, "--tensor-parallel-size", "-tp"):
+        heads = files.facts.heads
         raise InfraError(
-            f"{files.name} needs about {size_text(needed)}, and --gpus gives it {size_text(largest * recipe.gpus)}",
-            details="\n".join(kind.text for kind in types),
-            remedy=f"Take {math.ceil(needed / largest)} such GPUs on one node, larger ones, or a quantized model.",
+            f"vLLM cannot split {files.name} over {recipe.gpus} GPUs",
+            cause=f"It has {heads} attention heads and {files.facts.key_value_heads or heads} key-value heads.",
+            remedy=_advice(files, recipe, types),
         )
-    if small and not recipe.gpu_type:
-        least = f"{math.ceil(needed / recipe.gpus / 10**9)}g"
-        say(f"it gets only GPUs with at least {least.upper()}B")
-        return least
-    return recipe.gpu_type
 
 
-def _with_llama_cpp(recipe: Recipe, files: ModelFiles, folder: str) -> Recipe:
-    command = ["/app/llama-server", "--model", f"{folder}/{files.gguf}", "--alias", files.name, "--metrics"]
-    if not recipe.gpus:
-        # Its default is the model's whole context, which can take more memory than the weights.
-        command += ["--ctx-size", "8192"]
-    if recipe.cpus:
-        command += ["--threads", str(math.ceil(recipe.cpus))]
-    # The image has its libraries in its own working folder.
-    env = {"LD_LIBRARY_PATH": "/app", "CUDA_CACHE_PATH": "/cache/cuda", **recipe.env}
-    image = recipe.image or (LLAMA_CPP_FOR_GPUS if recipe.gpus else LLAMA_CPP)
-    return replace(recipe, command=command, image=image, env=env)
-
-
-def _with_vllm(recipe: Recipe, files: ModelFiles, folder: str) -> Recipe:
-    command = ["vllm", "serve", folder, "--served-model-name", files.name, "--max-model-len", "auto"]
-    command += ["--tensor-parallel-size", str(recipe.gpus)]
-    # Without these each new pod would compile its kernels again.
-    env = {"VLLM_CACHE_ROOT": "/cache/vllm", "TRITON_CACHE_DIR": "/cache/triton", "VLLM_NO_USAGE_STATS": "1"}
-    return replace(recipe, command=command, image=recipe.image or VLLM, env=env | recipe.env)
+def _advice(files: ModelFiles, recipe: Recipe, types: Sequence[GpuType]) -> str:
+    """Returns the fewest GPUs of one node that hold the model. Only powers of two divide its other sizes too."""
+    for gpus in (1, 2, 4, 8, 16):
+        for gpu_type in (recipe.gpu_type, ""):
+            allowed = _allowed(replace(recipe, gpus=gpus, gpu_type=gpu_type), types)
+            has_room = any(not kind.shared and not _is_too_small(kind, gpus, files) for kind in allowed)
+            if has_room and can_split(files.facts, gpus):
+                value = f"{gpu_type}:{gpus}" if gpu_type else gpus
+                return f"Use --gpus {value}, or a quantized model."
+    return "No node has GPUs that can hold it. Choose a quantized or a smaller model."
 
 
 def _with_transformers(recipe: Recipe, files: ModelFiles, options: Options) -> Recipe:
-    # It answers only for the name by which it was given the model, so that has to be the path too.
-    command = ["sh", "-c", f'cd {_FOLDER} && exec "$@"', "sh", "transformers", "serve", files.name, "--device", "cpu"]
+    remedy = "Add --gpus 1, or serve a GGUF file of it: mlops serve hf://ORG/NAME:FILE.gguf"
+    if files.facts.path in (EMBEDDINGS, RERANK):
+        raise InfraError(
+            f"{files.name} writes no text, and `transformers serve` has no {files.facts.path}", remedy=remedy
+        )
+    if files.weights == files.mistral_weights:
+        raise InfraError(f"{files.name} is in Mistral's format, which `transformers serve` cannot read", remedy=remedy)
+    program = ["transformers"] if recipe.image else ["python", "-c", _TRANSFORMERS_FOR_ANY_NAME]
+    # It lists the model by the path that it was given, so that has to be the name.
+    command = ["sh", "-c", f'cd {MODELS} && exec "$@"', "sh", *program, "serve", files.name, "--device", "cpu"]
     if recipe.image:
         return replace(recipe, command=command)
     packages = [*CPU_ENGINE, *options.packages]

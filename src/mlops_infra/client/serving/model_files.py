@@ -3,28 +3,44 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import re
-from collections.abc import Mapping
+import shlex
+from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass
+from functools import partial
+from itertools import islice
 from urllib.parse import quote
 
 import httpx
 
 from mlops_infra.client.base.session import Session
+from mlops_infra.client.serving.model_facts import MOST_READ, Facts, Folder, facts_of_config, facts_of_gguf
 from mlops_infra.errors import InfraError, UnreachableError, UsageError
 from mlops_infra.pod.common.contract import Weights
 from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.common.s3 import Entry
 from mlops_infra.pod.common.text import some_of
 from mlops_infra.pod.common.tls import CA_REMEDY, client_context, is_certificate_refused
-from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.node_cache.source import Source
 from mlops_infra.pod.node_cache.weights import GATED_REMEDY, PUBLIC_HUB
 
+MODELS = "/models"
 _AT_THE_HUB = re.compile(r"hf://((?:\w[\w.-]*/)?\w[\w.-]*)(?:@([\w./-]+))?(?::([\w./+-]+))?", re.ASCII)
 _IN_S3 = re.compile(r"s3://[\w.-]+/(?:.+/)?(\w[\w.+-]*)/?", re.ASCII)
 _OF_A_SPLIT = re.compile(r"-\d{5}-of-\d{5}\.gguf$")
 _SMALL_FILES = (".json", ".txt", ".model", ".jinja", ".tiktoken", ".py")
+_PRECISION = re.compile(r"(?i)b?fp?(16|32)|q\d\w*")
+_PIECE = 2**20
+_MERGE = (
+    'import peft, transformers; model = peft.AutoPeftModelForCausalLM.from_pretrained("adapter"); '
+    'model.merge_and_unload().save_pretrained("merged"); '
+    'transformers.AutoTokenizer.from_pretrained({tokenizer}).save_pretrained("merged")'
+)
+_CopyOf = Callable[[set[str], str], Weights]
+"""Describes the copy of some files, given a name for that choice."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,8 +48,23 @@ class ModelFiles:
     """The files that an engine needs of the model at `address`. `gguf` is the one that llama.cpp opens, if any."""
 
     address: str
-    gguf: str
     weights: Weights
+    facts: Facts
+    gguf: str = ""
+    projector: str = ""
+    """The GGUF file with which llama.cpp reads images."""
+    mistral_weights: Weights | None = None
+    """The model in Mistral's own format. Only with that does vLLM use Mistral's tokenizer."""
+
+    @property
+    def folder(self) -> str:
+        """Where a replica has the files."""
+        return f"{MODELS}/{self.name}"
+
+    @property
+    def needed(self) -> int:
+        """An estimate of the bytes for the weights, a context and the engine's own code."""
+        return int(1.2 * self.size) + 2**30
 
     @property
     def name(self) -> str:
@@ -55,8 +86,14 @@ def name_in(address: str) -> str:
     return found[1].rpartition("/")[2].removesuffix(".gguf")
 
 
+def served_name(address: str) -> str:
+    """Returns the name under which an engine lists the model."""
+    found = _AT_THE_HUB.fullmatch(address)
+    return found[1] if found else name_in(address)
+
+
 def model_files(session: Session, address: str, token: str) -> ModelFiles:
-    """Lists a model without downloading it. Raises InfraError."""
+    """Lists a model and reads its settings, without downloading its weights. Raises InfraError."""
     if found := _AT_THE_HUB.fullmatch(address):
         return _at_the_hub(session, found[1], found[2] or "main", found[3] or "", token)
     return _in_s3(session, address.rstrip("/"))
@@ -65,32 +102,47 @@ def model_files(session: Session, address: str, token: str) -> ModelFiles:
 def _in_s3(session: Session, url: str) -> ModelFiles:
     if "AWS_ENDPOINT_URL" not in session.login.variables:
         raise InfraError(f"Your grant has no key for {url}", remedy="Serve it with your own command and --data.")
+    source = Source(url, session.login.variables, retry_seconds=5)
     try:
-        listed = dict(Source(url, session.login.variables, retry_seconds=5).files())
+        listed = dict(source.files())
     except RunError as error:
         raise InfraError(error.problem.rstrip("."), remedy=error.remedy) from None
-    name, gguf = name_in(url), ""
-    ggufs = {path for path in listed if path.endswith(".gguf")}
-    if "config.json" in listed and _weights_among(listed):
-        chosen = _safetensors_files(url, listed)
-    elif ggufs and ggufs == _parts_of(min(ggufs), listed):
-        chosen, gguf = ggufs, min(ggufs)
-    else:
-        remedy = "Name a folder that `save_pretrained` has written, or one GGUF file."
-        raise InfraError(f"{url} does not have exactly one model", details=some_of(listed, 20), remedy=remedy)
-    etags = {path: listed[path].etag for path in sorted(chosen) if listed[path].size}
-    digest, is_folder = hashlib.sha256(repr((url, etags)).encode()).hexdigest()[:40], not url.endswith(f"/{gguf}")
-    # The next training may write to the same folder, and a replica reads its files anew whenever it starts.
-    weights = Weights(
-        name=name,
-        commit=digest,
-        url=f"{_copies(session)}/{name}/{digest}",
-        sizes={path: listed[path].size for path in etags},
-        digests={},
-        source=url if is_folder else url.rpartition("/")[0],
-        etags=etags,
-    )
-    return ModelFiles(address=url, gguf=gguf, weights=weights)
+    name = name_in(url)
+    folder = Folder(url, {path: entry.size for path, entry in listed.items()}, partial(_read_in_s3, source, listed))
+
+    def copy_of(chosen: set[str], _: str) -> Weights:
+        etags = {path: listed[path].etag for path in sorted(chosen) if listed[path].size}
+        digest = hashlib.sha256(repr((url, etags)).encode()).hexdigest()[:40]
+        is_one_file = url.endswith(f"/{min(chosen)}")
+        # The next training may write to the same folder, and a replica reads its files anew whenever it starts.
+        return Weights(
+            name=name,
+            commit=digest,
+            url=f"{_copies(session)}/{name}/{digest}",
+            sizes={path: listed[path].size for path in etags},
+            digests={},
+            source=url.rpartition("/")[0] if is_one_file else url,
+            etags=etags,
+        )
+
+    if files := _safetensors_model(folder, copy_of):
+        return files
+    ggufs = set(_ggufs_among(listed))
+    if ggufs and ggufs == _parts_of(min(ggufs), listed):
+        return _gguf_model(folder, min(ggufs), copy_of)
+    _refuse_adapter(folder, f"aws s3 sync {shlex.quote(url)} adapter")
+    remedy = "Name a folder that `save_pretrained` has written, or one GGUF file."
+    raise InfraError(f"{url} does not have exactly one model", details=some_of(listed, 20), remedy=remedy)
+
+
+def _read_in_s3(source: Source, listed: Mapping[str, Entry], path: str) -> Generator[bytes]:
+    entry = listed[path]
+    try:
+        for start in range(0, min(entry.size, MOST_READ), _PIECE):
+            yield source.bucket.read_part(entry, start, min(_PIECE, entry.size - start))
+    except RequestError as error:
+        remedy = "Wait until its upload has ended, and run `mlops serve` again."
+        raise InfraError(f"{path} of {source.url} cannot be read", details=error.message, remedy=remedy) from None
 
 
 def _copies(session: Session) -> str:
@@ -110,25 +162,69 @@ def _at_the_hub(session: Session, name: str, revision: str, file: str, token: st
         if hub == own_hub:
             raise
         # Perhaps only the nodes reach their mirror, or trust it.
-        model = _description(own_hub, name, revision, token)
+        hub = own_hub
+        model = _description(hub, name, revision, token)
     listed = {entry["rfilename"]: entry for entry in model["siblings"]}
-    chosen = _gguf_files(name, file, listed) if file else _safetensors_files(name, listed)
-    # A data set is a whole folder, so each choice of files has its own.
-    choice = min(chosen).replace("/", "-") if file else "weights"
-    weights = Weights(
-        name=name,
-        commit=model["sha"],
-        url=f"{copies}/{name}/{model['sha']}/{choice}",
-        sizes={path: listed[path]["size"] for path in sorted(chosen) if listed[path]["size"]},
-        digests={path: listed[path]["lfs"]["sha256"] for path in chosen if listed[path].get("lfs")},
-    )
-    address = f"hf://{name}@{weights.commit}:{file}".removesuffix(":")
-    return ModelFiles(address=address, gguf=min(chosen) if file else "", weights=weights)
+    commit = model["sha"]
+    read = partial(_read_at_the_hub, f"{hub.rstrip('/')}/{name}/resolve/{commit}", token)
+    address = f"hf://{name}@{commit}:{file}".removesuffix(":")
+    folder = Folder(address, {path: entry["size"] for path, entry in listed.items()}, read)
+
+    def copy_of(chosen: set[str], choice: str) -> Weights:
+        return Weights(
+            name=name,
+            commit=commit,
+            # A data set is a whole folder, so each choice of files has its own.
+            url=f"{copies}/{name}/{commit}/{choice}",
+            sizes={path: listed[path]["size"] for path in sorted(chosen) if listed[path]["size"]},
+            digests={path: listed[path]["lfs"]["sha256"] for path in sorted(chosen) if listed[path].get("lfs")},
+        )
+
+    ggufs = _ggufs_among(listed)
+    if file in ggufs:
+        return _gguf_model(folder, file, copy_of)
+    if file:
+        remedy = "Name one of these." if ggufs else f"Serve its other weights: mlops serve hf://{name}"
+        raise InfraError(f"{name} has no GGUF file {file} with a model", details="\n".join(ggufs), remedy=remedy)
+    if files := _safetensors_model(folder, copy_of):
+        return files
+    _refuse_adapter(folder, f"hf download {name} --revision {commit} --local-dir adapter")
+    remedy = f"Name one of its files: mlops serve hf://{name}:{ggufs[0]}" if ggufs else "Choose another model."
+    raise InfraError(f"{name} has no weights with a config.json", details="\n".join(ggufs), remedy=remedy)
+
+
+def _authorization(url: str, token: str) -> dict[str, str]:
+    """httpx keeps this header from the other hosts to which the hub sends a download."""
+    return {"Authorization": f"Bearer {token}"} if token and url.startswith("https:") else {}
+
+
+def _read_at_the_hub(folder: str, token: str, path: str) -> Generator[bytes]:
+    url = f"{folder}/{quote(path)}"
+    headers = _authorization(url, token)
+    if path.endswith(".gguf"):
+        headers["Range"] = f"bytes=0-{MOST_READ - 1}"
+    try:
+        with httpx.stream(
+            "GET", url, headers=headers, follow_redirects=True, timeout=30, verify=client_context()
+        ) as answer:
+            if answer.status_code in (401, 403):
+                raise InfraError(f"{url} is refused with {answer.status_code}", remedy=GATED_REMEDY)
+            # A mirror may not know ranges.
+            yield from islice(answer.raise_for_status().iter_bytes(_PIECE), MOST_READ // _PIECE)
+    except httpx.HTTPError as error:
+        raise _unreachable(f"{url} cannot be read", error) from None
+
+
+def _unreachable(brief: str, error: Exception) -> UnreachableError:
+    remedy = CA_REMEDY if is_certificate_refused(error) else "Check your network, and try again."
+    # The address of a download has a signature.
+    details = f"HTTP {error.response.status_code}" if isinstance(error, httpx.HTTPStatusError) else str(error)
+    return UnreachableError(brief, details=details, remedy=remedy)
 
 
 def _description(hub: str, name: str, revision: str, token: str) -> Json:
     hub = hub.rstrip("/")
-    headers = {"Authorization": f"Bearer {token}"} if token and hub.startswith("https:") else {}
+    headers = _authorization(hub, token)
     url = f"{hub}/api/models/{name}/revision/{quote(revision, safe='')}?blobs=true"
     try:
         answer = httpx.get(url, headers=headers, follow_redirects=True, timeout=30, verify=client_context())
@@ -140,8 +236,7 @@ def _description(hub: str, name: str, revision: str, token: str) -> Json:
         if not (re.fullmatch(r"[0-9a-f]{40}", model["sha"]) and all("size" in entry for entry in model["siblings"])):
             raise ValueError("it names no commit, or no sizes")
     except (httpx.HTTPError, ValueError, KeyError, TypeError) as error:
-        remedy = CA_REMEDY if is_certificate_refused(error) else "Check your network, and try again."
-        raise UnreachableError(f"{hub} does not describe {name}", details=str(error), remedy=remedy) from None
+        raise _unreachable(f"{hub} does not describe {name}", error) from None
     if model.get("gated") and hub == PUBLIC_HUB and not token:
         raise InfraError(f"{name} is gated", remedy=f"Accept its terms at {hub}/{name}. {GATED_REMEDY}")
     return dict(model)
@@ -152,12 +247,34 @@ def _parts_of(file: str, listed: Mapping[str, object]) -> set[str]:
     return {path for path in listed if _OF_A_SPLIT.sub("", path) == _OF_A_SPLIT.sub("", file)}
 
 
-def _gguf_files(name: str, file: str, listed: Mapping[str, object]) -> set[str]:
-    if file not in listed or not file.endswith(".gguf"):
-        others = "\n".join(path for path in listed if path.endswith(".gguf"))
-        remedy = "Name one of these." if others else f"Serve its other weights: mlops serve hf://{name}"
-        raise InfraError(f"{name} has no GGUF file {file}", details=others, remedy=remedy)
-    return _parts_of(file, listed)
+def _is_projector(path: str) -> bool:
+    return path.endswith(".gguf") and "mmproj" in path.rpartition("/")[2].lower()
+
+
+def _ggufs_among(listed: Mapping[str, object]) -> list[str]:
+    return [path for path in listed if path.endswith(".gguf") and not _is_projector(path)]
+
+
+def _projector_for(file: str, listed: Mapping[str, object]) -> str:
+    """Returns the one beside the file or at the top, in 16 bits if possible. Those of several models are left out."""
+    for place in (file.rpartition("/")[0], ""):
+        found = sorted(path for path in listed if _is_projector(path) and path.rpartition("/")[0] == place)
+        if len({_PRECISION.sub("", path) for path in found}) == 1:
+            return next((path for path in found if re.search(r"(?i)(?<!b)fp?16", path)), found[0])
+    return ""
+
+
+def _gguf_model(folder: Folder, file: str, copy_of: _CopyOf) -> ModelFiles:
+    chosen = _parts_of(file, folder.sizes)
+    first = min(chosen)
+    choice = first.replace("/", "-")
+    if projector := _projector_for(first, folder.sizes):
+        chosen.add(projector)
+        choice += "-mmproj"
+    facts = facts_of_gguf(folder, first)
+    return ModelFiles(
+        address=folder.address, weights=copy_of(chosen, choice), facts=facts, gguf=first, projector=projector
+    )
 
 
 def _weights_among(listed: Mapping[str, object]) -> list[str]:
@@ -168,12 +285,41 @@ def _weights_among(listed: Mapping[str, object]) -> list[str]:
     return weights or [path for path in top if re.fullmatch(r"pytorch_model.*\.bin", path)]
 
 
-def _safetensors_files(name: str, listed: Mapping[str, object]) -> set[str]:
+def _safetensors_model(folder: Folder, copy_of: _CopyOf) -> ModelFiles | None:
     """Returns the weights with the small files beside them, and the settings of an embedding model's pooling."""
-    weights = _weights_among(listed)
-    if not weights or "config.json" not in listed:
-        ggufs = [path for path in listed if path.endswith(".gguf")]
-        remedy = f"Name one of its files: mlops serve hf://{name}:{ggufs[0]}" if ggufs else "Choose another model."
-        raise InfraError(f"{name} has no weights with a config.json", details="\n".join(ggufs), remedy=remedy)
-    small = [path for path in listed if "/" not in path and path.endswith(_SMALL_FILES)]
-    return {*weights, *small, *(path for path in listed if re.fullmatch(r"\d+_\w+/[\w.]+", path))}
+    listed = folder.sizes
+    small = {path for path in listed if "/" not in path and path.endswith(_SMALL_FILES)}
+    small |= {path for path in listed if re.fullmatch(r"\d+_\w+/[\w.]+", path)}
+    usual = set(_weights_among(listed))
+    consolidated = {path for path in listed if re.fullmatch(r"consolidated[^/]*\.safetensors", path)}
+    mistral = None
+    if consolidated and "params.json" in listed:
+        tokenizers = {path for path in listed if path.startswith("tokenizer.model.v")}
+        mistral = copy_of(consolidated | tokenizers | (small - {"model.safetensors.index.json"}), "consolidated")
+        usual -= consolidated
+    if "config.json" in listed and usual - {"adapter_model.safetensors"}:
+        weights = copy_of(usual | small, "weights")
+    elif mistral:
+        weights = mistral
+    else:
+        return None
+    return ModelFiles(address=folder.address, weights=weights, facts=facts_of_config(folder), mistral_weights=mistral)
+
+
+def _refuse_adapter(folder: Folder, download: str) -> None:
+    """Raises InfraError if the folder has an adapter. `download` is the command that puts it into adapter/."""
+    if "adapter_config.json" not in folder.sizes:
+        return
+    base = folder.settings("adapter_config.json").get("base_model_name_or_path") or "BASE"
+    tokenizer = "adapter" if "tokenizer_config.json" in folder.sizes else base
+    steps = (
+        "pip install peft",
+        download,
+        shlex.join(["python", "-c", _MERGE.format(tokenizer=json.dumps(tokenizer))]),
+        "aws s3 sync merged s3://BUCKET/merged",
+    )
+    raise InfraError(
+        f"{served_name(folder.address)} is a LoRA adapter for {base}, and not a whole model",
+        details="\n".join(steps),
+        remedy="Merge it into its base with these commands. Then: mlops serve s3://BUCKET/merged",
+    )

@@ -1,0 +1,106 @@
+"""The command of vLLM for a model, and the numbers of GPUs over which vLLM can split it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+from mlops_infra.client.serving.engine_words import has_option
+from mlops_infra.client.serving.model_facts import Facts
+from mlops_infra.client.serving.model_files import ModelFiles
+from mlops_infra.pod.common.contract import Recipe
+from mlops_infra.pod.serving.first_request import CHAT, EMBEDDINGS, RERANK, TRANSCRIPTIONS
+
+VLLM = "docker.io/vllm/vllm-openai:v0.33.0"
+NAMES_OPTION = "--served-model-name"
+_TOOL_PARSERS = (
+    ("gpt_oss", "", "openai"),
+    ("gemma4", "<|tool_call>", "gemma4"),
+    ("glm4_moe_lite", "<arg_key>", "glm47"),
+    ("glm", "<arg_key>", "glm45"),
+    ("kimi", "<|tool_calls_section_begin|>", "kimi_k2"),
+    ("deepseek_v3", "```json", "deepseek_v3"),
+    ("deepseek_v3", "tool▁calls▁begin", "deepseek_v31"),
+    ("granite", "<|tool_call|>", "granite"),
+    ("granite", "<tool_call>", "granite4"),
+    ("llama4", "tools", "llama4_pythonic"),
+    ("llama", "<|start_header_id|>ipython", "llama3_json"),
+    ("", "[TOOL_CALLS]", "mistral"),
+    ("", "<tool_call> <function=", "qwen3_coder"),
+    ("", "<tool_call> arguments", "hermes"),
+)
+"""The beginning of a `model_type`, words of a chat template, and their parser. The first row that fits counts.
+
+The type alone is not enough, because a fine-tuned model keeps it and may write its calls in another way.
+"""
+_REASONING_PARSERS = {"qwen3": "qwen3", "glm": "glm45", "gemma4": "gemma4"}
+"""By the beginning of a `model_type`, for templates that have the switch `enable_thinking`."""
+_VARIABLES = {
+    # Without these three each new pod would compile its kernels again.
+    "VLLM_CACHE_ROOT": "/cache/vllm",
+    "TRITON_CACHE_DIR": "/cache/triton",
+    "FLASHINFER_WORKSPACE_BASE": "/cache/flashinfer",
+    "VLLM_NO_USAGE_STATS": "1",
+}
+
+
+def with_vllm(recipe: Recipe, files: ModelFiles, words: Sequence[str], say: Callable[[str], None]) -> Recipe:
+    command = ["vllm", "serve", files.folder, NAMES_OPTION, files.name, "--max-model-len", "auto"]
+    command += ["--tensor-parallel-size", str(recipe.gpus)]
+    if not has_option(words, "--allowed-media-domains"):
+        # Otherwise a caller's image URL could reach any address in the cluster. An empty list allows all hosts.
+        command += ["--allowed-media-domains", "none.invalid"]
+    if files.facts.path not in (EMBEDDINGS, RERANK, TRANSCRIPTIONS):
+        command += _parser_options(files, words, say)
+    return replace(recipe, command=command, image=recipe.image or VLLM, env=_VARIABLES | recipe.env)
+
+
+def path_on_vllm(facts: Facts, words: Sequence[str]) -> str:
+    """Returns nothing if the user's options may turn the model into one of another kind."""
+    return "" if has_option(words, "--runner", "--convert", "--task", "--hf-overrides") else facts.path
+
+
+def can_split(facts: Facts, gpus: int) -> bool:
+    """Each GPU gets as many attention heads as the others. Key-value heads are divided too, or else repeated."""
+    cached = facts.key_value_heads
+    return facts.heads % gpus == 0 and (cached % gpus == 0 or gpus % cached == 0)
+
+
+def _parser_options(files: ModelFiles, words: Sequence[str], say: Callable[[str], None]) -> list[str]:
+    options = []
+    if has_option(words, "--tool-call-parser"):
+        if not has_option(words, "--enable-auto-tool-choice"):
+            options.append("--enable-auto-tool-choice")
+    elif parser := _tool_parser(files):
+        options += ["--enable-auto-tool-choice", "--tool-call-parser", parser]
+    elif files.facts.path == CHAT:
+        say(
+            "tool calls are off, because this model's format for them is unknown: vLLM refuses requests with `tools`. "
+            "To turn them on, add: -- --tool-call-parser NAME"
+        )
+    if not has_option(words, "--reasoning-parser") and (parser := _reasoning_parser(files.facts)):
+        options += ["--reasoning-parser", parser]
+    return options
+
+
+def _tool_parser(files: ModelFiles) -> str:
+    if files.weights == files.mistral_weights:
+        return "mistral"
+    for family, signs, parser in _TOOL_PARSERS:
+        if files.facts.family.startswith(family) and all(sign in files.facts.chat_template for sign in signs.split()):
+            return parser
+    return ""
+
+
+def _reasoning_parser(facts: Facts) -> str:
+    """A parser takes the whole answer of a model that does not think for reasoning, so it needs evidence."""
+    if "enable_thinking" in facts.chat_template:
+        for family, parser in _REASONING_PARSERS.items():
+            if facts.family.startswith(family):
+                return parser
+    answer_start = facts.chat_template.rpartition("add_generation_prompt")[2]
+    if "<think>" not in answer_start:
+        return ""
+    if "</think>" not in answer_start:
+        return "deepseek_r1"
+    return "deepseek_v3" if facts.family.startswith("deepseek_v3") else ""
