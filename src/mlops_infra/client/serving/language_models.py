@@ -25,11 +25,14 @@ ENGINE_PORT, HEALTH = 8080, "/health"
 CPU_ENGINE = (f"{CONDA}pytorch-cpu", "transformers==5.27.1", "accelerate", "openai", "fastapi", "uvicorn")
 """The values of --with for `transformers serve`. PyPI's torch would bring gigabytes of CUDA."""
 _TRANSFORMERS_FOR_ANY_NAME = (
-    "from transformers.cli.serving.utils import BaseHandler; resolve = BaseHandler._resolve_model; "
-    "BaseHandler._resolve_model = lambda self, body: resolve(self, body | {'model': None}); "
+    "from transformers.cli.serving.model_manager import ModelManager; get = ModelManager.get_engine; "
+    "ModelManager.get_engine = lambda self, model, *more, **named: get(self, None, *more, **named); "
     "from transformers.cli.transformers import main; main()"
 )
-"""The command `transformers` of the version above. It has no option to answer for a second name."""
+"""The command `transformers` of the version above. It has no option to answer for a second name.
+
+These names are not public, so run tests/lab/test_ml_language_models.py with each new version.
+"""
 _GIB = 2**30
 _NEEDS_LESS = ("--quantization", "--dtype", "--cpu-offload-gb", "-ngl", "--n-gpu-layers", "--cpu-moe", "--n-cpu-moe")
 """With these options of an engine, the size of the files says too little about the memory."""
