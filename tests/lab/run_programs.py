@@ -1,5 +1,10 @@
 """Programs that the tests of runs start both on one node and on several, and the functions that steer them."""
 
+from contextlib import contextmanager
+
+from ml_site import wait_until_healthy
+from platform_lab import wait_for
+
 COUNTS = """
     import os, pathlib, sys, time
     file = pathlib.Path("outputs", os.environ.get("RANK", "step"))
@@ -51,3 +56,15 @@ def cue(lab, id_):
 def pulled(member, id_, **options):
     top = f"outputs/{id_}/"
     return sorted(name.removeprefix(top) for name in member.json("pull", id_, **options)["files"])
+
+
+@contextmanager
+def without_mlflow(lab):
+    replicas = lab.kubectl("-n mlops-ml get deployment mlflow -o jsonpath={.spec.replicas}")
+    lab.kubectl("-n mlops-ml scale deployment mlflow --replicas 0")
+    try:
+        wait_for(lambda: "mlflow" not in lab.kubectl("-n mlops-ml get pods"), 90)
+        yield
+    finally:
+        lab.kubectl(f"-n mlops-ml scale deployment mlflow --replicas {replicas}")
+        wait_until_healthy(lab)

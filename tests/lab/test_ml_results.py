@@ -4,15 +4,13 @@ conda-forge's builds of PyTorch, transformers and Lightning stand in for PyPI's,
 """
 
 import re
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 from conda_image import frameworks_image
 from ml_platforms import NODE
-from ml_site import wait_until_healthy
 from platform_lab import wait_for
-from run_programs import HALF_A_CHECKPOINT, ON_CUE, cue, pod_of, pulled, started
+from run_programs import HALF_A_CHECKPOINT, ON_CUE, cue, pod_of, pulled, started, without_mlflow
 
 from mlops_infra.phases.addon.team_volumes import RUN_FOLDERS
 
@@ -37,18 +35,6 @@ pytestmark = [
 @pytest.fixture(scope="module")
 def lab(one_node):
     return one_node
-
-
-@contextmanager
-def without_mlflow(lab):
-    replicas = lab.kubectl("-n mlops-ml get deployment mlflow -o jsonpath={.spec.replicas}")
-    lab.kubectl("-n mlops-ml scale deployment mlflow --replicas 0")
-    try:
-        wait_for(lambda: "mlflow" not in lab.kubectl("-n mlops-ml get pods"), 90)
-        yield
-    finally:
-        lab.kubectl(f"-n mlops-ml scale deployment mlflow --replicas {replicas}")
-        wait_until_healthy(lab)
 
 
 def test_all_is_kept_or_named(ada):

@@ -32,6 +32,7 @@ from mlops_infra.client.serving import endpoints
 from mlops_infra.client.serving.endpoint_keys import Caller, Keys
 from mlops_infra.client.serving.endpoints import Endpoint
 from mlops_infra.client.serving.releases import NewVersion, check_version
+from mlops_infra.client.serving.rollback import roll_back
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.pod.jobs.trials import Trial
 from mlops_infra.pod.serving.keys import DEFAULT_CALLER
@@ -317,9 +318,12 @@ class Client:
         self._keys(name).withdraw(caller, only_old=only_old)
 
     @explaining()
-    def rollback(self, name: str, *, to: str = "") -> Endpoint:
-        """Serves the previous version of an endpoint again, or that with this id, and waits until all replicas do."""
-        return endpoints.roll_back(self.session, name, self._say, to)
+    def rollback(self, name: str, *, to: str = "", public: bool = False) -> Endpoint:
+        """Serves the previous version of an endpoint again, or that with this id, and waits until all replicas do.
+
+        `public` allows one that needs no key, in place of one that does.
+        """
+        return roll_back(self.session, name, self._say, to, public=public)
 
     @explaining()
     def remove(self, name: str, *, keep_keys: bool = False) -> None:

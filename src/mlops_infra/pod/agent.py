@@ -45,9 +45,11 @@ from mlops_infra.pod.jobs.schedule import set_up_schedule
 from mlops_infra.pod.jobs.sweep import RunningSweep
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
+from mlops_infra.pod.node_cache.source import digest_of_data
 from mlops_infra.pod.node_cache.weights import copy_weights
 from mlops_infra.pod.saving.results_lifecycle import DISK_IS_USED_UP, Keeping
 from mlops_infra.pod.saving.watch import Ending
+from mlops_infra.pod.serving.content import digest_of_folder
 from mlops_infra.pod.serving.release import Release
 from mlops_infra.pod.snapshots.restore import fetch_code
 from mlops_infra.pod.snapshots.snapshot import SNAPSHOTS, FormatError
@@ -115,6 +117,8 @@ class Agent:
         tags, stored, has_notes = when_possible(lambda: self.fetch(keeping))
         if EXIT_CODE in tags:
             return int(tags[EXIT_CODE])
+        # The installation adds files.
+        files = digest_of_folder(CODE) if self.order.rollout else ""
         if needs := recipe.needs:
             self.installed = when_possible(lambda: self.install(needs, stored))
         if recipe.has_program:
@@ -123,7 +127,7 @@ class Agent:
         if not self.order.has_node_keeper:
             self.pruning.start()
         if rollout := self.order.rollout:
-            self.release(rollout, keeping)
+            self.release(rollout, keeping, files)
             return 0
         # Also for a schedule, so that what would fail at night fails now.
         if client := recipe.client:
@@ -142,14 +146,16 @@ class Agent:
             keeping.restore(self.waiting, self.tracking)
         return self.supervise(keeping, self.start_script(first_address, is_new="logs" not in stored))
 
-    def release(self, rollout: Rollout, keeping: Keeping) -> None:
+    def release(self, rollout: Rollout, keeping: Keeping, files: str) -> None:
         if weights := self.recipe.weights:
             self.waiting.when_possible(lambda: copy_weights(weights, self.log.say, self.job.stopping))
         if self.recipe.resumes:
             keeping.note_code()
             keeping.restore(self.waiting, self.tracking)
         release = Release(rollout, self.job, self.tracking, self.waiting, self.log)
-        release.roll_out(self.installed.variables if self.installed else {})
+        urls = [url for url in self.recipe.data.values() if not weights or url != weights.url]
+        data = self.waiting.when_possible(lambda: digest_of_data(urls, os.environ))
+        release.roll_out(self.installed or Installed({}), files + data, is_model=bool(self.recipe.model))
 
     def fetch(self, keeping: Keeping) -> tuple[dict[str, str], dict[str, Json], bool]:
         """Unpacks the code. Returns the run's tags, the top of its artifacts, and whether files wait on a node."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-import tarfile
 import time
 from threading import Event
 
@@ -19,7 +18,7 @@ from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.data import DataSets
-from mlops_infra.pod.snapshots.restore import digest_of_file
+from mlops_infra.pod.serving.archives import unpack
 
 _LONGEST_PULL = 3 * 3600
 
@@ -29,13 +28,13 @@ def main(path: str, cache_size: str, *more: str) -> None:
     # It runs again after a reboot, and then the files may be incomplete.
     for folder in WORK.iterdir():
         shutil.rmtree(folder, ignore_errors=True)
+    # The program mounts it, and the kubelet would create it for root.
+    (cache.CACHE / "environments").mkdir(exist_ok=True)
     own = {name.removeprefix(OWN_LOGIN): value for name, value in os.environ.items() if name.startswith(OWN_LOGIN)}
-    Tracking(own, retry_seconds=120).download(path, archive := WORK / "version.tar.gz")
-    if digest_of_file(archive) != digest:
-        sys.exit(f"mlops: {path} in the store is not the version that was released. Run `mlops serve` again.")
-    with tarfile.open(archive) as files:
-        files.extractall(WORK, filter="tar")  # An environment has an absolute link to its Python
-    archive.unlink()
+    try:
+        unpack(Tracking(own, retry_seconds=120), path, digest)
+    except RunError as error:
+        sys.exit(f"mlops: {error.problem} {error.remedy}")
     if urls:
         sets = DataSets(int(cache_size), say, Event())
         try:

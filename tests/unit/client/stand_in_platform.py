@@ -88,7 +88,7 @@ class StandInKubernetes(dict):
             return {"items": [self._answer(method, name, body) for name in names]}
         return self._answer(method, what, body) if what in self else None
 
-    def last_lines(self, pod):
+    def log(self, pod, container, **_):
         return b"the last words of the replica\n"
 
     def _create(self, name, body, *, is_dry):

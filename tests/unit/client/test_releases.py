@@ -13,7 +13,7 @@ from mlops_infra.client.api import Client, EndpointOptions, InfraError, Options
 from mlops_infra.client.cli import attached
 from mlops_infra.client.main import run as mlops
 from mlops_infra.client.runs.runs import run_of
-from mlops_infra.client.serving import endpoint_keys, endpoints
+from mlops_infra.client.serving import endpoint_keys, rollback
 from mlops_infra.pod.common.contract import ABOUT
 from mlops_infra.pod.common.job import Job
 from mlops_infra.pod.jobs.objects import manifest
@@ -46,7 +46,7 @@ def _gateways(monkeypatch):
     monkeypatch.setattr(replicas, "counts_of", counts)
     monkeypatch.setattr(Job, "every", every)
     monkeypatch.setattr(endpoint_keys.Keys, "_has_loaded", lambda *_: True)
-    for module in (release, endpoints):
+    for module in (release, rollback):
         monkeypatch.setattr(module, "INGRESS_DELAY", 0)
 
 

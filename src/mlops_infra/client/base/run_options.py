@@ -127,6 +127,7 @@ class EndpointOptions:
     keep: bool = False
     replace: bool = False
     allow_slower: bool = False
+    allow_repeat: str = ""
 
     def __post_init__(self) -> None:
         _check_count("--port", self.port, least=0, most=65535)
@@ -139,6 +140,7 @@ class EndpointOptions:
             self.check_max_replicas()
         for name in ("public", "grpc", "sticky", "keep", "replace", "allow_slower"):
             check_type(name, getattr(self, name), bool | None, "True or False")
+        check_type("allow_repeat", self.allow_repeat, str, "the id of a version")
         if self.grpc and self.health:
             raise UsageError(
                 "--health cannot be combined with --grpc", remedy="Open the port only when the server is ready."

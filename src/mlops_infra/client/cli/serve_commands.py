@@ -10,7 +10,7 @@ import typer
 from mlops_infra.client.base.run_options import EndpointOptions, Options
 from mlops_infra.client.cli import options as shared
 from mlops_infra.client.cli.screen import Screen
-from mlops_infra.errors import UsageError
+from mlops_infra.errors import Declined, UsageError
 
 app = typer.Typer()
 
@@ -45,6 +45,9 @@ def serve(
     canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="Maximum duration of the canary test."),
     start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="Time limit for becoming ready."),
     allow_slower: bool = typer.Option(False, "--allow-slower", help="Accept a version that is much slower."),
+    allow_repeat: str = typer.Option(
+        "", "--allow-repeat", metavar="VERSION", help="Release it even if it equals this served or rolled back version."
+    ),
     replace: bool = typer.Option(False, "--replace", help="Stop the old version first, with downtime and no canary."),
     keep: bool = typer.Option(False, "--keep", help="Reuse the endpoint's options, except those given here."),
     gpus: str | None = shared.GPUS,
@@ -83,7 +86,7 @@ def serve(
     }
     endpoint = EndpointOptions(
         name=name, port=port, health=health, grpc=grpc, sticky=sticky, batch=batch, max_replicas=max_replicas,
-        keep=keep, replace=replace, allow_slower=allow_slower,
+        keep=keep, replace=replace, allow_slower=allow_slower, allow_repeat=allow_repeat,
         **{option: value for option, value in with_defaults.items() if _is_typed(context, option)},
     )  # fmt: skip
     from mlops_infra.client.base.login import outer_run
@@ -109,7 +112,7 @@ def serve(
     if not outer_run():
         curl = version.curl_line()
         text += f" To call it:\n{curl}"
-    screen.answer({**asdict(served), "curl": curl}, text)
+    screen.answer({**asdict(served), "curl": curl, "changed": served.version == started.id}, text)
     return 0
 
 
@@ -122,14 +125,25 @@ def _is_typed(context: typer.Context, option: str) -> bool:
 def rollback(
     name: str = typer.Argument(..., metavar="ENDPOINT", help="Its name."),
     to: str = typer.Option("", "--to", metavar="VERSION", help="One of its last two versions, even after a rollback."),
+    public: bool = typer.Option(False, "--public", help="Allow a version that does not require an API key."),
     as_json: bool = shared.JSON,
 ) -> None:
     """Serve the previous version of an endpoint again.
 
     Repeating it changes nothing.
     """
+    from mlops_infra.client.serving.rollback import BecomesPublicError
+
     screen = Screen(as_json=as_json)
-    served = shared.client(screen).rollback(name, to=to)
+    client = shared.client(screen)
+    try:
+        served = client.rollback(name, to=to, public=public)
+    except BecomesPublicError as error:
+        if not screen.can_ask:
+            raise
+        if not screen.agrees(f"{error.brief}.\nRoll back anyway?"):
+            raise Declined from None
+        served = client.rollback(name, to=error.version, public=True)
     screen.answer(asdict(served), f"{served.url} serves {served.serves} (version {served.version}).")
 
 

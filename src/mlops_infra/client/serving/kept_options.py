@@ -79,10 +79,12 @@ class Earlier:
         secret = self._session.api("GET", f"secrets/version-{version_of(self._template)}") or {}
         return {name: base64.b64decode(value).decode() for name, value in secret.get("data", {}).items()}
 
+    def changes_to(self, now: Json) -> str:
+        return "; ".join(line for name in (*_OF_ENDPOINT, *_OF_PROGRAM) for line in self._changes(name, now))
+
     def show_changes(self, now: Json, say: Callable[[str], None]) -> None:
-        changes = [line for name in (*_OF_ENDPOINT, *_OF_PROGRAM) for line in self._changes(name, now)]
-        if changes:
-            say(f"this changes: {'; '.join(changes)}")
+        if changes := self.changes_to(now):
+            say(f"this changes: {changes}")
         if self.values.keys() - now.keys():
             say("options that are not given are reset; --keep reuses them")
 

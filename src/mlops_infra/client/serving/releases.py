@@ -21,6 +21,7 @@ from mlops_infra.client.runs.submit import Submission
 from mlops_infra.client.serving.endpoint_keys import Keys
 from mlops_infra.client.serving.endpoints import NAME, releases_under_way, url_of
 from mlops_infra.client.serving.gateway import Program
+from mlops_infra.client.serving.identity import with_digests
 from mlops_infra.client.serving.kept_options import Earlier, lasting
 from mlops_infra.client.serving.language_models import (
     ENGINE_PORT,
@@ -173,6 +174,7 @@ class NewVersion:
         # Not among the artifacts of the run, which somebody may delete.
         rollout = self._rollout(stored=f"{submission.experiment_id}/versions/{submission.id}.tar.gz")
         rollout = replace(rollout, keeps_keys=not Keys(session, self.serving.name, submission.say).create())
+        rollout = with_digests(rollout, submission, self.serving)
         if values := submission.secret_values():
             session.api("POST", "secrets", manifest("Secret", f"version-{submission.id}", labels, stringData=values))
         return run_of(submission.start(rollout, labels=labels))
@@ -320,5 +322,6 @@ def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Op
         start_timeout=seconds_of(endpoint.value("start_timeout"), "--start-timeout"),
         replaces=endpoint.replace,
         allows_slower=endpoint.allow_slower,
+        repeats=endpoint.allow_repeat,
         options=lasting(endpoint, options),
     )

@@ -49,6 +49,8 @@ _ANNOTATIONS = {
     "proxy-request-buffering": "off",
     "proxy-body-size": f"{gateway.MOST_MEBIBYTES}m",
 }
+_COMPILED = {"PYTHONPYCACHEPREFIX": "/cache/compiled"}
+"""The image has no compiled standard library, and compiling it would be most of the start of our programs."""
 _STICKY = {"affinity": "cookie", "affinity-mode": "persistent", "session-cookie-name": "mlops_replica"}
 _GATEWAY_FILES, _SOCKETS, _KEYS = "/etc/mlops/gateway", "/run/gateway", "/etc/mlops/keys"
 
@@ -72,6 +74,8 @@ class Serving:
     allows_slower: bool
     options: Json
     """What `--keep` reuses."""
+    repeats: str = ""
+    """The version that `--allow-repeat` names."""
     usual_cpus: float = 0.25
     """What a replica reserves without --cpus."""
     usual_memory: str = "512Mi"
@@ -240,6 +244,10 @@ def _program(version: Version) -> Json:
     program["workingDir"] = (CODE / recipe.folder).as_posix()
     program["resources"] = resources(recipe, version.gpus, version.serving.usual_cpus, version.serving.usual_memory)
     program["volumeMounts"] += data_mounts(recipe)
+    if recipe.needs:
+        # Its environment has links into a cached one, which other versions share.
+        cached = {"name": "cache", "mountPath": "/cache/environments", "subPath": "environments", "readOnly": True}
+        program["volumeMounts"].append(cached)
     if SHARED_CLAIM in claims:
         program["volumeMounts"].append({"name": SHARED_CLAIM, "mountPath": claims[SHARED_CLAIM]})
     return program
@@ -261,7 +269,7 @@ def _proxy(version: Version) -> Json:
 
 def _helper(version: Version, told: Gateway) -> Json:
     command = own_program("gateway_helper", told.to_json())
-    helper = container("helper", _own_image(version), command, {}, POD="metadata.name")
+    helper = container("helper", _own_image(version), command, _COMPILED, POD="metadata.name")
     helper["resources"] = {"requests": {"cpu": "10m", "memory": "32Mi"}}
     helper["volumeMounts"].append({"name": "sockets", "mountPath": _SOCKETS})
     if told.keys:
@@ -277,7 +285,7 @@ def _fetch(version: Version) -> Json:
     env = site_variables(settings, recipe) | {key: text for key, text in recipe.env.items() if key.startswith("AWS_")}
     env |= {OWN_LOGIN + key: text for key, text in settings.variables.items() if key.startswith("MLFLOW_")}
     command = own_program("fetch", version.stored, str(settings.cache_size), *recipe.data.values())
-    fetch = container("fetch", _own_image(version), command, env, *_secrets(version), POD="metadata.name")
+    fetch = container("fetch", _own_image(version), command, env | _COMPILED, *_secrets(version), POD="metadata.name")
     fetch["envFrom"].append({"prefix": OWN_LOGIN, "secretRef": {"name": SERVING_LOGIN}})
     fetch["terminationMessagePolicy"] = "FallbackToLogsOnError"
     return fetch

@@ -8,7 +8,7 @@ from http.client import HTTPResponse
 from pathlib import Path
 from typing import Any
 from urllib.error import HTTPError, URLError
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from mlops_infra.pod.common.web import Json, RequestError, Server, address
 
@@ -70,10 +70,10 @@ class Api:
                 raise
             return None
 
-    def last_lines(self, pod: str) -> bytes:
-        """Returns the end of the log of a pod's program."""
+    def log(self, pod: str, container: str, **query: object) -> bytes:
         self._read_token()
-        return self.server.send("GET", path_of(self.namespace, f"pods/{pod}/log?container=program&tailLines=30"))
+        asked = urlencode({"container": container, **query})
+        return self.server.request("GET", path_of(self.namespace, f"pods/{pod}/log?{asked}"), None, {}, timeout=60)
 
     def call(self, method: str, path: str, body: object = None) -> Json:
         """Sends and receives JSON. Raises RequestError, also for an object that does not exist."""

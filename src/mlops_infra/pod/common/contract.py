@@ -364,6 +364,12 @@ class Rollout:
     allows_slower: bool = False
     keeps_keys: bool = False
     """Whether the keys are older than this release, and so stay if it fails."""
+    asked: str = ""
+    """A digest of the command, the options and the secrets' values."""
+    circumstances: str = ""
+    """A digest of what makes another version, although the user has asked for the same."""
+    repeats: str = ""
+    """The served or withdrawn version whose content may be released again."""
 
 
 @dataclass(frozen=True, kw_only=True)

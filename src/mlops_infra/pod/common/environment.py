@@ -19,7 +19,7 @@ from mlops_infra.pod.common.job import DISK_REMEDY, RunError
 WORK = Path("/work")
 CODE, CONTROL = WORK / "code", WORK / ".mlops"
 ENVIRONMENT = WORK / "environment"
-"""The pod's own environment. That of a release goes into its archive."""
+"""The pod's own environment."""
 SCRATCH = (WORK, Path("/tmp"))  # noqa: S108
 """The folders on the node's disk that go with the pod."""
 DRIVER = WORK / ".driver"
@@ -187,11 +187,11 @@ def install_local(lines: Sequence[str], environment: Path, folder: Path) -> None
 
 def check_out(locked: str, repositories: Sequence[str], environment: Path) -> list[Path]:
     """Clones these repositories at their locked commits, as pip does for `-e git+…`. Returns the packages' folders."""
-    wanted, folders = {_without_login(url).removesuffix(".git"): url for url in repositories}, []
+    wanted, folders = {without_login(url).removesuffix(".git"): url for url in repositories}, []
     for name, url, commit, fragment in _FROM_GIT.findall(locked):
-        if not (written := wanted.get(_without_login(url).removesuffix(".git"))):
+        if not (written := wanted.get(without_login(url).removesuffix(".git"))):
             continue
-        target, plain = environment / "src" / name, _without_login(written)
+        target, plain = environment / "src" / name, without_login(written)
         # A login must be neither among git's arguments nor in the clone, which may go into an endpoint's archive.
         login = {"COUNT": "1", "KEY_0": f"url.{os.path.expandvars(written)}.insteadOf", "VALUE_0": plain}
         variables = os.environ | {f"GIT_CONFIG_{key}": value for key, value in login.items()}
@@ -202,13 +202,13 @@ def check_out(locked: str, repositories: Sequence[str], environment: Path) -> li
     return folders
 
 
-def _without_login(text: str) -> str:
+def without_login(text: str) -> str:
     return re.sub(r"//[^/\s]*@", "//", text)
 
 
 def _git(variables: Mapping[str, str], *words: str | Path) -> None:
     done = subprocess.run(["git", *words], env=variables, capture_output=True, text=True, errors="replace", check=False)
     if done.returncode:
-        said = _without_login(done.stderr.strip())[-1000:]
+        said = without_login(done.stderr.strip())[-1000:]
         remedy = "Check that the nodes can reach it, or leave out `-e` before its address."
         raise RunError(f"A repository in the requirements cannot be cloned.\n{said}", remedy)

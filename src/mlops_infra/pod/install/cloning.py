@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 import shutil
 import stat
+from collections.abc import Container
 from contextlib import suppress
 from pathlib import Path
 
@@ -17,8 +18,8 @@ _MACHINE_CODE = (b"\x7fELF", b"!<ar")
 _OF_THE_CACHE = ("used", ".lock")
 
 
-def clone(original: Path, own: Path) -> None:
-    """Creates `own`. Scripts and links that name the original name it instead."""
+def clone(original: Path, own: Path, linked: Container[str] = ()) -> None:
+    """Creates `own`. Scripts and links that name the original name it instead. `linked` packages are not copied."""
     # Paths as texts: an environment has tens of thousands of files.
     top, new_top = str(original), str(own)
     own.mkdir(parents=True)
@@ -30,6 +31,8 @@ def clone(original: Path, own: Path) -> None:
                 path = f"{folder}/{entry.name}"
                 if entry.is_symlink():
                     os.symlink(os.readlink(entry).replace(top, new_top), new_top + path)  # noqa: PTH115, PTH211
+                elif entry.name in linked and folder.endswith("/site-packages"):
+                    Path(new_top + path).symlink_to(top + path)
                 elif entry.is_dir():
                     os.mkdir(new_top + path)  # noqa: PTH102
                     pending.append(path)

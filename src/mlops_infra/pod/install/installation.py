@@ -17,7 +17,8 @@ from mlops_infra.pod.common.environment import CODE, ENVIRONMENT, WORK
 from mlops_infra.pod.common.job import RunError
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
-from mlops_infra.pod.install import cloning, conda, cuda
+from mlops_infra.pod.install import cloning, conda, cuda, stored_environment
+from mlops_infra.pod.install.stored_environment import Base
 from mlops_infra.pod.node_cache import cache
 
 
@@ -28,6 +29,9 @@ class Installed:
     variables: dict[str, str]
     """What activates it, besides PATH."""
     original: Path | None = None
+    base: Base | None = None
+    packages: str = ""
+    """The exact versions of all but the project's own."""
 
     def keep_compiled(self) -> None:
         if self.original:
@@ -51,7 +55,7 @@ class Installation:
 
     def install(self) -> Installed:
         """Raises RunError."""
-        needs, has_gpus = self.needs, bool(self.order.recipe.gpus)
+        needs = self.needs
         shutil.rmtree(ENVIRONMENT, ignore_errors=True)
         of_conda, base = "", None
         if needs.conda:
@@ -60,19 +64,44 @@ class Installation:
             base = self._conda_environment(of_conda)
         locked = self._locked(PYTHON_LOCK, lambda: environment.resolve(needs, CODE, conda=base))
         cuda.check_driver(locked, self.driver())
+        packages = of_conda + environment.shared_part(locked)
         original = None
+        shared = None
         if self.order.rollout:
-            if not base:
-                environment.create(ENVIRONMENT, ["--link-mode=copy"])
-            self._install(locked, ENVIRONMENT, "--link-mode=copy")
+            shared = self._for_release(locked, packages)
         else:
             original = self._cached(locked, of_conda, base)
             cloning.clone(original, ENVIRONMENT)
-        if has_gpus:
-            cuda.check_torch(environment.library_of(ENVIRONMENT), of_conda + locked, self.say)
+            self._check_torch(packages)
         self._install_project(locked)
         self._make_reachable()
-        return Installed(self._variables(), original)
+        return Installed(self._variables(), original, shared, packages)
+
+    def _for_release(self, locked: str, packages: str) -> Base | None:
+        """Returns the stored environment. An older platform gets none, because its `ml collect` would delete it."""
+        needs = self.needs
+        folder = f"{self.order.identity.experiment_id}/versions"
+        key = stored_environment.key_of(packages, has_gpus=bool(self.order.recipe.gpus))
+        path = stored_environment.find(self.tracking, folder, key)
+        if path:
+            self.say("its packages are stored already")
+        if path and not (needs.conda or needs.editable or environment.local_part(locked)):
+            (ENVIRONMENT / f"lib/python3.{sys.version_info.minor}/site-packages").mkdir(parents=True)
+            return Base(path, {})
+        if not needs.conda:
+            environment.create(ENVIRONMENT, ["--link-mode=copy"])
+        self._install(locked, ENVIRONMENT, "--link-mode=copy")
+        self._check_torch(packages)
+        if not self.order.keeps_folders:
+            return None
+        if not path:
+            self.say("storing its packages for this and later versions, which takes minutes with large ones")
+            path = stored_environment.store(self.tracking, folder, key)
+        return Base(path, stored_environment.stamps())
+
+    def _check_torch(self, packages: str) -> None:
+        if self.order.recipe.gpus:
+            cuda.check_torch(environment.library_of(ENVIRONMENT), packages, self.say)
 
     def _locked(self, name: str, resolve: Callable[[], str]) -> str:
         """Returns the versions of the run's first pod, which records them."""
@@ -151,7 +180,7 @@ class Installation:
                 (CODE / name).symlink_to(ENVIRONMENT)
         activation = f'export PATH={shlex.quote(f"{ENVIRONMENT}/bin")}:"$PATH"\n'
         (WORK / ".profile").write_text(activation, "utf-8")
-        if not (ENVIRONMENT / "bin/activate").exists():  # conda's environments have none.
+        if self.needs.conda and not (ENVIRONMENT / "bin/activate").exists():
             (ENVIRONMENT / "bin/activate").write_text(f"{activation}deactivate() {{ :; }}\n", "utf-8")
 
     def _variables(self) -> dict[str, str]:

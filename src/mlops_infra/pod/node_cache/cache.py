@@ -40,7 +40,7 @@ def _lock(path: Path, how: int) -> int:
 def entry(kind: str, key: str, cache: Path, say: Callable[[str], None]) -> Iterator[Path]:
     """Yields the folder for this key. One pod fills it at a time, and none deletes it while this process runs."""
     name = hashlib.sha256(key.encode()).hexdigest()[:20]
-    _lock(cache / "locks" / name, fcntl.LOCK_SH)
+    hold(name, cache)
     (notice := Timer(5, say, ["waiting while another run on this node fetches the same files"])).start()
     filling = _lock(cache / "locks" / f"{name}.install", fcntl.LOCK_EX)
     notice.cancel()
@@ -62,9 +62,14 @@ def environment_for(
     return environment
 
 
+def hold(name: str, cache: Path) -> None:
+    """Keeps the entry with this name from being pruned while this process runs."""
+    _lock(cache / "locks" / name, fcntl.LOCK_SH)
+
+
 def hold_view(pod: str, cache: Path = CACHE) -> Path:
     """Returns the folder with a pod's data sets, which is not pruned while this process runs."""
-    _lock(cache / "locks" / pod, fcntl.LOCK_SH)
+    hold(pod, cache)
     return cache / VIEWS / pod
 
 

@@ -30,6 +30,8 @@ from mlops_infra.pod.node_cache.guarded_walk import (
 VIEWS, LOCKS = "views", "locks"
 CHECKED = "checked"
 """The file whose time says when a pod has last pruned."""
+RESERVED_SECONDS = 600
+"""How far in the future a pod may put the time of an entry's file `used`, to keep the entry until then."""
 _UNSAVED = "unsaved"
 _UV_LOCK = ".lock"
 _TRASH = ".pruned-"
@@ -255,6 +257,9 @@ def _locked(root: Path, entry: CacheEntry) -> Iterator[int | None]:
 
 def _check_unused(parent: int, entry: CacheEntry, lock: int | None) -> None:
     """Raises SparedError if a program uses the entry, or if nothing tells whether one does."""
+    with suppress(OSError):
+        if 0 < look_at(parent, f"{entry.name}/used").status.st_mtime - time.time() <= RESERVED_SECONDS:
+            raise SparedError("a replica is starting with it")
     problems: list[OSError] = []
     for found in walk(parent, entry.name, TO_READ, problems):
         if lock is None and time.time() - _last_use(found) < _SETTLED:

@@ -3,30 +3,44 @@
 from __future__ import annotations
 
 import json
-import tarfile
+import posixpath
 import time
-from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 
 from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.contract import BATCH_HINT, Rollout
-from mlops_infra.pod.common.environment import CODE, CONTROL, ENVIRONMENT
+from mlops_infra.pod.common.endpoint_labels import PREVIOUS
 from mlops_infra.pod.common.job import Job, RunError, StoppedError
 from mlops_infra.pod.common.log import Log
 from mlops_infra.pod.common.text import literal
 from mlops_infra.pod.common.tracking import Tracking
 from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import Json, RequestError
+from mlops_infra.pod.install.installation import Installed
+from mlops_infra.pod.serving.archives import COMPILED, IS_DAMAGED, pack
 from mlops_infra.pod.serving.canary import ENOUGH, Comparison
+from mlops_infra.pod.serving.content import CONTENT, Content, digest_of_values, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
-from mlops_infra.pod.serving.replicas import Replicas, progress_of, ready_among, why_broken, why_unscheduled
+from mlops_infra.pod.serving.prefetch import has_fetched, prefer_nodes, prefetching
+from mlops_infra.pod.serving.replicas import (
+    Replicas,
+    last_error_in,
+    progress_of,
+    ready_among,
+    why_broken,
+    why_unscheduled,
+)
 from mlops_infra.pod.serving.switching import (
     INGRESS_DELAY,
     REPLACED,
     SCALE,
     STORED,
+    STORED_ENVIRONMENT,
     adjust,
+    annotating,
     conclude,
+    exclude_each_other,
     is_rolled_out,
     previous_of,
     switch,
@@ -52,9 +66,16 @@ class Release:
         self.name, self.template = deployment["metadata"]["name"], deployment["spec"]["template"]
         self.path, self.replicas = f"deployments/{self.name}", Replicas(job.api, self.name, job.id)
 
-    def roll_out(self, variables: Mapping[str, str]) -> None:
-        """Raises RunError if the version is rejected. `variables` activate its environment."""
+    def roll_out(self, installed: Installed, files: str, *, is_model: bool) -> None:
+        """Raises RunError if the version is rejected. `files` is a digest of its code and its data."""
+        asked = digest_of_values(self.rollout.asked, files)
+        notes = {CONTENT: f"{asked} {digest_of_values(asked, self.rollout.circumstances, installed.packages)}"}
+        variables = dict(installed.variables)
+        if installed.base:
+            notes[STORED_ENVIRONMENT] = installed.base.path
+            variables["PYTHONPYCACHEPREFIX"] = str(COMPILED)
         for objects in (self.serving, self.canary):
+            objects["deployments"]["spec"]["template"]["metadata"]["annotations"] |= notes
             own = objects["deployments"]["spec"]["template"]["spec"]["containers"][0]["env"]
             names = {variable["name"] for variable in own}
             own += [{"name": name, "value": literal(value)} for name, value in variables.items() if name not in names]
@@ -62,7 +83,10 @@ class Release:
         self.job.api.server.retry_seconds = 3600
         running = self.job.api("GET", self.path)
         if running is None or not self._has_this_version(running):
-            self._store()
+            if running and not self._is_worth_releasing(running):
+                self._forget(self.template)
+                return
+            self._store(pack(installed.base, is_model=is_model))
         try:
             self._take_over(running)
         except StoppedError:
@@ -74,13 +98,58 @@ class Release:
             if self._undo(running) and self.rollout.replaces:
                 self._wait_for_old_version()
             raise
-        if running and not self._has_this_version(running) and (oldest := previous_of(running)):
-            self._forget(oldest)
+        if running and not self._has_this_version(running):
+            self._keep_two_versions(running)
         for line in self.replicas.last_lines().decode(errors="replace").splitlines():
             if line.startswith(f"mlops: {BATCH_HINT}"):
                 self.log.say(line.removeprefix("mlops: "))
         time.sleep(INGRESS_DELAY)
         self.log.say("all replicas serve this version")
+
+    def _is_worth_releasing(self, running: Json) -> bool:
+        """Returns False if this content is served already. Raises RunError if a rollback has withdrawn it."""
+        own = Content.of(self.template)
+        served = Content.of(running["spec"]["template"])
+        if own.whole == served.whole:
+            is_intact = running["status"].get("readyReplicas") and self._is_stored(running["spec"]["template"])
+            if self.rollout.repeats == served.version or not is_intact:
+                return True
+            self.log.say(
+                f"nothing has changed: this is served already, as version {served.version}. "
+                f"To restart its replicas, add --allow-repeat {served.version}"
+            )
+            return False
+        same = [other.version for other in withdrawn_from(running) if own.repeats(other, served)]
+        if same and self.rollout.repeats not in same:
+            self._forget(self.template)
+            raise RunError(
+                f"This is version {same[-1]} again, which was rolled back. The endpoint keeps serving {served.serves}.",
+                f"Release another model or other code. To serve this one after all, add --allow-repeat {same[-1]}",
+            )
+        return True
+
+    def _is_stored(self, template: Json) -> bool:
+        notes = template["metadata"]["annotations"]
+        folder = posixpath.dirname(notes[STORED])
+        present = self.waiting.when_possible(lambda: self.tracking.entries(folder))
+        return all(posixpath.basename(notes[key]) in present for key in (STORED, STORED_ENVIRONMENT) if key in notes)
+
+    def _keep_two_versions(self, before: Json) -> None:
+        """Deletes the oldest version; or the replaced one if it is equal, because that is no way back."""
+        own = Content.of(self.template)
+        replaced = before["spec"]["template"]
+        dropped = previous_of(before)
+        withdrawn = [other for other in withdrawn_from(before) if not own.repeats(other, Content.of(replaced))]
+        steps = [withdrawing(withdrawn)]
+        is_equal = own.whole == Content.of(replaced).whole
+        if dropped and is_equal and Content.of(dropped) not in withdrawn:
+            if self.rollout.replaces or exclude_each_other(replaced, dropped):
+                dropped["metadata"]["annotations"][REPLACED] = own.version
+            steps.append(annotating(PREVIOUS, json.dumps(dropped)))
+            dropped = replaced
+        self.job.api("PATCH", self.path, steps)
+        if dropped:
+            self._forget(dropped)
 
     def _take_over(self, running: Json | None) -> None:
         history = Counts()
@@ -89,6 +158,7 @@ class Release:
             self._create({"deployments": self.serving["deployments"]})
         elif not self._has_this_version(running):
             if self.rollout.replaces:
+                self._prefetch()
                 history = self.replicas.counts()
                 self.log.say("stopping the old version: the endpoint does not answer until the new one has started")
             else:
@@ -102,6 +172,8 @@ class Release:
         if is_replacing:
             self.log.say(f"the new version answers, and is watched for up to {self.rollout.trial} s")
             self._judge(self.replicas, None, history)
+        if not self._is_stored(deployment["spec"]["template"]):
+            raise RunError("The new version's files were deleted during its release.", "Run `mlops serve` again.")
         self._create(self.serving)
         for kind in ("ingresses", "horizontalpodautoscalers"):
             self.job.api("PATCH", f"{kind}/{self.name}", self.serving[kind])
@@ -110,13 +182,7 @@ class Release:
     def _has_this_version(self, deployment: Json) -> bool:
         return version_of(deployment["spec"]["template"]) == self.job.id
 
-    def _store(self) -> None:
-        self.log.say("storing the code with its environment, which takes minutes with large packages")
-        archive = CONTROL / "version.tar.gz"
-        with tarfile.open(archive, "w:gz", compresslevel=1) as files:
-            for folder in (CODE, ENVIRONMENT):
-                if folder.exists():
-                    files.add(folder, folder.name)
+    def _store(self, archive: Path) -> None:
         self.waiting.when_possible(
             lambda: self.tracking.upload(self.template["metadata"]["annotations"][STORED], archive)
         )
@@ -129,7 +195,8 @@ class Release:
         if replaces:
             self.template["metadata"]["annotations"][REPLACED] = version_of(old)
         # The way back needs the number of replicas too, which a version of release 0.3 does not have.
-        if replaces and (autoscaler := self.job.api("GET", f"horizontalpodautoscalers/{self.name}")):
+        needs_scale = replaces or SCALE not in old["metadata"]["annotations"]
+        if needs_scale and (autoscaler := self.job.api("GET", f"horizontalpodautoscalers/{self.name}")):
             scale = {key: autoscaler["spec"][key] for key in ("minReplicas", "maxReplicas")}
             old["metadata"]["annotations"][SCALE] = json.dumps(scale)
         deadline = self.serving["deployments"]["spec"]["progressDeadlineSeconds"]
@@ -180,11 +247,39 @@ class Release:
                 if error.status != 409:
                     raise
 
+    def _own_job(self) -> list[Json]:
+        """Returns the owner of what has to go with the release, even if this pod is killed."""
+        owner = self.job.pods()[self.job.pod_name]["metadata"]["ownerReferences"][0]
+        return [{key: owner[key] for key in ("apiVersion", "kind", "name", "uid")}]
+
+    def _prefetch(self) -> None:
+        fetchers = Replicas(self.job.api, f"fetch-{self.job.id}", self.job.id)
+        nodes = self.replicas.nodes()
+        count = max(min(len(nodes), self.serving["deployments"]["spec"]["replicas"]), 1)
+        self.log.say("fetching the new version's files and images, while the old one still answers")
+        try:
+            deployment = prefetching(fetchers.name, self.template, count, nodes)
+            self._create({"deployments": deployment}, ownerReferences=self._own_job())
+            for seconds in self.job.every(1):
+                pods = fetchers.new()
+                busy = [pod for pod in pods if not has_fetched(pod) and not why_unscheduled([pod])]
+                self._refuse_if(fetchers, why_broken(busy, may_end=True))
+                done = sum(map(has_fetched, pods))
+                if done == count:
+                    break
+                if not busy and seconds > _SAY_EVERY:
+                    self.log.say(f"warning: only {done} of {count} nodes could fetch them, so the pause will be longer")
+                    break
+                if seconds > (limit := self.rollout.start_timeout):
+                    self._refuse_if(fetchers, f"its files and images were not fetched in {limit} s (--start-timeout)")
+            prefer_nodes(self.template, fetchers.nodes())
+        finally:
+            self.job.api("DELETE", f"deployments/{fetchers.name}")
+
     def _try_canary(self) -> None:
-        name, own = self.canary["deployments"]["metadata"]["name"], self.job.pods()[self.job.pod_name]["metadata"]
+        name = self.canary["deployments"]["metadata"]["name"]
         canary, is_rejected = Replicas(self.job.api, name, self.job.id), False
-        # If this pod is killed, the canary still goes with its Job.
-        owner = [{key: own["ownerReferences"][0][key] for key in ("apiVersion", "kind", "name", "uid")}]
+        owner = self._own_job()
         try:
             self.log.say("starting the canary")
             self._create({kind: self.canary[kind] for kind in ("deployments", "services")}, ownerReferences=owner)
@@ -261,7 +356,15 @@ class Release:
         return dict(deployment)
 
     def _refuse_if(self, replicas: Replicas, why: str, remedy: str = _CORRECT_IT) -> None:
-        """Raises RunError if there is a reason, after it has shown the end of a replica's log."""
-        if why:
-            self.log.add(replicas.last_lines())
-            raise RunError(f"The new version is rejected: {why.strip(' .')}.", remedy)
+        """Raises RunError if there is a reason, after it has added a replica's log to its own."""
+        if not why:
+            return
+        why = why.strip(" .")
+        ended = replicas.log_of_ended()
+        self.log.add(ended or replicas.last_lines())
+        if (error := last_error_in(ended).rstrip(".")) not in why:
+            why += f". Its log says: {error}"
+        environment = self.template["metadata"]["annotations"].get(STORED_ENVIRONMENT)
+        if f"{environment} {IS_DAMAGED}" in why:
+            self.tracking.delete(environment)  # Otherwise the next release would use it too.
+        raise RunError(f"The new version is rejected: {why}.", remedy)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 
 from mlops_infra.pod.common.api import Api, conditions
@@ -10,6 +11,8 @@ from mlops_infra.pod.common.job import is_leaving
 from mlops_infra.pod.common.web import Json, RequestError, address, request
 from mlops_infra.pod.serving.counts import Counts
 from mlops_infra.pod.serving.switching import VERSION
+
+_EXCEPTION = re.compile(r"\b(?<!except )\w*(Error|Exception): .*")
 
 
 class Replicas:
@@ -45,8 +48,26 @@ class Replicas:
         """Returns the end of a new one's log, if that can be read."""
         with suppress(RequestError):
             for pod in self.new()[:1]:
-                return self._api.last_lines(pod["metadata"]["name"])
+                return self._api.log(pod["metadata"]["name"], "program", tailLines=30)
         return b""
+
+    def log_of_ended(self) -> bytes:
+        """Returns the whole log of a new one's container that has failed, if there is one and it can be read."""
+        for pod in self.new():
+            for status in _statuses(pod):
+                end = _end_of(status)
+                if not end or (status["name"] == "fetch" and not end["exitCode"]):
+                    continue
+                # The kubelet may restart it between any two requests, and the new log is then still empty.
+                for previous in ("true", "false", "true"):
+                    with suppress(RequestError):
+                        text = self._api.log(pod["metadata"]["name"], status["name"], previous=previous)
+                        if text and not text.startswith(b"unable to retrieve container logs"):
+                            return text
+        return b""
+
+    def nodes(self) -> set[str]:
+        return {pod["spec"]["nodeName"] for pod in self._all() if "nodeName" in pod["spec"] and not is_leaving(pod)}
 
     def _is_new(self, pod: Json) -> bool:
         return bool(pod["metadata"]["labels"][VERSION] == self._version)
@@ -85,14 +106,17 @@ def progress_of(pods: list[Json], wanted: int) -> str:
     return f"{ready}, and old ones are terminating"
 
 
-def why_broken(pods: list[Json]) -> str:
-    """Returns why one of these pods will not work; nothing if there is no sign of that."""
+def why_broken(pods: list[Json], *, may_end: bool = False) -> str:
+    """Returns why one of these pods will not work; nothing if there is no sign of that.
+
+    With `may_end` only their images and their files matter.
+    """
     for pod in pods:
-        for status in (*pod["status"].get("initContainerStatuses", ()), *pod["status"].get("containerStatuses", ())):
+        for status in _statuses(pod):
             if status["state"].get("waiting", {}).get("reason") in ("ImagePullBackOff", "InvalidImageName"):
                 return f"its image {status['image']} cannot be pulled"
-            end = status["state"].get("terminated") or status["lastState"].get("terminated")
-            if not end:
+            end = _end_of(status)
+            if not end or (may_end and status["name"] != "fetch"):
                 continue
             cause = " ".join((end.get("message") or end["reason"]).split())[-1000:]
             if status["name"] != "fetch":
@@ -101,6 +125,21 @@ def why_broken(pods: list[Json]) -> str:
             if end["exitCode"] and status["restartCount"] >= 2:
                 return f"its files cannot be fetched ({cause})"
     return ""
+
+
+def _statuses(pod: Json) -> list[Json]:
+    return [*pod["status"].get("initContainerStatuses", ()), *pod["status"].get("containerStatuses", ())]
+
+
+def _end_of(status: Json) -> Json:
+    return dict(status["state"].get("terminated") or status["lastState"].get("terminated") or {})
+
+
+def last_error_in(log: bytes) -> str:
+    """Returns the last exception in a log, or else its last line. vLLM ends with some that refer to an earlier one."""
+    lines = [line.strip() for line in log.decode(errors="replace").splitlines() if line.strip()]
+    errors = [found[0] for line in lines if (found := _EXCEPTION.search(line)) and "root cause" not in line]
+    return "".join((errors or lines)[-1:])[:500]
 
 
 def why_unscheduled(pods: list[Json]) -> str:

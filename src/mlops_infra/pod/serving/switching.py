@@ -13,6 +13,8 @@ VERSION = "mlops/version"
 """The label of a version's pods."""
 STORED = "mlops/stored"
 """Their annotation with the path of the archive."""
+STORED_ENVIRONMENT = "mlops/environment"
+"""That with the path of its packages, which other versions share."""
 ROUTING, SCALE = "mlops/routing", "mlops/scale"
 """The annotations of a pod template with its version's optional annotations for the Ingress, and its replicas."""
 REPLACED = "mlops/replaced"
@@ -70,13 +72,23 @@ def switch(template: Json, previous: Json | None, *, replaces: bool) -> list[Jso
 
 
 def adjust(api: Callable[..., Any], deployment: Json) -> None:
-    """Gives the Ingress the settings of the Deployment's version; while that is recreated, the autoscaler too."""
+    """Gives the Ingress the settings of the Deployment's version, and the autoscaler too."""
     name, template = deployment["metadata"]["name"], deployment["spec"]["template"]
     routing = json.loads(template["metadata"]["annotations"].get(ROUTING, "{}"))
     annotations = {f"{NGINX}{key}": routing.get(key) for key in OPTIONAL_ROUTING}
     api("PATCH", f"ingresses/{name}", {"metadata": {"annotations": annotations}})
-    if is_recreating(deployment) and (scale := _scale_of(template)):
+    rescale(api, deployment)
+
+
+def rescale(api: Callable[..., Any], deployment: Json) -> None:
+    """Brings the replicas within the limits of the Deployment's version, without waiting for the autoscaler."""
+    name = deployment["metadata"]["name"]
+    if scale := _scale_of(deployment["spec"]["template"]):
         api("PATCH", f"horizontalpodautoscalers/{name}", {"spec": scale})
+        present = deployment["spec"]["replicas"]
+        wanted = min(max(present, scale["minReplicas"]), scale["maxReplicas"])
+        if wanted != present:
+            api("PATCH", f"deployments/{name}", {"spec": {"replicas": wanted}})
 
 
 def conclude(api: Callable[..., Any], deployment: Json) -> None:

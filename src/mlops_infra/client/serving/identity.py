@@ -1,0 +1,39 @@
+"""The client's part of a version's digests. The release's pod adds the files, the data and the packages."""
+
+from __future__ import annotations
+
+from dataclasses import asdict, replace
+
+from mlops_infra.client.runs.submit import Submission
+from mlops_infra.client.serving.serving_objects import Serving
+from mlops_infra.pod.common.contract import Rollout
+from mlops_infra.pod.serving.content import digest_of_values
+
+_OF_RECIPE = ("command", "model", "folder", "resumes", "python", "image", "data", "env", "weights")
+_OF_RESOURCES = ("gpus", "gpu_type", "cpus", "memory")
+_OF_THE_RELEASE = ("person", "trial", "replaces", "allows_slower", "options", "repeats", "start_timeout")
+"""The fields of Serving that say how a version takes over, and not what it is."""
+
+
+def with_digests(rollout: Rollout, submission: Submission, serving: Serving) -> Rollout:
+    """The endpoint's keys have to exist."""
+    recipe = submission.recipe
+    fields = asdict(recipe)
+    program = {name: fields[name] for name in (*_OF_RECIPE, *_OF_RESOURCES)}
+    options = {name: value for name, value in asdict(serving).items() if name not in _OF_THE_RELEASE}
+    packages = sorted(serving.options.get("packages", ()))
+    salt = ""
+    if recipe.secrets:
+        # Viewers can read the digest, and must not be able to try passwords against it. They cannot read a Secret.
+        salt = submission.session.api("GET", f"secrets/serve-{serving.name}")["metadata"]["uid"]
+    asked = digest_of_values(program, options, packages, salt, submission.secret_values())
+    settings = submission.session.settings
+    unknown = submission.id if _is_pulled_anew(recipe.image) else ""
+    added = (settings.image, settings.gateway_image, settings.domain, settings.variables, settings.claims)
+    circumstances = digest_of_values(added, serving.start_timeout, unknown)
+    return replace(rollout, asked=asked, circumstances=circumstances, repeats=serving.repeats)
+
+
+def _is_pulled_anew(image: str) -> bool:
+    """Whether Kubernetes asks the registry at each start, so that the same name may be another image."""
+    return bool(image) and "@" not in image and image.rpartition("/")[2].partition(":")[2] in ("", "latest")

@@ -1,0 +1,145 @@
+"""`mlops rollback`: serves the other version that an endpoint keeps."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+
+from mlops_infra.client.base.session import Session
+from mlops_infra.client.serving.endpoints import (
+    Endpoint,
+    deployment_named,
+    endpoint_of,
+    kept_templates,
+    releases_under_way,
+    stop_releases,
+)
+from mlops_infra.client.serving.kept_options import Earlier
+from mlops_infra.errors import InfraError, UsageError
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT, SERVES
+from mlops_infra.pod.common.web import Json
+from mlops_infra.pod.serving.content import ROLLED_BACK_TO, Content, withdrawing, withdrawn_from
+from mlops_infra.pod.serving.keys import DEFAULT_ENTRY, caller_of
+from mlops_infra.pod.serving.replicas import has_helper
+from mlops_infra.pod.serving.switching import (
+    INGRESS_DELAY,
+    adjust,
+    annotating,
+    conclude,
+    exclude_each_other,
+    is_recreating,
+    is_rolled_out,
+    previous_of,
+    rescale,
+    switch,
+    version_of,
+)
+
+
+class BecomesPublicError(UsageError):
+    """A rollback to `version` would stop checking the callers' keys."""
+
+    def __init__(self, brief: str, version: str, *, remedy: str) -> None:
+        super().__init__(brief, remedy=remedy)
+        self.version = version
+
+
+def roll_back(
+    session: Session, name: str, say: Callable[[str], None], to: str = "", *, public: bool = False
+) -> Endpoint:
+    """Serves the version from before the last release, or from before the one under way. A repetition only waits."""
+    path, deployment = f"deployments/serve-{name}", deployment_named(session, name)
+    target = to or _way_back(session, deployment, say)
+    _refuse_lost_keys(session, _template_of(deployment, target))
+    _check_changes(session, deployment, _template_of(deployment, target), say, public=public)
+    withdrawn = [*withdrawn_from(deployment), *_answering(session, name)]
+    withdrawn = [content for content in withdrawn if content.version != target]
+    # This comes first, so that a repetition after an interruption has the same target.
+    session.api("PATCH", path, [annotating(ROLLED_BACK_TO, target), withdrawing(withdrawn)])
+    stop_releases(session, name)
+    deployment = deployment_named(session, name)
+    if version_of(present := deployment["spec"]["template"]) != target:
+        template = _template_of(deployment, target)
+        if replaces := exclude_each_other(present, template):
+            say(f"{name} will not answer between this version's end and the earlier one's start")
+        deployment = session.api("PATCH", path, switch(template, present, replaces=replaces))
+    if is_recreating(deployment):
+        adjust(session.api, deployment)
+    else:
+        rescale(session.api, deployment)
+    deployment = deployment_named(session, name)
+    say(f"waiting until all replicas serve {endpoint_of(session, deployment).serves}")
+    while not is_rolled_out(deployment):
+        time.sleep(1)
+        deployment = deployment_named(session, name)
+        reasons = [condition["reason"] for condition in deployment["status"].get("conditions", ())]
+        if "ProgressDeadlineExceeded" in reasons:
+            raise InfraError(f"The earlier version of {name} did not become ready", remedy=f"mlops logs {name}")
+    conclude(session.api, deployment)
+    time.sleep(INGRESS_DELAY)  # Until then the withdrawn version may still get a request.
+    return endpoint_of(session, deployment)
+
+
+def _answering(session: Session, name: str) -> list[Content]:
+    """Returns the served version, and that of a canary."""
+    return [Content.of(found["spec"]["template"]) for found in session.items("deployments", f"{ENDPOINT}={name}")]
+
+
+def _check_changes(
+    session: Session, deployment: Json, target: Json, say: Callable[[str], None], *, public: bool
+) -> None:
+    """Says what a rollback changes. Raises BecomesPublicError."""
+    present = deployment["spec"]["template"]
+    name = present["metadata"]["labels"][ENDPOINT]
+    version = version_of(target)
+    now = Earlier(session, deployment)
+    wanted = Earlier(session, deployment | {"spec": {"template": target}}).values
+    if wanted.get("public") and not (now.values.get("public") or public):
+        brief = f"Version {version} is public, so anybody could call {name} without a key"
+        raise BecomesPublicError(brief, version, remedy=f"mlops rollback {name} --to {version} --public")
+    if changes := now.changes_to(wanted):
+        say(f"this changes: {changes}")
+    if _serves(present).startswith("models:") and _serves(present) != _serves(target):
+        say(f"no alias in MLflow is moved. While one names {_serves(present)}, releasing it again is refused")
+
+
+def _way_back(session: Session, deployment: Json, say: Callable[[str], None]) -> str:
+    """Returns the version that a rollback serves."""
+    present, previous = endpoint_of(session, deployment), previous_of(deployment)
+    under_way = [run.id for run in releases_under_way(session, present.name)]
+    if under_way and present.version not in under_way:
+        return present.version
+    if deployment["metadata"]["annotations"].get(ROLLED_BACK_TO) == present.version:
+        say(f"{present.name} was rolled back already")
+        if previous:
+            command = f"mlops rollback {present.name} --to {version_of(previous)}"
+            say(f"to return to the version that the rollback has withdrawn ({_serves(previous)}): {command}")
+        return present.version
+    if not previous:
+        remedy = f"`mlops stop {present.name}` ends the endpoint."
+        raise InfraError(f"{present.name} has no earlier version", remedy=remedy)
+    return version_of(previous)
+
+
+def _template_of(deployment: Json, version: str) -> Json:
+    templates = {version_of(template): template for template in kept_templates(deployment)}
+    if version not in templates:
+        kept = ", ".join(f"{id_} ({_serves(template)})" for id_, template in templates.items())
+        raise InfraError(f"The version {version} is not kept", remedy=f"Give --to one of {kept}. The first serves now.")
+    return templates[version]
+
+
+def _serves(template: Json) -> str:
+    return str(template["metadata"]["annotations"][SERVES])
+
+
+def _refuse_lost_keys(session: Session, template: Json) -> None:
+    name = template["metadata"]["labels"][ENDPOINT]
+    if has_helper(template):
+        return
+    secret = session.api("GET", f"secrets/serve-{name}") or {}
+    if others := sorted({caller_of(entry) for entry in secret.get("data", ()) if entry != DEFAULT_ENTRY}):
+        raise InfraError(
+            f"That version has the gateway of an earlier `mlops`, which would refuse keys of {', '.join(others)}",
+            remedy=f"Release it again ({_serves(template)}) with `mlops serve --keep`, or first withdraw those keys.",
+        )

@@ -1,0 +1,59 @@
+"""A version's archive has only what its stored environment lacks, and a node fetches each of them once."""
+
+import shutil
+
+import pytest
+
+from mlops_infra.pod.common.job import RunError
+from mlops_infra.pod.install import stored_environment
+from mlops_infra.pod.serving import archives
+from mlops_infra.pod.snapshots.restore import digest_of_file
+
+LIBRARY = "environment/lib/python3.12/site-packages"
+
+
+@pytest.fixture
+def work(platform, monkeypatch, tmp_path, write):
+    platform._enter_pod(monkeypatch, "pod", tmp_path / "work")
+    names = (".mlops/log", "code/model", f"{LIBRARY}/torch/__init__.py", f"{LIBRARY}/a.py", f"{LIBRARY}/b.py")
+    return write(dict.fromkeys(names, "stored"), "work")
+
+
+def released(store, change=lambda: None, *, is_shared=True):
+    base = stored_environment.Base(stored_environment.store(store, "1/versions", "key"), stored_environment.stamps())
+    change()
+    archive = archives.pack(base if is_shared else None, is_model=True)
+    store.upload("version", archive)
+    return digest_of_file(archive)
+
+
+def start_replica(work, store, digest):
+    shutil.rmtree(work)
+    work.mkdir()
+    archives.unpack(store, "version", digest)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_a_second_replica_needs_no_store(work, store, is_shared):
+    digest = released(store, is_shared=is_shared)
+    for tracking in (store, None):
+        start_replica(work, tracking, digest)
+        assert (work / LIBRARY / "torch/__init__.py").read_text() == (work / "code/model").read_text() == "stored"
+    assert (work / LIBRARY / "torch").is_symlink() == is_shared
+
+
+def test_what_the_project_installs_reaches_the_replica_and_not_the_cache(work, store):
+    def install():
+        (work / LIBRARY / "a.py").unlink()
+        (work / LIBRARY / "torch/own.py").write_text("own")
+
+    start_replica(work, store, released(store, install))
+    assert sorted(file.name for file in (work / LIBRARY).rglob("*.py")) == ["__init__.py", "b.py", "own.py"]
+    assert not list(archives.cache.CACHE.rglob("own.py"))
+
+
+def test_changed_packages_are_refused(work, store):
+    digest = released(store)
+    store[stored_environment.find(store, "1/versions", "key")] += b"x"
+    with pytest.raises(RunError, match="is not the version"):
+        start_replica(work, store, digest)
