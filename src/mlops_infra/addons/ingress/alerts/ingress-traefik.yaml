@@ -22,9 +22,10 @@ groups:
           description: "The responses have status 5xx."
           runbook: "Check the pods of the Service: `kubectl get endpointslices -A`, and their logs."
       - alert: TraefikLatencyHigh
+        # The endpoints of `mlops` are left out: a healthy model may take minutes for an answer.
         # Traefik counts up to 5 s in four steps: one of 0.1, 0.3, 1.2 and 5 is as near as it can be said.
         expr: >-
-          histogram_quantile(0.95, sum by (service, le) (rate(traefik_service_request_duration_seconds_bucket{job="ingress"}[5m]))) > 2
+          histogram_quantile(0.95, sum by (service, le) (rate(traefik_service_request_duration_seconds_bucket{job="ingress",service!~".+-serve-.+-serve-.+|.+-canary-[0-9a-f]{8}-.+"}[5m]))) > 2
         for: 10m
         labels: {severity: warning}
         annotations:

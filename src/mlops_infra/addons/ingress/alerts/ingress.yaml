@@ -21,8 +21,9 @@ groups:
           description: "The responses have status 5xx."
           runbook: "Check the pods of the Service: `kubectl -n {{ $labels.exported_namespace }} get endpoints`, and their logs."
       - alert: IngressLatencyHigh
+        # The endpoints of `mlops` are left out: a healthy model may take minutes for an answer.
         expr: >-
-          histogram_quantile(0.95, sum by (exported_namespace, ingress, le) (rate(nginx_ingress_controller_request_duration_seconds_bucket{job="ingress"}[5m]))) > 2
+          histogram_quantile(0.95, sum by (exported_namespace, ingress, le) (rate(nginx_ingress_controller_request_duration_seconds_bucket{job="ingress",ingress!~"serve-.+|canary-[0-9a-f]{8}"}[5m]))) > 2
         for: 10m
         labels: {severity: warning}
         annotations:

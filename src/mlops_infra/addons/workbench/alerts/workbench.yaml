@@ -2,12 +2,33 @@
 groups:
   - name: workbench
     rules:
+      - alert: MlEndpointDown
+        # An endpoint has a Deployment and an autoscaler of one name. Its first start is no outage, so in its first three
+        # hours it must have been ready once. The time of creation tells it from an earlier endpoint of that name.
+        expr: >-
+          max by (namespace, endpoint) (label_replace(
+            kube_deployment_status_replicas_available{deployment=~"serve-.+"} == 0
+            and on (namespace, deployment) kube_deployment_spec_replicas > 0
+            and on (namespace, deployment) label_replace(
+              kube_horizontalpodautoscaler_spec_min_replicas, "deployment", "$1", "horizontalpodautoscaler", "(.+)")
+            and on (namespace, deployment) (
+              time() - kube_deployment_created > 3 * 3600
+              or max by (namespace, deployment) (kube_deployment_created) == max by (namespace, deployment) (max_over_time(
+                (kube_deployment_created{deployment=~"serve-.+"} and kube_deployment_status_replicas_available > 0)[3h:30s]))),
+            "endpoint", "$1", "deployment", "serve-(.+)"))
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "The endpoint {{ $labels.endpoint }} is down"
+          description: "It has had no ready replica for two minutes, so all its requests fail."
+          runbook: "`mlops logs {{ $labels.endpoint }}` shows its output; `kubectl -n {{ $labels.namespace }} describe pods -l mlops/endpoint={{ $labels.endpoint }}` shows why a replica waits."
       - alert: MlEndpointFails
         # 499 is a request whose caller has given up. One that hangs has no status yet.
+        # A long answer of a language model does not hang while its engine generates tokens.
         expr: >-
           sum by (namespace, endpoint) (rate(mlops_endpoint_requests_total{code=~"5..|499"}[5m]))
           / sum by (namespace, endpoint) (rate(mlops_endpoint_requests_total[5m])) > 0.05
-          or sum by (namespace, endpoint) (mlops_endpoint_hanging_requests)
+          or sum by (namespace, endpoint) (mlops_endpoint_hanging_requests unless rate(mlops_endpoint_generated_tokens_total[10m]) > 0)
           > 0.05 * sum by (namespace, endpoint) (increase(mlops_endpoint_requests_total[5m]))
         for: 5m
         labels: {severity: warning}
