@@ -54,6 +54,9 @@ class Application:
         if scope["method"] == "POST" and path in self._is_v2:
             content_type = next((value for name, value in scope["headers"] if name == b"content-type"), b"")
             answer = await self._predict(receive, content_type.decode("latin-1"), is_v2=self._is_v2[path])
+        elif scope["method"] == "GET" and path == "/progress":
+            # The gateway's helper learns from this whether all workers hang.
+            answer = Answer(200, json.dumps(self._queue.progress).encode())
         elif scope["method"] in ("GET", "HEAD"):
             answer = self._pages.get(path, self._not_found)
         else:
@@ -136,6 +139,9 @@ def main(served: ServedModel) -> None:
         Application(served, loaded, queue), host="127.0.0.1", port=served.port, workers=1, timeout_keep_alive=3600,
         log_level="warning", access_log=False, lifespan="off", ws="none", proxy_headers=False, server_header=False,
     )  # fmt: skip
+    # An ordinary exit would wait for a worker that hangs.
+    sys.stdout.flush()
+    os._exit(0)
 
 
 if __name__ == "__main__":

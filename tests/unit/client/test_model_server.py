@@ -15,6 +15,7 @@ from hypothesis import strategies as st
 
 from local_replica import SOURCE, environment, free_port, model_server, process, until
 from mlops_infra.client.serving.served_model import SERVER_PACKAGES
+from mlops_infra.pod.serving.progress import ModelProgress
 
 pytestmark = pytest.mark.tools
 
@@ -318,6 +319,22 @@ def test_an_overload_gets_503_before_the_model_is_free_and_sigterm_cuts_nothing_
         until(waiting[-1].done)
         server.send_signal(signal.SIGTERM)
     assert {request.result()[0] for request in waiting} == {200, 503} and server.wait(60) is not None
+
+
+def test_a_prediction_that_hangs_is_no_progress_and_does_not_delay_the_end(rows, plain):
+    server, port = plain
+    progress = ModelProgress(port)
+    with held(rows, port):
+        assert [progress.is_made(), progress.is_made()] == [True, False]
+    assert [progress.is_made(), progress.is_made()] == [True, True]
+    (rows / "hold").touch()
+    try:
+        with asking(port, {"inputs": {"x": [1.0]}}):
+            until(lambda: not progress.is_made())
+        server.terminate()
+        server.wait(60)
+    finally:
+        (rows / "hold").unlink()
 
 
 def test_each_cpu_gets_a_worker_and_the_server_ends_if_one_dies(python, rows):

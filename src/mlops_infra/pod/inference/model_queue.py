@@ -45,6 +45,12 @@ class Queue:
         self._waiting: dict[_Waiter, Request] = {}
         self._seconds = seconds / batch
         """The recent time of a worker for one request."""
+        self._finished = 0
+
+    @property
+    def progress(self) -> int | None:
+        """The number of predictions that have ended, or None while a worker is free."""
+        return None if self._free else self._finished
 
     @property
     def is_full(self) -> bool:
@@ -64,8 +70,9 @@ class Queue:
         return waiter
 
     def drop(self, waiter: _Waiter) -> None:
-        """Spares the model a request whose caller has left."""
-        if self._waiting.pop(waiter, None):
+        """Spares the model a request whose caller has left. If it has begun, the server's end does not wait for it."""
+        self._waiting.pop(waiter, None)
+        if not waiter.done():
             waiter.set_result(Answer.error(499, "The caller has left."))
 
     def _dispatch_when_read(self) -> None:
@@ -109,7 +116,9 @@ class Queue:
         began, count = self._busy.pop(worker)
         self._seconds += ((time.monotonic() - began) / count - self._seconds) / 4
         for waiter, answer in zip(waiters, work.result(), strict=True):
-            waiter.set_result(answer)
+            if not waiter.done():
+                waiter.set_result(answer)
+        self._finished += 1
         self._free.append(worker)
         self._has_many_callers = count + len(self._waiting) > 1
         self._dispatch_when_read()
