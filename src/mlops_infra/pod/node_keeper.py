@@ -1,4 +1,7 @@
-"""The node keeper: it prunes the caches of all namespaces, and saves the results that runs had to leave on its node."""
+"""The node keeper: it prunes the caches of all namespaces, and saves the results that runs had to leave on its node.
+
+It also frees the pods of other nodes that are lost.
+"""
 
 from __future__ import annotations
 
@@ -180,6 +183,19 @@ def save_results(namespace: str, runs: Path, cache: Path) -> None:
     repeat(f"{namespace}: saving results", spools.save, _WATCHED_EVERY)
 
 
+def watch_other_nodes(namespaces: list[str], labels: list[str]) -> None:
+    """Runs for as long as the pod does."""
+    from mlops_infra.pod.common.api import Api
+    from mlops_infra.pod.watchdogs.lost_nodes import LostNodes
+
+    nodes = LostNodes(Api(), list(map(Api, namespaces)), labels, say)
+    troubles = Troubles()
+    while True:
+        with troubles.survived("freeing the pods of lost nodes"):
+            nodes.free_pods()
+        time.sleep(nodes.pause())
+
+
 def repeat(name: str, work: Callable[[], None], seconds: float) -> None:
     troubles = Troubles()
     while True:
@@ -198,6 +214,7 @@ def main() -> None:
     for namespace, cache in caches.items():
         job = (f"{namespace}: saving results", partial(save_results, namespace, runs[namespace], cache), _WATCHED_EVERY)
         Thread(target=repeat, args=job, daemon=True).start()
+    Thread(target=watch_other_nodes, args=(list(caches), settings["pod_labels"]), daemon=True).start()
     watch = CacheWatch(caches, runs, settings["cache_size"], Path(settings["reports"], "caches.json"))
     repeat("watching the caches", watch.look, _WATCHED_EVERY)
 

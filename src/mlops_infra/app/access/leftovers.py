@@ -12,12 +12,11 @@ from mlops_infra.app.platform import Platform
 from mlops_infra.app.site.grant_record import Grant
 from mlops_infra.core import API, ApiList, Facts
 from mlops_infra.errors import InfraError
-from mlops_infra.kube.fit import holds
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.kube.objects import Object
 from mlops_infra.pod.common.contract import ABOUT, ORDER, SERVING_LOGIN
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID, SCHEDULE
+from mlops_infra.pod.common.job import ID, SCHEDULE, has_job_ended
 
 __all__ = ["Leftovers", "bound_accounts", "is_unfinished", "leftovers_in", "leftovers_of", "person_of"]
 
@@ -90,7 +89,7 @@ def leftovers_in(api: Facts, namespace: str, team: str, people: set[str]) -> Lef
 
 
 def is_unfinished(job: Object) -> bool:
-    return not (holds(job, "Complete") or holds(job, "Failed"))
+    return not has_job_ended({"status": job.status})
 
 
 def bound_accounts(bindings: Iterable[Mapping[str, Any]], namespace: str) -> tuple[str, ...]:

@@ -18,10 +18,9 @@ from mlops_infra.client.base.session import Session
 from mlops_infra.errors import InfraError, UsageError
 from mlops_infra.kube.pod import Pod
 from mlops_infra.kube.queue import queued_jobs, why_not_running
-from mlops_infra.pod.common.api import conditions
 from mlops_infra.pod.common.contract import ABOUT, ORDER, SHARED_CLAIM, WITH_PROGRAM, Result
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
-from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, has_ended, is_final
+from mlops_infra.pod.common.job import ID, PARENT_TAG, TIMED_OUT, WAITS, failure_of, has_ended, has_job_ended, is_final
 from mlops_infra.pod.common.notes import Note, read_notes
 from mlops_infra.pod.common.tracking import EXIT_CODE, artifact_path, tags_of
 from mlops_infra.pod.common.web import Json, RequestError
@@ -85,7 +84,7 @@ class Run:
 
 
 def run_of(job: Json) -> Run:
-    annotations, holding = job["metadata"]["annotations"], conditions(job)
+    annotations = job["metadata"]["annotations"]
     # Not as an Order: `ps` of every release has to list the runs of all others.
     order = json.loads(job["spec"]["template"]["metadata"].get("annotations", {}).get(ORDER, "{}"))
     fields = {
@@ -98,13 +97,13 @@ def run_of(job: Json) -> Run:
     if result := Result.of_job(job):
         state = "failed" if result.exit_code else "finished"
         return replace(run, state=state, exit_code=result.exit_code, reason=result.problem, remedy=result.remedy)
-    if failure := holding.get("Failed") or holding.get("FailureTarget"):
+    if failure := failure_of(job):
         run = replace(run, state="failed", remedy=f"To resume from its files: mlops run --resume {run.id}")
         if failure["reason"] == "DeadlineExceeded":
             remedy = f"To resume from its files: mlops run --resume {run.id} --time SPAN"
             return replace(run, exit_code=TIMED_OUT, reason="It reached its time limit.", remedy=remedy)
         return replace(run, exit_code=1, reason="Its pods were lost too often.")
-    if holding.keys() & {"Complete", "SuccessCriteriaMet"}:
+    if has_job_ended(job):
         return replace(run, state="finished", exit_code=0)
     if WAITS in annotations:
         return replace(run, state="waiting", reason=annotations[WAITS])

@@ -10,6 +10,7 @@ from typing import NoReturn
 
 from mlops_infra.pod.common.api import Api, conditions
 from mlops_infra.pod.common.contract import RESULT, Order, Result
+from mlops_infra.pod.common.lost_pods import free_lost_pods, is_lost
 from mlops_infra.pod.common.web import Json
 
 ID = "mlops/id"
@@ -48,20 +49,29 @@ class StoppedError(Exception):
     """This pod has to end, but not because of its program."""
 
 
+def failure_of(job: Json) -> Json | None:
+    """Returns the condition with which Kubernetes has given a Job up."""
+    holding = conditions(job)
+    return holding.get("Failed") or holding.get("FailureTarget")
+
+
+def has_job_ended(job: Json) -> bool:
+    """Whether Kubernetes has decided a Job's outcome. `Complete` and `Failed` come only after its last pod's end."""
+    return bool(failure_of(job) or conditions(job).keys() & {"Complete", "SuccessCriteriaMet"})
+
+
 def exit_code_of(job: Json) -> int | None:
-    """Returns None while a Job has not ended."""
+    """Returns None while a Job has neither ended nor reported its result, which is the last thing that it does."""
     if result := Result.of_job(job):
         return result.exit_code
-    holding = conditions(job)
-    if failure := holding.get("Failed") or holding.get("FailureTarget"):
+    if failure := failure_of(job):
         return TIMED_OUT if failure["reason"] == "DeadlineExceeded" else 1
-    return 0 if holding.keys() & {"Complete", "SuccessCriteriaMet"} else None
+    return 0 if has_job_ended(job) else None
 
 
 def has_ended(pod: Json) -> bool:
-    """Whether a pod has finished, or was given up with its node. Then it stays in the API until the node is back."""
-    is_lost = conditions(pod).get("DisruptionTarget", {}).get("reason") == "DeletionByTaintManager"
-    return pod["status"].get("phase") in ("Succeeded", "Failed") or is_lost
+    """Whether a pod has finished, or was given up with its node."""
+    return pod["status"].get("phase") in ("Succeeded", "Failed") or is_lost(pod)
 
 
 def is_leaving(pod: Json) -> bool:
@@ -154,15 +164,16 @@ class Job:
 
     def wait_for_predecessors(self) -> None:
         """Waits until earlier pods have saved their results. Raises RunError if the run has exhausted a node."""
+        # The pod of a lost node may be gone already, but its Job has counted it.
+        status = (self.api("GET", f"jobs/{self.name}") or {}).get("status", {})
+        self.has_predecessors = bool(status.get("failed") or status.get("uncountedTerminatedPods", {}).get("failed"))
         for _ in self.every(1):
             earlier = [pod for name, pod in self.pods().items() if name != self.pod_name and is_leaving(pod)]
             self.has_predecessors = self.has_predecessors or bool(earlier)
             refuse_another_eviction(earlier, self.size)
             if all(map(has_ended, earlier)):
-                # Until the pod of a dead node is gone the Job cannot end, and the queue keeps its GPUs reserved.
-                for pod in earlier:
-                    if pod["status"]["phase"] not in ("Succeeded", "Failed"):
-                        self.api("DELETE", f"pods/{pod['metadata']['name']}", gracePeriodSeconds=0)
+                # The node keepers of a platform before 0.5 do not do this.
+                free_lost_pods(self.api, earlier)
                 return
 
     def meet_peers(self) -> str:

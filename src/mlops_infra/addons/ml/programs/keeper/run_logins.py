@@ -14,9 +14,9 @@ from mlops_infra.addons.ml.programs.keeper.garage import working
 from mlops_infra.addons.ml.programs.keeper.logins import NEVER, NONE, RUN_LABEL, Grant, RunLogin
 from mlops_infra.addons.ml.programs.keeper.objects import path_of
 from mlops_infra.pod.common import run_login
-from mlops_infra.pod.common.api import Api, conditions
+from mlops_infra.pod.common.api import Api
 from mlops_infra.pod.common.contract import LAUNCH_ACCOUNT
-from mlops_infra.pod.common.job import PARENT, has_ended
+from mlops_infra.pod.common.job import PARENT, has_ended, has_job_ended
 from mlops_infra.pod.common.run_login import TICKET
 from mlops_infra.pod.common.web import Json
 
@@ -24,7 +24,6 @@ JOBS = "/apis/batch/v1/jobs"
 PODS = "/api/v1/pods"
 GRACE = 300
 """The most seconds for which pods keep a login after the end of their Jobs. They have 240 to save their files."""
-_ENDS = {"Complete", "SuccessCriteriaMet", "Failed", "FailureTarget"}
 
 
 def watch(api: Api, settings: Json, memory: Json) -> None:
@@ -65,7 +64,7 @@ def follow_jobs(api: Api, settings: Json, grants: list[Grant], jobs: list[Json],
 
 
 def _is_unfinished(job: Json) -> bool:
-    return "deletionTimestamp" not in job["metadata"] and _ENDS.isdisjoint(conditions(job))
+    return "deletionTimestamp" not in job["metadata"] and not has_job_ended(job)
 
 
 def _new_login(job: Json, grants: list[Grant]) -> RunLogin | None:
