@@ -137,6 +137,14 @@ def test_a_job_that_started_just_before_the_cordon_is_not_evicted(cluster):
     assert cluster.run(replace(NODE, how=Drain(evicts_jobs=True)).drain()).returncode == 0
 
 
+def test_only_the_named_launchers_are_evicted_without_the_option(cluster):
+    drain = replace(NODE, how=Drain(launchers=("ml/sweep-a1", "ml/run-a22"))).drain()
+    cluster.set(pods="ml/sweep-a1 Job Never\nml/run-a2 Job Never")
+    assert cluster.run(drain).stdout.endswith(": ml/run-a2\n")
+    cluster.set(pods="ml/sweep-a1 Job Never\nml/run-a22 Job Never")
+    assert cluster.run(drain).returncode == 0
+
+
 @pytest.mark.parametrize(
     ("deleted", "code"), [("2026-12-21T05:00:00Z", 0), ("", 1)], ids=["ending", "held by a budget"]
 )

@@ -6,11 +6,11 @@ from collections.abc import Collection, Iterable, Mapping
 from decimal import Decimal
 from typing import Any
 
-from mlops_infra.core import ApiList
+from mlops_infra.core import ApiList, Facts
 from mlops_infra.kube.node import Node
 from mlops_infra.kube.objects import Object, quantity, selects
 
-__all__ = ["BUDGETS", "PODS", "WORKLOADS", "Budget", "Pod", "Workload", "demand"]
+__all__ = ["BUDGETS", "PODS", "WORKLOADS", "Budget", "Pod", "Workload", "demand", "pods_in"]
 
 PODS = ApiList("pods", api_version="v1")
 BUDGETS = ApiList("poddisruptionbudgets", api_version="policy/v1")
@@ -33,6 +33,7 @@ class Pod(Object):
         # Whatever runs to its end: also a PyTorchJob, or a step of a pipeline.
         self.is_job = bool(self.kind) and self.spec.get("restartPolicy", "Always") != "Always"
         self.has_ended = self.status.get("phase") in ("Succeeded", "Failed")
+        self.is_terminating = "deletionTimestamp" in self.metadata
         self.grace_seconds = int(self.spec.get("terminationGracePeriodSeconds") or 0)
         volumes = self.spec.get("volumes") or ()
         self.has_empty_dir = any("emptyDir" in one for one in volumes)
@@ -75,6 +76,11 @@ class Workload(Object):
     def __init__(self, raw: Mapping[str, Any]) -> None:
         super().__init__(raw)
         self.wanted, self.ready = int(self.spec.get("replicas", 1)), int(self.status.get("readyReplicas") or 0)
+
+
+def pods_in(api: Facts) -> list[Pod]:
+    """Returns the pods in the answer to PODS that have not ended."""
+    return [pod for pod in map(Pod, api.value(PODS) or ()) if not pod.has_ended]
 
 
 def _requests(container: Mapping[str, Any]) -> Mapping[str, str]:

@@ -54,6 +54,8 @@ class Drain:
     deletes_bare_pods: bool = False
     """Pods that no controller starts again are deleted; otherwise they stop the drain."""
     evicts_jobs: bool = False
+    launchers: tuple[str, ...] = ()
+    """The pods of Jobs that are evicted even without `evicts_jobs`, as NAMESPACE/NAME."""
 
 
 class Deployment(NamedTuple):
@@ -134,7 +136,7 @@ class ServingNode:
             deadline=how.seconds + how.grace + 400, node=self.name, server=self.server, patience=how.seconds,
             grace=how.grace + 30, moved=self.moved, is_only=how.is_only, deletes_bare_pods=how.deletes_bare_pods,
             evicts_jobs=how.evicts_jobs, version=self.version, mark=self.reason.value,
-            is_removed=self.reason is Reason.REMOVAL,
+            is_removed=self.reason is Reason.REMOVAL, launchers=" ".join(how.launchers),
         )  # fmt: skip
 
     def give_back(self, api_server: str = "", boot: str = "") -> Operation:

@@ -5,10 +5,10 @@ import signal
 import time
 
 import pytest
-from world import Person, budget, pod
+from world import Person, budget, error_of, pod, said
 
 from mlops_infra.app.outage.leaving import Allowed
-from mlops_infra.errors import ExitCode, InfraError
+from mlops_infra.errors import ExitCode
 
 pytestmark = pytest.mark.parametrize("command", ["upgrade", "patch", "maintenance", "remove"])
 
@@ -22,20 +22,6 @@ def training():
         terminationGracePeriodSeconds=1800,
         volumes=[{"name": "c", "emptyDir": {}}],
     )
-
-
-def said(world, command, **more):
-    planned = world.plan(world.command(command, "w1", **more))
-    if command == "upgrade":
-        return "\n".join(one.brief for one in planned.warnings)
-    return "\n".join(getattr(planned, "notes", None) or getattr(planned, "proposal", planned).plan.notes)
-
-
-def error_of(world, command, host="w1", **more):
-    try:
-        return world.do(command, host, **more).failed
-    except InfraError as error:
-        return error
 
 
 def test_the_plan_names_jobs_scratch_data_volumes_grace_periods_and_closed_budgets(site, command):

@@ -52,6 +52,7 @@ from mlops_infra.core import (
 )
 from mlops_infra.engine.observation import MANIFEST
 from mlops_infra.engine.run import Engine
+from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import DRAINED, MAINTENANCE, NODES
 from mlops_infra.operations.evidence import evidence, evidence_probes, join_status
 from mlops_infra.phases.kubeadm.config import cluster_configuration
@@ -116,6 +117,20 @@ def budget(app, allowed, name=""):
         "spec": {"selector": {"matchLabels": {"app": app}}},
         "status": {"disruptionsAllowed": allowed, "expectedPods": 2},
     }
+
+
+def said(world, command, **more):
+    planned = world.plan(world.command(command, "w1", **more))
+    if command == "upgrade":
+        return "\n".join(one.brief for one in planned.warnings)
+    return "\n".join(getattr(planned, "notes", None) or getattr(planned, "proposal", planned).plan.notes)
+
+
+def error_of(world, command, host="w1", **more):
+    try:
+        return world.do(command, host, **more).failed
+    except InfraError as error:
+        return error
 
 
 class Person:

@@ -11,7 +11,7 @@ from mlops_infra.app.change import Person, PlatformChange
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
 from mlops_infra.app.outage.guards import foreign_hosts, obstacles, refuse_obstacles
 from mlops_infra.app.outage.last_files import LastFiles
-from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.leaving import Allowed, Leaving, interrupted_endpoints
 from mlops_infra.app.outage.rollout import Rollout
 from mlops_infra.app.outage.situation import Situation
 from mlops_infra.app.platform import Platform
@@ -102,7 +102,8 @@ class Departing(PlatformChange[Departure, Departed]):
                     _spare(planned, left.now, left.allowed, person)
                     self._discard(planned, left.now, has_other_nodes=bool(left.now.places(())))
             return Departed(planned, (), _follow(platform, person, planned))
-        rollout, converged = Rollout(planned.platform, person, Reason.REMOVAL, leaving.allowed), None
+        rollout = Rollout(planned.platform, person, Reason.REMOVAL, leaving.allowed, interrupted_endpoints([leaving]))
+        converged = None
         with rollout.locked(leaving.now):
             leaving = rollout.ask(leaving.hosts, leaving.now.platform)
             check_dead(leaving.now, planned.name, "Run this again in a minute.")

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 
 from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.outage.guards import obstacles, refuse_obstacles
-from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.leaving import Allowed, Leaving, interrupted_endpoints
 from mlops_infra.app.outage.rollout import Rollout, outages
 from mlops_infra.app.outage.situation import look
 from mlops_infra.app.platform import Platform, Proposal
@@ -81,7 +81,7 @@ class StartMaintenance(_Maintenance):
         if not self.is_needed(planned):
             run = apply_proposal(platform, person, planned.proposal, exactly=False)
             return Maintained(self.name, run, planned.since, is_out=True)
-        rollout = Rollout(platform, person, Reason.MAINTENANCE, self.allowed)
+        rollout = Rollout(platform, person, Reason.MAINTENANCE, self.allowed, interrupted_endpoints([planned.leaving]))
         with rollout.locked(planned.leaving.now):
             confirmed = None if person.agreed_before else planned.proposal.plan
             rollout.take_out(rollout.ask(planned.leaving.hosts), confirmed=confirmed)

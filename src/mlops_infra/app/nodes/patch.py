@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from mlops_infra.app.change import Person
 from mlops_infra.app.outage.guards import obstacles, refuse_obstacles
-from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.leaving import Allowed, Leaving, interrupted_endpoints
 from mlops_infra.app.outage.rollout import Rollout
 from mlops_infra.app.outage.rounds import in_order, leader_probes
 from mlops_infra.app.outage.situation import Situation, look
@@ -125,9 +125,9 @@ class Patch:
 
     def apply(self, platform: Platform, person: Person, planned: PatchPlan) -> Patched:
         confirmed = None if person.agreed_before else planned.proposal.plan
-        patching = _Patching(
-            Rollout(platform, person, Reason.REBOOT, self.allowed), self.reboots, planned.returning, confirmed
-        )
+        drains = (Leaving(planned.now, [host], Reason.REBOOT, self.allowed) for host in planned.hosts)
+        rollout = Rollout(platform, person, Reason.REBOOT, self.allowed, interrupted_endpoints(drains))
+        patching = _Patching(rollout, self.reboots, planned.returning, confirmed)
         failed = None
         if planned.hosts:
             with patching.rollout.locked(planned.now):

@@ -11,9 +11,10 @@ from mlops_infra.app.change import Person, apply_proposal
 from mlops_infra.app.outage.guards import foreign_hosts, obstacles, refuse_obstacles
 from mlops_infra.app.outage.last_files import unsaved_on, wait_or_warn
 from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.moving import Move, NotMovedError
 from mlops_infra.app.outage.rounds import next_workers
 from mlops_infra.app.outage.situation import Situation, look
-from mlops_infra.app.outage.workloads import wait_for_jobs, wait_for_workloads
+from mlops_infra.app.outage.workloads import wait_for_jobs, wait_for_releases, wait_for_workloads
 from mlops_infra.app.platform import Platform, Proposal
 from mlops_infra.app.sigterm import ended_by_sigterm
 from mlops_infra.app.wait import attempts
@@ -46,6 +47,8 @@ class Rollout:
     person: Person
     reason: Reason
     allowed: Allowed = field(default_factory=Allowed)
+    interrupted_endpoints: Collection[str] = ()
+    """The endpoints whose outage the plan has named."""
     runs: list[RunResult] = field(default_factory=list)
     _is_aborted: bool = False
 
@@ -97,16 +100,18 @@ class Rollout:
         raise refusal
 
     def take_out(self, leaving: Leaving, work: Work | None = None, confirmed: Plan | None = None) -> None:
-        """Waits for the Jobs on these hosts, takes them out of service, and does the work.
+        """Moves single replicas, waits for the Jobs on these hosts, takes them out of service, and does the work.
 
         After a failure or Ctrl-C, a host whose work has not begun is given back. Without work the hosts stay out, so
         their workloads must be ready elsewhere. Raises InfraError.
         """
         with self.else_given_back(leaving):
+            leaving = self._move_endpoints(leaving)
             if not self.allowed.jobs and any(map(leaving.jobs, leaving.hosts)):
                 self.apply(outage.cordon() for outage in outages(leaving))
                 wait_for_jobs(leaving, self.person.note)
-                leaving = self.ask(leaving.hosts)
+                # Meanwhile an autoscaler may have left an endpoint with one replica.
+                leaving = self._move_endpoints(self.ask(leaving.hosts))
             leaves = [(outage, outage.leave()) for outage in outages(leaving)]
             if unsaved := unsaved_on(leaving):
                 # A reboot during their upload would send a run back to an earlier checkpoint.
@@ -141,6 +146,47 @@ class Rollout:
             with suppress(_StoppedError):
                 self._give_back(leaving, leaving.hosts if self.runs else ())
             raise
+
+    def _move_endpoints(self, leaving: Leaving) -> Leaving:
+        """Starts the single replicas of these hosts elsewhere, and returns the state afterwards. Raises InfraError."""
+        if leaving.releases and not self.allowed.jobs:
+            # A cordon could leave the new version without a node, and a move would disturb the canary's trial.
+            wait_for_releases(leaving, self.person.note)
+            leaving = self.ask(leaving.hosts)
+        for single in leaving.single_replicas:
+            if single.obstacle and single.endpoint not in self.interrupted_endpoints:
+                if not (self.person.agreed_before or self.allowed.pods):
+                    brief = "An endpoint would have an outage that the plan did not name"
+                    raise PlanMoved(brief, details=single.outage, remedy="Run it again.")
+                self.person.note(f"warning: {single.outage}")
+        movable = [single for single in leaving.single_replicas if not single.obstacle]
+        if not movable:
+            return leaving
+        self.apply(outage.cordon() for outage in outages(leaving))
+        for single in movable:
+            self._move(Move(leaving, single, self.person.note))
+        return self.ask(leaving.hosts)
+
+    def _move(self, move: Move) -> None:
+        try:
+            self.apply(move.start())
+            move.wait_for_new_replica()
+        except NotMovedError as error:
+            self._undo(move)
+            if not self.allowed.pods:
+                raise
+            self.person.note(f"warning: {error.brief}, so the drain interrupts it: {error.details}")
+        except (InfraError, KeyboardInterrupt, _StoppedError):
+            self._undo(move)
+            raise
+        else:
+            move.wait_for_old_replica()
+
+    def _undo(self, move: Move) -> None:
+        """Ends a new replica that is not ready, because it would keep its GPUs and its share of the quota."""
+        if not self._is_aborted:
+            self.renew_lock()
+            self.apply(move.undo())
 
     def _give_back(self, leaving: Leaving, hosts: Sequence[Host]) -> None:
         """One that was drained before this command stays so: it may be switched off, or half upgraded."""

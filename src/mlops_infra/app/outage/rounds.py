@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
+from mlops_infra.app.outage.endpoints import single_replicas
 from mlops_infra.app.outage.situation import Situation, look
 from mlops_infra.app.platform import Platform, ProbesByHost
 from mlops_infra.kube.pod import demand
@@ -34,14 +35,18 @@ def leader_probes(cluster: Cluster) -> ProbesByHost:
 
 
 def in_order(now: Situation) -> tuple[Host, ...]:
-    """Load balancers, masters, workers. etcd's leader is the last master: a move can fail a request."""
+    """Load balancers, masters, workers. etcd's leader is the last master: a move can fail a request.
+
+    Busy nodes come after the others of their kind, so that a long Job holds up as few as possible.
+    """
 
     def leads(host: Host) -> bool:
         answer = now.seen.of(host.name).value(leader_probe())
         return answer is not None and answer.rc == 0
 
     hosts = now.cluster.hosts
-    return (*hosts.lb, *sorted(hosts.masters, key=leads), *hosts.workers)
+    masters = sorted(hosts.masters, key=lambda host: (leads(host), now.is_busy(host)))
+    return (*hosts.lb, *masters, *sorted(hosts.workers, key=now.is_busy))
 
 
 def next_workers(platform: Platform, waiting: Sequence[Host]) -> tuple[Host, ...]:
@@ -56,6 +61,9 @@ def next_workers(platform: Platform, waiting: Sequence[Host]) -> tuple[Host, ...
     now = look(platform)
 
     def can_leave(names: set[str]) -> bool:
+        # The plan has looked for room for a single replica with only its own node away.
+        if single_replicas(now, names):
+            return False
         for budget in now.budgets:
             nodes = [pod.node for pod in now.pods if pod.node in names and budget.covers(pod)]
             if len(nodes) > budget.allowed and len(set(nodes)) > 1:
@@ -64,6 +72,8 @@ def next_workers(platform: Platform, waiting: Sequence[Host]) -> tuple[Host, ...
 
     most = workers_at_once(now).workers - sum(node.is_cordoned for node in now.nodes.values())
     for host in waiting[1:]:
+        if now.is_busy(host) != now.is_busy(chosen[0]):
+            continue
         if len(chosen) < most and can_leave({one.name for one in (*chosen, host)}):
             chosen.append(host)
     return tuple(chosen)

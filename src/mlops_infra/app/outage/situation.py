@@ -5,22 +5,28 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from mlops_infra.app.no_api import no_api
+from mlops_infra.app.outage.runs import RUN_JOBS, Runs
 from mlops_infra.app.platform import Platform, ProbesByHost, merged
 from mlops_infra.app.site.kubeconfig import CLUSTER_CA
 from mlops_infra.app.storage import CLAIMS, CLASSES, VOLUMES, state_of
 from mlops_infra.core import API
 from mlops_infra.doctor.probes import HAPROXY, KEEPALIVED
 from mlops_infra.engine.observation import Observation
-from mlops_infra.kube.node import NODES, nodes_in
-from mlops_infra.kube.pod import BUDGETS, PODS, WORKLOADS, Budget, Pod, Workload
+from mlops_infra.kube.node import NODES, Node, nodes_in
+from mlops_infra.kube.objects import Object
+from mlops_infra.kube.pod import BUDGETS, PODS, WORKLOADS, Budget, Workload, pods_in
+from mlops_infra.kube.quota import QUOTAS
 from mlops_infra.model.cluster import Cluster
 from mlops_infra.model.sections.hosts import Host
 from mlops_infra.operations.admission import WEBHOOKS
 from mlops_infra.operations.removal import MEMBERS, members_of
+from mlops_infra.pod.common.endpoint_labels import ENDPOINT
+from mlops_infra.pod.common.job import ID
 
 __all__ = ["Situation", "look", "situation_probes"]
 
 _NEEDED = (NODES, PODS, BUDGETS, CLASSES, CLAIMS, VOLUMES, *WEBHOOKS, *WORKLOADS.values())
+_NEEDED_FOR_ML = (RUN_JOBS, QUOTAS)
 
 
 class Situation:
@@ -32,7 +38,12 @@ class Situation:
         self.platform, self.seen, cluster = platform, seen, platform.cluster
         self.cluster = cluster
         self.nodes = nodes_in(seen.api)
-        self.pods = [pod for pod in map(Pod, seen.api.value(PODS) or ()) if not pod.has_ended]
+        self.pods = pods_in(seen.api)
+        has_ml_work = any(ID in pod.labels or ENDPOINT in pod.labels for pod in self.pods)
+        if has_ml_work and any(seen.api.value(probe) is None for probe in _NEEDED_FOR_ML):
+            raise no_api("the runs and the quotas", seen)
+        self.runs = Runs(seen.api, self.pods)
+        self.quotas = [Object(one) for one in seen.api.value(QUOTAS) or ()]
         self.budgets = [Budget(one) for one in seen.api.value(BUDGETS) or ()]
         self.workloads = {
             (kind, one.full_name): one
@@ -48,6 +59,14 @@ class Situation:
 
     def is_ready(self, name: str) -> bool:
         return name in self.nodes and self.nodes[name].is_ready
+
+    def is_busy(self, host: Host) -> bool:
+        """Whether it runs Jobs that a drain would wait for."""
+        return any(pod.node == host.name and pod.is_movable and self.runs.is_waited_for(pod) for pod in self.pods)
+
+    def usable_nodes(self, without: Collection[str]) -> list[Node]:
+        others = (node for node in self.nodes.values() if node.name not in without)
+        return [node for node in others if node.is_ready and not node.is_cordoned]
 
     def responding(self, hosts: Iterable[Host]) -> tuple[Host, ...]:
         return tuple(host for host in hosts if host.name in self.seen.facts)
@@ -75,7 +94,7 @@ class Situation:
 
 def situation_probes(cluster: Cluster) -> ProbesByHost:
     return {
-        API: frozenset(_NEEDED),
+        API: frozenset((*_NEEDED, *_NEEDED_FOR_ML)),
         **{master.name: frozenset({MEMBERS, CLUSTER_CA}) for master in cluster.hosts.masters},
         **{lb.name: frozenset({HAPROXY, KEEPALIVED}) for lb in cluster.hosts.lb},
     }

@@ -1,40 +1,62 @@
-"""The waits around a drain: for running Jobs before it, and for the evicted workloads after it."""
+"""The waits around a drain: for releases and running Jobs before it, and for the evicted workloads after it."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress
 
-from mlops_infra.app.outage.leaving import Leaving, names_of
+from mlops_infra.app.outage.endpoints import endpoint_of, start_seconds
+from mlops_infra.app.outage.leaving import Leaving, jobs_text
+from mlops_infra.app.outage.runs import RUN_JOBS, Runs
 from mlops_infra.app.wait import attempts
-from mlops_infra.core import API, Facts
+from mlops_infra.core import API, ApiList, Facts
 from mlops_infra.engine.errors import NoMajority
 from mlops_infra.errors import InfraError
 from mlops_infra.kube.node import NODES, nodes_in
-from mlops_infra.kube.pod import PODS, WORKLOADS, Pod, Workload
+from mlops_infra.kube.pod import PODS, WORKLOADS, Pod, Workload, pods_in
 from mlops_infra.model.sections.units import seconds_of
 
-__all__ = ["wait_for_jobs", "wait_for_workloads"]
+__all__ = ["wait_for_jobs", "wait_for_releases", "wait_for_workloads", "wait_while", "why_no_pod"]
 
 _REMINDER = 30
 _CANNOT_START = ("ImagePullBackOff", "InvalidImageName", "CreateContainerConfigError")
 
 
+def wait_for_releases(leaving: Leaving, note: Callable[[str], None]) -> None:
+    """Waits for the releases that may need these hosts. Raises InfraError after `timeouts.jobs`."""
+
+    def under_way(api: Facts) -> str:
+        return ", ".join(Runs(api, pods_in(api)).releases_on(leaving.names))
+
+    _wait_for_work(leaving, "releases", under_way, note)
+
+
 def wait_for_jobs(leaving: Leaving, note: Callable[[str], None]) -> None:
-    """Waits until no Job runs on these hosts, which are cordoned. Raises InfraError after `timeouts.jobs`."""
-    names, limit = [host.name for host in leaving.hosts], leaving.now.cluster.timeouts.jobs
+    """Waits until no Job works on these hosts, which are cordoned. Raises InfraError after `timeouts.jobs`."""
 
     def running(api: Facts) -> str:
         # The pods of a dead node stay Running.
-        alive = [name for name, node in nodes_in(api).items() if name in names and node.is_ready]
-        pods = (pod for pod in map(Pod, api.value(PODS) or ()) if pod.node in alive and pod.is_job)
-        return names_of(pod for pod in pods if not pod.has_ended and pod.why_not_ready not in _CANNOT_START)
+        alive = [name for name, node in nodes_in(api).items() if name in leaving.names and node.is_ready]
+        pods = pods_in(api)
+        runs = Runs(api, pods)
+        there = (pod for pod in pods if pod.node in alive and pod.why_not_ready not in _CANNOT_START)
+        return jobs_text(runs, filter(runs.is_waited_for, there))
 
-    if left := _wait(leaving, running, limit, 5, lambda text: note(f"waiting for Jobs on {', '.join(names)}: {text}")):
+    _wait_for_work(leaving, "Jobs", running, note)
+
+
+def _wait_for_work(leaving: Leaving, what: str, running: Callable[[Facts], str], note: Callable[[str], None]) -> None:
+    hosts = ", ".join(leaving.names)
+    limit = leaving.now.cluster.timeouts.jobs
+
+    def remind(text: str) -> None:
+        note(f"waiting for {what} on {hosts}: {text}")
+
+    if left := wait_while(leaving, running, seconds_of(limit), 5, remind, more=[RUN_JOBS]):
         raise InfraError(
-            f"Jobs still run after {limit}, so it was not drained: {left}",
-            host=", ".join(names),
+            f"{what} still run after {limit}, so it was not drained: {left}",
+            host=hosts,
             remedy="Run it again later, raise `timeouts.jobs` in cluster.yaml, or add --evict-jobs.",
         )
 
@@ -43,9 +65,19 @@ def wait_for_workloads(leaving: Leaving, note: Callable[[str], None], *, is_back
     """Waits until each evicted Deployment and StatefulSet has as many ready pods as before, or all that it wants.
 
     `is_back`: the nodes are in service again, so the pods that could not move count too. Raises InfraError after
-    `timeouts.drain`.
+    `timeouts.drain`, or after an endpoint's own time to start.
     """
     evicted = [pod for host in leaving.hosts for pod in leaving.evicted(host) if pod.is_ready and pod.kind in WORKLOADS]
+    limit = leaving.now.cluster.timeouts.drain
+    _wait_until_ready(leaving, [pod for pod in evicted if not endpoint_of(pod)], limit, note, is_back=is_back)
+    if replicas := [pod for pod in evicted if endpoint_of(pod)]:
+        seconds = max(start_seconds(leaving.now, pod) for pod in replicas)
+        _wait_until_ready(leaving, replicas, f"{seconds}s", note, is_back=is_back)
+
+
+def _wait_until_ready(
+    leaving: Leaving, evicted: Sequence[Pod], limit: str, note: Callable[[str], None], *, is_back: bool
+) -> None:
     hit = {(pod.kind, pod.workload) for pod in evicted}
     before = Counter(key for pod in leaving.now.pods if pod.is_ready and (key := (pod.kind, pod.workload)) in hit)
     before.subtract((pod.kind, pod.workload) for pod in evicted if pod in leaving.stranded and not is_back)
@@ -55,14 +87,15 @@ def wait_for_workloads(leaving: Leaving, note: Callable[[str], None], *, is_back
         for kind, probe in WORKLOADS.items():
             for one in map(Workload, api.value(probe) or ()):
                 if one.ready < min(one.wanted, before[kind, one.full_name]):
-                    pod, failure = waiting.get(one.full_name), one.conditions.get("ReplicaFailure", {})
-                    why = pod.why_not_ready if pod else failure.get("message", "no new pod")
+                    pod = waiting.get(one.full_name)
+                    why = pod.why_not_ready if pod else why_no_pod(one)
                     yield f"{one.full_name} has {one.ready} of {one.wanted} ready pods ({why})"
 
-    limit = leaving.now.cluster.timeouts.drain
     if not +before or leaving.allowed.pods:
         return
-    if left := _wait(leaving, lambda api: "; ".join(short(api)), limit, 1, lambda text: note(f"waiting: {text}")):
+    if left := wait_while(
+        leaving, lambda api: "; ".join(short(api)), seconds_of(limit), 1, lambda text: note(f"waiting: {text}")
+    ):
         raise InfraError(
             f"workloads that were ready before its drain are not ready after {limit}",
             host=", ".join(host.name for host in leaving.hosts),
@@ -71,14 +104,25 @@ def wait_for_workloads(leaving: Leaving, note: Callable[[str], None], *, is_back
         )
 
 
-def _wait(
-    leaving: Leaving, missing: Callable[[Facts], str], limit: str, pause: int, note: Callable[[str], None]
+def why_no_pod(workload: Workload) -> str:
+    return str(workload.conditions.get("ReplicaFailure", {}).get("message", "no new pod"))
+
+
+def wait_while(
+    leaving: Leaving,
+    missing: Callable[[Facts], str],
+    seconds: int,
+    pause: int,
+    note: Callable[[str], None],
+    *,
+    more: Collection[ApiList] = (),
 ) -> str:
-    """Waits until `missing` names nothing. Returns what it named last."""
-    platform, probes = leaving.now.platform, frozenset({NODES, PODS, *WORKLOADS.values()})
+    """Waits until `missing` names nothing. Returns what it named last. It gets nodes, pods, workloads and `more`."""
+    platform = leaving.now.platform
+    probes = frozenset({NODES, PODS, *WORKLOADS.values(), *more})
     masters = [leaving.now.drainer(leaving.hosts[0])]
     left, told = "", -float(_REMINDER)
-    for waited in attempts(seconds_of(limit) * platform.cluster.timeouts.scale, pause):
+    for waited in attempts(seconds * platform.cluster.timeouts.scale, pause):
         if platform.lock is not None:
             # The network of the workstation may come and go in these hours. The next write needs the lock again.
             with suppress(NoMajority):

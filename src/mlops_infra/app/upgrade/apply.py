@@ -111,7 +111,7 @@ class Upgrade:
             if version == planned.first_backed_up:
                 done = replace(done, backup=self._back_up(before, person))
             started = time.monotonic()
-            if stopped := _release(before, person, version, self.allowed):
+            if stopped := _release(before, person, version, self.allowed, planned.interrupted_endpoints):
                 return replace(done, stopped=stopped, converged=None, smoke=None)
             _write_versions(before.context, person, version)
             # Files on the hosts that name the version, and what depends on it.
@@ -134,7 +134,9 @@ class Upgrade:
         return backup
 
 
-def _release(platform: Platform, person: Person, version: str, allowed: Allowed) -> RunResult | None:
+def _release(
+    platform: Platform, person: Person, version: str, allowed: Allowed, interrupted_endpoints: Set[str]
+) -> RunResult | None:
     """Brings all nodes to one version of Kubernetes. Returns the run that failed, if one did.
 
     Raises InfraError where a host does not respond, or must not leave service.
@@ -170,7 +172,7 @@ def _release(platform: Platform, person: Person, version: str, allowed: Allowed)
     proposal.engine.close()
     pending = {step.id for step in proposal.plan.steps}
     passed = _passed(now, {step.host for step in pending if step.phase.endswith("-kubeadm")})
-    rollout = Rollout(platform, person, Reason.UPGRADE, allowed)
+    rollout = Rollout(platform, person, Reason.UPGRADE, allowed, interrupted_endpoints)
     steps = tuple(
         one for one in proposal.plan.steps if one.id not in ids_of(p for name in passed for p in phases[name])
     )

@@ -11,8 +11,9 @@ from mlops_infra.app.backup.store import newest
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.follow_up import FollowUp, plan_follow_up
 from mlops_infra.app.guards.capability import GuardsPlans
+from mlops_infra.app.outage.endpoints import endpoint_of
 from mlops_infra.app.outage.guards import obstacles
-from mlops_infra.app.outage.leaving import Allowed, Leaving
+from mlops_infra.app.outage.leaving import Allowed, Leaving, interrupted_endpoints
 from mlops_infra.app.outage.rounds import Concurrency, workers_at_once
 from mlops_infra.app.outage.situation import Situation, situation_probes
 from mlops_infra.app.platform import Platform, ProbesByHost, merged
@@ -75,6 +76,8 @@ class UpgradePlan:
     """Those that respond."""
     follow_up: FollowUp | None = None
     """What `up` changes besides the versions of Kubernetes."""
+    interrupted_endpoints: frozenset[str] = frozenset()
+    """The endpoints whose outage `warnings` name."""
 
     @property
     def first_backed_up(self) -> str:
@@ -147,13 +150,16 @@ def plan_upgrade(
     )
     if path:
         found += _drains(now, cluster.nodes, cluster.nodes, allowed)
-        count = Counter(pod.workload for pod in now.pods if pod.kind in ("Deployment", "ReplicaSet", "StatefulSet"))
+        interrupted = _interrupted(now, cluster.nodes, allowed)
+        pods = [pod for pod in now.pods if not endpoint_of(pod) or endpoint_of(pod) in interrupted]
+        count = Counter(pod.workload for pod in pods if pod.kind in ("Deployment", "ReplicaSet", "StatefulSet"))
         found += _of_releases(platform.context, path, seen.observation.facts)
         plan = replace(
             plan,
             bare_pods=tuple(pod.full_name for pod in now.pods if not pod.kind),
             single_pod_workloads=tuple(sorted(name for name in count if count[name] == 1)),
             only_node=only_node(cluster),
+            interrupted_endpoints=interrupted,
         )
     found += download_findings(platform, seen.observation, path, {n: new for n, (_, new) in plan.parts.items()})
     found += (one for addon in having(GuardsPlans) for one in addon.upgrade_findings(platform.context, plan.parts))
@@ -184,7 +190,13 @@ def _resumed(plan: UpgradePlan, now: Situation, wanted: str, allowed: Allowed) -
         *download_findings(platform, now.seen, rest, {}),
         *(replace(one, severity="warn") for one in download_findings(platform, now.seen, (begun,), {})),
     )
-    return _with_findings(replace(plan, follow_up=follow_up), found)
+    return _with_findings(
+        replace(plan, follow_up=follow_up, interrupted_endpoints=_interrupted(now, left, allowed)), found
+    )
+
+
+def _interrupted(now: Situation, hosts: Sequence[Host], allowed: Allowed) -> frozenset[str]:
+    return interrupted_endpoints(Leaving(now, [host], Reason.UPGRADE, allowed) for host in hosts)
 
 
 def _drains(
