@@ -29,7 +29,7 @@ class Row:
     def ready_pods(self, selector):
         pods = [pod for pod in map(Pod, self.items("pods", selector)) if not pod.has_ended and not pod.is_terminating]
         states = {pod.name: "ready" if pod.is_ready else pod.why_not_ready for pod in pods}
-        assert list(states.values()) == ["ready"] * self.size, f"{selector} should have {self.size} ready: {states}"
+        assert Counter(states.values()) == {"ready": self.size}, f"{selector} should have {self.size} ready: {states}"
         return pods
 
     def pods(self):

@@ -163,7 +163,7 @@ def test_a_release_ends_before_the_cordon(site):
     endpoint = Endpoint(site)
     add_run(site, "release-a2", "w2", {"mlops/endpoint": "chat"})
     assert "waited for before the cordon: shop/chat" in said(site, "maintenance")
-    assert "restarted: a release is under way" in said(site, "maintenance", allowed=Allowed(jobs=True))
+    assert "restarted: a release is in progress" in said(site, "maintenance", allowed=Allowed(jobs=True))
     site.each_pause = end_release
     assert site.do("maintenance", "w1").is_out and site.did(START)
 

@@ -68,7 +68,7 @@ def single_replicas(now: Situation, nodes: Collection[str], released: Collection
 
     def obstacle_of(pod: Pod) -> str:
         if endpoint_of(pod) in released:
-            return "a release is under way, and --evict-jobs does not wait for it"
+            return "a release is in progress, and --evict-jobs does not wait for it"
         if without_node.get(pod) is Stranded.ROOM:
             return "no other node has room for a second one"
         if pod in without_node:
