@@ -125,7 +125,7 @@ class LocalGateway:
 
 
 @contextmanager
-def local_gateway(program_port, program="http", *, key="key", health="", prefix=()):
+def local_gateway(program_port, program="http", *, key="key", health="", prefix=(), **settings):
     """Yields a gateway for the program on that port. Without a key it is public."""
     with ExitStack() as stack:
         # The path of a socket has to be short.
@@ -139,6 +139,7 @@ def local_gateway(program_port, program="http", *, key="key", health="", prefix=
             files=str(folder),
             sockets=str(folder),
             keys=keys,
+            **settings,
         )
         for name, text in gateway.files(told, program, f"127.0.0.1:{port}").items():
             (folder / name).write_text(text)

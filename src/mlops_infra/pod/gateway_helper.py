@@ -1,6 +1,7 @@
 """The container beside a replica's gateway. No request passes it.
 
-It gives HAProxy the keys, counts its log, and tells the kubelet when the replica is ready and when it may end.
+It gives HAProxy the keys, counts its log, and tells the kubelet when the replica is ready, when its program has to
+be restarted, and when it may end.
 """
 
 from __future__ import annotations
@@ -17,19 +18,26 @@ from http.client import HTTPConnection, HTTPException
 from pathlib import Path
 from threading import Thread
 
+from mlops_infra.pod.common.background import repeat_in_background
 from mlops_infra.pod.common.contract import ADMIN_SOCKET, KEY_MAP, LOADED, LOG_SOCKET, METRICS_PORT, Gateway
 from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_text
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.web import RequestError, request
 from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.serving import keys
+from mlops_infra.pod.serving.archives import hold_unpacked
 from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
+from mlops_infra.pod.serving.health import Health
+from mlops_infra.pod.serving.progress import EngineProgress, ModelProgress
 from mlops_infra.pod.serving.request_log import Ended, RequestLog
 
 _LEAVING = 8
 """The seconds until all ingress controllers have dropped a replica that ends."""
 _LONGEST_STREAM = 240
 _HANGING = LONGEST_WAIT // 2
+_PATIENCE_WITH_MODELS = 30
+_PATIENCE_WITH_ENGINES = 60
+"""On CPUs, one step through a long prompt can take so many seconds."""
 _OF_ENGINES = {
     "prompt_tokens_total": ("vllm:prompt_tokens_total", "llamacpp:prompt_tokens_total"),
     "generated_tokens_total": ("vllm:generation_tokens_total", "llamacpp:tokens_predicted_total"),
@@ -52,6 +60,13 @@ class Helper:
         self._gateway, self._log = gateway, RequestLog()
         self._map = f"{gateway.files}/{KEY_MAP}"
         self._log.expect([""])
+        patience = _PATIENCE_WITH_MODELS if gateway.is_model_server else _PATIENCE_WITH_ENGINES
+        self._health = Health(gateway.hang_timeout, patience, self._count_losses)
+        self._progress: ModelProgress | EngineProgress | None = None
+        if gateway.is_model_server:
+            self._progress = ModelProgress(gateway.port)
+        elif gateway.has_engine_metrics:
+            self._progress = EngineProgress(gateway.port, self._health, self._has_requests)
 
     def page_at(self, path: str) -> str:
         """Raises UnavailableError."""
@@ -59,7 +74,9 @@ class Helper:
             "/metrics": self._metrics,
             "/counts": lambda: self._counts().to_json(),
             "/keys": lambda: f"{self._loaded_keys()}\n",
+            "/started": self._startup,
             "/ready": self._readiness,
+            "/alive": self._liveness,
             "/drained": self._wait_until_drained,
         }
         if path not in pages:
@@ -149,16 +166,54 @@ class Helper:
                 samples |= {f"{name}{{{labels}}}": value for name, value in engine_samples(page).items()}
         return as_text(samples, "mlops_endpoint_")
 
+    def watch_progress(self) -> None:
+        if self._progress is None or self._progress.is_made():
+            self._health.note_progress()
+
+    def _count_losses(self) -> int:
+        counts = self._log.counts()
+        return counts.failed + counts.left_streams
+
+    def _has_requests(self) -> bool:
+        try:
+            return bool(self._under_way("started"))
+        except OSError:
+            return True  # Then the engine itself is asked.
+
+    def _check_program(self) -> str:
+        """Returns what is wrong with its port or its --health, or nothing."""
+        try:
+            with closing(HTTPConnection("localhost", self._gateway.port, timeout=4)) as program:
+                program.connect()
+                if health := self._gateway.health:
+                    program.request("GET", health)
+                    if (status := program.getresponse().status) >= 400:
+                        return f"{health} answers with {status}."
+        except (OSError, HTTPException) as error:
+            return f"Port {self._gateway.port} does not answer: {error}"
+        return ""
+
+    def _startup(self) -> str:
+        """The kubelet asks this after each start of the program's container, until it passes."""
+        self._health.note_start()
+        if failure := self._check_program():
+            raise UnavailableError(failure)
+        return "started\n"
+
     def _readiness(self) -> str:
+        self._health.note_check(self._check_program())
+        if reason := self._health.why_unready():
+            raise UnavailableError(reason)
         if not self._loaded_keys() and self._gateway.keys:
             raise UnavailableError("The gateway has no keys yet.")
-        with closing(HTTPConnection("localhost", self._gateway.port, timeout=4)) as program:
-            program.connect()
-            if health := self._gateway.health:
-                program.request("GET", health)
-                if (status := program.getresponse().status) >= 400:
-                    raise UnavailableError(f"{health} answers with {status}.")
         return "ready\n"
+
+    def _liveness(self) -> str:
+        if reason := self._health.why_dead():
+            # The kubelet's event has only the status.
+            say(reason)
+            raise UnavailableError(reason)
+        return "alive\n"
 
     def _wait_until_drained(self) -> str:
         """The kubelet asks this before it ends a container. An open page must not keep a replica for long."""
@@ -174,9 +229,11 @@ class Helper:
 
 
 def main(gateway: Gateway, port: int = METRICS_PORT) -> None:
+    hold_unpacked()
     if gateway.has_data:
         cache.hold_view(os.environ["POD"])
     helper, last_problem = Helper(gateway), ""
+    repeat_in_background(helper.watch_progress, say, seconds=2, seconds_after_failure=2)
     MetricsServer(port, helper.page_at).serve_in_background()
     if not gateway.keys:
         helper.count_forever()

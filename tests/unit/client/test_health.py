@@ -1,7 +1,10 @@
-"""When a replica's program counts as stuck, on a clock that only the tests advance."""
+"""When a replica's program counts as stuck."""
+
+import sys
 
 import pytest
 
+from local_replica import free_port, local_gateway, process, until
 from mlops_infra.pod.common.web import RequestError
 from mlops_infra.pod.serving import progress
 from mlops_infra.pod.serving.health import Health
@@ -62,6 +65,17 @@ def test_a_restarted_program_inherits_nothing(replica):
     assert replica.after(100) == "ready"
 
 
+@pytest.mark.tools
+def test_the_helper_answers_the_kubelet_through_a_failure_and_a_restart(tmp_path):
+    port = free_port()
+    server = [sys.executable, "-m", "http.server", "--bind", "127.0.0.1", port]
+    with process(server, port, cwd=tmp_path), local_gateway(port, health="/well", hang_timeout=5) as gateway:
+        assert not gateway.page("/started")
+        until(lambda: not gateway.page("/ready") and not gateway.page("/alive"))
+        (tmp_path / "well").touch()
+        assert gateway.page("/started") and gateway.page("/alive") and gateway.page("/ready")
+
+
 FROZEN = 'vllm:generation_tokens_total{engine="0"} 7.0\nvllm:num_requests_running 0\nprocess_cpu_seconds_total NOW'
 
 
@@ -71,8 +85,8 @@ FROZEN = 'vllm:generation_tokens_total{engine="0"} 7.0\nvllm:num_requests_runnin
         pytest.param({}, 0, "ready", id="idle"),
         pytest.param({}, 1, "dead", id="silent"),
         pytest.param({"/metrics": FROZEN}, 1, "dead", id="frozen-core"),
-        pytest.param({"/metrics": FROZEN, "/v1/completions": 404}, 1, "dead", id="frozen-embedder"),
-        pytest.param({"/metrics": FROZEN, "/v1/completions": "{}"}, 1, "ready", id="request-never-arrived"),
+        pytest.param({"/metrics": FROZEN, "/v1/chat/completions": 404}, 1, "dead", id="frozen-embedder"),
+        pytest.param({"/metrics": FROZEN, "/v1/chat/completions": "{}"}, 1, "ready", id="request-never-arrived"),
         pytest.param({"/metrics": "llamacpp:n_decode_total NOW"}, 1, "ready", id="long-answer"),
         pytest.param({"/metrics": "other 1"}, 1, "ready", id="no-counters"),
         pytest.param({"/metrics": 501}, 1, "ready", id="no-metrics"),

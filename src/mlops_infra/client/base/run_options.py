@@ -103,7 +103,15 @@ class Options:
         return replace(recipe, **self.limits())
 
 
-ENDPOINT_DEFAULTS = {"public": False, "grpc": False, "batch": 1, "replicas": 2, "canary": "2m", "start_timeout": "15m"}
+ENDPOINT_DEFAULTS = {
+    "public": False,
+    "grpc": False,
+    "batch": 1,
+    "replicas": 2,
+    "canary": "2m",
+    "start_timeout": "15m",
+    "hang_timeout": "10m",
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -124,6 +132,7 @@ class EndpointOptions:
     max_replicas: int | None = None
     canary: str | None = None
     start_timeout: str | None = None
+    hang_timeout: str | None = None
     keep: bool = False
     replace: bool = False
     allow_slower: bool = False
@@ -147,6 +156,8 @@ class EndpointOptions:
             )
         seconds_of(self.value("canary"), "--canary")
         seconds_of(self.value("start_timeout"), "--start-timeout")
+        if seconds_of(self.value("hang_timeout"), "--hang-timeout") < 30:
+            raise UsageError("--hang-timeout is too short to tell that a program hangs", remedy="Give at least 30s.")
 
     def check_max_replicas(self) -> None:
         """Without `replicas` this has to wait: they depend on the kind of model, and on the earlier version."""

@@ -44,6 +44,9 @@ def serve(
     ),
     canary: str = typer.Option("2m", "--canary", metavar="SPAN", help="Maximum duration of the canary test."),
     start_timeout: str = typer.Option("15m", "--start-timeout", metavar="SPAN", help="Time limit for becoming ready."),
+    hang_timeout: str = typer.Option(
+        "10m", "--hang-timeout", metavar="SPAN", help="Restart a program that hangs, or fails --health, for this long."
+    ),
     allow_slower: bool = typer.Option(False, "--allow-slower", help="Accept a version that is much slower."),
     allow_repeat: str = typer.Option(
         "", "--allow-repeat", metavar="VERSION", help="Release it even if it equals this served or rolled back version."
@@ -83,6 +86,7 @@ def serve(
         "replicas": replicas,
         "canary": canary,
         "start_timeout": start_timeout,
+        "hang_timeout": hang_timeout,
     }
     endpoint = EndpointOptions(
         name=name, port=port, health=health, grpc=grpc, sticky=sticky, batch=batch, max_replicas=max_replicas,

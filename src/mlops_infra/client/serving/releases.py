@@ -320,6 +320,7 @@ def _serving(session: Session, name: str, endpoint: EndpointOptions, options: Op
         max_replicas=endpoint.max_replicas or replicas * (1 if has_gpus else 2),
         trial=seconds_of(endpoint.value("canary"), "--canary"),
         start_timeout=seconds_of(endpoint.value("start_timeout"), "--start-timeout"),
+        hang_timeout=seconds_of(endpoint.value("hang_timeout"), "--hang-timeout"),
         replaces=endpoint.replace,
         allows_slower=endpoint.allow_slower,
         repeats=endpoint.allow_repeat,

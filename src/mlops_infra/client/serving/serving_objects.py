@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from mlops_infra.client.serving import gateway
 from mlops_infra.client.serving.gateway import Program
+from mlops_infra.client.serving.healing import leave_lost_nodes_early, program_probes
 from mlops_infra.kube.guarantees import PERSON
 from mlops_infra.model.releases.addons import addon_images
 from mlops_infra.pod.common.contract import (
@@ -57,7 +58,7 @@ _GATEWAY_FILES, _SOCKETS, _KEYS = "/etc/mlops/gateway", "/run/gateway", "/etc/ml
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Serving:
-    """How a version is to be served. `trial` and `start_timeout` are seconds."""
+    """How a version is to be served. `trial` and the timeouts are seconds."""
 
     name: str
     person: str
@@ -76,6 +77,7 @@ class Serving:
     """What `--keep` reuses."""
     repeats: str = ""
     """The version that `--allow-repeat` names."""
+    hang_timeout: int = LONGEST_WAIT
     usual_cpus: float = 0.25
     """What a replica reserves without --cpus."""
     usual_memory: str = "512Mi"
@@ -189,6 +191,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         keys="" if serving.is_public else _KEYS,
         has_data=bool(recipe.data),
         has_engine_metrics=serving.has_engine_metrics,
+        is_model_server=serving.program == "model",
+        hang_timeout=serving.hang_timeout,
     )
     containers = [_program(version), _proxy(version), _helper(version, told)]
     for server in containers:
@@ -202,6 +206,7 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
     # As the first process of its container, a program without a handler would ignore SIGTERM.
     spec["shareProcessNamespace"] = True
     spec["terminationGracePeriodSeconds"] = LONGEST_WAIT
+    leave_lost_nodes_early(spec)
     items = [{"path": name, "fieldRef": {"fieldPath": f"metadata.annotations['mlops/{name}']"}} for name in files]
     spec["volumes"].append({"name": "gateway", "downwardAPI": {"items": items}})
     spec["volumes"].append({"name": "sockets", "emptyDir": {"medium": "Memory"}})
@@ -241,6 +246,7 @@ def _program(version: Version) -> Json:
     program = container(
         "program", image, recipe.command, env | recipe.env, *_secrets(version), MLOPS_POD="metadata.name"
     )
+    program |= program_probes(version.serving.start_timeout + version.serving.hang_timeout)
     program["workingDir"] = (CODE / recipe.folder).as_posix()
     program["resources"] = resources(recipe, version.gpus, version.serving.usual_cpus, version.serving.usual_memory)
     program["volumeMounts"] += data_mounts(recipe)

@@ -391,6 +391,9 @@ class Gateway(_OfOneRelease):
     has_data: bool = False
     has_engine_metrics: bool = False
     """Whether the program is vLLM or llama.cpp, which count tokens."""
+    is_model_server: bool = False
+    hang_timeout: int = 600
+    """The seconds after which a program that makes no progress, or is not ready any more, is restarted."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable
 
 from mlops_infra.pod.common.web import RequestError, request
+from mlops_infra.pod.serving.first_request import EXAMPLES
 from mlops_infra.pod.serving.health import Health
 
 _LONG_STEP = 60
@@ -15,11 +16,6 @@ _COUNTERS = re.compile(
     # llama.cpp counts tokens only at the end of an answer, but its steps at once.
     r"(?m)^(?:vllm:prompt_tokens_total|vllm:generation_tokens_total|llamacpp:n_decode_total)\b.*$"
 )
-_TRIALS = {
-    "/v1/completions": {"prompt": "Hello", "max_tokens": 1},
-    "/v1/embeddings": {"input": "Hello"},
-    "/v1/rerank": {"query": "Hello", "documents": ["Hello"]},
-}
 
 
 class ModelProgress:
@@ -64,9 +60,9 @@ class EngineProgress:
 
     def _answers_trial(self) -> bool:
         """Sends the smallest request of each kind, until one fits the model. Only silence counts against it."""
-        for path, body in _TRIALS.items():
+        for path, body in EXAMPLES.items():
             try:
-                request("POST", self._url + path, body, timeout=_TRIAL_SECONDS)
+                request("POST", self._url + path, body | {"max_tokens": 1}, timeout=_TRIAL_SECONDS)
             except RequestError as error:
                 if not error.status:
                     return False
