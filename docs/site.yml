@@ -37,6 +37,7 @@ nav:
           - reference/environments.md
           - reference/results.md
           - reference/endpoints.md
+          - reference/disruptions.md
           - reference/queue.md
           - reference/python-client.md
   - For administrators:
