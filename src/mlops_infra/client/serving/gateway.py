@@ -25,7 +25,54 @@ _CONNECTIONS = {
     "engine": "option http-server-close",
     "grpc": "default-server proto h2",
 }
-_WHOLE_FILTER = """
+_EVENT_READER = r"""
+-- A stream has sent its status before it fails. These are the errors of OpenAI's and Anthropic's APIs. None matches
+-- what a model writes, because JSON escapes its quotes and line breaks.
+local ERRORS = {
+  '\ndata: ?{ ?"error": ?{ ?"',
+  '\ndata: ?{ ?"error": ?"[^"]',
+  '\ndata: ?{ ?"type": ?"error"',
+  '\nevent: ?error[\r\n]',
+  '"type": ?"response%.failed"',
+  '"finish_reason": ?"error"',
+}
+local LONGEST_ERROR = 32
+local DATA = "\ndata:"
+
+local function has_error(text)
+  -- A plain search is much faster than a pattern.
+  if text:find("error", 1, true) or text:find("failed", 1, true) then
+    for _, pattern in ipairs(ERRORS) do
+      if text:find(pattern) then
+        return true
+      end
+    end
+  end
+  return false
+end
+
+-- It holds nothing back. An event may arrive in pieces, so it remembers the last bytes.
+local function read_events(self, txn, message)
+  local piece = message:input() > 0 and message:body()
+  if not piece then
+    return
+  end
+  local text = self.tail .. piece
+  if has_error(text) then
+    txn:set_var("txn.error_event", 1)
+  end
+  if self.tokens then
+    local at = text:find(DATA, math.max(#self.tail - #DATA + 2, 1), true)
+    while at do
+      self.tokens = self.tokens + 1
+      at = text:find(DATA, at + 1, true)
+    end
+    txn:set_var("txn.tokens", self.tokens)
+  end
+  self.tail = text:sub(-LONGEST_ERROR)
+end
+"""
+_WHOLE_FILTER = r"""
 -- HAProxy logs a program that sends data and breaks off at once as a caller who has left, unless a filter sees that
 -- data. An answer that ends with its connection must stay unfiltered: HAProxy 3.0 may then drop its last bytes.
 local Whole = {id = "whole", flags = filter.FLT_CFG_FL_HTX}
@@ -36,8 +83,24 @@ function Whole:new()
 end
 
 function Whole:http_headers(txn, message)
-  if message:is_resp() and message:get_headers()["transfer-encoding"] then
+  if not message:is_resp() then
+    return
+  end
+  local headers = message:get_headers()
+  local kind = headers["content-type"]
+  local has_events = kind and kind[0]:find("^text/event%-stream")
+  if has_events then
+    self.tail = "\n"
+    self.tokens = txn:get_var("txn.tokens")
+  end
+  if headers["transfer-encoding"] or (has_events and headers["content-length"]) then
     filter.register_data_filter(self, message.channel)
+  end
+end
+
+function Whole:http_payload(txn, message)
+  if self.tail then
+    read_events(self, txn, message)
   end
 end
 
@@ -52,7 +115,7 @@ def files(gateway: Gateway, program: Program, bind: str = f":{GATEWAY_PORT}") ->
         sections.append(f"{_backend('chunked', gateway, program)}  filter lua.limit\n")
     return {
         CONFIG_FILE: "\n".join(sections),
-        LUA_FILE: _limit_filter(program) + _WHOLE_FILTER,
+        LUA_FILE: _limit_filter(program) + _EVENT_READER + _WHOLE_FILTER,
         KEY_MAP: "# The helper fills this map in memory.\n",
     }
 
@@ -122,6 +185,8 @@ def _frontend(gateway: Gateway, program: Program, bind: str) -> str:
         rules.append(f"acl is_public path {_PUBLIC_PATHS}")
         not_found = _error(f"The paths are {_PUBLIC_PATHS}.", program)
         rules.append(f"http-request return status 404 {not_found} if !is_public")
+        # Only an engine's events are counted: those of another program may have any size.
+        rules.append("http-request set-var(txn.tokens) int(0)")
     rules += [
         f"acl is_too_large req.hdr_val(content-length) gt {MOST_MEBIBYTES * 2**20}",
         f"http-request return status 413 {_error(_TOO_LARGE, program)} if is_too_large",
@@ -168,7 +233,12 @@ def _key_check(key_map: str, program: Program) -> list[str]:
     challenge = "hdr www-authenticate 'Basic realm=\"Enter the key as the password\"'"
     elsewhere = _error("A page of another origin has to send `Authorization: Bearer KEY`.", program)
     known = f"sha2(256),hex,map_str({key_map})"
+    rules = []
+    if program == "engine":
+        # Anthropic's clients send the key there.
+        rules += [f"http-request set-var(txn.key) req.fhdr(x-api-key),{known}", "http-request del-header x-api-key"]
     return [
+        *rules,
         f"acl has_keys str({LOADED}),map_str({key_map}) -m found",
         f"http-request return status 503 {_error('The gateway is starting.', program)} if !has_keys",
         "acl is_password req.fhdr(authorization) -i -m beg basic",

@@ -11,6 +11,7 @@ GAVE_UP = 499
 """The status of a request whose caller has left before the end of its answer, as nginx has it."""
 LONGEST_WAIT = 600
 """The seconds after which the ingress controller gives a silent request up."""
+PACE_TOKENS = 100
 
 
 @dataclass(frozen=True)
@@ -27,6 +28,12 @@ class Counts:
     left_streams: int = 0
     """The streams of events that their callers have ended, which counts as a success."""
     replicas: int = 0
+    stream_readers: int = 0
+    """The replicas whose gateway reads streams of events, and counts the fields below. Those before 0.5 do not."""
+    failed_streams: int = 0
+    """The streams with an error event. They are also among the statuses, as 500."""
+    paces: Counter[int] = field(default_factory=Counter)
+    """The milliseconds that the successful streams of a language model took for PACE_TOKENS tokens."""
 
     def __add__(self, other: Counts) -> Counts:
         return Counts(**{name: value + getattr(other, name) for name, value in vars(self).items()})
@@ -39,7 +46,18 @@ class Counts:
             open_answers=self.open_answers,
             left_streams=max(self.left_streams - earlier.left_streams, 0),
             replicas=self.replicas,
+            stream_readers=self.stream_readers,
+            failed_streams=max(self.failed_streams - earlier.failed_streams, 0),
+            paces=self.paces - earlier.paces,
         )
+
+    @property
+    def has_read_streams(self) -> bool:
+        return self.stream_readers == self.replicas
+
+    @property
+    def has_mostly_paces(self) -> bool:
+        return 2 * self.paces.total() > self.milliseconds.total()
 
     @property
     def refused(self) -> int:
@@ -61,12 +79,7 @@ class Counts:
 
     def quantile(self, share: float) -> int | None:
         """Returns the milliseconds within which this share of the successful requests has ended, if there are any."""
-        seen, total = 0, self.milliseconds.total()
-        for duration in sorted(self.milliseconds):
-            seen += self.milliseconds[duration]
-            if seen and seen >= share * total:
-                return duration
-        return None
+        return quantile_of(self.milliseconds, share)
 
     def to_json(self) -> str:
         return json.dumps(vars(self))
@@ -75,8 +88,8 @@ class Counts:
     def from_json(cls, text: bytes) -> Counts:
         """Passes over the fields of later releases."""
         values = {name: value for name, value in json.loads(text).items() if name in vars(cls())}
-        for name in ("statuses", "milliseconds", "waiting"):
-            values[name] = Counter({int(key): count for key, count in values[name].items()})
+        for name in ("statuses", "milliseconds", "waiting", "paces"):
+            values[name] = Counter({int(key): count for key, count in values.get(name, {}).items()})
         return cls(**values)
 
     @classmethod
@@ -87,3 +100,14 @@ class Counts:
         for bound, count in re.findall(r'le="([^"]+)"\} (\d+)', text):
             milliseconds[round(min(float(bound), LONGEST_WAIT) * 1000)] = int(count) - milliseconds.total()
         return cls(statuses=statuses, milliseconds=milliseconds, replicas=1)
+
+
+def quantile_of(durations: Counter[int], share: float) -> int | None:
+    """Returns the duration that this share of them does not exceed, if there are any."""
+    wanted = share * durations.total()
+    seen = 0
+    for duration in sorted(durations):
+        seen += durations[duration]
+        if seen and seen >= wanted:
+            return duration
+    return None

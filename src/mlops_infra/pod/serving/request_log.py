@@ -8,9 +8,12 @@ from dataclasses import dataclass
 from threading import Lock
 
 from mlops_infra.pod.serving import keys
-from mlops_infra.pod.serving.counts import GAVE_UP, Counts
+from mlops_infra.pod.serving.counts import GAVE_UP, PACE_TOKENS, Counts
 
-FORMAT = "%ST %Ta %ts %[var(txn.key)] %[var(txn.answered)] %[var(txn.stream)] %[var(txn.grpc)]"
+FORMAT = (
+    "%ST %Ta %ts %[var(txn.key)] %[var(txn.answered)] %[var(txn.stream)] %[var(txn.grpc)] "
+    "%[var(txn.error_event)] %[var(txn.tokens)]"
+)
 """HAProxy's format for the lines that `Ended` reads. It writes `-` for a variable that is not set."""
 _BUCKETS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 120, "+Inf")
 _USUAL = (200, GAVE_UP, 500, 502, 503)
@@ -28,15 +31,21 @@ class Ended:
     milliseconds: int
     key: str
     is_left_stream: bool
+    is_failed_stream: bool
+    tokens: int
+    """The events in the stream of a language model, which sends about one for each token."""
 
     @classmethod
     def of_line(cls, line: str) -> Ended:
         """Raises ValueError."""
-        sent, milliseconds, ending, key, answered, stream, grpc = line.split()
+        sent, milliseconds, ending, key, answered, stream, grpc, error_event, tokens = line.split()
         status, is_stream = int(sent), stream == "1"
         # The first letter says who has broken it off: the client or the server, in lower case by a timeout.
         has_left, is_cut = ending[0] in "Cc", ending[0] in "Ss"
-        if grpc != "-":
+        is_failed_stream = error_event != "-" and status < 400 and not is_cut
+        if is_failed_stream:
+            status = 500
+        elif grpc != "-":
             status = _OF_GRPC.get(grpc, 500)
         elif answered == "-" and has_left:
             status = GAVE_UP
@@ -47,7 +56,19 @@ class Ended:
                 status = 502
             elif has_left and not is_stream:
                 status = GAVE_UP
-        return cls(status, max(int(milliseconds), 0), key.removeprefix("-"), is_stream and has_left and status < 400)
+        return cls(
+            status=status,
+            milliseconds=max(int(milliseconds), 0),
+            key=key.removeprefix("-"),
+            is_left_stream=is_stream and has_left and status < 400,
+            is_failed_stream=is_failed_stream,
+            tokens=0 if tokens == "-" else int(tokens),
+        )
+
+
+def _rounded(milliseconds: float) -> int:
+    """Keeps two digits, so that a counter of durations stays small."""
+    return int(float(f"{milliseconds:.2g}"))
 
 
 class RequestLog:
@@ -58,6 +79,8 @@ class RequestLog:
         self._statuses = Counter[tuple[str, int]]()
         self._durations, self._successes = Counter[int](), Counter[int]()
         self._milliseconds = self._left_streams = 0
+        self._failed_streams = 0
+        self._paces = Counter[int]()
 
     def expect(self, entries: Iterable[str]) -> None:
         """Starts the counters of these keys. Prometheus sees a first failure only if its counter was there before."""
@@ -71,20 +94,32 @@ class RequestLog:
             # How long a page was open says nothing about the program's speed.
             if request.status == _WEBSOCKET:
                 return
-            duration = int(float(f"{request.milliseconds:.2g}"))
+            duration = _rounded(request.milliseconds)
             self._durations[duration] += count
             self._milliseconds += request.milliseconds * count
-            if request.is_left_stream:
+            if request.is_failed_stream:
+                self._failed_streams += count
+            elif request.is_left_stream:
                 self._left_streams += count
             elif request.status < 400:
                 self._successes[duration] += count
+                if request.tokens:
+                    self._paces[_rounded(request.milliseconds * PACE_TOKENS / request.tokens)] += count
 
     def counts(self) -> Counts:
         with self._lock:
             statuses = Counter[int]()
             for (_, status), count in self._statuses.items():
                 statuses[status] += count
-            return Counts(statuses, self._successes.copy(), left_streams=self._left_streams, replicas=1)
+            return Counts(
+                statuses,
+                self._successes.copy(),
+                left_streams=self._left_streams,
+                replicas=1,
+                stream_readers=1,
+                failed_streams=self._failed_streams,
+                paces=self._paces.copy(),
+            )
 
     def samples(self, labels: str) -> dict[str, float]:
         """Returns the metrics by their names with labels. `code` is last, where a release of 0.3 looks for it."""
