@@ -275,6 +275,7 @@ def test_bare_hosts_get_the_endpoints_and_the_training_back_but_no_revoked_grant
     lab("lab", "up", "--yes", timeout=900)  # It installs NVIDIA's driver.
     done = json.loads(lab.run("--lab", "--json", "backup", "restore", "--yes", timeout=2400).stdout)
     assert (done["endpoints"], done["revoked_again"]) == (["apps/shop", "vision/shop"], [revoked["id"]]), done
+    assert "default" in done["callers"]["vision/shop"]
     assert eve("ps", rc=None).returncode
     assert done["paused_schedules"] == ["vision/yearly"] and ada.json("schedule", "yearly")["is_paused"]
     wait_until_healthy(lab)

@@ -82,6 +82,7 @@ def restore_plan_text(plan: RestorePlan, style: Style) -> str:
         lines += [
             "",
             f"The endpoints {', '.join(plan.endpoints)} go back to the versions that this bundle has.",
+            "So do their keys: one that was withdrawn since works again, and a newer one stops working.",
             "One that was released after the last backup of volumes, or twice since this bundle, may lack its archive.",
             "The last step names it. To mend it, run this with its model or command: mlops serve --keep --name NAME",
         ]
@@ -179,7 +180,7 @@ def _result(out: Output, done: Restored) -> None:
         for one in done.volumes.snapshots:
             lacks = "" if one.is_complete else out.style.warn("; it lacks objects: mlops-infra ml status")
             out.text(f"volume     {one.claim} on {one.node}, as of {one.time:%Y-%m-%d %H:%M} UTC{lacks}")
-        if lines := [*_schedule_lines(done, out.style), *_grant_lines(done, out.style)]:
+        if lines := [*_schedule_lines(done, out.style), *_key_lines(done, out.style), *_grant_lines(done, out.style)]:
             out.text(joined(lines))
         return
     out.text("\n" + results_text(done.run.results, out.style))
@@ -194,6 +195,16 @@ def _schedule_lines(done: Restored, style: Style) -> list[str]:
         f"for its namespace: mlops schedule {name.partition('/')[2]} --resume"
         for name in done.paused
     ]
+
+
+def _key_lines(done: Restored, style: Style) -> list[str]:
+    warning = f"{style.warn('keys:')} a key of an endpoint that was withdrawn after the backup works again."
+    if done.callers is None:
+        return [f"{warning} The callers could not be listed: mlops key NAME --list"]
+    lines = [f"callers    {endpoint}: {', '.join(callers)}" for endpoint, callers in done.callers.items()]
+    if lines:
+        lines.append(f"{warning} To withdraw it, with a grant for its namespace: mlops key NAME --withdraw CALLER")
+    return lines
 
 
 def _grant_lines(done: Restored, style: Style) -> list[str]:
@@ -250,5 +261,6 @@ def restored_shape(done: Restored) -> dict[str, Any]:
     ]
     whole |= {"grants": None if done.grants is None else grants, "revoke": _revoke_command(done)}
     whole["paused_schedules"] = None if done.paused is None else list(done.paused)
+    whole["callers"] = done.callers
     whole["revoked_again"] = [grant.id for grant in _ended(done)]
     return {**shape, **whole, "smoke": smoked, "doctor": diagnosis}

@@ -33,12 +33,14 @@ class Rotated:
     """What could not be replaced, as `NAMESPACE/NAME`.
 
     `not_restarted`: endpoints whose new replica got no room, or did not get ready. `busy_accounts`: pods use them.
+    `unconfirmed_keys`: endpoints with a replica that may still accept the keys that were to be withdrawn.
     """
 
     rotation: Rotation
     kept_keys: tuple[str, ...]
     not_restarted: tuple[str, ...]
     busy_accounts: tuple[str, ...]
+    unconfirmed_keys: tuple[str, ...]
 
     @property
     def exit_code(self) -> ExitCode:
@@ -92,10 +94,13 @@ class Rotate(PlatformChange[Rotation, Rotated]):
             person.note("· removing the old login")
             _apply(admin, person, salts.without_old(self.team))
             busy = [account for account in planned.accounts if not Namespace(admin, account.namespace).renew(account)]
-            if not self.withdraws:
+            unconfirmed: tuple[str, ...] = ()
+            if self.withdraws:
+                unconfirmed = _unconfirmed_keys(admin, planned.endpoints, not_restarted)
+            else:
                 # Last, so that a rotation that has failed can be repeated.
                 kept_keys = self._replace_keys(admin, planned.endpoints)
-        return Rotated(planned, kept_keys, not_restarted, tuple(account.full_name for account in busy))
+        return Rotated(planned, kept_keys, not_restarted, tuple(account.full_name for account in busy), unconfirmed)
 
     def _replace_keys(self, admin: StoreAdmin, endpoints: Sequence[Endpoint]) -> tuple[str, ...]:
         """Returns the endpoints that keep theirs, because an old and a new key cannot both work."""
@@ -113,6 +118,17 @@ def _apply(admin: StoreAdmin, person: Person, salts: Salts) -> None:
     admin.note(SALTS, str(salts))
     if plan_follow_up(admin.platform).apply(admin.platform, person).exit_code is not ExitCode.DONE:
         raise admin.error("its `up` has failed, or was interrupted")
+
+
+def _unconfirmed_keys(
+    admin: StoreAdmin, endpoints: Sequence[Endpoint], not_restarted: Sequence[str]
+) -> tuple[str, ...]:
+    """Returns the endpoints whose old keys may still work. The replicas of a restarted one have never had them."""
+    return tuple(
+        endpoint.full_name
+        for endpoint in endpoints
+        if endpoint.full_name in not_restarted and not Namespace(admin, endpoint.namespace).confirm_keys(endpoint)
+    )
 
 
 def _restart(admin: StoreAdmin, person: Person, endpoints: Sequence[Endpoint]) -> tuple[str, ...]:

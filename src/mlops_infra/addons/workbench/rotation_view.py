@@ -42,6 +42,12 @@ def rotated_text(done: Rotated, style: Style) -> str:
                 "or release it with today's `mlops`. Then run this again, or use --withdraw-keys."
             )
             continue
+        if endpoint.full_name in done.unconfirmed_keys:
+            lines.append(
+                f"{warning} the old keys of {endpoint.full_name} may still work, and the new ones may not: a replica "
+                "has not confirmed them. To restart it, with a pause: "
+                f"kubectl -n {endpoint.namespace} delete pods -l app.kubernetes.io/name=serve-{name}"
+            )
         for caller in endpoint.callers:
             lines.append(f"Give {caller} its new key for {endpoint.full_name}: mlops key {name} --caller {caller}")
             if not planned.withdraws:
@@ -63,7 +69,8 @@ def rotated_shape(done: Rotated) -> dict[str, Any]:
     return {
         "namespaces": list(done.rotation.namespaces),
         "endpoints": [endpoint.full_name for endpoint in done.rotation.endpoints],
-        "old_keys_withdrawn": done.rotation.withdraws,
+        "old_keys_withdrawn": done.rotation.withdraws and not done.unconfirmed_keys,
+        "unconfirmed_keys": list(done.unconfirmed_keys),
         "kept_keys": list(done.kept_keys),
         "not_restarted": list(done.not_restarted),
         "busy_accounts": list(done.busy_accounts),

@@ -17,7 +17,9 @@ from mlops_infra.errors import InfraError
 from mlops_infra.kube.fit import holds
 from mlops_infra.kube.objects import Object
 from mlops_infra.kube.pod import Pod
+from mlops_infra.pod.common.contract import METRICS_PORT
 from mlops_infra.pod.common.endpoint_labels import ENDPOINT
+from mlops_infra.pod.common.job import is_leaving
 from mlops_infra.pod.jobs.schedule import STARTS
 from mlops_infra.pod.serving import keys
 from mlops_infra.pod.serving.counts import LONGEST_WAIT
@@ -30,6 +32,7 @@ __all__ = ["Account", "Endpoint", "Namespace"]
 
 _RESTARTED = "kubectl.kubernetes.io/restartedAt"
 _PAUSE = 3
+_LONGEST_WAIT_FOR_KEYS = 120
 _LONGEST_WAIT_FOR_ROOM = 180
 """A team gets its guaranteed GPUs back within two minutes."""
 
@@ -94,7 +97,7 @@ class Namespace:
             name, entries = Object(secret).name, secret.get("data") or {}
             if name.startswith("serve-"):
                 template = templates.get(name)
-                callers = tuple(sorted(filter(None, set(map(keys.caller_of, entries)))))
+                callers = keys.callers_of(entries)
                 can_keep = not any(map(keys.is_old, entries)) and (template is None or has_helper(template))
                 found.append(Endpoint(self.name, name.removeprefix("serve-"), callers, template is not None, can_keep))
         return found
@@ -102,7 +105,7 @@ class Namespace:
     def replace_keys(self, endpoint: Endpoint, *, keeps_old: bool) -> None:
         secret = self._named("secrets", f"serve-{endpoint.name}")
         data: dict[str, str | None] = {}
-        for caller in filter(None, set(map(keys.caller_of, secret["data"]))):
+        for caller in keys.callers_of(secret["data"]):
             data[keys.entry_of(caller, is_old=True)] = secret["data"].get(keys.entry_of(caller)) if keeps_old else None
             data[keys.entry_of(caller)] = base64.b64encode(keys.new_key().encode()).decode()
         unchanged = {"resourceVersion": secret["metadata"]["resourceVersion"]}
@@ -112,6 +115,20 @@ class Namespace:
         self.admin.kubectl(
             "-n", self.name, "annotate", "--overwrite", "pods", "-l", selector, f"mlops/keys={time.time()}"
         )
+
+    def confirm_keys(self, endpoint: Endpoint) -> bool:
+        """Waits until all replicas have the keys that are in the Secret. Returns False if one does not confirm that."""
+        name = f"serve-{endpoint.name}"
+        for _ in attempts(_LONGEST_WAIT_FOR_KEYS, _PAUSE):
+            wanted = keys.fingerprint_of_secret(self._named("secrets", name)["data"])
+            pods = [dict(pod) for pod in self._items("pods", "-l", f"app.kubernetes.io/name={name}")]
+            running = [pod for pod in pods if pod["status"].get("phase") == "Running" and not is_leaving(pod)]
+            # The gateway of release 0.3 reads its key only at its start, and cannot be asked.
+            if not all(map(has_helper, running)):
+                return False
+            if all(self._has_loaded(Object(pod).name, wanted) for pod in running if keys.are_mounted_in(pod)):
+                return True
+        return False
 
     def restart(self, endpoint: Endpoint) -> bool:
         """Replaces its replicas without a pause. Returns False, and leaves them, if no new one gets room or ready."""
@@ -155,6 +172,13 @@ class Namespace:
         create = join(("kubectl", "-n", self.name, "apply", "--server-side", f"--field-manager={manager}", "-f", "-"))
         self.admin.run(f"{delete} && printf %s {quote(json.dumps(again))} | {create}")
         return True
+
+    def _has_loaded(self, pod: str, fingerprint: str) -> bool:
+        page = f"/api/v1/namespaces/{self.name}/pods/{pod}:{METRICS_PORT}/proxy/keys"
+        try:
+            return fingerprint in self.admin.run(join(("kubectl", "--request-timeout=10s", "get", "--raw", page)))
+        except InfraError:
+            return False
 
     def _accounts_in_use(self) -> set[str]:
         return {

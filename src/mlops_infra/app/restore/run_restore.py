@@ -18,6 +18,7 @@ from mlops_infra.app.backup.create import StepTimer
 from mlops_infra.app.change import Person, PlatformChange, change
 from mlops_infra.app.doctor.diagnose import examine
 from mlops_infra.app.platform import Platform, open_platform
+from mlops_infra.app.restore.endpoint_callers import read_callers
 from mlops_infra.app.restore.missing_volumes import Refilled, restore_emptied, restore_missing
 from mlops_infra.app.restore.recover_site import is_config_of, recover_generated, recover_site
 from mlops_infra.app.restore.restore import BARE_PHASES, RestorePlan, apply_restore, emptied, plan_restore
@@ -86,6 +87,8 @@ class Restored:
     paused: tuple[str, ...] | None = ()
     """The schedules that it has paused; None if it could not."""
     has_workbench: bool = False
+    callers: dict[str, tuple[str, ...]] | None = field(default_factory=dict)
+    """Who has a key of each endpoint; None if that cannot be read."""
 
     def was_revoked(self, grant: Grant) -> bool | None:
         """Whether it was revoked or deleted after the backup; None where no note and no etcd member tells."""
@@ -160,7 +163,7 @@ class RestoreCluster(PlatformChange[RestorePlan, Restored]):
         grants, seconds = _grants(platform), time.monotonic() - started
         return Restored(
             planned, run, self.steps.seconds, seconds, empty, proof, volumes, grants, revocations,
-            (*revoked.values(),), paused, platform.cluster.workbench.enabled,
+            (*revoked.values(),), paused, platform.cluster.workbench.enabled, read_callers(platform),
         )  # fmt: skip
 
 

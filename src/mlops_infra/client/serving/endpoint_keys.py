@@ -20,6 +20,7 @@ from mlops_infra.pod.common.web import Json
 from mlops_infra.pod.jobs.objects import manifest
 from mlops_infra.pod.serving import keys
 from mlops_infra.pod.serving.replicas import has_helper
+from mlops_infra.pod.serving.switching import INGRESS_DELAY
 
 _CALLER = re.compile(r"[a-z0-9]([a-z0-9_-]{0,48}[a-z0-9])?")
 _MOST_KEYS, _LONGEST_WAIT = 200, 120
@@ -51,8 +52,10 @@ class Keys:
 
     def callers(self) -> list[Caller]:
         entries = self._secret()["data"]
-        names = sorted(filter(None, {keys.caller_of(entry) for entry in entries}))
-        return [Caller(name, keys.entry_of(name, is_old=True) in entries) for name in names]
+        wanted = keys.fingerprint_of_secret(entries)
+        if behind := self._replicas_without(wanted, also_unready=True):
+            self._say(f"warning: {behind[0]} has not confirmed these keys, and may still accept a withdrawn one")
+        return [Caller(name, keys.entry_of(name, is_old=True) in entries) for name in keys.callers_of(entries)]
 
     def of(self, caller: str) -> str:
         return self._key_in(self._secret(), caller)
@@ -82,6 +85,9 @@ class Keys:
 
     def withdraw(self, caller: str, *, only_old: bool) -> None:
         secret, old_entry = self._secret(), keys.entry_of(caller, is_old=True)
+        if keys.entry_of(caller, is_old=only_old) not in secret["data"]:
+            # An earlier attempt may have removed it only from the Secret.
+            self._wait_for_replicas(withdraws=True)
         self._key_in(secret, caller)
         changes: dict[str, str | None] = {old_entry: None}
         if only_old and old_entry not in secret["data"]:
@@ -108,9 +114,11 @@ class Keys:
             raise InfraError(f"{self._endpoint} has no caller {caller}", remedy=f"mlops key {self._endpoint} --list")
         return base64.b64decode(encoded).decode()
 
+    def _pods(self) -> list[Json]:
+        return self._session.items("pods", f"{ENDPOINT}={self._endpoint}")
+
     def _replicas(self) -> list[Json]:
-        pods = self._session.items("pods", f"{ENDPOINT}={self._endpoint}")
-        return [pod for pod in pods if not is_leaving(pod)]
+        return [pod for pod in self._pods() if not is_leaving(pod)]
 
     def _change(self, secret: Json, changes: Mapping[str, str | None]) -> None:
         deployment = self._session.api("GET", f"deployments/serve-{self._endpoint}")
@@ -127,41 +135,51 @@ class Keys:
             self._session.api("PATCH", self._path, {"metadata": unchanged, "data": data})
         except ExistsError:
             raise InfraError("Somebody else has just changed these keys", remedy="Run the command again.") from None
-        if deployment and not _asks_for_keys(deployment["spec"]["template"]):
+        if deployment and not keys.are_mounted_in(deployment["spec"]["template"]):
             self._say(f"{self._endpoint} is public, so it asks for no key until it is released without --public")
-        self._wait_for_replicas()
+        self._wait_for_replicas(withdraws=None in changes.values())
 
-    def _wait_for_replicas(self) -> None:
-        began, told = time.monotonic(), set[tuple[str, str]]()
+    def _wait_for_replicas(self, *, withdraws: bool) -> None:
+        began = time.monotonic()
+        told = set[tuple[str, str]]()
         while True:
-            wanted = keys.fingerprint({entry: base64.b64decode(key) for entry, key in self._secret()["data"].items()})
-            behind = []
-            for pod in filter(_asks_for_keys, self._replicas()):
+            wanted = keys.fingerprint_of_secret(self._secret()["data"])
+            for pod in filter(keys.are_mounted_in, self._replicas()):
                 name = pod["metadata"]["name"]
                 if (name, wanted) not in told:
                     # Otherwise the kubelet takes up to two minutes to update the pod's files.
                     self._session.api("PATCH", f"pods/{name}", {"metadata": {"annotations": {"mlops/keys": wanted}}})
                     told.add((name, wanted))
-                if "Ready" in conditions(pod) and not self._has_loaded(name, wanted):
-                    behind.append(name)
+            # A replica that is not ready may be so again at any moment, with the key that it has.
+            behind = self._replicas_without(wanted, also_unready=withdraws)
             if not behind:
-                return
+                break
             if time.monotonic() - began > _LONGEST_WAIT:
+                effect = "may still accept the withdrawn key" if withdraws else "may refuse the new key"
                 raise InfraError(
-                    f"The change is stored, but the replica {behind[0]} has not confirmed it",
-                    remedy=f"To see the keys: mlops key {self._endpoint} --list   If its node is down, it is replaced.",
+                    f"The change is stored, but the replica {behind[0]} has not confirmed it, and {effect}",
+                    remedy=f"If its node is down, it is replaced. To check again: mlops key {self._endpoint} --list",
                 )
             time.sleep(0.3)
+        if withdraws and any(map(is_leaving, self._pods())):
+            # A terminating replica keeps its keys, and gets requests until the ingress controllers have dropped it.
+            time.sleep(INGRESS_DELAY)
+
+    def _replicas_without(self, fingerprint: str, *, also_unready: bool) -> list[str]:
+        """Returns the names of those that do not confirm these keys."""
+        behind = []
+        for pod in filter(keys.are_mounted_in, self._replicas()):
+            name = pod["metadata"]["name"]
+            matters = "Ready" in conditions(pod) or (also_unready and pod["status"].get("phase") == "Running")
+            if matters and not self._has_loaded(name, fingerprint):
+                behind.append(name)
+        return behind
 
     def _has_loaded(self, pod: str, fingerprint: str) -> bool:
         # Each layer of the connection has its own errors.
         with suppress(Exception):
             return fingerprint in self._session.page(pod, METRICS_PORT, "/keys")
         return False
-
-
-def _asks_for_keys(pod: Json) -> bool:
-    return any(volume["name"] == "keys" for volume in pod["spec"]["volumes"])
 
 
 def _encoded(key: str) -> str:

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+
+from mlops_infra.pod.common.web import Json
 
 DEFAULT_CALLER, DEFAULT_ENTRY = "default", "KEY"
 """The caller that each endpoint has, and the entry with its key. Without it a gateway of release 0.3 admits all."""
@@ -26,6 +29,10 @@ def caller_of(entry: str) -> str:
     return DEFAULT_CALLER if entry == DEFAULT_ENTRY else entry.partition(".")[2]
 
 
+def callers_of(entries: Iterable[str]) -> tuple[str, ...]:
+    return tuple(sorted({caller_of(entry) for entry in entries} - {""}))
+
+
 def is_old(entry: str) -> bool:
     return entry.startswith(f"{OLD}.")
 
@@ -38,3 +45,13 @@ def by_digest(keys: Mapping[str, bytes]) -> dict[str, str]:
 def fingerprint(keys: Mapping[str, bytes]) -> str:
     """Returns a text that changes with any key, and reveals none."""
     return hashlib.sha256(repr(sorted(by_digest(keys).items())).encode()).hexdigest()[:16]
+
+
+def fingerprint_of_secret(data: Mapping[str, str]) -> str:
+    """Returns what a gateway reports when it has the keys in the `data` of this Secret."""
+    return fingerprint({entry: base64.b64decode(key) for entry, key in data.items()})
+
+
+def are_mounted_in(pod: Json) -> bool:
+    """Whether a pod or a pod template has the keys as files. It has not if it is public, or of release 0.3."""
+    return any(volume["name"] == "keys" for volume in pod["spec"]["volumes"])

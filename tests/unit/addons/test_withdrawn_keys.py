@@ -1,0 +1,92 @@
+"""`mlops key`, `access rotate` and `backup restore` report a key as withdrawn only when it is."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from mlops_infra.addons.workbench import rotation, shared_secrets
+from mlops_infra.addons.workbench.rotation_view import rotated_shape, rotated_text
+from mlops_infra.app.restore import endpoint_callers
+from mlops_infra.client.serving import endpoint_keys
+from mlops_infra.errors import InfraError
+from mlops_infra.pod.serving.keys import fingerprint
+from mlops_infra.ui import backup_restore
+
+STYLE = SimpleNamespace(warn=str)
+CURRENT = fingerprint({"KEY": b"key"})
+
+
+def replica(container="helper"):
+    """Returns one that is running, but not ready."""
+    spec = {"containers": [{"name": container}], "volumes": [{"name": "keys"}]}
+    return {"metadata": {"name": "serve-wine-1"}, "spec": spec, "status": {"phase": "Running"}}
+
+
+def answering(text):
+    def answer(*_):
+        if text is None:
+            raise InfraError("no answer")
+        return text
+
+    return answer
+
+
+def test_mlops_key_names_a_replica_that_has_the_key_until_it_has_not(monkeypatch):
+    secret = {"metadata": {"resourceVersion": "1"}, "data": {"KEY": "a2V5", "key.app": "YXBw"}}
+
+    def api(method, path, *_):
+        if (method, path) == ("PATCH", "secrets/serve-wine"):
+            del secret["data"]["key.app"]
+
+    monkeypatch.setattr(endpoint_keys, "keys_secret", lambda *_: secret)
+    monkeypatch.setattr(endpoint_keys, "_LONGEST_WAIT", -1)
+    session = SimpleNamespace(api=api, items=lambda *_: [replica()], page=answering("earlier"))
+    said = []
+    keys = endpoint_keys.Keys(session, "wine", said.append)
+    for _ in range(2):
+        with pytest.raises(InfraError, match="may still accept the withdrawn key"):
+            keys.withdraw("app", only_old=False)
+    keys.callers()
+    assert "serve-wine-1 has not confirmed" in said.pop()
+    session.page = answering(CURRENT)
+    assert [caller.name for caller in keys.callers()] == ["default"]
+    assert not said
+
+
+@pytest.mark.parametrize(
+    ("container", "loaded", "is_restarted", "is_withdrawn"),
+    [
+        ("helper", CURRENT, False, True),
+        ("helper", "earlier", False, False),
+        ("helper", None, False, False),
+        ("gateway", None, False, False),
+        ("gateway", None, True, True),
+    ],
+)
+def test_a_rotation_asks_the_replicas_that_it_has_not_restarted(
+    monkeypatch, container, loaded, is_restarted, is_withdrawn
+):
+    monkeypatch.setattr(shared_secrets, "_LONGEST_WAIT_FOR_KEYS", -1)
+    objects = {"secrets": [{"data": {"KEY": "a2V5"}}], "pods": [replica(container)]}
+    admin = SimpleNamespace(items=lambda *words: objects[words[2]], run=answering(loaded))
+    endpoints = (shared_secrets.Endpoint("vision", "wine", ("default",), True, False),)
+    not_restarted = () if is_restarted else ("vision/wine",)
+    unconfirmed = rotation._unconfirmed_keys(admin, endpoints, not_restarted)
+    planned = rotation.Rotation("vision", ("vision",), endpoints, (), True)
+    done = rotation.Rotated(planned, (), not_restarted, (), unconfirmed)
+    assert rotated_shape(done)["old_keys_withdrawn"] is is_withdrawn
+    assert ("old keys of vision/wine may still work" in rotated_text(done, STYLE)) != is_withdrawn
+
+
+@pytest.mark.parametrize(
+    ("listed", "expected"),
+    [
+        ("vision serve-wine KEY key.app old.app\nvision version-1 TOKEN\n", "vision/wine: app, default\nkeys:"),
+        (None, "could not be listed"),
+    ],
+)
+def test_a_restore_lists_the_callers_whose_keys_work(monkeypatch, listed, expected):
+    monkeypatch.setattr(endpoint_callers, "at_api", answering(listed))
+    cluster = SimpleNamespace(workbench=SimpleNamespace(enabled=True))
+    callers = endpoint_callers.read_callers(SimpleNamespace(cluster=cluster, context=None, transport=None))
+    assert expected in "\n".join(backup_restore._key_lines(SimpleNamespace(callers=callers), STYLE))
