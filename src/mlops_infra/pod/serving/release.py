@@ -19,7 +19,7 @@ from mlops_infra.pod.common.wait_for_platform import Waiting
 from mlops_infra.pod.common.web import Json, RequestError
 from mlops_infra.pod.install.installation import Installed
 from mlops_infra.pod.serving.archives import COMPILED, IS_DAMAGED, pack
-from mlops_infra.pod.serving.canary import ENOUGH, Comparison
+from mlops_infra.pod.serving.canary import Comparison, Trial
 from mlops_infra.pod.serving.content import CONTENT, Content, digest_of_values, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
 from mlops_infra.pod.serving.prefetch import has_fetched, prefer_nodes, prefetching
@@ -50,8 +50,6 @@ from mlops_infra.pod.snapshots.restore import digest_of_file
 
 _GRACE_WHEN_REJECTED = 60
 _SAY_EVERY = 45
-_WARM_UP = 10
-"""The seconds in which a new version may be slow."""
 _UNTESTED = "Call it afterwards; `mlops rollback` undoes the release. With little traffic, give a longer --canary."
 _CORRECT_IT = "Correct it, and run `mlops serve` again."
 
@@ -301,7 +299,7 @@ class Release:
 
     def _judge(self, new: Replicas, old: Replicas | None, history: Counts) -> None:
         """Raises RunError if the new replicas do worse than the old ones, or than their history if they are gone."""
-        ended = None
+        trial = Trial(self.rollout.trial)
         for seconds in self.job.every(1):
             self._refuse_if(new, why_broken(new.new()))
             comparison = Comparison(
@@ -310,25 +308,23 @@ class Release:
                 history=history,
                 allows_slower=self.rollout.allows_slower,
             )
-            counts, slowness = comparison.new, comparison.slowness()
-            is_warming_up = bool(slowness) and seconds < _WARM_UP
-            if ended is None and (seconds > self.rollout.trial or (counts.accepted >= ENOUGH and not is_warming_up)):
-                ended = seconds
-            # Silence is no success: the requests of the trial have to be answered first, or to count as failed.
-            since_end = 0 if ended is None else seconds - ended
-            is_settled = since_end > comparison.hang_seconds or not counts.waiting_for(int(since_end))
-            is_final = ended is not None and is_settled and counts.replicas > 0
+            counts = comparison.new
+            is_final = trial.is_over(comparison, seconds)
             self._refuse_if(new, comparison.fault(is_final=is_final))
             if is_final:
                 self._refuse_if(new, "" if ready_among(new.new()) else "it is not ready any more")
-                self._refuse_if(new, slowness, "If that is expected, add --allow-slower.")
+                self._refuse_if(new, comparison.slowness(), "If that is expected, add --allow-slower.")
                 who = "the canary" if old else "the new version"
-                if counts.accepted:
+                if doubt := comparison.doubt():
+                    self.log.say(f"warning: {who} takes over, because this may be chance: {doubt}. {_UNTESTED}")
+                elif counts.accepted:
                     self.log.say(f"{who} has answered {counts.accepted} requests, and takes over")
+                elif counts.refused:
+                    self.log.say(f"warning: {who} has only refused requests, so it takes over untested. {_UNTESTED}")
                 else:
                     self.log.say(f"warning: {who} has answered no request, so it takes over untested. {_UNTESTED}")
                 return
-            if since_end > 60 and not counts.replicas:
+            if trial.overtime(seconds) > 60 and not counts.replicas:
                 self._refuse_if(new, "its metrics cannot be read")
 
     def _wait(self, replicas: Replicas) -> Json:
