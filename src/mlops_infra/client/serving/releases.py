@@ -27,10 +27,13 @@ from mlops_infra.client.serving.language_models import (
     ENGINE_PORT,
     HEALTH,
     engine_for,
+    example_for_curl,
     is_language_model,
+    warn_about_scaling,
     with_own_defaults,
 )
 from mlops_infra.client.serving.model_files import model_files, name_in
+from mlops_infra.client.serving.model_names import with_names
 from mlops_infra.client.serving.served_model import MODEL_PORT, model_recipe
 from mlops_infra.client.serving.serving_objects import Serving, Version, gateway_image, rollout_of
 from mlops_infra.errors import InfraError, UsageError
@@ -126,9 +129,10 @@ class NewVersion:
             types = gpu_types(submission.nodes, None)
             engine = engine_for(files, words[1:], recipe, options, session.settings, types, say)
             submission.recipe = engine.recipe
+            warn_about_scaling(recipe, endpoint, say)
             serving = replace(
                 serving, program="engine", port=ENGINE_PORT, health=HEALTH, usual_memory=engine.memory,
-                has_engine_metrics=engine.has_metrics, model_name=files.name,
+                has_engine_metrics=engine.has_metrics, model_name=files.name, model_path=engine.path,
             )  # fmt: skip
         else:
             submission = Submission.of_tree(session, recipe, options.packages, folder, say)
@@ -190,13 +194,7 @@ class NewVersion:
             if len(example) < _LONGEST_EXAMPLE:
                 path, body = "/invocations", f" -H 'Content-Type: application/json' -d {shlex.quote(example)}"
         if self.serving.model_name:
-            chat = {
-                "model": self.serving.model_name,
-                "messages": [{"role": "user", "content": "Hello"}],
-                "max_tokens": 50,
-            }
-            path = "/v1/chat/completions"
-            body = f" -H 'Content-Type: application/json' -d {shlex.quote(json.dumps(chat))}"
+            path, body = example_for_curl(self.serving.model_name, self.serving.model_path)
         curl = "curl -sS" if self.serving.is_public else f"mlops key --header {name} | curl -sS -H @-"
         if session.tracking.server.ca_file:
             curl += f" --cacert {shlex.quote(str(ca_copy()))}"
@@ -213,8 +211,11 @@ class NewVersion:
 
     def _rollout(self, *, stored: str) -> Rollout:
         submission = self.submission
+        recipe = submission.recipe
+        if recipe.weights:
+            recipe = with_names(recipe, self.serving.name, _running(submission.session, self.serving.name))
         version = Version(
-            id=submission.id, stored=stored, serving=self.serving, recipe=submission.recipe,
+            id=submission.id, stored=stored, serving=self.serving, recipe=recipe,
             settings=submission.session.settings, gpus=submission.gpus,
         )  # fmt: skip
         return rollout_of(version)

@@ -85,6 +85,8 @@ class Serving:
     has_engine_metrics: bool = False
     model_name: str = ""
     """What the callers of a language model give as `model`."""
+    model_path: str = ""
+    """The path of the API that a language model is made for, if that is known."""
 
     @property
     def routing(self) -> dict[str, str]:
@@ -148,6 +150,7 @@ def rollout_of(version: Version) -> Rollout:
         start_timeout=serving.start_timeout,
         replaces=serving.replaces,
         allows_slower=serving.allows_slower,
+        has_engine=serving.program == "engine",
     )
 
 
@@ -191,6 +194,8 @@ def _template(version: Version, labels: dict[str, str]) -> Json:
         keys="" if serving.is_public else _KEYS,
         has_data=bool(recipe.data),
         has_engine_metrics=serving.has_engine_metrics,
+        model_name=serving.model_name,
+        model_path=serving.model_path,
         is_model_server=serving.program == "model",
         hang_timeout=serving.hang_timeout,
     )

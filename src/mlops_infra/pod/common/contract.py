@@ -362,6 +362,8 @@ class Rollout:
     replaces: bool = False
     """Whether the old replicas end before the new ones start, without a canary."""
     allows_slower: bool = False
+    has_engine: bool = False
+    """Whether it is a language model, which has to answer a first request."""
     keeps_keys: bool = False
     """Whether the keys are older than this release, and so stay if it fails."""
     asked: str = ""
@@ -391,6 +393,9 @@ class Gateway(_OfOneRelease):
     has_data: bool = False
     has_engine_metrics: bool = False
     """Whether the program is vLLM or llama.cpp, which count tokens."""
+    model_name: str = ""
+    model_path: str = ""
+    """The `model` and the path of an engine's first request."""
     is_model_server: bool = False
     hang_timeout: int = 600
     """The seconds after which a program that makes no progress, or is not ready any more, is restarted."""

@@ -22,6 +22,7 @@ from mlops_infra.pod.serving.archives import COMPILED, IS_DAMAGED, pack
 from mlops_infra.pod.serving.canary import Comparison, Trial
 from mlops_infra.pod.serving.content import CONTENT, Content, digest_of_values, withdrawing, withdrawn_from
 from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
+from mlops_infra.pod.serving.first_request import why_unanswered
 from mlops_infra.pod.serving.prefetch import has_fetched, prefer_nodes, prefetching
 from mlops_infra.pod.serving.replicas import (
     Replicas,
@@ -167,6 +168,8 @@ class Release:
         if is_replacing:
             adjust(self.job.api, deployment)
         deployment = self._wait(self.replicas)
+        if is_replacing or not previous_of(deployment):
+            self._try_engine(self.replicas)
         if is_replacing:
             self.log.say(f"the new version answers, and is watched for up to {self.rollout.trial} s")
             self._judge(self.replicas, None, history)
@@ -282,6 +285,7 @@ class Release:
             self.log.say("starting the canary")
             self._create({kind: self.canary[kind] for kind in ("deployments", "services")}, ownerReferences=owner)
             self._wait(canary)
+            self._try_engine(canary)
             history = self.replicas.counts()
             self._create(self.canary, ownerReferences=owner)
             self.log.say(f"the canary gets a tenth of the requests, for up to {self.rollout.trial} s")
@@ -350,6 +354,11 @@ class Release:
             if seconds - began > (limit := self.rollout.start_timeout):
                 self._refuse_if(replicas, f"it was not ready in {limit} s (--start-timeout). {obstacle}")
         return dict(deployment)
+
+    def _try_engine(self, replicas: Replicas) -> None:
+        if self.rollout.has_engine:
+            self._refuse_if(replicas, why_unanswered(replicas.new, self.job.every(1)))
+            self.log.say("the engine has answered its first request")
 
     def _refuse_if(self, replicas: Replicas, why: str, remedy: str = _CORRECT_IT) -> None:
         """Raises RunError if there is a reason, after it has added a replica's log to its own."""
