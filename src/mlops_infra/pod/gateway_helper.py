@@ -24,7 +24,7 @@ from mlops_infra.pod.common.metrics import MetricsServer, UnavailableError, as_t
 from mlops_infra.pod.common.text import say
 from mlops_infra.pod.common.web import RequestError, request
 from mlops_infra.pod.node_cache import cache
-from mlops_infra.pod.serving import keys
+from mlops_infra.pod.serving import first_request, keys
 from mlops_infra.pod.serving.archives import hold_unpacked
 from mlops_infra.pod.serving.counts import LONGEST_WAIT, Counts
 from mlops_infra.pod.serving.health import Health
@@ -60,6 +60,7 @@ class Helper:
         self._gateway, self._log = gateway, RequestLog()
         self._map = f"{gateway.files}/{KEY_MAP}"
         self._log.expect([""])
+        self._first_request = first_request.FirstRequest(gateway.port, gateway.model_name, gateway.model_path)
         patience = _PATIENCE_WITH_MODELS if gateway.is_model_server else _PATIENCE_WITH_ENGINES
         self._health = Health(gateway.hang_timeout, patience, self._count_losses)
         self._progress: ModelProgress | EngineProgress | None = None
@@ -78,6 +79,7 @@ class Helper:
             "/ready": self._readiness,
             "/alive": self._liveness,
             "/drained": self._wait_until_drained,
+            first_request.PAGE: self._first_request.outcome,
         }
         if path not in pages:
             raise UnavailableError(f"The pages are {', '.join(pages)}.")
