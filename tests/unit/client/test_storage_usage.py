@@ -13,7 +13,7 @@ from mlops_infra.pod.common.web import RequestError
 
 
 def show(answer, *, has_queue, as_json=False):
-    session = Mock(settings=SimpleNamespace(has_queue=has_queue))
+    session = Mock(settings=SimpleNamespace(has_queue=has_queue, bucket=""))
     session.published.return_value = {"2999-01-01": {"vision/ada": [3600, 0, 0]}}
     session.tracking.server.call.side_effect = [answer]
     show_usage(Screen(as_json=as_json), session, 7)

@@ -62,11 +62,18 @@ _ENDPOINT = {
     "autoscaling": "horizontalpodautoscalers",
     "policy": "poddisruptionbudgets",
 }
+_USERS_OF_WEIGHTS = [
+    _rule("", "pods", "list"),
+    _rule("apps", "deployments", "list"),
+    _rule("batch", "jobs cronjobs", "list"),
+]
+"""What a release reads before it deletes a copy of weights."""
 _RIGHTS = {
     contract.RUN_ACCOUNT: [*_OWN_JOB, UNSAVED_RULE],
     contract.RELEASE_ACCOUNT: [
         *_OWN_JOB,
         *(_rule(group, kind, "get create patch delete") for group, kind in _ENDPOINT.items()),
+        *_USERS_OF_WEIGHTS,
         _rule("", "pods/log", "get"),
         _rule("", "secrets", "delete"),
     ],
@@ -199,6 +206,10 @@ class Workbench(RunsOnHosts, HasInputs, GuardsPlans, IsMonitored, Reports):
                 settings_map=contract.SETTINGS_MAP, notes_map=contract.NOTES_MAP,
                 launch_account=contract.LAUNCH_ACCOUNT, launch_roles=roles,
             )  # fmt: skip
+            if settings.bucket and not team:
+                yield from manifests(
+                    "workbench/weights", cluster, space=name, account=contract.RELEASE_ACCOUNT, rules=_USERS_OF_WEIGHTS
+                )
         if cluster.user_namespaces:
             yield from manifests(
                 "workbench/tokens", cluster, accounts=[*_RIGHTS, contract.LAUNCH_ACCOUNT], groups=_GROUPS

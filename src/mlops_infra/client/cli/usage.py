@@ -10,6 +10,7 @@ from mlops_infra.client.base.gpus import Hours, gpu_hours
 from mlops_infra.client.base.session import Session
 from mlops_infra.client.base.storage import Storage, storage_of
 from mlops_infra.client.cli.screen import Screen
+from mlops_infra.client.serving.weights_usage import Copy, list_copies
 from mlops_infra.errors import InfraError
 from mlops_infra.pod.common.text import size_text
 from mlops_infra.pod.common.web import Json
@@ -17,7 +18,7 @@ from mlops_infra.ui.console import style_for, table
 
 
 def show_usage(screen: Screen, session: Session, days: int) -> None:
-    shape: Json = {"since": None, "teams": [], "people": [], "storage": None}
+    shape: Json = {"since": None, "teams": [], "people": [], "storage": None, "weights": None}
     parts = ["GPU hours are counted by the queue, which this platform lacks."]
     if session.settings.has_queue:
         since, hours = gpu_hours(session, days)
@@ -38,6 +39,13 @@ def show_usage(screen: Screen, session: Session, days: int) -> None:
     else:
         shape["storage"] = asdict(storage)
         parts += [_room_text(storage), _people_text(storage), _runs_text(storage)]
+    try:
+        copies = list_copies(session)
+    except InfraError as error:
+        screen.say(f"{error.brief}. {error.remedy}")
+    else:
+        shape["weights"] = list(map(asdict, copies))
+        parts.append(_weights_text(copies))
     screen.answer(shape, "\n\n".join(filter(None, parts)))
 
 
@@ -73,6 +81,14 @@ def _people_text(storage: Storage) -> str:
     if (rest := storage.artifacts - sum(storage.people.values())) > 0:
         rows.append(("(code, served versions and others)", size_text(rest)))
     return _table([("PERSON", "STORED"), *rows])
+
+
+def _weights_text(copies: Sequence[Copy]) -> str:
+    if not copies:
+        return ""
+    rows = [("STORED", "USED BY", "COPY OF WEIGHTS")]
+    rows += ((size_text(copy.bytes), ", ".join(copy.used_by) or "nothing", f"{copy.url}/") for copy in copies)
+    return f"{_table(rows)}\nTo delete a copy that nothing uses: aws s3 rm --recursive URL"
 
 
 def _runs_text(storage: Storage) -> str:

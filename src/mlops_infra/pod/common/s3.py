@@ -127,6 +127,14 @@ class Bucket:
                 self._send("DELETE", key, upload)
             raise
 
+    def touch(self, key: str) -> None:
+        """Stores an empty object."""
+        self._send("PUT", key, {})
+
+    def delete(self, key: str) -> None:
+        """Deletes an object, if it exists."""
+        self._send("DELETE", key, {})
+
     def _send(
         self,
         method: str,

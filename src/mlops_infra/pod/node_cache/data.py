@@ -6,11 +6,13 @@ Each version of an object is one file. A pod sees hard links to these, so a late
 from __future__ import annotations
 
 import hashlib
+import json
 import os
 import posixpath
 import time
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from pathlib import Path
 from threading import Event
@@ -23,9 +25,12 @@ from mlops_infra.pod.node_cache import cache
 from mlops_infra.pod.node_cache.cache_contents import CHECKED, Contents
 from mlops_infra.pod.node_cache.pruning import Disk, keep_within
 from mlops_infra.pod.node_cache.source import Source
+from mlops_infra.pod.node_cache.weight_copies import is_copy
 from mlops_infra.pod.snapshots.packs import remove
 
 _CONNECTIONS, _ATTEMPTS = 8, 3
+_LISTING = "listing.json"
+"""The file with the objects that a data set had when it was last fetched completely."""
 _REMEDY = "Choose a part of it, read it from S3 in your program, or ask your administrator for "
 
 
@@ -37,6 +42,8 @@ class DataSets:
     say: Callable[[str], None]
     stopping: Event
     root: Path = cache.CACHE
+    is_for_replica: bool = False
+    """Whether the cached objects will do while the store is away. A run waits for the present ones."""
 
     def provide_all(self, urls: Iterable[str], view: Path) -> None:
         """Fills a numbered folder in a pod's view for each address, with the S3 login of this process."""
@@ -44,24 +51,48 @@ class DataSets:
             # The folder itself is mounted in the program's container. An earlier attempt may have filled it.
             for path in (view / str(number)).glob("*"):
                 remove(path)
+            impatient = Source(url, os.environ, retry_seconds=5)
+            if self.is_for_replica and self._provide_cached(impatient, view / str(number)):
+                continue
             self.provide(Source(url, os.environ, retry_seconds=60), view / str(number))
 
     def provide(self, source: Source, view: Path) -> None:
         """Fills `view` with the objects as they are now."""
-        with cache.entry("data", f"{source.bucket.url} {source.url}", self.root, self.say) as folder:
+        with self._entry(source) as folder:
             (files := folder / "files").mkdir(parents=True, exist_ok=True)
             for _ in range(_ATTEMPTS):
                 listed = dict(source.files())
                 folders = _folders(source, listed)
-                versions = {path: _version(one) for path, one in listed.items() if posixpath.basename(path)}
+                versions = _versions(listed)
                 if self._update(source, files, {version: listed[path] for path, version in versions.items()}):
                     break
             else:
                 raise RunError(f"{source.url} keeps changing while it is fetched.", "Wait until its upload has ended.")
-            for name in folders:
-                (view / name).mkdir(parents=True, exist_ok=True)
-            for path, version in versions.items():
-                os.link(f"{files}/{version}", f"{view}/{path}")
+            _link(files, folders, versions, view)
+            # A run may have listed a copy of weights while that was being made.
+            if self.is_for_replica or not is_copy(source.url):
+                (folder / _LISTING).write_text(json.dumps(listed), "ascii")
+
+    def _provide_cached(self, source: Source, view: Path) -> bool:
+        """Fills `view` from the cache alone, if the objects never change or the store is away. Else returns False."""
+        with self._entry(source) as folder:
+            folder.mkdir(parents=True, exist_ok=True)
+            if (listed := _complete_listing(folder)) is None:
+                return False
+            if not is_copy(source.url):
+                try:
+                    next(source.files(page=1))
+                except RequestError as error:
+                    self.say(
+                        f"using {source.url} as this node has cached it, because the store is unavailable: {error}"
+                    )
+                else:
+                    return False
+            _link(folder / "files", _folders(source, listed), _versions(listed), view)
+            return True
+
+    def _entry(self, source: Source) -> AbstractContextManager[Path]:
+        return cache.entry("data", f"{source.bucket.url} {source.url}", self.root, self.say)
 
     def _update(self, source: Source, files: Path, wanted: Mapping[str, Entry]) -> bool:
         """Returns False if an object has changed since it was listed."""
@@ -117,6 +148,28 @@ class DataSets:
             left = size_text(max(room(), 0))
             brief = f"{source.url} needs {size_text(size)} more, and this node has room for {left}."
             raise RunError(brief, f"{_REMEDY}disk space.")
+
+
+def _complete_listing(folder: Path) -> dict[str, Entry] | None:
+    """Returns the last listing of a data set, if the cache still has all of its files."""
+    try:
+        listed = {path: Entry(*entry) for path, entry in json.loads((folder / _LISTING).read_bytes()).items()}
+        sizes = {path: (folder / "files" / version).stat().st_size for path, version in _versions(listed).items()}
+    except (OSError, ValueError):
+        return None
+    return listed if all(listed[path].size == size for path, size in sizes.items()) else None
+
+
+def _link(files: Path, folders: Iterable[str], versions: Mapping[str, str], view: Path) -> None:
+    for name in folders:
+        (view / name).mkdir(parents=True, exist_ok=True)
+    for path, version in versions.items():
+        os.link(f"{files}/{version}", f"{view}/{path}")
+
+
+def _versions(listed: Mapping[str, Entry]) -> dict[str, str]:
+    """Returns the name of each file in the cache, by its path in the data set."""
+    return {path: _version(entry) for path, entry in listed.items() if posixpath.basename(path)}
 
 
 def _version(entry: Entry) -> str:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
-import time
+import re
 from collections.abc import Callable, Iterator
 from http.client import HTTPException, HTTPResponse
 from threading import Event
@@ -23,6 +23,10 @@ from mlops_infra.pod.common.web import RequestError
 PUBLIC_HUB = "https://huggingface.co"
 GATED_REMEDY = "A private or gated model needs a token that may read it: export HF_TOKEN=…, and add --secret HF_TOKEN."
 _PART, _ATTEMPTS, _PAUSE = 32 * 2**20, 6, 5
+_PARTS_IN_A_RANGE = 128
+"""The hub refuses to send a very large file in one piece."""
+_WINDOW = 300
+"""The seconds after which the hub's rate limit begins anew."""
 
 
 class _Redirects(HTTPRedirectHandler):
@@ -43,10 +47,19 @@ def copy_weights(weights: Weights, say: Callable[[str], None], stopping: Event) 
     missing = [path for path, size in weights.sizes.items() if present.get(f"{folder}/{path}") != size]
     if missing:
         say(f"copying {size_text(sum(weights.sizes[path] for path in missing))} of {weights.name} to {weights.url}")
+
+    def pause(error: Exception, failures: int) -> None:
+        seconds = _PAUSE * failures
+        if isinstance(error, HTTPError) and error.code == 429:
+            seconds = _seconds_until_reset(error)
+            say(f"waiting {seconds} s for the hub's rate limit")
+        if stopping.wait(seconds):
+            raise StoppedError
+
     for path in missing:
         if weights.sizes[path] > _PART:
             say(f"copying {path} ({size_text(weights.sizes[path])})")
-        parts = _parts_in_s3(weights, path) if weights.source else _parts_at_the_hub(weights, path)
+        parts = _parts_in_s3(weights, path) if weights.source else _parts_at_the_hub(weights, path, pause)
         bucket.write(f"{folder}/{path}", _until_stopped(parts, stopping))
 
 
@@ -70,22 +83,25 @@ def _parts_in_s3(weights: Weights, path: str) -> Iterator[bytes]:
             raise RunError(f"{weights.source}/{path} has changed since the release began.", remedy) from None
 
 
-def _parts_at_the_hub(weights: Weights, path: str) -> Iterator[bytes]:
+def _parts_at_the_hub(weights: Weights, path: str, pause: Callable[[Exception, int], None]) -> Iterator[bytes]:
     hub, digest = os.environ.get("HF_ENDPOINT", PUBLIC_HUB).rstrip("/"), hashlib.sha256()
-    for part in _parts(f"{hub}/{weights.name}/resolve/{weights.commit}/{quote(path)}", weights.sizes[path]):
+    for part in _parts(f"{hub}/{weights.name}/resolve/{weights.commit}/{quote(path)}", weights.sizes[path], pause):
         digest.update(part)
         yield part
     if weights.digests.get(path, digest.hexdigest()) != digest.hexdigest():
         raise RunError(f"{path} from {hub} does not have the expected digest.", "Try again.")
 
 
-def _parts(url: str, size: int) -> Iterator[bytes]:
+def _parts(url: str, size: int, pause: Callable[[Exception, int], None]) -> Iterator[bytes]:
     """Yields a file in parts. After a failure it goes on behind the last one."""
     done, failures = 0, 0
     while done < size:
         try:
-            with _open(url, done) as answer:
-                while done < size:
+            end = min(done + _PARTS_IN_A_RANGE * _PART, size)
+            with _open(url, done, end) as answer:
+                if answer.status == 200:
+                    end = size
+                while done < end:
                     wanted = min(_PART, size - done)
                     if len(part := answer.read(wanted)) < wanted:
                         raise HTTPException("the download was interrupted")
@@ -99,12 +115,21 @@ def _parts(url: str, size: int) -> Iterator[bytes]:
                 remedy = (
                     "Try again. If the nodes cannot reach it, ask your administrator to set `workbench.hf_endpoint`."
                 )
+                if status == 429:
+                    remedy = "Try again later. The limit is higher with a token: add --secret HF_TOKEN."
                 raise RunError(f"{url} cannot be downloaded: {error}.", remedy) from None
-            time.sleep(_PAUSE * failures)
+            pause(error, failures)
 
 
-def _open(url: str, start: int) -> HTTPResponse:
-    headers = {"Range": f"bytes={start}-"} if start else {}
+def _seconds_until_reset(error: HTTPError) -> int:
+    """Reads the hub's header, such as `RateLimit: "resolvers";r=0;t=55`, or that of a mirror."""
+    found = re.search(r";\s*t=([0-9]+)", error.headers.get("RateLimit", ""))
+    found = found or re.fullmatch(r"([0-9]+)", error.headers.get("Retry-After", ""))
+    return min(int(found[1]), _WINDOW) + 1 if found else _WINDOW // (_ATTEMPTS - 2)
+
+
+def _open(url: str, start: int, end: int) -> HTTPResponse:
+    headers = {"Range": f"bytes={start}-{end - 1}"}
     if (token := os.environ.get("HF_TOKEN", "").strip()) and url.startswith("https:"):
         headers["Authorization"] = f"Bearer {token}"
     opener = build_opener(_Redirects, HTTPSHandler(context=client_context()))
